@@ -42,6 +42,8 @@ impl ResponseIndex {
 /// The consistency that a read requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadConsistency {
+    /// Linearizable, except on a replica with the role observer: see [`super::Reader::read`].
+    Default,
     /// The read sees every write that was acknowledged before it.
     Linearizable,
     /// The local state, if it is not older than this. Needs no leader.

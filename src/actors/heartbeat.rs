@@ -4,6 +4,9 @@
 //! same size. A single heartbeat is proposed immediately by its caller; the actor proposes those
 //! that arrive meanwhile.
 //!
+//! Between regions, waiting for the previous entry would double the latency. There, the next batch
+//! is proposed after a small part of the round-trip time.
+//!
 //! in:  [`Heartbeats::record`], from `api::license`
 //! out: [`Proposer::propose`] with `RecordHeartbeats`
 
@@ -17,14 +20,14 @@ use muster_proto::muster::log::v1::{
     Beat, BeatOutcome, Internal, License, RecordHeartbeats, Rejection, RejectionKind, command,
     reply,
 };
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::Instant;
 
 use super::call::{Call, CallError, NotDone};
 use super::heartbeat_queue::HeartbeatQueue;
 use super::proposer::{CommittedReply, Proposer};
 use super::thread::{ActorExitNotifier, ActorExitNotifiers};
-use crate::state::{fleet, limits, rejection};
+use crate::state::{State, fleet, limits, rejection};
 
 /// Heartbeats that wait for the next entry. If a hundred thousand clusters reconnect within a
 /// second, the rest is rejected and must retry, as it would time out in the queue.
@@ -35,6 +38,12 @@ const BATCH_DELAY_MAX: Duration = Duration::from_millis(1);
 
 /// How long the size of the previous batch is used to predict that of the next one.
 const BATCH_SIZE_TTL: Duration = Duration::from_millis(50);
+
+/// Between regions, this many entries start in each round-trip time.
+const ENTRIES_PER_ROUND_TRIP: u32 = 32;
+
+/// Entries that may be in progress at the same time. With more, the group is not committing.
+const CONCURRENT_ENTRIES_MAX: usize = 4 * 32;
 
 /// The timeout for one entry; clusters time out after a minute.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -62,6 +71,9 @@ type HeartbeatResult = Result<HeartbeatAck, CallError>;
 /// The result of a heartbeat and its log index; 0 if unknown.
 type IndexedHeartbeatResult = (u64, HeartbeatResult);
 
+/// The heartbeats of one entry, and their callers.
+type Batch = (Vec<Beat>, Vec<oneshot::Sender<IndexedHeartbeatResult>>);
+
 impl Heartbeats {
     /// Starts the actor on the current actor thread.
     pub fn start(proposer: Proposer, alarms: &ActorExitNotifiers) -> Heartbeats {
@@ -75,7 +87,11 @@ impl Heartbeats {
             last_finished: None,
         };
         let waiting = Mutex::new(idle);
-        let pending = Arc::new(PendingHeartbeats { batch: waiting, is_complete: Notify::new() });
+        let pending = Arc::new(PendingHeartbeats {
+            batch: waiting,
+            is_complete: Notify::new(),
+            concurrent_entries: Arc::new(Semaphore::new(CONCURRENT_ENTRIES_MAX)),
+        });
         let mine = HeartbeatActor {
             proposer: proposer.clone(),
             pending: Arc::clone(&pending),
@@ -89,10 +105,7 @@ impl Heartbeats {
     /// # Errors
     /// An invalid id or secret is reported only after the command was committed.
     pub async fn record(&self, beat: Beat, call: &Call) -> HeartbeatResult {
-        // Checked here so that invalid heartbeats do not take space in the log.
-        limits::check_text("id", &beat.id, limits::TEXT_BYTES_MAX)
-            .and_then(|()| fleet::check_heartbeat(&beat))
-            .map_err(CallError::Rejected)?;
+        self.0.proposer.group().with_local(|state| check_heartbeat_locally(&beat, state))?;
         let id = beat.id.clone();
         let (sender, receiver) = oneshot::channel();
         self.enqueue(beat, sender)?;
@@ -145,11 +158,8 @@ impl Heartbeats {
         let turn = DirectEntry(self.clone());
         // In a separate task, as the request may be cancelled.
         tokio::spawn(async move {
-            let outcome = record(&turn.0.0.proposer, beats).await;
-            // Before the responses, so that the next heartbeats of these clusters count for the
-            // next batch.
-            drop(turn);
-            send_results(outcome, senders);
+            let inner = Arc::clone(&turn.0.0);
+            inner.pending.commit(&inner.proposer, (beats, senders), || drop(turn)).await;
         });
         Ok(())
     }
@@ -176,6 +186,18 @@ impl Drop for DirectEntry {
     }
 }
 
+/// Rejects malformed heartbeats, so that they take no space in the log. Whether the cluster exists
+/// must not be decided here: `local` may lack its registration, most likely on a distant observer,
+/// and that rejection disables the cluster's enterprise features.
+pub fn check_heartbeat_locally(beat: &Beat, local: &State) -> Result<(), CallError> {
+    if mutant!(RejectFromLocalState) && local.fleet().get(&beat.id).is_none() {
+        return Err(CallError::Rejected(rejection::new(RejectionKind::IdOrSecretInvalid)));
+    }
+    limits::check_text("id", &beat.id, limits::TEXT_BYTES_MAX)
+        .and_then(|()| fleet::check_heartbeat(beat))
+        .map_err(CallError::Rejected)
+}
+
 /// Adds the cluster id to the rejection of one heartbeat.
 fn with_cluster_id(error: CallError, id: String) -> CallError {
     let CallError::Rejected(rejection) = error else { return error };
@@ -191,6 +213,8 @@ struct PendingHeartbeats {
     batch: Mutex<NextBatch>,
     /// Notified when the batch has the expected size.
     is_complete: Notify,
+    /// Permits for entries that continue while the next batch is proposed.
+    concurrent_entries: Arc<Semaphore>,
 }
 
 #[derive(Debug)]
@@ -214,7 +238,7 @@ impl PendingHeartbeats {
     }
 
     /// Takes the next batch when it has the expected size, or after [`BATCH_DELAY_MAX`].
-    async fn next_batch(&self) -> (Vec<Beat>, Vec<oneshot::Sender<IndexedHeartbeatResult>>) {
+    async fn next_batch(&self) -> Batch {
         let is_complete = || {
             let waiting = self.lock();
             waiting.queue.len() >= waiting.expected_size
@@ -231,6 +255,30 @@ impl PendingHeartbeats {
             metrics::histogram!("muster_heartbeat_batch_wait_seconds").record(since.elapsed());
         }
         waiting.queue.take_batch()
+    }
+
+    /// Proposes a batch and responds to its callers. Calls `finish` when the next batch may follow,
+    /// and returns its result.
+    async fn commit<T>(&self, proposer: &Proposer, batch: Batch, finish: impl FnOnce() -> T) -> T {
+        let (beats, senders) = batch;
+        let pause = proposer.group().round_trip() / ENTRIES_PER_ROUND_TRIP;
+        if !pause.is_zero()
+            && let Ok(permit) = Arc::clone(&self.concurrent_entries).acquire_owned().await
+        {
+            let proposer = proposer.clone();
+            tokio::spawn(async move {
+                send_results(record(&proposer, beats).await, senders);
+                drop(permit);
+            });
+            tokio::time::sleep(pause).await;
+            return finish();
+        }
+        let outcome = record(proposer, beats).await;
+        // Before the responses, so that the next heartbeats of these clusters count for the next
+        // batch.
+        let finished = finish();
+        send_results(outcome, senders);
+        finished
     }
 
     /// Finishes an entry with this many heartbeats. Returns whether another entry is needed.
@@ -278,12 +326,7 @@ impl HeartbeatActor {
                 return pending.finish_entry(0);
             }
             let count = beats.len();
-            let outcome = record(&proposer, beats).await;
-            // Before the responses, so that the next heartbeats of these clusters count for the
-            // next batch.
-            let continues = pending.finish_entry(count);
-            send_results(outcome, senders);
-            continues
+            pending.commit(&proposer, (beats, senders), || pending.finish_entry(count)).await
         };
         context.spawn(entry.into_actor(self).map(|continues, this, context| {
             if continues {

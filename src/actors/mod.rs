@@ -28,6 +28,7 @@ mod heartbeat_queue;
 mod leader_timer;
 mod license_server_link;
 mod machine;
+mod member_reports;
 mod monitor;
 mod notifier;
 mod pending_audit;
@@ -46,7 +47,7 @@ pub use fleet_commands::{ClusterRegistration, FleetCommands, FleetOptions};
 pub use grant_commands::{GrantCommands, GrantOptions, SigningKeyGenerator};
 pub use group_clock::GroupClock;
 pub use health::{CLOCK_SKEW_MAX_MS, Problem};
-pub use heartbeat::{HeartbeatAck, Heartbeats, heartbeat_results};
+pub use heartbeat::{HeartbeatAck, Heartbeats, check_heartbeat_locally, heartbeat_results};
 pub use license_server_link::{
     LicenseServerLink, LicenseServerLinkOptions, reencrypt_registration,
 };

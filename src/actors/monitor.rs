@@ -9,13 +9,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_proto::muster::log::v1::{
-    ConfigureMonitoring, EvaluateFleet, GroupMemberState, Internal, command::Kind,
-};
+use muster_proto::muster::log::v1::{ConfigureMonitoring, EvaluateFleet, Internal, command::Kind};
 use tokio::time::Instant;
 
 use super::call::{Call, CallError};
 use super::leader_timer::LeaderTimer;
+use super::member_reports::MemberReports;
 use super::proposer::Proposer;
 use super::reader::Reader;
 use super::replica::Replica;
@@ -28,8 +27,6 @@ const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two reports that the group is available. The state takes a longer gap for an outage.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The time without a message after which a replica is reported as unreachable.
-const CONTACT_AGE_MAX: Duration = Duration::from_secs(10);
 /// IDs in one command, which must fit into a log entry.
 const COMMAND_BYTES: usize = 512 << 10;
 
@@ -49,7 +46,7 @@ impl FleetMonitor {
         let mut timer = LeaderTimer::new(self.replica.clone(), TICK);
         let mut schedule = EvaluationSchedule::default();
         let (mut leading, mut reported): (Option<u64>, Option<Instant>) = (None, None);
-        let mut led_since = Instant::now();
+        let mut member_reports = MemberReports::new(Instant::now());
         loop {
             timer.tick().await;
             let term = self.replica.group().status().term;
@@ -58,7 +55,8 @@ impl FleetMonitor {
                 if self.reader.read_linearizable(Instant::now() + ENTRY_TIMEOUT).await.is_err() {
                     continue;
                 }
-                (leading, reported, led_since) = (Some(term), None, Instant::now());
+                (leading, reported) = (Some(term), None);
+                member_reports = MemberReports::new(Instant::now());
             }
             let now = LogTime(self.clock.now().0);
             let state = self.reader.local();
@@ -70,41 +68,23 @@ impl FleetMonitor {
                 self.propose(Kind::ConfigureMonitoring(command)).await;
                 continue;
             }
+            let status = self.replica.group().status();
+            let members = member_reports.changed(status, monitoring.members(), Instant::now());
             let evaluated = tokio::task::spawn_blocking(move || {
                 let due = schedule.take_due(&state, term, now);
                 (schedule, due)
             });
             let clusters;
             (schedule, clusters) = evaluated.await.unwrap_or_default();
-            if clusters.is_empty() && reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL) {
+            let is_reported = reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL);
+            if clusters.is_empty() && members.is_empty() && is_reported {
                 continue;
             }
-            let members = self.changed_members(led_since);
             let command = EvaluateFleet { term, clusters, members };
             if self.propose(Kind::EvaluateFleet(command)).await {
                 reported = Some(Instant::now());
             }
         }
-    }
-
-    /// The replicas of the group, if they differ from the last report.
-    fn changed_members(&self, led_since: Instant) -> Vec<GroupMemberState> {
-        let status = self.replica.group().status();
-        let me = status.me;
-        let members = status.members.into_iter().map(|it| {
-            let silent = it.contact_age.unwrap_or_else(|| led_since.elapsed());
-            GroupMemberState {
-                unreachable: it.member.id != me && silent > CONTACT_AGE_MAX,
-                id: it.member.id.to_string(),
-                name: it.member.name,
-                votes: it.is_voter,
-            }
-        });
-        let mut members: Vec<_> = members.collect();
-        members.sort_by(|a, b| a.id.cmp(&b.id));
-        let is_known =
-            self.reader.with_local(|state| state.fleet().monitoring().members() == members);
-        if is_known { Vec::new() } else { members }
     }
 
     fn configuration(&self, state: &State) -> Option<ConfigureMonitoring> {

@@ -39,6 +39,10 @@ impl Proposer {
         Proposer { group }
     }
 
+    pub(super) fn group(&self) -> &Group<Machine> {
+        &self.group
+    }
+
     /// Proposes `kind` and waits for the reply until the call's deadline.
     ///
     /// # Errors

@@ -11,8 +11,12 @@ use super::machine::Machine;
 use crate::clock::Clock;
 use crate::state::State;
 
-/// The interval and the timeout for confirming that the local state is current.
+/// The interval, and the timeout in a local network, for confirming that the local state is current.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
+
+/// An observer serves reads from a state up to this age without a request for it: a few
+/// confirmations over a slow link.
+const OBSERVER_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -59,14 +63,22 @@ impl Reader {
         Reader { group, clock, confirmed: Arc::default(), max_staleness }
     }
 
-    /// Reads the state with the consistency that `call` requires.
+    /// Reads the state with the consistency that `call` requires. A replica with the role observer
+    /// is far from the leader: by default it uses its own state while that is recent.
     ///
     /// # Errors
     /// As [`Reader::read_linearizable`], or [`CallError::Stale`] when the local state is older than
     /// allowed.
     pub async fn read(&self, call: &Call) -> Result<StateRead, CallError> {
+        if call.consistency == ReadConsistency::Default && self.group.is_observer_only() {
+            let max_age = OBSERVER_AGE_MAX.min(self.max_staleness);
+            if let Some(age) = self.max_age().filter(|age| self.has_caught_up() && *age <= max_age)
+            {
+                return Ok(StateRead { state: self.local(), age: Some(age) });
+            }
+        }
         let max_age = match call.consistency {
-            ReadConsistency::Linearizable => {
+            ReadConsistency::Default | ReadConsistency::Linearizable => {
                 return Ok(StateRead { state: self.read_linearizable_for(call).await?, age: None });
             }
             ReadConsistency::MaxStaleness(max_age) => max_age.min(self.max_staleness),
@@ -153,7 +165,8 @@ impl Reader {
         loop {
             every.tick().await;
             // Without a quorum, the age of the state increases.
-            let _unconfirmed = self.read_linearizable(Instant::now() + CONFIRM_INTERVAL).await;
+            let timeout = CONFIRM_INTERVAL + 2 * self.group.round_trip();
+            let _unconfirmed = self.read_linearizable(Instant::now() + timeout).await;
         }
     }
 

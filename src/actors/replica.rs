@@ -94,6 +94,8 @@ pub struct ReplicaInfo {
     /// may only jump there after an operator has accepted it.
     pub unaccepted_clock_us: Option<u64>,
     pub feature_level: u32,
+    pub election_timeout: Duration,
+    pub heartbeat_interval: Duration,
 }
 
 /// The timeout for the leadership transfer at shutdown.
@@ -141,6 +143,8 @@ impl Replica {
             problems: self.problems(),
             unaccepted_clock_us: status.unaccepted_clock.map(|clock| clock.0),
             feature_level: local.view.level(),
+            election_timeout: status.election_timeout,
+            heartbeat_interval: status.heartbeat_interval,
             expiries: self.expiries().clone(),
             members: status.members,
         }

@@ -6,7 +6,7 @@ use tonic::{Request, Status};
 
 use super::caller::RequestTimeout;
 use super::concurrency::{ConcurrencyLimit, RequestPermit};
-use crate::actors::{Call, CallError, Reader, StateRead};
+use crate::actors::{Call, CallError, ReadConsistency, Reader, StateRead};
 use crate::clock::Clock;
 use crate::state::access::{self, AccessRule};
 use crate::state::auth::principal::Principal;
@@ -58,7 +58,12 @@ impl RequestAdmission {
     /// The state with the consistency that the caller requests, if it may call the RPC.
     pub(super) async fn requested_state(&self, call: &Call) -> Result<StateRead, Status> {
         let read = self.reader.read(call).await?;
-        self.authorize(&read.state, call)?;
-        Ok(read)
+        match self.authorize(&read.state, call) {
+            // The state of an observer may lack a token or role that the caller has just received.
+            Err(_) if read.age.is_some() && call.consistency == ReadConsistency::Default => {
+                Ok(StateRead { state: self.current_state(call).await?.0, age: None })
+            }
+            authorized => authorized.map(|_| read),
+        }
     }
 }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_cluster::group::{MembershipError, ProposeError};
-use muster_cluster::members::{JoinDigest, MembershipCommand, MembershipRejection};
+use muster_cluster::members::{
+    JoinDigest, LeaderPreference, MembershipCommand, MembershipRejection, Timeouts,
+};
 use muster_cluster::types::ReplicaId;
 use muster_proto::muster::log::v1::ServedCall;
 use muster_proto::muster::v1::membership_server;
@@ -68,8 +70,15 @@ fn changed_settings(request: &ConfigureMembershipRequest) -> String {
     let dead = request.dead_after_seconds.map(|seconds| format!("dead after {seconds} s"));
     let clock = request.accept_clock.map(|until| format!("clocks accepted up to {until}"));
     let secrets = request.reencrypt_secrets.then(|| "stored secrets re-encrypted".to_owned());
-    let changed = voters.into_iter().chain(dead).chain(clock).chain(secrets);
-    let changed: Vec<String> = changed.collect();
+    let preference = request.leader_preference.as_ref().map(|it| {
+        let regions: Vec<_> = it.regions.iter().take(REPLICA_NAMES_MAX).cloned().collect();
+        format!("preferred regions [{}] every {} s", regions.join(" "), it.interval_seconds)
+    });
+    let timeouts = request.timeouts.map(|it| {
+        format!("election timeout {} ms, heartbeat interval {} ms", it.election_ms, it.heartbeat_ms)
+    });
+    let changed = [voters, dead, clock, secrets, preference, timeouts];
+    let changed: Vec<String> = changed.into_iter().flatten().collect();
     format!("group: {}", changed.join(", "))
 }
 
@@ -184,10 +193,25 @@ impl membership_server::Membership for MembershipService {
         request: Request<ConfigureMembershipRequest>,
     ) -> Result<Response<MembershipResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        let request = *request.get_ref();
+        let request = request.into_inner();
         call.origin.set_action(changed_settings(&request));
         self.admission.current_state(&call).await?;
         let group = self.replica.group();
+        // First, so that invalid timeouts change nothing else.
+        if let Some(timeouts) = request.timeouts {
+            let timeouts = Timeouts {
+                election_us: timeouts.election_ms.saturating_mul(1000),
+                heartbeat_us: timeouts.heartbeat_ms.saturating_mul(1000),
+            };
+            let fixed = Some(timeouts).filter(|it| *it != Timeouts::default());
+            group.set_timeouts(fixed, call.deadline).await.map_err(membership_error)?;
+        }
+        if let Some(preference) = request.leader_preference {
+            let interval_us = preference.interval_seconds.saturating_mul(1_000_000);
+            let preference = LeaderPreference { regions: preference.regions, interval_us };
+            let changed = group.set_leader_preference(preference, call.deadline).await;
+            changed.map_err(membership_error)?;
+        }
         if let Some(voters) = request.voters {
             let changed = group.set_target_voters(voters, call.deadline).await;
             changed.map_err(membership_error)?;
@@ -237,9 +261,9 @@ fn rejection_code(rejection: &MembershipRejection) -> Code {
         MembershipRejection::TokenUnknown
         | MembershipRejection::TokenExpired
         | MembershipRejection::TokenUsed => Code::PermissionDenied,
-        MembershipRejection::InvalidText(_) | MembershipRejection::InvalidIds => {
-            Code::InvalidArgument
-        }
+        MembershipRejection::InvalidText(_)
+        | MembershipRejection::InvalidIds
+        | MembershipRejection::InvalidTimeouts => Code::InvalidArgument,
         MembershipRejection::TooMany { .. } => Code::ResourceExhausted,
         MembershipRejection::Removed(_)
         | MembershipRejection::IdTaken(_)
@@ -249,6 +273,7 @@ fn rejection_code(rejection: &MembershipRejection) -> Code {
         | MembershipRejection::AlreadyVoter(_)
         | MembershipRejection::ReplacesVoter { .. }
         | MembershipRejection::NotVoter(_)
+        | MembershipRejection::ObserverOnly(_)
         | MembershipRejection::EvenVoters(_)
         | MembershipRejection::LastVoter
         | MembershipRejection::BelowQuorum { .. }

@@ -7,9 +7,9 @@ use muster_cluster::snapshot::SnapshotMeta;
 use muster_cluster::types::ReplicaId;
 use muster_proto::muster::v1::replica_server;
 use muster_proto::muster::v1::{
-    Disk, Expiry, GroupStatus, GroupStatusRequest, MemberStatus, ReencryptedSecrets, ReplicaStatus,
-    Report, Role, SaveSnapshotRequest, SaveSnapshotResponse, SecretLeft, SnapshotChunk,
-    StatusRequest, TransferLeaderRequest, TransferLeaderResponse,
+    Disk, Expiry, GroupStatus, GroupStatusRequest, LeaderPreference, MemberStatus, RaftTimeouts,
+    ReencryptedSecrets, ReplicaStatus, Report, Role, SaveSnapshotRequest, SaveSnapshotResponse,
+    SecretLeft, SnapshotChunk, StatusRequest, TransferLeaderRequest, TransferLeaderResponse,
 };
 use prost::Message as _;
 use std::path::PathBuf;
@@ -88,7 +88,9 @@ impl ReplicaService {
                 name: it.member.name.clone(),
                 peer_address: it.member.address.clone(),
                 voter: it.is_voter,
-                zone: it.zone.clone(),
+                region: it.placement.region.clone(),
+                zone: it.placement.zone.clone(),
+                observer_only: it.placement.is_observer_only,
                 status,
                 silence,
             }
@@ -106,6 +108,11 @@ impl ReplicaService {
             change_id: status.change.unwrap_or_default(),
             change_half_done: status.is_partly_applied || status.is_joint,
             dead_after_seconds: record.dead_after_us.map_or(0, |micros| micros / 1_000_000),
+            leader_preference: Some(LeaderPreference {
+                regions: record.leader_preference.regions.clone(),
+                interval_seconds: record.leader_preference.interval_us / 1_000_000,
+            }),
+            fixed_timeouts: record.fixed_timeouts.is_some(),
         }
     }
 
@@ -228,6 +235,10 @@ fn replica_status(info: ReplicaInfo) -> ReplicaStatus {
         unready: info.problems.iter().any(|problem| problem.is_unready()),
         problems: info.problems.iter().map(ToString::to_string).collect(),
         feature_level: info.feature_level,
+        timeouts: Some(RaftTimeouts {
+            election_ms: millis(info.election_timeout),
+            heartbeat_ms: millis(info.heartbeat_interval),
+        }),
         held_clock: info.unaccepted_clock_us.and_then(|clock| LogTime(clock).to_proto()),
         expiries: info.expiries.into_iter().map(expiry).collect(),
         members: info.members.into_iter().map(member).collect(),
@@ -357,6 +368,7 @@ fn member(it: GroupMemberStatus) -> MemberStatus {
         last_contact_ms: it.contact_age.map(millis),
         voter: it.is_voter,
         waits: it.promotion_blocker.map(|blocker| blocker.to_string()).unwrap_or_default(),
+        round_trip_us: it.round_trip.and_then(|time| u64::try_from(time.as_micros()).ok()),
     }
 }
 

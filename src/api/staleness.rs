@@ -13,8 +13,12 @@ const KEY: &str = "staleness";
 
 /// The freshness that the caller requests.
 pub(super) fn requested_freshness(metadata: &MetadataMap) -> Result<ReadConsistency, Status> {
-    let Some(value) = metadata.get(KEY) else { return Ok(ReadConsistency::Linearizable) };
-    value.to_str().ok().and_then(duration).map(ReadConsistency::MaxStaleness).ok_or_else(|| {
+    let Some(value) = metadata.get(KEY) else { return Ok(ReadConsistency::Default) };
+    let consistency = |max_age| match max_age {
+        Duration::ZERO => ReadConsistency::Linearizable,
+        _ => ReadConsistency::MaxStaleness(max_age),
+    };
+    value.to_str().ok().and_then(duration).map(consistency).ok_or_else(|| {
         Status::invalid_argument(format!(
             "{KEY} must be a whole number and a unit, such as 500ms, 10s, 5m or 1h"
         ))
@@ -74,10 +78,8 @@ mod tests {
             assert_eq!(of(wrong), None, "{wrong}");
         }
         assert_eq!(of("18446744073709551615h"), None);
-        assert_eq!(
-            requested_freshness(&MetadataMap::new()).unwrap(),
-            ReadConsistency::Linearizable
-        );
+        assert_eq!(of("0s"), Some(ReadConsistency::Linearizable));
+        assert_eq!(requested_freshness(&MetadataMap::new()).unwrap(), ReadConsistency::Default);
     }
 
     #[test]

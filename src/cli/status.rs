@@ -17,6 +17,7 @@ use super::relative_time::milliseconds_between;
 use super::remote::{Format, Remote, request_failure};
 use super::replica::fetch_group;
 use super::replica::health::{Health, HealthReport, evaluate, license_seconds_left};
+use super::replica::layout::Layout;
 use super::table::{format_duration, properties};
 use crate::clock::{self, Clock as _, SystemClock};
 
@@ -87,6 +88,7 @@ fn format_status(
 ) -> String {
     let mut text = properties(&[
         ("group", group_text(group, health)),
+        ("survives", Layout::of(group).text()),
         ("license", license_text(license_seconds_left)),
         ("clusters", fleet.map_or_else(|| "unknown".to_owned(), fleet_text)),
     ]);
@@ -229,6 +231,7 @@ fn status_json(
         "voters": health.voters,
         "responding": health.responding,
         "can_lose": health.tolerated_failures(),
+        "survives": Layout::of(group).to_json(),
         "license_seconds_left": license_seconds_left,
         "clusters": fleet,
     })

@@ -116,11 +116,25 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         "Other replicas connect to this address, if it differs from the one in peer-listen.",
     ),
     single(
+        "region",
+        "NAME",
+        "",
+        "The replica runs in this region, such as eu. The name has the syntax of a Kubernetes label \
+         value, and is the same as for the clusters of the region.",
+    ),
+    single(
         "zone",
         "NAME",
         "",
-        "The replica runs in this failure domain, such as an availability zone. Replicas in the \
-         same zone are expected to fail together.",
+        "The replica runs in this failure domain of its region, such as an availability zone. \
+         Replicas in the same zone are expected to fail together.",
+    ),
+    single(
+        "role",
+        "voter|observer",
+        "voter",
+        "A replica that joins as an observer is never promoted, and serves reads of the license \
+         and the fleet from its own state.",
     ),
     single(
         "join",
@@ -282,7 +296,7 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         "COUNT",
         "10",
         "A follower starts an election after at least this many ticks without a leader. It must be \
-         at least three times heartbeat-ticks.",
+         at least three times heartbeat-ticks. A group with long round trips uses longer timeouts.",
     ),
     single(
         "heartbeat-ticks",
@@ -294,7 +308,8 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         "snapshot-entries",
         "COUNT",
         "10000",
-        "The replica writes a snapshot after this many log entries.",
+        "The replica writes a snapshot after this many log entries. A large state waits until the \
+         log has grown by half of the last snapshot's size.",
     ),
     single(
         "snapshot-bytes",

@@ -2,6 +2,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use muster_cluster::members::Placement;
 use muster_proto::identity_v2::{IdentityServerConfig, IdpConnector, OidcClient};
 
 use super::auth_config::AuthConfig;
@@ -29,7 +30,7 @@ pub struct Config {
     /// Includes this replica. Empty for a single replica and for one that joins a group.
     pub initial_cluster: Vec<InitialMember>,
     pub peer_address: Option<String>,
-    pub zone: String,
+    pub placement: Placement,
     pub join: Option<JoinOptions>,
     pub promote_after: Duration,
     pub replace_after: Duration,

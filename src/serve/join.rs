@@ -86,7 +86,7 @@ async fn send_join_request(
         token: join.token.expose().to_owned(),
         name: config.name.clone(),
         peer_address: startup::peer_address(config),
-        zone: config.zone.clone(),
+        zone: config.placement.zone.clone(),
     });
     request.set_timeout(ATTEMPT_TIMEOUT);
     Ok(MembershipClient::new(channel).join(request).await?.into_inner())

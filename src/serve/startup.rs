@@ -331,6 +331,7 @@ pub(super) async fn start_group(
             election_ticks: config.timers.election_ticks,
             heartbeat_ticks: config.timers.heartbeat_ticks,
         },
+        placement: config.placement.clone(),
         snapshot: snapshot_policy(config),
         membership_timers: membership_timers(config),
         seed: entropy::seed(&SystemEntropy),

@@ -224,6 +224,13 @@ fn describe_peers() {
         "Connections to the peer port that were closed after invalid data"
     );
     describe_counter!("muster_peer_sent_bytes_total", "Bytes sent to peers, by lane");
+    describe_counter!("muster_peer_traffic_bytes_total", "Bytes of messages sent to each peer");
+    describe_counter!(
+        "muster_peer_uncompressed_bytes_total",
+        "Bytes of messages to each peer before compression"
+    );
+    describe_gauge!("muster_peer_round_trip_seconds", "Round-trip time to each peer");
+    describe_gauge!("muster_raft_election_timeout_seconds", "The election timeout in use");
     describe_counter!(
         "muster_peer_queue_full_total",
         "Messages not sent because the peer is too slow, by lane"

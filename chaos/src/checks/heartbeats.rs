@@ -1,15 +1,36 @@
 //! BEA-1: a heartbeat that is not known to be committed is neither acknowledged nor rejected with
-//! the error that deactivates a cluster.
+//! the error that deactivates a cluster. BEA-2: a replica does not give that error from its own
+//! state.
 
 use bytes::Bytes;
-use muster::actors::{CallError, heartbeat_results};
+use muster::actors::{CallError, check_heartbeat_locally, heartbeat_results};
+use muster::state::State;
 use muster_proto::muster::log::v1::{
-    BeatOutcome, Command, RejectionKind, Reply, command::Kind, reply,
+    BeatOutcome, Command, RecordHeartbeats, RejectionKind, Reply, command::Kind, reply,
 };
 use prost::Message as _;
 
 use super::{Violation, require};
 use crate::load::clients::OperationKind;
+
+fn heartbeats_in(command: &Bytes) -> Option<RecordHeartbeats> {
+    match Command::decode(command.clone()).ok()?.kind? {
+        Kind::RecordHeartbeats(beats) => Some(beats),
+        _ => None,
+    }
+}
+
+/// Checks what production would reject before the heartbeats in `command` are proposed.
+pub(crate) fn check_local_rejections(command: &Bytes, local: &State) -> Result<(), Violation> {
+    for beat in heartbeats_in(command).unwrap_or_default().beats {
+        let is_fatal = matches!(
+            check_heartbeat_locally(&beat, local),
+            Err(CallError::Rejected(no)) if no.kind() == RejectionKind::IdOrSecretInvalid
+        );
+        require(!is_fatal, "BEA-2", || format!("{} is rejected from a local state", beat.id))?;
+    }
+    Ok(())
+}
 
 /// Checks the responses that production would send for the heartbeats in `operation`.
 pub(crate) fn check_heartbeat_responses(
@@ -17,8 +38,7 @@ pub(crate) fn check_heartbeat_responses(
     outcome: Result<&Bytes, CallError>,
 ) -> Result<(), Violation> {
     let OperationKind::Write(command) = operation else { return Ok(()) };
-    let kind = Command::decode(command.clone()).ok().and_then(|command| command.kind);
-    let Some(Kind::RecordHeartbeats(beats)) = kind else { return Ok(()) };
+    let Some(beats) = heartbeats_in(command) else { return Ok(()) };
     let decoded = outcome.map(|reply| Reply::decode(reply.clone()).ok().and_then(|it| it.kind));
     let logged = match &decoded {
         Ok(Some(reply::Kind::HeartbeatsRecorded(recorded))) => recorded.outcomes.clone(),

@@ -5,6 +5,7 @@
 
 use muster_cluster::core::Input;
 use muster_cluster::stall::FULL_DISK_TIMEOUT;
+use muster_cluster::types::Timestamp;
 
 use crate::checks::{Violation, require};
 use crate::simulation::event_queue::{MILLIS, Micros, SECONDS};
@@ -37,13 +38,16 @@ impl Simulation {
             self.break_minority();
         }
         self.check_service()?;
+        self.await_preferred_leader(self.election_time(1))?;
         self.check_stable_term()?;
         self.check_equal_states()
     }
 
     /// The time for `count` elections, with a margin for split votes.
     fn election_time(&self, count: u64) -> Micros {
-        2 * u64::from(ELECTION_TICKS) * self.plan.tick * count
+        let processes = self.replicas.iter().filter_map(|replica| replica.process.as_ref());
+        let ticks = processes.map(|process| process.core.status().timeouts.election);
+        2 * u64::from(ticks.fold(ELECTION_TICKS, u32::max)) * self.plan.tick * count
     }
 
     fn end_all_faults(&mut self) -> Result<(), Violation> {
@@ -186,13 +190,18 @@ impl Simulation {
         terms.max().unwrap_or(0)
     }
 
+    fn last_leader_move(&self) -> Option<Timestamp> {
+        self.checks.members.newest_record().map(|record| record.last_leader_move)
+    }
+
     fn check_stable_term(&mut self) -> Result<(), Violation> {
         // The term may still change until a broken leader is replaced.
         self.run_until(self.now() + self.election_time(3))?;
-        let before = self.highest_term();
+        let (before, moved_before) = (self.highest_term(), self.last_leader_move());
         self.run_until(self.now() + self.election_time(5))?;
         let after = self.highest_term();
-        require(after <= before + 1, "LIV-2", || {
+        let moves = u64::from(self.last_leader_move() != moved_before);
+        require(after <= before + 1 + moves, "LIV-2", || {
             format!("the term increased from {before} to {after} without a fault")
         })
     }

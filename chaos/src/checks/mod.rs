@@ -15,6 +15,7 @@ pub(crate) mod membership;
 pub(crate) mod monotonicity;
 pub(crate) mod oracle;
 pub(crate) mod peer_messages;
+pub(crate) mod placement;
 mod reference_model;
 pub(crate) mod state_equality;
 pub(crate) mod visible_state;

@@ -5,11 +5,12 @@ use bytes::Bytes;
 use muster::actors::{CallError, NotDone};
 use muster_cluster::core::Input;
 use muster_cluster::group::{MayBeDone, NotDone as GroupNotDone, ProposeError};
+use muster_cluster::state_machine::StateMachine as _;
 use muster_cluster::types::RequestId;
 
 use crate::checks::Violation;
 use crate::checks::growth::is_proposed_as_growing;
-use crate::checks::heartbeats::check_heartbeat_responses;
+use crate::checks::heartbeats::{check_heartbeat_responses, check_local_rejections};
 use crate::load::commands;
 use crate::load::enterprise_cycle;
 use crate::simulation::event_queue::MILLIS;
@@ -138,6 +139,7 @@ impl Simulation {
             }
             OperationKind::Write(command) => {
                 let grows = is_proposed_as_growing(&command)?;
+                check_local_rejections(&command, &process.machine.machine().view())?;
                 let first = process.new_proposals.is_empty();
                 let whose = (replica_id(node), replica.incarnation);
                 let Some(request) = process.add_proposal(id, whose, command, grows) else {

@@ -5,14 +5,16 @@ use std::time::{Duration, Instant};
 use crate::runner::seeds::run_plan;
 use crate::simulation::event_queue::SECONDS;
 use crate::simulation::plan::Plan;
+use crate::simulation::regions::RegionPlan;
 
 type Simplify = fn(&mut Plan);
 
 /// Each removes or reduces one part of a plan.
-const SIMPLIFICATIONS: [Simplify; 31] = [
+const SIMPLIFICATIONS: [Simplify; 32] = [
     |plan| plan.fault_duration = plan.fault_duration / 2 / SECONDS * SECONDS,
     |plan| plan.fault_duration = plan.fault_duration * 3 / 4,
     |plan| plan.membership.interval = None,
+    |plan| plan.regions = RegionPlan::default(),
     |plan| plan.faults.partition = None,
     |plan| plan.faults.one_way = None,
     |plan| plan.faults.isolate = None,

@@ -77,8 +77,8 @@ impl Simulation {
 
     pub(super) fn send(&mut self, from: NodeIndex, to: NodeIndex, lane: usize, payload: Bytes) {
         self.samples.add_message(&payload);
-        let now: Micros = self.now();
-        match self.network.send(now, from, to, lane, payload) {
+        let departure: Micros = self.now() + self.plan.regions.delay(from, to);
+        match self.network.send(departure, from, to, lane, payload) {
             SendResult::Arrives(at, parcel) => {
                 self.events.schedule_at(at, Event::MessageDue(parcel));
             }

@@ -202,7 +202,7 @@ impl Simulation {
         self.print_trace(|| format!("{node} {leadership:?}"));
         let Some(replica) = self.replicas.get_mut(node) else { return Ok(()) };
         let Some(process) = &mut replica.process else { return Ok(()) };
-        process.leadership = leadership;
+        (process.leadership, process.leadership_since) = (leadership, self.events.now());
         if leadership.role == muster_cluster::core::RaftRole::Leader {
             let agreement = &self.checks.agreement;
             self.checks.election.check_leader(

@@ -58,6 +58,8 @@ impl Simulation {
             seed,
             election_ticks: ELECTION_TICKS,
             heartbeat_ticks: 2,
+            probe_ticks: if self.plan.regions.is_enabled() { ELECTION_TICKS } else { 0 },
+            placement: self.plan.regions.placement(node),
             snapshot: policy,
             membership_policy: self.plan.membership.policy(self.plan.tick),
         };
@@ -278,6 +280,7 @@ fn create_process(
         machine,
         applied,
         leadership: Leadership::default(),
+        leadership_since: 0,
         core_log: memory,
         writer_jobs: VecDeque::new(),
         jobs_in_write: 0,

@@ -56,7 +56,7 @@ impl MembershipPlan {
     }
 
     /// All durations are much shorter than in production.
-    pub(super) fn policy(&self, tick: Micros) -> MembershipPolicy {
+    pub(crate) fn policy(&self, tick: Micros) -> MembershipPolicy {
         MembershipPolicy {
             max_lag_entries: self.lag_entries,
             max_lag_us: SECONDS,
@@ -195,7 +195,11 @@ impl Simulation {
         }
     }
 
-    fn propose_membership_command(&mut self, node: NodeIndex, command: MembershipCommand) {
+    pub(super) fn propose_membership_command(
+        &mut self,
+        node: NodeIndex,
+        command: MembershipCommand,
+    ) {
         let Some(replica) = self.replicas.get_mut(node) else { return };
         let incarnation = replica.incarnation;
         let Some(process) = &mut replica.process else { return };
@@ -242,6 +246,7 @@ impl Simulation {
         let disk = |node: NodeIndex| replicas.get(node).map(|replica| replica.log_model.durable());
         let lag = self.plan.membership.lag_entries;
         self.checks.members.check_change(node, record, conf, lag, disk)?;
+        self.check_placement(node, record, conf)?;
         self.print_trace(|| format!("{node} has membership {} with {conf:?}", record.revision));
         for newcomer in record.members.keys().map(|id| node_of(*id)) {
             if newcomer < self.replicas.len() && self.machines.joined.insert(newcomer) {
@@ -286,7 +291,7 @@ impl Simulation {
         mine.members.contains_key(&replica_id(from)) || theirs.revision > mine.revision
     }
 
-    fn record_of(&self, node: NodeIndex) -> Option<&GroupRecord> {
+    pub(super) fn record_of(&self, node: NodeIndex) -> Option<&GroupRecord> {
         let process = self.replicas.get(node)?.process.as_ref()?;
         Some(process.core.record())
     }

@@ -16,6 +16,7 @@ mod log_writer;
 mod membership;
 pub(crate) mod network;
 pub(crate) mod plan;
+pub(crate) mod regions;
 pub(crate) mod replica;
 pub(crate) mod simulator;
 mod snapshot_folder;

@@ -6,6 +6,7 @@ use crate::random::SeededRng;
 use crate::simulation::event_queue::{MILLIS, Micros, SECONDS};
 use crate::simulation::membership::MembershipPlan;
 use crate::simulation::network::NetworkPlan;
+use crate::simulation::regions::RegionPlan;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
@@ -24,6 +25,7 @@ pub(crate) struct Plan {
     pub(crate) faults: FaultPlan,
     pub(crate) clocks: ClockPlan,
     pub(crate) membership: MembershipPlan,
+    pub(crate) regions: RegionPlan,
 }
 
 #[derive(Clone, Debug)]
@@ -186,6 +188,7 @@ impl Plan {
                 drift_max: disks.pick(&[0, 0, 10_000, 50_000]).unwrap_or(0),
             },
             membership: MembershipPlan::from_seed(seed),
+            regions: RegionPlan::from_seed(seed, replicas, tick),
         }
     }
 }

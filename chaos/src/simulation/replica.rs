@@ -126,8 +126,10 @@ pub(crate) struct Process {
     pub(crate) machine: ReplicatedState<Machine>,
     pub(crate) applied: u64,
     pub(crate) leadership: Leadership,
+    /// The time of its last change.
+    pub(crate) leadership_since: Micros,
     /// The log in the core's memory.
-    pub(super) core_log: LogModel,
+    pub(crate) core_log: LogModel,
     pub(crate) writer_jobs: VecDeque<LogWriterJob>,
     /// Length of the prefix of `writer_jobs` that the current write covers.
     pub(crate) jobs_in_write: usize,

@@ -6,6 +6,7 @@ use crate::checks::agreement::Agreement;
 use crate::checks::election::Election;
 use crate::checks::membership::MembershipChecks;
 use crate::checks::oracle::Oracle;
+use crate::checks::placement::PlacementChecks;
 use crate::checks::state_equality::StateEquality;
 use crate::checks::votes::Votes;
 use crate::checks::{Violation, require};
@@ -16,7 +17,7 @@ use crate::load::recorder::HistoryRecorder;
 use crate::random::SeededRng;
 use crate::runner::seeds::Statistics;
 use crate::simulation::clocks::to_signed;
-use crate::simulation::event_queue::{EventQueue, MILLIS, Micros};
+use crate::simulation::event_queue::{EventQueue, MILLIS, Micros, SECONDS};
 use crate::simulation::membership::Machines;
 use crate::simulation::network::{Network, NetworkMessage, NodeIndex};
 use crate::simulation::plan::Plan;
@@ -43,6 +44,7 @@ pub(crate) enum Event {
     /// A copy of a disk is checked (DUR-2).
     CheckDiskCopy,
     ChangeMembership,
+    ConfigureRegions,
 }
 
 #[derive(Debug)]
@@ -86,6 +88,7 @@ pub(crate) struct RandomStreams {
     pub(crate) members: SeededRng,
     pub(crate) disk_faults: SeededRng,
     pub(crate) files: SeededRng,
+    pub(super) regions: SeededRng,
 }
 
 impl RandomStreams {
@@ -103,6 +106,7 @@ impl RandomStreams {
             members: stream("members"),
             disk_faults: stream("trouble"),
             files: stream("files"),
+            regions: stream("regions"),
         }
     }
 }
@@ -114,6 +118,7 @@ pub(crate) struct Checks {
     pub(crate) agreement: Agreement,
     pub(crate) state_equality: StateEquality,
     pub(crate) members: MembershipChecks,
+    pub(crate) placement: PlacementChecks,
 }
 
 impl Checks {
@@ -124,6 +129,7 @@ impl Checks {
             agreement: Agreement::default(),
             state_equality: StateEquality::default(),
             members: MembershipChecks::new(founders),
+            placement: PlacementChecks::default(),
         }
     }
 }
@@ -216,6 +222,9 @@ impl Simulation {
         }
         self.schedule_faults();
         self.schedule_membership_change();
+        if self.plan.regions.is_enabled() {
+            self.events.schedule_after(SECONDS, Event::ConfigureRegions);
+        }
         self.events.schedule_after(self.plan.tick, Event::CheckDiskCopy);
         self.run_until(self.plan.fault_duration)?;
         self.check_liveness()
@@ -259,6 +268,10 @@ impl Simulation {
             Event::StartFault(strike) => self.start_fault(strike),
             Event::EndFault(undo) => self.end_fault(undo),
             Event::CheckDiskCopy => self.check_disk_copy(),
+            Event::ConfigureRegions => {
+                self.configure_regions();
+                Ok(())
+            }
             Event::ChangeMembership => {
                 self.change_membership();
                 Ok(())

@@ -117,6 +117,13 @@ mutants! {
     RequestForgotten,
     /// Snapshots do not contain the previous secret, which stays valid after a rotation.
     PreviousForgotten,
+    // Regions.
+    /// Leadership moves to a preferred region before the interval since the last move has passed.
+    MoveIntervalIgnored,
+    /// Leadership moves to a preferred region right after a voter was lost or has returned.
+    MoveWhileDisturbed,
+    /// A replica rejects a heartbeat of a cluster that its local state does not have.
+    RejectFromLocalState,
     // The queues in front of the log.
     /// A heartbeat is acknowledged before it is committed.
     BeatAckedEarly,

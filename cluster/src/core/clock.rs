@@ -192,6 +192,16 @@ impl GroupClock {
             .is_some_and(|(agreed, shown)| agreed.abs_diff(shown) <= MAX_CLOCK_OFFSET)
     }
 
+    /// Whether a member's clock is correct, or no majority says otherwise.
+    pub(super) fn may_clock_be_correct(
+        &self,
+        member: ReplicaId,
+        facts: ClockContext<'_>,
+        now: ClockReading,
+    ) -> bool {
+        self.majority_time(facts, now).is_none() || self.is_clock_correct(member, facts, now)
+    }
+
     /// The time that a majority of the voters agrees on, not counting this replica.
     fn majority_time(&self, facts: ClockContext<'_>, now: ClockReading) -> Option<u64> {
         let others = facts.voters.iter().filter(|id| **id != facts.me);

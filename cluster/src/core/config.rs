@@ -1,3 +1,4 @@
+use crate::members::Placement;
 use crate::types::{GroupId, GroupMember, ReplicaId};
 
 /// Settings of one core. Durations are in ticks.
@@ -12,9 +13,13 @@ pub struct CoreConfig {
     pub state_format: u32,
     /// Seeds the election timeouts. Cores with equal seed, id and inputs behave identically.
     pub seed: u64,
-    /// Minimum election timeout; the random timeout is up to twice as long.
+    /// Minimum election timeout; the random timeout is up to twice as long. The group record may
+    /// replace it, and the heartbeat interval.
     pub election_ticks: u32,
     pub heartbeat_ticks: u32,
+    /// The interval of measuring round-trip times; 0 for never.
+    pub probe_ticks: u32,
+    pub placement: Placement,
     pub snapshot: SnapshotPolicy,
     pub membership_policy: MembershipPolicy,
 }
@@ -34,7 +39,8 @@ pub struct MembershipPolicy {
     pub replace_after_ticks: u64,
     /// A new leader removes no member automatically for this long.
     pub new_leader_grace_ticks: u64,
-    /// No leader removes a member automatically for this long after any member reconnected.
+    /// No leader removes a member automatically for this long after any member reconnected, nor
+    /// moves leadership to a preferred region after a disturbance.
     pub reconnect_grace_ticks: u64,
     pub tick_us: u64,
     /// Minimum interval between two automatic removals of dead voters, in microseconds of log time.
@@ -58,6 +64,7 @@ impl Default for MembershipPolicy {
 
 #[derive(Clone, Copy, Debug)]
 pub struct SnapshotPolicy {
+    /// Large snapshots wait longer: until the log has grown by half of their size.
     pub every_entries: u64,
     pub every_bytes: u64,
     /// Keep at most this many entries that a snapshot contains, for slow followers.

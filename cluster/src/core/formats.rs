@@ -24,9 +24,7 @@ impl Core {
     /// may run the previous release. A silent observer does not delay the upgrade.
     pub(super) fn format_upgrade(&self) -> Option<MembershipCommand> {
         let conf = &self.membership.conf;
-        if !conf.learners.is_empty()
-            && self.ticks_as_leader() <= u64::from(self.config.election_ticks)
-        {
+        if !conf.learners.is_empty() && self.ticks_as_leader() <= self.election_ticks() {
             return None;
         }
         let said = |id| {

@@ -1,5 +1,6 @@
 use bytes::Bytes;
 
+use super::message::{Kind, PeerMessage};
 use crate::{
     disk::DiskHealth,
     log::{EntryId, LogBatch, LogEntry},
@@ -69,6 +70,8 @@ pub enum Input {
     SnapshotSaved(SnapshotMeta),
     /// The snapshot could not be saved, or nothing was applied yet.
     SnapshotFailed,
+    /// The size of the newest snapshot in bytes.
+    SnapshotSize(u64),
     /// A chunk was stored: request the next one.
     ChunkStored {
         /// The sender of the snapshot.
@@ -201,6 +204,13 @@ pub enum Output {
     },
     /// The group removed this replica. The core ignores all further inputs; the data is kept.
     Removed,
+}
+
+impl Output {
+    /// Sends a small, urgent message.
+    pub(super) fn control(to: ReplicaId, kind: Kind) -> Self {
+        Self::Send { to, lane: Lane::Control, payload: PeerMessage::payload(kind) }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -5,11 +5,10 @@ use raft::StateRole;
 use super::{
     Core, Output,
     clock::ClockContext,
-    message::{Kind, LogTimeUpdate, MemberHealthReport, PeerMessage},
+    message::{Kind, LogTimeUpdate, MemberHealthReport},
 };
 use crate::{
     disk::DiskHealth,
-    net::Lane,
     types::{ReplicaId, Timestamp},
 };
 
@@ -36,13 +35,12 @@ impl Core {
             newest_timestamp: self.proposals.newest_timestamp(),
             accepted_until: self.membership.record.accepted_clock_until,
             had_time_to_report: voters.len() == 1
-                || self.ticks_as_leader()
-                    > u64::from(self.config.heartbeat_ticks) * CLOCK_REPORT_HEARTBEATS,
+                || self.ticks_as_leader() > self.heartbeat_ticks() * CLOCK_REPORT_HEARTBEATS,
         }
     }
 
     pub(super) fn send_log_time(&self, now: Timestamp, out: &mut Vec<Output>) {
-        let due = self.ticks.is_multiple_of(u64::from(self.config.heartbeat_ticks.max(1)));
+        let due = self.ticks.is_multiple_of(self.heartbeat_ticks());
         if self.node.raft.state != StateRole::Leader || !due || !self.clock.is_known() {
             return;
         }
@@ -57,8 +55,7 @@ impl Core {
                 ticks_since_contact: self.ticks_since_contact(to),
                 missing_entries: behind,
             };
-            let payload = PeerMessage::payload(Kind::LogTime(time));
-            Output::Send { to, lane: Lane::Control, payload }
+            Output::control(to, Kind::LogTime(time))
         }));
     }
 
@@ -72,11 +69,17 @@ impl Core {
             (told.ticks_since_contact.unwrap_or(0), told.missing_entries);
     }
 
+    /// Whether a voter would keep leadership with its clock.
+    pub(super) fn would_keep_leadership(&self, id: ReplicaId) -> bool {
+        let voters: Vec<ReplicaId> = self.membership.conf.voters.iter().copied().collect();
+        self.clock.may_clock_be_correct(id, self.clock_context(&voters), self.now)
+    }
+
     /// Transfers leadership if this machine's clock is wrong and another voter's is correct.
     pub(super) fn transfer_from_wrong_clock(&mut self) -> bool {
         let voters: Vec<ReplicaId> = self.membership.conf.voters.iter().copied().collect();
         let facts = self.clock_context(&voters);
-        let is_stable = self.ticks_as_leader() > u64::from(self.config.election_ticks);
+        let is_stable = self.ticks_as_leader() > self.election_ticks();
         if !is_stable
             || self.node.raft.lead_transferee.is_some()
             || !self.clock.is_own_clock_wrong(facts, self.now)

@@ -14,11 +14,15 @@ use raft::{
     eraftpb::{Entry, EntryType, Message, MessageType},
 };
 
-use super::{Core, message::MemberHealthReport, promotion::NotReady, raft_conf};
+use super::{
+    Core, message::MemberHealthReport, placement::PlacementController, promotion::NotReady,
+    raft_conf,
+};
 use crate::{
     client_sessions::{self, Envelope},
     members::{
-        Conf, ConfChange, MemberRole, MembershipCommand, MembershipRejection, MembershipRequest,
+        Conf, ConfChange, MemberRecord, MemberRole, MembershipCommand, MembershipRejection,
+        MembershipRequest,
     },
     types::{ReplicaId, RequestId, Timestamp},
 };
@@ -43,6 +47,7 @@ pub(super) struct MembershipController {
     /// The last upgrade may still be pending before this tick.
     next_upgrade_tick: u64,
     reconnected_at: BTreeMap<ReplicaId, u64>,
+    pub(super) placement: PlacementController,
 }
 
 impl MembershipController {
@@ -84,6 +89,7 @@ impl Core {
             };
         }
         self.update_observers(now);
+        self.observe_voters(now);
         if !self.clock.is_known() || self.transfer_from_wrong_clock() {
             return;
         }
@@ -98,14 +104,16 @@ impl Core {
             // Until it is applied no observer may be promoted whose release does not support the
             // new formats.
             if self.ticks >= self.controller.next_upgrade_tick {
-                self.controller.next_upgrade_tick =
-                    self.ticks + u64::from(self.config.election_ticks);
+                self.controller.next_upgrade_tick = self.ticks + self.election_ticks();
                 self.propose_command(command, now);
             }
             return;
         }
         if now.0 >= self.proposals.newest_timestamp().0.saturating_add(TIMESTAMP_INTERVAL_US) {
             self.propose_timestamp(now);
+        }
+        if self.run_placement_controller(now) {
+            return;
         }
         match self.membership.record.next_conf_change(&self.membership.conf) {
             Some(step) => self.advance_change(&step, now),
@@ -156,8 +164,7 @@ impl Core {
     }
 
     pub(super) fn is_in_contact(&self, id: ReplicaId) -> bool {
-        self.ticks_since_contact(id)
-            .is_some_and(|ticks| ticks <= u64::from(self.config.election_ticks))
+        self.ticks_since_contact(id).is_some_and(|ticks| ticks <= self.election_ticks())
     }
 
     fn update_observers(&mut self, now: Timestamp) {
@@ -201,12 +208,15 @@ impl Core {
         }
         if let Some(rejection) = self.below_quorum(&after).filter(|_| !force) {
             // A new leader may not have received messages of all members yet.
-            if self.ticks_as_leader() > u64::from(self.config.election_ticks) * 2 {
+            if self.ticks_as_leader() > self.election_ticks() * 2 {
                 self.propose_cancellation(id, rejection, now);
             }
             return;
         }
         let rejection = step.promoted().iter().find_map(|new| {
+            if let Err(rejection) = self.membership.record.check_may_vote(*new) {
+                return Some(rejection);
+            }
             let unfit = self.readiness_problem(*new, now)?;
             Some(unfit.rejection(*new))
         });
@@ -261,10 +271,13 @@ impl Core {
             let old = record.replaces.filter(is_gone)?;
             let role =
                 members.get(&old).filter(|_| self.ready_observers().any(|fit| fit == new))?.role;
-            Some(match role {
-                MemberRole::Observer => MembershipCommand::Remove { ids: vec![old], force: false },
-                MemberRole::Voter => MembershipCommand::Replace { old, new, force: false },
-            })
+            match role {
+                MemberRole::Observer => {
+                    Some(MembershipCommand::Remove { ids: vec![old], force: false })
+                }
+                MemberRole::Voter if record.placement.is_observer_only => None,
+                MemberRole::Voter => Some(MembershipCommand::Replace { old, new, force: false }),
+            }
         })
     }
 
@@ -281,7 +294,9 @@ impl Core {
     pub(super) fn promotable(&self) -> impl Iterator<Item = ReplicaId> {
         let members = &self.membership.record.members;
         self.ready_observers().filter(|id| {
-            members.get(id).is_some_and(|record| !record.is_standby && record.replaces.is_none())
+            members
+                .get(id)
+                .is_some_and(|record| record.is_promotable() && record.replaces.is_none())
         })
     }
 
@@ -302,9 +317,9 @@ impl Core {
         let silent =
             |id: &&ReplicaId| self.silent_ticks(**id).saturating_mul(policy.tick_us) > dead_after;
         let dead = voters.iter().find(silent).copied()?;
-        let zone = |id: ReplicaId| group.members.get(&id).map(|record| record.zone.as_str());
-        let may = |id: &ReplicaId| group.members.get(id).is_some_and(|record| !record.is_standby);
-        let with = self.ready_observers().filter(may).max_by_key(|id| zone(*id) == zone(dead))?;
+        let may = |id: &ReplicaId| group.members.get(id).is_some_and(MemberRecord::is_promotable);
+        let closeness = |id| (group.region(id) == group.region(dead), group.is_same_zone(id, dead));
+        let with = self.ready_observers().filter(may).max_by_key(|id| closeness(*id))?;
         Some(MembershipCommand::ReplaceDeadVoter { dead, with })
     }
 
@@ -314,14 +329,15 @@ impl Core {
         {
             return;
         }
-        self.controller.next_proposal_tick = self.ticks + u64::from(self.config.election_ticks);
+        self.controller.next_proposal_tick = self.ticks + self.election_ticks();
         self.propose_command(
             MembershipCommand::CancelChange { change, reason, only_if_not_applied: false },
             now,
         );
     }
 
-    fn propose_command(&mut self, command: MembershipCommand, now: Timestamp) {
+    /// Returns whether the command was appended.
+    pub(super) fn propose_command(&mut self, command: MembershipCommand, now: Timestamp) -> bool {
         let group = &self.membership.record;
         let founders = if group.revision == 0 { group.initial_voters.clone() } else { Vec::new() };
         let request = RequestId {
@@ -333,7 +349,7 @@ impl Core {
         let data = Envelope::with_membership_request(request, 0, request_bytes).write();
         let context =
             client_sessions::encode_membership_context(self.proposals.next_timestamp(now));
-        self.propose_entry(Entry { data, context, ..Entry::default() });
+        self.propose_entry(Entry { data, context, ..Entry::default() })
     }
 
     /// An entry without a command that records the log time: after a long idle period and a
@@ -352,11 +368,11 @@ impl Core {
     }
 
     /// If raft rejects the entry, the next tick proposes it again.
-    fn propose_entry(&mut self, entry: Entry) {
+    fn propose_entry(&mut self, entry: Entry) -> bool {
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgPropose);
         message.from = self.config.me.0;
         message.set_entries(vec![entry].into());
-        let _taken = self.node.step(message);
+        self.node.step(message).is_ok()
     }
 }

@@ -6,7 +6,7 @@ use prost::Message as _;
 
 use crate::{
     disk::DiskHealth,
-    members::Formats,
+    members::{Formats, Placement},
     snapshot::SnapshotMeta,
     types::{GroupId, ReplicaId, Timestamp},
 };
@@ -14,7 +14,7 @@ use crate::{
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PeerMessage {
     /// `None` if a newer release sent a kind that this one does not know.
-    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
     pub kind: Option<Kind>,
 }
 
@@ -42,6 +42,49 @@ pub enum Kind {
     HealthReport(MemberHealthReport),
     #[prost(message, tag = "10")]
     LogTime(LogTimeUpdate),
+    /// Measures the round-trip time: the sender's monotonic clock in microseconds.
+    #[prost(uint64, tag = "11")]
+    Ping(u64),
+    #[prost(message, tag = "12")]
+    Pong(Pong),
+    /// The sender's settings, for the leader, while the group record has other ones.
+    #[prost(message, tag = "13")]
+    Placement(PlacementReport),
+    /// Requests the offer of a snapshot with at least this index from a follower.
+    #[prost(uint64, tag = "14")]
+    SnapshotRequest(u64),
+}
+
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Pong {
+    /// The content of the ping.
+    #[prost(uint64, tag = "1")]
+    pub sent_us: u64,
+    /// The index that the sender has applied.
+    #[prost(uint64, tag = "2")]
+    pub applied: u64,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct PlacementReport {
+    #[prost(string, tag = "1")]
+    pub region: String,
+    #[prost(string, tag = "2")]
+    pub zone: String,
+    #[prost(bool, tag = "3")]
+    pub is_observer_only: bool,
+}
+
+impl From<Placement> for PlacementReport {
+    fn from(Placement { region, zone, is_observer_only }: Placement) -> Self {
+        Self { region, zone, is_observer_only }
+    }
+}
+
+impl From<PlacementReport> for Placement {
+    fn from(PlacementReport { region, zone, is_observer_only }: PlacementReport) -> Self {
+        Self { region, zone, is_observer_only }
+    }
 }
 
 /// Proposals of the sender's clients, to be appended by the leader.
@@ -103,6 +146,9 @@ pub struct SnapshotOffer {
     /// The raft-rs message, passed to raft-rs when the content is persisted.
     #[prost(bytes = "bytes", tag = "8")]
     pub raft: Bytes,
+    /// It is the response of a follower to [`Kind::SnapshotRequest`].
+    #[prost(bool, tag = "9")]
+    pub is_requested: bool,
 }
 
 impl SnapshotOffer {
@@ -116,6 +162,7 @@ impl SnapshotOffer {
             time: meta.time.0,
             digest: meta.digest,
             raft,
+            is_requested: false,
         }
     }
 
@@ -204,13 +251,29 @@ pub struct MemberHealthReport {
     /// Its wall clock in microseconds since the Unix epoch. Older releases do not send it.
     #[prost(uint64, optional, tag = "4")]
     pub clock: Option<u64>,
+    /// [`Placement::is_observer_only`] of its settings, which the record may not have yet.
+    #[prost(bool, tag = "5")]
+    pub is_observer_only: bool,
+    /// Its longest round-trip time to another voter in microseconds; absent until one
+    /// responds.
+    #[prost(uint64, optional, tag = "6")]
+    pub round_trip_us: Option<u64>,
+    /// A majority of the voters responds to it.
+    #[prost(bool, tag = "7")]
+    pub reaches_quorum: bool,
 }
 
 impl MemberHealthReport {
     pub fn new(formats: Formats, disk: DiskHealth, clock: Timestamp) -> Self {
         let Formats { group, state } = formats;
         let clock = Some(clock.0);
-        Self { group_format: group, state_format: state, disk: disk.to_number(), clock }
+        Self {
+            group_format: group,
+            state_format: state,
+            disk: disk.to_number(),
+            clock,
+            ..Self::default()
+        }
     }
 
     pub fn formats(self) -> Formats {

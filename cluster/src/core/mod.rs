@@ -26,6 +26,7 @@ mod membership;
 mod membership_controller;
 pub mod message;
 mod message_filter;
+mod placement;
 mod promotion;
 mod proposals;
 mod raft_conf;
@@ -33,13 +34,16 @@ mod raft_storage;
 mod reads;
 mod ready;
 mod recover;
+mod round_trips;
+mod snapshot_sources;
 mod snapshot_transfers;
 mod snapshots;
 mod status;
 #[cfg(test)]
 mod tests;
+mod timers;
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use bytes::Bytes;
 use muster_hooks::{buggify, mutant};
@@ -56,6 +60,7 @@ pub use membership::last_conf;
 pub use promotion::{NotReady, PromotionBlocker};
 pub use recover::reconcile;
 pub use status::{CoreStatus, MemberStatus};
+pub use timers::TimeoutTicks;
 
 use crate::{
     client_sessions,
@@ -74,8 +79,11 @@ use proposals::ProposalQueue;
 use raft_storage::RaftStorage;
 use reads::ReadQueue;
 use ready::PendingWrites;
+use round_trips::RoundTrips;
+use snapshot_sources::SnapshotSources;
 use snapshot_transfers::SnapshotTransfers;
 use snapshots::SnapshotState;
+use timers::RAFT_ELECTION_UNITS;
 
 /// Bytes that may wait for the applier; beyond this a follower drops appends.
 const MAX_BACKLOG_BYTES: u64 = 256 << 20;
@@ -139,6 +147,8 @@ pub struct Core {
     proposals: ProposalQueue,
     reads: ReadQueue,
     transfers: SnapshotTransfers,
+    sources: SnapshotSources,
+    round_trips: RoundTrips,
     snapshots: SnapshotState,
     leadership: Leadership,
     last_contacts: BTreeMap<ReplicaId, u64>,
@@ -192,6 +202,8 @@ impl Core {
             proposals,
             reads: ReadQueue::new(config.me, config.incarnation),
             transfers: SnapshotTransfers::new(config.incarnation),
+            sources: SnapshotSources::default(),
+            round_trips: RoundTrips::default(),
             snapshots: SnapshotState::new(applied),
             leadership: Leadership { term: node.raft.term, ..Leadership::default() },
             last_contacts: BTreeMap::new(),
@@ -248,7 +260,7 @@ impl Core {
     fn handle_input(&mut self, input: Input, out: &mut Vec<Output>) -> Result<(), CoreError> {
         match input {
             Input::Tick if mutant!(TicksBurst) => {
-                (0..self.config.election_ticks).for_each(|_| self.tick(out));
+                (0..self.election_ticks()).for_each(|_| self.tick(out));
             }
             Input::Tick => self.tick(out),
             Input::Disk(health) => self.disk = health,
@@ -256,12 +268,14 @@ impl Core {
             Input::PeerUp(peer) => {
                 self.controller.reconnected_at(peer, self.ticks);
                 self.clock.remove_peer_clock(peer);
+                self.ping(peer, out);
                 if self.node.raft.leader_id == peer.0 {
                     self.proposals.tick(self.ticks, 0);
                 }
             }
             Input::PeerDown(peer) => {
                 self.node.report_unreachable(peer.0);
+                self.round_trips.remove(peer);
                 self.suspect_leader(peer);
                 if self.transfers.abort_sending(peer) && !mutant!(ReportForgotten) {
                     self.node.report_snapshot(peer.0, SnapshotStatus::Failure);
@@ -285,6 +299,7 @@ impl Core {
             Input::SaveSnapshot { ticket } => self.snapshots.requested_ticket(ticket),
             Input::SnapshotSaved(meta) => self.snapshot_saved(meta, out),
             Input::SnapshotFailed => self.snapshots.save_failed(self.ticks),
+            Input::SnapshotSize(bytes) => self.snapshots.set_size(bytes),
             Input::ChunkStored { from, transfer } => {
                 self.transfers.request_next_chunk(from, transfer, self.ticks, out);
             }
@@ -317,77 +332,25 @@ impl Core {
         if mutant!(ReadUnconfirmed) && self.node.raft.state == StateRole::Leader {
             self.reads.serve_unconfirmed(self.node.raft.raft_log.committed, out);
         }
-        let timeout = u64::from(self.config.heartbeat_ticks) * 2;
+        let timeout = self.heartbeat_ticks() * 2;
         self.reads.flush(&mut self.node, self.ticks, timeout);
     }
 
     fn tick(&mut self, out: &mut Vec<Output>) {
         self.ticks += 1;
         self.send_health_report(out);
-        let election = u64::from(self.config.election_ticks);
+        self.report_placement(out);
+        self.probe_round_trips(out);
+        let election = self.election_ticks();
         self.proposals.tick(self.ticks, election.div_ceil(2));
-        for peer in self.transfers.tick(self.ticks, election * 30, out) {
+        for peer in self.transfers.tick(self.ticks, election, out) {
             if mutant!(ReportForgotten) {
                 continue;
             }
             self.node.report_snapshot(peer.0, SnapshotStatus::Failure);
         }
-        if self.node.raft.state != StateRole::Leader {
-            if self.cannot_campaign() {
-                // A replica that installs a snapshot cannot lead, but the lease of a silent leader
-                // must still expire: other candidates may need this vote.
-                let election = self.config.election_ticks as usize;
-                let elapsed = &mut self.node.raft.election_elapsed;
-                *elapsed = (*elapsed + 1).min(election);
-                return;
-            }
-            if self.is_only_voter() {
-                // No other replica can win, so there is no need to wait for a timeout.
-                let _won = self.node.campaign();
-                return;
-            }
-            // The random timeouts of raft-rs cannot be seeded.
-            let timeout = self.election_timeout();
-            self.node.raft.set_randomized_election_timeout(timeout);
-            if self.node.raft.election_elapsed + 1 >= timeout {
-                self.campaigns += 1;
-            }
-        }
-        self.node.tick();
-    }
-
-    /// A broken connection usually means that the leader's process has exited, and is detected long
-    /// before the election timeout. If the leader sends nothing within one heartbeat interval and
-    /// one tick, its lease expires here, and the replicas campaign one after the other.
-    fn suspect_leader(&mut self, peer: ReplicaId) {
-        let raft = &mut self.node.raft;
-        if raft.state != StateRole::Follower || raft.leader_id != peer.0 {
-            return;
-        }
-        let grace = self.config.heartbeat_ticks as usize + 1;
-        let election = self.config.election_ticks as usize;
-        raft.election_elapsed = raft.election_elapsed.max(election.saturating_sub(grace));
-        self.suspected_leader = Some(peer);
-    }
-
-    /// In ticks, from one to just under two times `election_ticks`. Deterministic.
-    fn election_timeout(&self) -> usize {
-        let leader = self.node.raft.leader_id;
-        if self.suspected_leader.is_some_and(|suspect| suspect.0 == leader) {
-            // All followers lost the connection at about the same time. They campaign by rank, two
-            // ticks apart: after the leases of the other replicas have expired, and never two at
-            // the same time.
-            let before = |id: &&ReplicaId| **id < self.config.me && id.0 != leader;
-            let rank = self.membership.conf.voters.iter().filter(before).count();
-            let election = self.config.election_ticks as usize;
-            return (election + 1 + 2 * rank).min((2 * election).saturating_sub(1)).max(election);
-        }
-        let role = self.node.raft.state as u64;
-        let seeds = [self.config.seed, self.config.me.0, self.node.raft.term, role, self.campaigns];
-        let mixed = seeds.into_iter().fold(0, |mixed, seed| splitmix(mixed ^ seed));
-        let election = self.config.election_ticks as usize;
-        let spread = mixed % u64::from(self.config.election_ticks.max(1));
-        election + usize::try_from(spread).unwrap_or(0)
+        self.tick_snapshot_sources(out);
+        self.tick_raft();
     }
 
     fn is_overloaded(&self) -> bool {
@@ -422,17 +385,26 @@ impl Core {
             self.dropped_messages += 1;
             return Ok(());
         }
-        self.last_contacts.insert(from, self.ticks);
-        self.suspected_leader.take_if(|suspect| *suspect == from);
-        let Some(kind) = PeerMessage::from_payload(payload).ok().and_then(|message| message.kind)
-        else {
+        let kind = PeerMessage::from_payload(payload).ok().and_then(|message| message.kind);
+        // A replica whose timers are stopped still responds to pings.
+        if !matches!(kind, Some(Kind::Ping(_) | Kind::Pong(_))) {
+            self.last_contacts.insert(from, self.ticks);
+            self.suspected_leader.take_if(|suspect| *suspect == from);
+        }
+        let Some(kind) = kind else {
             self.dropped_messages += 1;
             return Ok(());
         };
         // An unknown sender may be a new leader that sends entries. Requests are accepted from
         // members only.
-        let is_request =
-            matches!(kind, Kind::Forward(_) | Kind::TransferLeader(_) | Kind::HealthReport(_));
+        let is_request = matches!(
+            kind,
+            Kind::Forward(_)
+                | Kind::TransferLeader(_)
+                | Kind::HealthReport(_)
+                | Kind::Placement(_)
+                | Kind::SnapshotRequest(_)
+        );
         if is_request && !self.membership.record.members.contains_key(&from) {
             self.dropped_messages += 1;
             return Ok(());
@@ -469,6 +441,10 @@ impl Core {
             }
             Kind::HealthReport(condition) => self.handle_health_report(from, condition),
             Kind::LogTime(time) => self.handle_log_time(from, time),
+            Kind::Ping(sent_us) => self.handle_ping(from, sent_us, out),
+            Kind::Pong(pong) => self.handle_pong(from, pong),
+            Kind::Placement(report) => self.handle_placement(from, report.into()),
+            Kind::SnapshotRequest(index) => self.handle_snapshot_request(from, index, out),
         }
         Ok(())
     }
@@ -493,8 +469,7 @@ impl Core {
         if raft.state != StateRole::Leader {
             if let Some(leader) = self.leadership.leader {
                 let request = message::TransferLeaderRequest::new(to);
-                let payload = PeerMessage::payload(Kind::TransferLeader(request));
-                out.push(Output::Send { to: leader, lane: crate::net::Lane::Control, payload });
+                out.push(Output::control(leader, Kind::TransferLeader(request)));
             }
             return;
         }
@@ -505,40 +480,44 @@ impl Core {
         }
     }
 
-    /// The voter with the longest log among those that are active and accepted by `may`.
+    /// The best voter among those that are active and accepted by `may`: one that keeps up in the
+    /// most preferred region, or else the one with the longest log.
     fn successor(&self, may: impl Fn(ReplicaId) -> bool) -> Option<ReplicaId> {
         let raft = &self.node.raft;
         let others = self.membership.conf.voters.iter().copied().filter(|id| *id != self.config.me);
         let matched = |id: ReplicaId| raft.prs().get(id.0).map_or(0, |peer| peer.matched);
         let active = |id: ReplicaId| raft.prs().get(id.0).is_some_and(|peer| peer.recent_active);
-        others.filter(|id| active(*id) && may(*id)).max_by_key(|id| (matched(*id), id.0))
+        let record = &self.membership.record;
+        let rank = |id: ReplicaId| {
+            let keeps_up = self.readiness_problem(id, self.proposals.newest_timestamp()).is_none();
+            if keeps_up {
+                record.preference_rank(id)
+            } else {
+                record.leader_preference.regions.len()
+            }
+        };
+        let candidates = others.filter(|id| active(*id) && may(*id));
+        candidates.max_by_key(|id| (Reverse(rank(*id)), matched(*id), id.0))
     }
 }
 
 fn raft_config(config: &CoreConfig, applied: u64) -> raft::Config {
-    let election = config.election_ticks as usize;
     raft::Config {
         id: config.me.0,
-        election_tick: election,
-        heartbeat_tick: config.heartbeat_ticks as usize,
+        // See `timers`.
+        election_tick: RAFT_ELECTION_UNITS,
+        heartbeat_tick: RAFT_ELECTION_UNITS - 1,
         applied,
         max_size_per_msg: 1 << 20,
         max_inflight_msgs: 128,
         check_quorum: !mutant!(NoPreVote),
         pre_vote: !mutant!(NoPreVote),
-        min_election_tick: election,
-        max_election_tick: election * 2,
+        min_election_tick: RAFT_ELECTION_UNITS,
+        max_election_tick: RAFT_ELECTION_UNITS * 2,
         // Batching could exceed the maximum frame size; proposals are merged before.
         batch_append: false,
         max_uncommitted_size: 64 << 20,
         max_committed_size_per_ready: 4 << 20,
         ..raft::Config::default()
     }
-}
-
-fn splitmix(seed: u64) -> u64 {
-    let mut mixed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    mixed ^ (mixed >> 31)
 }

@@ -9,12 +9,11 @@ use raft::{ProgressState, StateRole};
 
 use super::{
     Core, Output,
-    message::{Kind, MemberHealthReport, PeerMessage},
+    message::{Kind, MemberHealthReport},
 };
 use crate::{
     disk::DiskHealth,
     members::{Formats, MAX_VOTERS, MemberRecord, MemberRole, MembershipRejection},
-    net::Lane,
     types::{ReplicaId, Timestamp},
 };
 
@@ -33,6 +32,8 @@ pub enum NotReady {
         ours: Formats,
     },
     Disk(DiskHealth),
+    /// It must stay an observer, which the group record does not say yet.
+    UnrecordedRole,
 }
 
 impl NotReady {
@@ -40,6 +41,7 @@ impl NotReady {
         match self {
             Self::UnsupportedFormats { .. } => MembershipRejection::UnsupportedFormats(replica),
             Self::Disk(health) => MembershipRejection::Disk { replica, health },
+            Self::UnrecordedRole => MembershipRejection::ObserverOnly(replica),
             Self::NoContact
             | Self::ReceivingSnapshot
             | Self::MissingEntries(_)
@@ -63,6 +65,7 @@ impl fmt::Display for NotReady {
                 "its release supports the formats {its}, but the group uses {ours}: upgrade it"
             ),
             Self::Disk(health) => write!(f, "its disk {health}"),
+            Self::UnrecordedRole => PromotionBlocker::ObserverOnly.fmt(f),
         }
     }
 }
@@ -75,6 +78,7 @@ pub enum PromotionBlocker {
         ticks: u64,
     },
     Standby,
+    ObserverOnly,
     /// It replaces a member of the same name that may still reconnect.
     ReplacesMember {
         old: ReplicaId,
@@ -94,6 +98,7 @@ impl fmt::Display for PromotionBlocker {
         match self {
             Self::NotReady(unfit) => unfit.fmt(f),
             Self::Stabilizing { .. } => f.write_str("it has not been ready for long enough"),
+            Self::ObserverOnly => f.write_str("it runs with --role observer"),
             Self::Standby => f.write_str("it is a standby: promote it manually"),
             Self::ReplacesMember { old, role, new, remaining_us: silence_us } => {
                 let seconds = silence_us.div_ceil(1_000_000);
@@ -120,12 +125,16 @@ impl fmt::Display for PromotionBlocker {
 impl Core {
     pub(super) fn send_health_report(&self, out: &mut Vec<Output>) {
         let me = self.config.me;
-        let due = self.ticks.is_multiple_of(u64::from(self.config.heartbeat_ticks.max(1)));
+        let due = self.ticks.is_multiple_of(self.heartbeat_ticks());
         let leader = self.leadership.leader.filter(|leader| *leader != me);
         let Some(to) = leader.filter(|_| due) else { return };
-        let condition = MemberHealthReport::new(self.supported_formats(), self.disk, self.now.wall);
-        let payload = PeerMessage::payload(Kind::HealthReport(condition));
-        out.push(Output::Send { to, lane: Lane::Control, payload });
+        let report = MemberHealthReport {
+            is_observer_only: self.config.placement.is_observer_only,
+            round_trip_us: self.longest_round_trip(),
+            reaches_quorum: self.config.probe_ticks > 0 && self.reaches_quorum(),
+            ..MemberHealthReport::new(self.supported_formats(), self.disk, self.now.wall)
+        };
+        out.push(Output::control(to, Kind::HealthReport(report)));
     }
 
     pub(super) fn handle_health_report(&mut self, from: ReplicaId, condition: MemberHealthReport) {
@@ -146,6 +155,9 @@ impl Core {
             if !its.supports(ours) {
                 return Some(NotReady::UnsupportedFormats { its, ours });
             }
+            if condition.is_observer_only && self.membership.record.check_may_vote(id).is_ok() {
+                return Some(NotReady::UnrecordedRole);
+            }
             let disk = condition.disk();
             (disk != DiskHealth::Healthy).then_some(NotReady::Disk(disk))
         })
@@ -154,7 +166,7 @@ impl Core {
     pub(super) fn replication_problem(&self, id: ReplicaId, now: Timestamp) -> Option<NotReady> {
         let raft = &self.node.raft;
         let policy = self.config.membership_policy;
-        let heartbeats = u64::from(self.config.heartbeat_ticks) * 2;
+        let heartbeats = self.heartbeat_ticks() * 2;
         let peer = raft.prs().get(id.0);
         let heard = self.ticks_since_contact(id).is_some_and(|ticks| ticks <= heartbeats);
         let Some(peer) = peer.filter(|_| heard) else { return Some(NotReady::NoContact) };
@@ -181,6 +193,9 @@ impl Core {
         let id = record.member.id;
         if self.node.raft.state != StateRole::Leader || self.membership.conf.votes(id) {
             return None;
+        }
+        if record.placement.is_observer_only {
+            return Some(PromotionBlocker::ObserverOnly);
         }
         if let Some(unfit) = self.controller.not_ready(id) {
             return Some(PromotionBlocker::NotReady(unfit));

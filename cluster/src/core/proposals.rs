@@ -12,12 +12,11 @@ use raft::{
 
 use super::{
     io::{Output, Proposal},
-    message::{Forward, ForwardResponse, Kind, PeerMessage},
+    message::{Forward, ForwardResponse, Kind},
     raft_storage::RaftStorage,
 };
 use crate::{
     client_sessions::{self, Envelope},
-    net::Lane,
     types::{ReplicaId, Timestamp},
 };
 
@@ -85,7 +84,7 @@ impl ForwardedBatch {
         let sequences = self.proposals.iter().map(|proposal| proposal.sequence).collect();
         let incarnation = self.incarnation;
         let response = ForwardResponse { term, accepted, sequences, incarnation, disk_low };
-        send(self.from, Kind::ForwardResponse(response))
+        Output::control(self.from, Kind::ForwardResponse(response))
     }
 
     fn split_by_growth(self) -> [Self; 2] {
@@ -363,7 +362,7 @@ impl ProposalQueue {
                     || buggify!(SingleProposal)
                     || forward.sequences.len() >= MAX_FORWARD_COUNT)
             {
-                out.push(send(
+                out.push(Output::control(
                     leader,
                     Kind::Forward(std::mem::replace(&mut forward, empty.clone())),
                 ));
@@ -375,11 +374,7 @@ impl ProposalQueue {
             forward.growing.push(growth);
         }
         if !forward.sequences.is_empty() {
-            out.push(send(leader, Kind::Forward(forward)));
+            out.push(Output::control(leader, Kind::Forward(forward)));
         }
     }
-}
-
-fn send(to: ReplicaId, kind: Kind) -> Output {
-    Output::Send { to, lane: Lane::Control, payload: PeerMessage::payload(kind) }
 }

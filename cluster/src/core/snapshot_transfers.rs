@@ -1,5 +1,6 @@
 //! Transfers snapshots between replicas. The receiver requests chunks as it stores them; raft gets
-//! the snapshot only when all of it is persisted at the receiver.
+//! the snapshot only when all of it is persisted at the receiver. An interrupted transfer continues
+//! at the first missing chunk when the same snapshot is offered again.
 
 use std::collections::BTreeMap;
 
@@ -13,6 +14,21 @@ use crate::{net::Lane, snapshot::SnapshotMeta, types::ReplicaId};
 
 /// Number of requested chunks in flight.
 const WINDOW: u64 = 4;
+/// Election timeouts without progress after which the sender aborts a transfer.
+pub(super) const ABORT_TIMEOUTS: u64 = 30;
+/// Election timeouts without progress after which the receiver requests the missing chunks again.
+/// The time doubles with each attempt, as a slow link delivers them all in the end.
+pub(super) const RETRY_TIMEOUTS: u64 = 3;
+
+/// A snapshot that a peer offers.
+#[derive(Clone)]
+pub(super) struct Offer {
+    pub(super) from: ReplicaId,
+    pub(super) transfer: u64,
+    pub(super) meta: SnapshotMeta,
+    /// For raft, once the snapshot is persisted.
+    pub(super) message: Message,
+}
 
 struct Sending {
     transfer: u64,
@@ -21,15 +37,27 @@ struct Sending {
 }
 
 struct Receiving {
-    from: ReplicaId,
-    transfer: u64,
-    meta: SnapshotMeta,
-    message: Message,
+    /// The latest offer of this snapshot.
+    offer: Offer,
+    /// Sender and transfer of the first offer, by which the driver knows the file.
+    file: (ReplicaId, u64),
     next: u64,
     requested: u64,
     last_active_tick: u64,
+    /// Repeated requests of this transfer.
+    retries: u32,
     /// All chunks are received; syncing them may take any time.
     is_syncing: bool,
+}
+
+impl Receiving {
+    fn request(&self, first: u64, count: u64) -> Output {
+        chunk_request(self.offer.from, self.offer.transfer, first, count)
+    }
+
+    fn request_missing(&self) -> Output {
+        self.request(self.next, if self.is_syncing { 0 } else { self.requested - self.next })
+    }
 }
 
 #[derive(Default)]
@@ -45,19 +73,21 @@ impl SnapshotTransfers {
         Self { started: incarnation << 24, ..Self::default() }
     }
 
+    /// `is_requested`: see [`SnapshotOffer::is_requested`].
     pub(super) fn offer(
         &mut self,
         to: ReplicaId,
-        meta: &SnapshotMeta,
-        raft: bytes::Bytes,
+        (meta, raft): (&SnapshotMeta, bytes::Bytes),
+        is_requested: bool,
         tick: u64,
         out: &mut Vec<Output>,
     ) {
         self.started += 1;
         let sending = Sending { transfer: self.started, index: meta.index, last_active_tick: tick };
         self.sending.insert(to, sending);
-        let head = Kind::SnapshotOffer(SnapshotOffer::new(self.started, meta, raft));
-        out.push(send(to, Lane::Bulk, head));
+        let offer = SnapshotOffer { is_requested, ..SnapshotOffer::new(self.started, meta, raft) };
+        let payload = PeerMessage::payload(Kind::SnapshotOffer(offer));
+        out.push(Output::Send { to, lane: Lane::Bulk, payload });
     }
 
     pub(super) fn send_chunks(
@@ -104,23 +134,25 @@ impl SnapshotTransfers {
         self.sending.clear();
     }
 
-    /// Aborts the transfers without progress for `timeout` ticks and returns their receivers. A
-    /// receiver that is still syncing a snapshot reports that to the sender.
+    /// Aborts the transfers without progress and returns their receivers. A receiver requests lost
+    /// chunks again, or reports that it is still syncing the snapshot.
     pub(super) fn tick(
         &mut self,
         tick: u64,
-        timeout: u64,
+        election_ticks: u64,
         out: &mut Vec<Output>,
     ) -> Vec<ReplicaId> {
-        let timed_out = |receiving: &Receiving| tick >= receiving.last_active_tick + timeout;
-        self.receiving.take_if(|receiving| !receiving.is_syncing && timed_out(receiving));
-        let due = |receiving: &Receiving| tick >= receiving.last_active_tick + timeout / 4;
-        if let Some(receiving) = &mut self.receiving
-            && receiving.is_syncing
-            && due(receiving)
-        {
-            receiving.last_active_tick = tick;
-            out.push(chunk_request(receiving.from, receiving.transfer, receiving.next, 0));
+        let timeout = election_ticks * ABORT_TIMEOUTS;
+        if let Some(receiving) = &mut self.receiving {
+            let idle = tick - receiving.last_active_tick;
+            let retry = (election_ticks * RETRY_TIMEOUTS) << receiving.retries;
+            if receiving.is_syncing && idle >= timeout / 4 {
+                receiving.last_active_tick = tick;
+                out.push(receiving.request_missing());
+            } else if !receiving.is_syncing && idle >= retry && retry < timeout {
+                receiving.retries += 1;
+                out.push(receiving.request_missing());
+            }
         }
         let timed_out: Vec<ReplicaId> = self
             .sending
@@ -132,29 +164,36 @@ impl SnapshotTransfers {
         timed_out
     }
 
-    pub(super) fn receive(
-        &mut self,
-        from: ReplicaId,
-        transfer: u64,
-        meta: SnapshotMeta,
-        message: Message,
-        tick: u64,
-        out: &mut Vec<Output>,
-    ) {
-        out.push(Output::ReceiveSnapshot { from, transfer, meta: meta.clone() });
-        out.push(chunk_request(from, transfer, 0, WINDOW));
-        let window = WINDOW;
-        let (next, touched, finishing) = (0, tick, false);
-        self.receiving = Some(Receiving {
-            from,
-            transfer,
-            meta,
-            message,
-            next,
-            requested: window,
-            last_active_tick: touched,
-            is_syncing: finishing,
-        });
+    /// Whether a part of this snapshot is stored.
+    pub(super) fn can_resume(&self, meta: &SnapshotMeta) -> bool {
+        self.receiving.as_ref().is_some_and(|it| it.offer.meta == *meta && it.next > 0)
+    }
+
+    /// The tick of the last progress of a transfer from this peer; now, while it is synced.
+    pub(super) fn last_progress(&self, from: ReplicaId, tick: u64) -> Option<u64> {
+        let receiving = self.receiving.as_ref().filter(|it| it.offer.from == from)?;
+        Some(if receiving.is_syncing { tick } else { receiving.last_active_tick })
+    }
+
+    pub(super) fn receive(&mut self, offer: Offer, tick: u64, out: &mut Vec<Output>) {
+        let resumes = self.can_resume(&offer.meta);
+        let receiving = if let Some(previous) = self.receiving.take().filter(|_| resumes) {
+            Receiving { offer, last_active_tick: tick, retries: 0, ..previous }
+        } else {
+            let (from, transfer) = (offer.from, offer.transfer);
+            out.push(Output::ReceiveSnapshot { from, transfer, meta: offer.meta.clone() });
+            Receiving {
+                offer,
+                file: (from, transfer),
+                next: 0,
+                requested: WINDOW,
+                last_active_tick: tick,
+                retries: 0,
+                is_syncing: false,
+            }
+        };
+        out.push(receiving.request_missing());
+        self.receiving = Some(receiving);
     }
 
     pub(super) fn store_chunk(
@@ -165,22 +204,19 @@ impl SnapshotTransfers {
         out: &mut Vec<Output>,
     ) {
         let Some(receiving) = &mut self.receiving else { return };
-        let next = receiving.from == from
-            && receiving.transfer == chunk.transfer
+        let next = receiving.offer.from == from
+            && receiving.offer.transfer == chunk.transfer
             && receiving.next == chunk.number
-            && receiving.next < receiving.requested;
+            && receiving.next < receiving.requested
+            && !receiving.is_syncing;
         if !next {
             return;
         }
         receiving.next += 1;
         receiving.last_active_tick = tick;
         receiving.is_syncing = chunk.last;
-        out.push(Output::StoreChunk {
-            from,
-            transfer: chunk.transfer,
-            last: chunk.last,
-            data: chunk.data,
-        });
+        let (from, transfer) = receiving.file;
+        out.push(Output::StoreChunk { from, transfer, last: chunk.last, data: chunk.data });
     }
 
     pub(super) fn request_next_chunk(
@@ -191,37 +227,31 @@ impl SnapshotTransfers {
         out: &mut Vec<Output>,
     ) {
         let Some(receiving) = &mut self.receiving else { return };
-        if receiving.from == from && receiving.transfer == transfer {
-            out.push(chunk_request(from, transfer, receiving.requested, 1));
+        if receiving.file == (from, transfer) {
+            out.push(receiving.request(receiving.requested, 1));
             receiving.requested += 1;
             receiving.last_active_tick = tick;
         }
     }
 
-    /// Ends a transfer. Returns the snapshot and the message for raft if it succeeded.
+    /// Ends a transfer, and returns its offer.
     pub(super) fn finish_receiving(
         &mut self,
         from: ReplicaId,
         transfer: u64,
         ok: bool,
         out: &mut Vec<Output>,
-    ) -> Option<(SnapshotMeta, Message)> {
-        let receiving = self
-            .receiving
-            .take_if(|receiving| receiving.from == from && receiving.transfer == transfer)?;
-        out.push(result_message(from, transfer, ok));
-        ok.then_some((receiving.meta, receiving.message))
+    ) -> Option<Offer> {
+        let offer = self.receiving.take_if(|receiving| receiving.file == (from, transfer))?.offer;
+        out.push(result_message(offer.from, offer.transfer, ok));
+        Some(offer)
     }
 }
 
 pub(super) fn result_message(to: ReplicaId, transfer: u64, ok: bool) -> Output {
-    send(to, Lane::Control, Kind::SnapshotResult(SnapshotResult { transfer, ok }))
+    Output::control(to, Kind::SnapshotResult(SnapshotResult { transfer, ok }))
 }
 
-fn chunk_request(to: ReplicaId, transfer: u64, first: u64, count: u64) -> Output {
-    send(to, Lane::Control, Kind::ChunkRequest(ChunkRequest { transfer, first, count }))
-}
-
-fn send(to: ReplicaId, lane: Lane, kind: Kind) -> Output {
-    Output::Send { to, lane, payload: PeerMessage::payload(kind) }
+pub(super) fn chunk_request(to: ReplicaId, transfer: u64, first: u64, count: u64) -> Output {
+    Output::control(to, Kind::ChunkRequest(ChunkRequest { transfer, first, count }))
 }

@@ -12,13 +12,19 @@ use raft::{
 };
 
 use super::{
-    Core, CoreError, io::Output, message::SnapshotOffer, raft_conf, raft_storage,
-    snapshot_transfers,
+    Core, CoreError,
+    io::Output,
+    message::SnapshotOffer,
+    raft_conf, raft_storage,
+    snapshot_transfers::{self, Offer},
 };
 use crate::{members::StoredConf, snapshot::SnapshotMeta, types::ReplicaId};
 
 /// With a larger log, compaction does not wait for slow followers.
 const MAX_LAG_BYTES: u64 = 256 << 20;
+
+/// Up to this size, a snapshot costs less than the log entries that trigger it.
+const SMALL_SNAPSHOT_BYTES: u64 = 2 << 20;
 
 /// Ticks between a failed snapshot and the next attempt.
 const RETRY_TICKS: u64 = 200;
@@ -29,6 +35,8 @@ pub(super) struct SnapshotState {
     applying: VecDeque<(u64, u64)>,
     backlog_bytes: u64,
     bytes_since_snapshot: u64,
+    /// The size of the newest snapshot.
+    size: u64,
     saved_index: u64,
     is_saving: bool,
     next_attempt_tick: u64,
@@ -45,6 +53,7 @@ impl SnapshotState {
             applying: VecDeque::new(),
             backlog_bytes: 0,
             bytes_since_snapshot: 0,
+            size: 0,
             saved_index: applied,
             is_saving: false,
             next_attempt_tick: 0,
@@ -64,6 +73,14 @@ impl SnapshotState {
 
     pub(super) fn batches(&self) -> usize {
         self.applying.len()
+    }
+
+    pub(super) fn set_size(&mut self, bytes: u64) {
+        self.size = bytes;
+    }
+
+    pub(super) fn is_saving(&self) -> bool {
+        self.is_saving
     }
 
     pub(super) fn installing(&self) -> bool {
@@ -117,7 +134,11 @@ impl Core {
         if stale && state.requested_ticket.is_none() {
             state.requested_ticket = Some(0);
         }
-        let grown = state.applied.saturating_sub(state.saved_index) >= policy.every_entries
+        // So snapshots write at most about twice as many bytes as the log.
+        let is_worth_it =
+            state.bytes_since_snapshot >= state.size.saturating_sub(SMALL_SNAPSHOT_BYTES) / 2;
+        let entries = state.applied.saturating_sub(state.saved_index);
+        let grown = (entries >= policy.every_entries && is_worth_it)
             || state.bytes_since_snapshot >= policy.every_bytes;
         let early = self.ticks < state.next_attempt_tick;
         let due = grown || state.requested_ticket.is_some() || buggify!(SnapshotDue);
@@ -170,7 +191,7 @@ impl Core {
         out: &mut Vec<Output>,
     ) {
         match self.node.store().newest_snapshot().filter(|meta| meta.index == index).cloned() {
-            Some(meta) => self.transfers.offer(to, &meta, raft, self.ticks, out),
+            Some(meta) => self.transfers.offer(to, (&meta, raft), false, self.ticks, out),
             // A newer snapshot was saved in the meantime: raft will request that one.
             None => self.node.report_snapshot(to.0, SnapshotStatus::Failure),
         }
@@ -187,6 +208,7 @@ impl Core {
         let fitting = message.zip(head.meta()).filter(|(message, meta)| {
             let metadata = message.get_snapshot().get_metadata();
             message.get_msg_type() == MessageType::MsgSnapshot
+                && message.from == from.0
                 && (metadata.index, metadata.term) == (meta.index, meta.term)
                 && meta.group == self.config.group
                 && StoredConf::decode(&meta.conf).is_ok_and(|stored| {
@@ -205,12 +227,21 @@ impl Core {
             out.push(snapshot_transfers::result_message(from, head.transfer, false));
             return Ok(());
         }
+        let offer = Offer { from, transfer: head.transfer, meta, message };
         let log = &self.node.raft.raft_log;
-        if meta.index < log.committed || log.match_term(meta.index, meta.term) {
+        let is_known =
+            offer.meta.index < log.committed || log.match_term(offer.meta.index, offer.meta.term);
+        if head.is_requested && is_known {
             out.push(snapshot_transfers::result_message(from, head.transfer, true));
-            return self.step_raft(from, message);
+            self.finish_fetch(from, true, out);
+        } else if head.is_requested {
+            self.handle_requested_offer(offer, out);
+        } else if is_known {
+            out.push(snapshot_transfers::result_message(from, head.transfer, true));
+            return self.step_raft(from, offer.message);
+        } else {
+            self.fetch_snapshot(offer, out);
         }
-        self.transfers.receive(from, head.transfer, meta, message, self.ticks, out);
         Ok(())
     }
 
@@ -221,9 +252,14 @@ impl Core {
         ok: bool,
         out: &mut Vec<Output>,
     ) -> Result<(), CoreError> {
-        if let Some((meta, message)) = self.transfers.finish_receiving(from, transfer, ok, out) {
+        let Some(offer) = self.transfers.finish_receiving(from, transfer, ok, out) else {
+            return Ok(());
+        };
+        self.finish_fetch(offer.from, ok, out);
+        if ok {
+            let Offer { meta, message, .. } = offer;
             self.snapshots.received = Some(meta);
-            self.step_raft(from, message)?;
+            self.step_raft(ReplicaId(message.from), message)?;
             if self.node.snap().is_none() {
                 self.snapshots.received = None;
             }

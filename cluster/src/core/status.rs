@@ -1,6 +1,6 @@
 use raft::StateRole;
 
-use super::{Core, io::Leadership, promotion::PromotionBlocker};
+use super::{Core, TimeoutTicks, io::Leadership, promotion::PromotionBlocker};
 use crate::{
     disk::DiskHealth,
     members::Formats,
@@ -36,6 +36,7 @@ pub struct CoreStatus {
     /// Entries that this replica lacked when the leader last reported it; 0 on the leader.
     pub missing_entries: u64,
     pub formats: Formats,
+    pub timeouts: TimeoutTicks,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +49,8 @@ pub struct MemberStatus {
     pub last_contact: Option<u64>,
     /// Why an observer does not vote yet; known to the leader only.
     pub promotion_blocker: Option<PromotionBlocker>,
+    /// From this replica, in microseconds; `None` if it does not respond.
+    pub round_trip_us: Option<u64>,
 }
 
 impl Core {
@@ -72,6 +75,7 @@ impl Core {
                 matched: leads.then(|| raft.prs().get(id.0).map_or(0, |peer| peer.matched)),
                 last_contact: last_contact(id),
                 promotion_blocker: self.promotion_blocker(member),
+                round_trip_us: self.round_trips.to(id),
             })
             .collect();
         CoreStatus {
@@ -93,6 +97,7 @@ impl Core {
             ticks_without_leader_contact: if leads { 0 } else { self.ticks_without_leader_contact },
             missing_entries: if leads { 0 } else { self.missing_entries },
             formats: self.membership.record.formats,
+            timeouts: self.timeouts(),
         }
     }
 }

@@ -19,13 +19,14 @@ pub(crate) struct Gauges {
     applied: Gauge,
     last: Gauge,
     log_bytes: Gauge,
+    election_timeout: Gauge,
     failure_tolerance: Gauge,
     alive: Gauge,
     unreachable: Gauge,
     observers_alive: Gauge,
     observers_unreachable: Gauge,
     me: ReplicaId,
-    peers: BTreeMap<ReplicaId, (Gauge, Gauge)>,
+    peers: BTreeMap<ReplicaId, [Gauge; 3]>,
     leaderless: Counter,
     leaderless_for: Duration,
 }
@@ -39,21 +40,21 @@ impl Gauges {
 
     /// The gauges of a removed member are set to NaN, so that they do not keep their last value.
     pub(crate) fn set_members(&mut self, record: &GroupRecord) {
-        for (_, (lag, contact)) in
-            self.peers.extract_if(.., |id, _| !record.members.contains_key(id))
-        {
-            lag.set(f64::NAN);
-            contact.set(f64::NAN);
+        for (_, gauges) in self.peers.extract_if(.., |id, _| !record.members.contains_key(id)) {
+            for gauge in gauges {
+                gauge.set(f64::NAN);
+            }
         }
         for member in record.members.values().map(|record| &record.member) {
             if member.id == self.me {
                 continue;
             }
             self.peers.entry(member.id).or_insert_with(|| {
-                let name = member.name.clone();
-                let lag = gauge!("muster_raft_peer_lag_entries", "peer" => name.clone());
-                let contact = gauge!("muster_raft_peer_last_contact_seconds", "peer" => name);
-                (lag, contact)
+                [
+                    gauge!("muster_raft_peer_lag_entries", "peer" => member.name.clone()),
+                    gauge!("muster_raft_peer_last_contact_seconds", "peer" => member.name.clone()),
+                    gauge!("muster_peer_round_trip_seconds", "peer" => member.name.clone()),
+                ]
             });
         }
     }
@@ -68,6 +69,7 @@ impl Gauges {
             applied: gauge!("muster_raft_applied_index"),
             last: gauge!("muster_raft_last_log_index"),
             log_bytes: gauge!("muster_raft_log_size_bytes"),
+            election_timeout: gauge!("muster_raft_election_timeout_seconds"),
             failure_tolerance: gauge!("muster_raft_failure_tolerance"),
             alive: members("voter", "alive"),
             unreachable: members("voter", "silent"),
@@ -95,6 +97,7 @@ impl Gauges {
         self.applied.set(applied as f64);
         self.last.set(core.last_index as f64);
         self.log_bytes.set(core.log_bytes as f64);
+        self.election_timeout.set(tick * core.timeouts.election);
         let heard =
             |member: &&MemberStatus| member.last_contact.is_some_and(|ticks| ticks <= ALIVE_TICKS);
         let (voters, observers): (Vec<&MemberStatus>, Vec<&MemberStatus>) =
@@ -113,7 +116,8 @@ impl Gauges {
             f64::NAN
         });
         for member in &core.members {
-            let Some((lag, contact)) = self.peers.get(&member.id) else { continue };
+            let Some([lag, contact, round_trip]) = self.peers.get(&member.id) else { continue };
+            round_trip.set(member.round_trip_us.map_or(f64::NAN, |micros| micros as f64 / 1e6));
             let behind = member.matched.map(|matched| core.last_index.saturating_sub(matched));
             lag.set(behind.map_or(f64::NAN, |entries| entries as f64));
             let silence = member.last_contact.filter(|_| leads);

@@ -18,7 +18,7 @@ use super::{
     snapshot_worker::SnapshotJob,
 };
 use crate::{
-    core::{Core, Input, Leadership, Output, RaftRole},
+    core::{Core, Input, Leadership, Output, RaftRole, TimeoutTicks},
     disk::DiskHealth,
     group::{Applied, Clock, MayBeDone, NotDone, ProposeError, StartError},
     members::MembershipOutcome,
@@ -29,13 +29,14 @@ use crate::{
 };
 use bytes::Bytes;
 
+/// Election timeouts without a leader after which client requests are rejected immediately.
+const LEADERLESS_TIMEOUTS: u64 = 3;
+
 pub(super) struct Runner<M: StateMachine> {
     pub(crate) shared: Arc<ReplicaShared<M>>,
     pub(crate) core: Core,
     pub(crate) clock: Clock,
     pub(crate) tick: Duration,
-    /// Ticks without a leader after which client requests are rejected immediately.
-    pub(crate) leaderless_ticks_max: u64,
     pub(crate) peers: Peers,
     pub(crate) writer: Sender<WriteJob>,
     pub(crate) snapshot_worker: SyncSender<SnapshotJob<M>>,
@@ -248,7 +249,8 @@ impl<M: StateMachine> Runner<M> {
         if self.shared.leadership.borrow().leader.is_none() {
             self.leaderless_ticks += 1;
             self.gauges.count_leaderless(self.tick);
-            if self.leaderless_ticks > self.leaderless_ticks_max {
+            let election = self.shared.status.load().core.timeouts.election;
+            if self.leaderless_ticks > u64::from(election) * LEADERLESS_TIMEOUTS {
                 self.shared.leaderless.store(true, Ordering::Relaxed);
             }
         }
@@ -259,6 +261,11 @@ impl<M: StateMachine> Runner<M> {
         if let Some(ticks) = core.ticks_since_leader_contact {
             let ago = self.tick * u32::try_from(ticks).unwrap_or(u32::MAX);
             self.last_leader_contact = self.last_tick.checked_sub(ago).or(self.last_leader_contact);
+        }
+        if core.timeouts != self.shared.status.load().core.timeouts {
+            let TimeoutTicks { election, heartbeat } = core.timeouts;
+            let (election, heartbeat) = (self.tick * election, self.tick * heartbeat);
+            tracing::info!(?election, ?heartbeat, "raft timeouts changed");
         }
         self.gauges.set(&core, self.shared.published.load().index, self.tick);
         let (ticked, leader_heard) = (self.last_tick, self.last_leader_contact);

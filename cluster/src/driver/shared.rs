@@ -132,7 +132,8 @@ impl<M: StateMachine> ReplicaShared<M> {
             members.extend(configured.cloned());
         }
         let removed = record.tombstones.keys().copied().collect();
-        MemberList { revision: record.revision, members, removed }
+        let regions = record.members.iter().map(|(id, it)| (*id, it.placement.region.clone()));
+        MemberList { revision: record.revision, members, removed, regions: regions.collect() }
     }
 
     pub(crate) fn published(&self) -> PublishedState<M::View> {

@@ -3,7 +3,6 @@ use std::{
     fs,
     io::{self, ErrorKind},
     iter::Peekable,
-    path::Path,
     sync::{Arc, mpsc::Receiver},
     time::Instant,
 };
@@ -31,7 +30,7 @@ pub(crate) enum SnapshotJob<M: StateMachine> {
 struct OutgoingSnapshot {
     transfer: u64,
     next: u64,
-    /// The last chunk was sent; later requests are from before the receiver got it.
+    /// The last chunk was sent; requests for later ones are from before the receiver got it.
     done: bool,
     chunks: Peekable<SnapshotReader>,
 }
@@ -61,6 +60,7 @@ impl<M: StateMachine> SnapshotWorker<M> {
     }
 
     pub(crate) fn run(mut self) -> Result<(), StartError> {
+        self.report_size();
         while let Ok(job) = self.jobs.recv() {
             match job {
                 SnapshotJob::Save { state: picture, conf, ticket } => {
@@ -118,9 +118,9 @@ impl<M: StateMachine> SnapshotWorker<M> {
         metrics::histogram!("muster_raft_snapshot_duration_seconds", "direction" => "save")
             .record(start.elapsed().as_secs_f64());
         self.newest = Some(meta.clone());
+        self.report_size();
         self.shared.inbox.push(Input::SnapshotSaved(meta.clone()));
         let path = self.store.path(meta.index).unwrap_or_default();
-        record_size(&path);
         self.shared.snapshot_requests.complete(ticket, &Ok(SavedSnapshot { meta, path }));
         Ok(())
     }
@@ -141,6 +141,14 @@ impl<M: StateMachine> SnapshotWorker<M> {
         self.store.write(meta, &mut picture.records())
     }
 
+    #[expect(clippy::cast_precision_loss, reason = "a gauge may lose the last digits")]
+    fn report_size(&self) {
+        let path = self.newest.as_ref().and_then(|meta| self.store.path(meta.index));
+        let Some(file) = path.and_then(|path| fs::metadata(path).ok()) else { return };
+        metrics::gauge!("muster_raft_snapshot_size_bytes").set(file.len() as f64);
+        self.shared.inbox.push(Input::SnapshotSize(file.len()));
+    }
+
     fn save_failed(&self, ticket: u64, why: SaveError) {
         tracing::warn!(reason = %why, "snapshot not saved");
         count_snapshot("save", "failed");
@@ -156,7 +164,8 @@ impl<M: StateMachine> SnapshotWorker<M> {
         first: u64,
         count: u64,
     ) -> Result<(), SnapshotError> {
-        if self.outgoing.get(&to).is_some_and(|sent| sent.transfer == transfer && sent.done) {
+        let is_done = |sent: &OutgoingSnapshot| sent.done && first >= sent.next;
+        if self.outgoing.get(&to).is_some_and(|sent| sent.transfer == transfer && is_done(sent)) {
             return Ok(());
         }
         let fits =
@@ -164,6 +173,7 @@ impl<M: StateMachine> SnapshotWorker<M> {
         let mut outgoing = if let Some(outgoing) = self.outgoing.remove(&to).filter(fits) {
             outgoing
         } else {
+            tracing::info!(peer = %to, index, first_chunk = first, "sending snapshot to peer");
             let mut chunks = self.store.open(index)?.peekable();
             for _ in 0..first {
                 chunks.next().transpose()?;
@@ -176,6 +186,7 @@ impl<M: StateMachine> SnapshotWorker<M> {
             let payload = PeerMessage::snapshot_chunk(transfer, outgoing.next, last, data);
             outgoing.next += 1;
             if let Err(error) = self.peers.send(to, Lane::Bulk, payload) {
+                // The receiver requests it again.
                 tracing::debug!(peer = %to, %error, "cannot send snapshot chunk to peer");
                 return Ok(());
             }
@@ -202,6 +213,7 @@ impl<M: StateMachine> SnapshotWorker<M> {
             Ok(()) if last => receiver.finish().map(|meta| {
                 tracing::info!(peer = %from, index = meta.index, "received snapshot from peer");
                 self.newest = Some(meta);
+                self.report_size();
             }),
             Ok(()) => {
                 self.incoming = Some((from, transfer, receiver));
@@ -238,13 +250,6 @@ fn save_error(source: &io::Error) -> SaveError {
         SaveError::DiskFull
     } else {
         SaveError::NotWritten
-    }
-}
-
-#[expect(clippy::cast_precision_loss, reason = "a size on a dashboard may lose its last digits")]
-fn record_size(snapshot: &Path) {
-    if let Ok(file) = fs::metadata(snapshot) {
-        metrics::gauge!("muster_raft_snapshot_size_bytes").set(file.len() as f64);
     }
 }
 

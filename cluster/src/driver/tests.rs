@@ -151,6 +151,7 @@ impl GroupFixture {
             listener,
             tls: None,
             timers: Timers { tick: self.tick, election_ticks: 10, heartbeat_ticks: 2 },
+            placement: crate::members::Placement::default(),
             snapshot: self.snapshot,
             membership_timers: MembershipTimers {
                 stabilization: Duration::from_millis(200),

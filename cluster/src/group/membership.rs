@@ -24,8 +24,8 @@ use super::{Group, ProposeError};
 use crate::{
     core::MembershipPolicy,
     members::{
-        GroupRecord, JoinDigest, JoinInfo, MembershipCommand, MembershipOutcome,
-        MembershipRejection, MembershipRequest,
+        GroupRecord, JoinDigest, JoinInfo, LeaderPreference, MembershipCommand, MembershipOutcome,
+        MembershipRejection, MembershipRequest, Timeouts,
     },
     state_machine::StateMachine,
     types::{ReplicaId, Timestamp},
@@ -249,10 +249,36 @@ impl<M: StateMachine> Group<M> {
         until: Timestamp,
         deadline: Instant,
     ) -> Result<(), MembershipError> {
+        self.request_in_format_2(MembershipCommand::AcceptClock { until }, deadline).await
+    }
+
+    /// Sets the regions to which leadership moves automatically.
+    pub async fn set_leader_preference(
+        &self,
+        preference: LeaderPreference,
+        deadline: Instant,
+    ) -> Result<(), MembershipError> {
+        self.request_in_format_2(MembershipCommand::SetLeaderPreference(preference), deadline).await
+    }
+
+    /// Sets the timeouts of all replicas; `None` derives them from the round-trip times.
+    pub async fn set_timeouts(
+        &self,
+        timeouts: Option<Timeouts>,
+        deadline: Instant,
+    ) -> Result<(), MembershipError> {
+        self.request_in_format_2(MembershipCommand::SetTimeouts(timeouts), deadline).await
+    }
+
+    async fn request_in_format_2(
+        &self,
+        command: MembershipCommand,
+        deadline: Instant,
+    ) -> Result<(), MembershipError> {
         if self.record().formats.group < 2 {
             return Err(MembershipError::Unsupported);
         }
-        self.request_completed(MembershipCommand::AcceptClock { until }, deadline).await
+        self.request_completed(command, deadline).await
     }
 
     pub async fn set_address(

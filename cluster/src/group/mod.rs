@@ -24,7 +24,7 @@ use crate::{
     disk::DiskHealth,
     driver::ReplicaShared,
     folder::DataFolder,
-    members::{Formats, MemberRole},
+    members::{Formats, MemberRole, Placement},
     net::{PeerTls, Peers},
     pending::AddRequestError,
     snapshot::SnapshotMeta,
@@ -51,6 +51,7 @@ pub use peer_status::PeerStatus;
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
 /// Raft timers. An election starts after one to two times `tick * election_ticks` without a leader.
+/// The group uses longer timeouts if its voters are far apart.
 #[derive(Clone, Copy, Debug)]
 pub struct Timers {
     pub tick: Duration,
@@ -79,6 +80,7 @@ pub struct GroupOptions {
     /// `None`: plain TCP, only for replicas on one machine.
     pub tls: Option<PeerTls>,
     pub timers: Timers,
+    pub placement: Placement,
     pub snapshot: SnapshotPolicy,
     pub membership_timers: MembershipTimers,
     /// Seed of the random election timeouts.
@@ -144,13 +146,17 @@ pub struct GroupStatus {
     /// Peers reject this process: a later one uses a copy of the data folder.
     pub superseded: bool,
     pub formats: Formats,
+    /// The timeouts in use.
+    pub election_timeout: Duration,
+    pub heartbeat_interval: Duration,
 }
 
 #[derive(Clone, Debug)]
 pub struct GroupMemberStatus {
     pub member: GroupMember,
-    /// Its zone; empty if not configured.
-    pub zone: String,
+    pub placement: Placement,
+    /// From this replica; `None` if it does not respond.
+    pub round_trip: Option<Duration>,
     pub is_voter: bool,
     /// The index up to which its log matches; known to the leader.
     pub matched: Option<u64>,
@@ -370,7 +376,10 @@ impl<M: StateMachine> Group<M> {
             .values()
             .map(|known| GroupMemberStatus {
                 member: known.member.clone(),
-                zone: known.zone.clone(),
+                placement: known.placement.clone(),
+                round_trip: seen(known.member.id)
+                    .and_then(|seen| seen.round_trip_us)
+                    .map(Duration::from_micros),
                 is_voter: known.role == MemberRole::Voter,
                 matched: seen(known.member.id).and_then(|seen| seen.matched),
                 contact_age: seen(known.member.id).and_then(|seen| seen.last_contact).map(age),
@@ -405,7 +414,21 @@ impl<M: StateMachine> Group<M> {
                 .unwrap_or_else(PoisonError::into_inner)
                 .is_empty(),
             formats: record.core.formats,
+            election_timeout: self.inner.timers.tick * record.core.timeouts.election,
+            heartbeat_interval: self.inner.timers.tick * record.core.timeouts.heartbeat,
         }
+    }
+
+    /// The longest round-trip time between voters; zero within a local network.
+    pub fn round_trip(&self) -> Duration {
+        Duration::from_micros(self.inner.shared.record.borrow().round_trip_us)
+    }
+
+    /// Whether this replica has the role observer, and is one.
+    pub fn is_observer_only(&self) -> bool {
+        let record = self.inner.shared.record.borrow();
+        let own = record.members.get(&self.inner.shared.me);
+        own.is_some_and(|own| own.placement.is_observer_only && own.role == MemberRole::Observer)
     }
 
     /// The current log time, from the leader's reports and the monotonic clock; independent of the
@@ -435,7 +458,7 @@ impl<M: StateMachine> Group<M> {
             Some(_) => leader == to,
             None => leader.is_some() && leader != previous,
         };
-        let retry_interval = self.inner.timers.tick * self.inner.timers.election_ticks;
+        let retry_interval = self.status().election_timeout;
         while Instant::now() < deadline {
             shared.inbox.push(Input::TransferLeadership { to });
             let until = deadline.min(Instant::now() + retry_interval);
@@ -471,7 +494,7 @@ impl<M: StateMachine> Group<M> {
         shared.proposals.stop_accepting();
         let leads = shared.leadership.borrow().role == RaftRole::Leader;
         if leads && self.record().voters().count() > 1 {
-            let timeout = self.inner.timers.tick * self.inner.timers.election_ticks * 2;
+            let timeout = self.status().election_timeout * 2;
             // If the transfer fails, the remaining replicas elect a leader after the election
             // timeout.
             let _unchanged = self.transfer_leader(None, Instant::now() + timeout).await;

@@ -7,7 +7,7 @@ use super::{
     Conf, ConfChange, FinishedChange, GroupRecord, JoinDigest, JoinToken, MAX_MEMBERS,
     MAX_STORED_RESULTS, MAX_TEXT, MAX_TOKENS, MAX_TOMBSTONES, MAX_VOTERS, MemberRecord, MemberRole,
     MembershipChange, MembershipChangeKind, MembershipCommand, MembershipOutcome,
-    MembershipRejection, MembershipRequest, Tombstone, generate_id,
+    MembershipRejection, MembershipRequest, Placement, Tombstone, generate_id, regions,
 };
 use crate::types::{GroupMember, ReplicaId, RequestId, Timestamp, is_valid_replica_name};
 
@@ -129,6 +129,34 @@ impl GroupRecord {
                 self.last_cleanup = position.time;
                 Ok(begun)
             }
+            MembershipCommand::SetPlacement { id, placement } => {
+                placement.check()?;
+                let unknown = MembershipRejection::UnknownReplica(id);
+                self.members.get_mut(&id).ok_or(unknown)?.placement = placement;
+                Ok(MembershipOutcome::Done)
+            }
+            MembershipCommand::SetLeaderPreference(preference) => {
+                preference.check()?;
+                // The interval limits automatic transfers, not those that an operator asks for.
+                if preference.regions != self.leader_preference.regions {
+                    self.last_leader_move = Timestamp(0);
+                }
+                self.leader_preference = preference;
+                Ok(MembershipOutcome::Done)
+            }
+            MembershipCommand::MoveLeader => {
+                self.last_leader_move = position.time;
+                Ok(MembershipOutcome::Done)
+            }
+            MembershipCommand::SetRoundTrip { round_trip_us } => {
+                self.round_trip_us = round_trip_us;
+                Ok(MembershipOutcome::Done)
+            }
+            MembershipCommand::SetTimeouts(timeouts) => {
+                timeouts.map_or(Ok(()), regions::Timeouts::check)?;
+                self.fixed_timeouts = timeouts;
+                Ok(MembershipOutcome::Done)
+            }
         }
     }
 
@@ -193,9 +221,7 @@ impl GroupRecord {
             return Err(MembershipRejection::InvalidText(name));
         }
         check_address(&address)?;
-        if zone.len() > MAX_TEXT || zone.chars().any(char::is_control) {
-            return Err(MembershipRejection::InvalidText(zone));
-        }
+        regions::check_text(&zone)?;
         let mut namesakes = self.members.values().filter(|record| record.member.name == name);
         let replaces = namesakes.next().map(|record| record.member.id);
         if namesakes.next().is_some() {
@@ -217,7 +243,7 @@ impl GroupRecord {
         }
         let record = MemberRecord {
             member: GroupMember { id: replica, name, address },
-            zone,
+            placement: Placement { zone, ..Placement::default() },
             role: MemberRole::Observer,
             is_standby: standby,
             replaces,
@@ -238,6 +264,7 @@ impl GroupRecord {
         if let Some(id) = ids.iter().find(|id| conf.voters.contains(id)) {
             return Err(MembershipRejection::AlreadyVoter(*id));
         }
+        ids.iter().try_for_each(|id| self.check_may_vote(*id))?;
         let voters = conf.voters.len() + ids.len();
         if voters > MAX_VOTERS {
             return Err(too_many("voters", MAX_VOTERS));
@@ -283,6 +310,7 @@ impl GroupRecord {
         if conf.voters.contains(&new) {
             return Err(MembershipRejection::AlreadyVoter(new));
         }
+        self.check_may_vote(new)?;
         if !force {
             self.check_replaced_voter(new, Some(old), conf)?;
         }
@@ -392,6 +420,11 @@ impl GroupRecord {
             Some(old) => Err(MembershipRejection::ReplacesVoter { new, old }),
             None => Ok(()),
         }
+    }
+
+    pub(crate) fn check_may_vote(&self, id: ReplicaId) -> Result<(), MembershipRejection> {
+        let is_observer = self.members.get(&id).is_some_and(|it| it.placement.is_observer_only);
+        if is_observer { Err(MembershipRejection::ObserverOnly(id)) } else { Ok(()) }
     }
 
     fn check_ids(&self, ids: &[ReplicaId]) -> Result<(), MembershipRejection> {

@@ -1,4 +1,4 @@
-use super::{Formats, JoinDigest};
+use super::{Formats, JoinDigest, LeaderPreference, Placement, Timeouts};
 use crate::disk::DiskHealth;
 use crate::types::{GroupMember, ReplicaId, Timestamp};
 
@@ -91,6 +91,21 @@ pub enum MembershipCommand {
         /// The observer to promote.
         with: ReplicaId,
     },
+    /// Records the settings of a member. Proposed by the leader.
+    SetPlacement {
+        id: ReplicaId,
+        placement: Placement,
+    },
+    SetLeaderPreference(LeaderPreference),
+    /// Records that the leader is about to transfer leadership to a preferred region, so that later
+    /// leaders keep the interval. Proposed by the leader.
+    MoveLeader,
+    /// Sets [`super::GroupRecord::round_trip_us`]. Proposed by the leader.
+    SetRoundTrip {
+        round_trip_us: u64,
+    },
+    /// `None` derives the timeouts from the round-trip time again.
+    SetTimeouts(Option<Timeouts>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -192,6 +207,13 @@ pub enum MembershipRejection {
     Cancelled,
     #[error("the group's record has no beginning; this is a bug")]
     NotInitialized,
+    #[error("replica {0} runs with --role observer; restart it with --role voter first")]
+    ObserverOnly(ReplicaId),
+    #[error(
+        "the election timeout must be between 100ms and 7s, the heartbeat interval between 10ms and \
+         1s and at most a third of it"
+    )]
+    InvalidTimeouts,
     /// A reason of a newer release.
     #[error("a newer release refused it for a reason that this one does not know")]
     Other,

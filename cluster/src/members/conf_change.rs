@@ -127,11 +127,10 @@ impl GroupRecord {
         old: ReplicaId,
         new: ReplicaId,
     ) -> Option<ConfChange> {
-        let zone = |id| self.members.get(&id).map(|member| member.zone.as_str());
         match (conf.voters.contains(&new), conf.contains(old)) {
             (true, false) => None,
             (true, true) => Some(ConfChange::Remove(old)),
-            (false, _) if zone(old) == zone(new) && conf.voters.contains(&old) => {
+            (false, _) if self.is_same_zone(old, new) && conf.voters.contains(&old) => {
                 Some(ConfChange::EnterJoint { voters: vec![new], gone: vec![old] })
             }
             (false, _) => Some(ConfChange::Promote(new)),

@@ -19,6 +19,7 @@ mod command;
 mod conf;
 mod conf_change;
 mod formats;
+mod regions;
 #[cfg(test)]
 mod tests;
 mod wire;
@@ -33,6 +34,7 @@ pub use command::{MembershipCommand, MembershipOutcome, MembershipRejection, Mem
 pub use conf::{Conf, StoredConf};
 pub use conf_change::ConfChange;
 pub use formats::Formats;
+pub use regions::{LeaderPreference, Placement, Timeouts};
 
 use crate::types::{GroupId, GroupMember, ReplicaId, RequestId, Timestamp};
 
@@ -80,8 +82,7 @@ pub enum MemberRole {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberRecord {
     pub member: GroupMember,
-    /// The failure domain, or empty.
-    pub zone: String,
+    pub placement: Placement,
     pub role: MemberRole,
     /// It is not promoted automatically.
     pub is_standby: bool,
@@ -89,6 +90,13 @@ pub struct MemberRecord {
     pub replaces: Option<ReplicaId>,
     /// Index of the entry that added it; 0 for initial members.
     pub added_index: u64,
+}
+
+impl MemberRecord {
+    /// Whether it may become a voter automatically.
+    pub(crate) fn is_promotable(&self) -> bool {
+        !self.is_standby && !self.placement.is_observer_only
+    }
 }
 
 /// A removed replica. Its id is never accepted again.
@@ -160,6 +168,14 @@ pub struct GroupRecord {
     pub formats: Formats,
     /// An operator allowed log time to step to the voters' clocks up to this time.
     pub accepted_clock_until: Timestamp,
+    pub leader_preference: LeaderPreference,
+    /// Log time of the last automatic transfer of leadership to a preferred region; 0 for none.
+    pub last_leader_move: Timestamp,
+    /// The longest round-trip time between two voters in microseconds, from which the timeouts are
+    /// derived; 0 within a local network.
+    pub round_trip_us: u64,
+    /// Set by an operator; they replace the derived ones.
+    pub fixed_timeouts: Option<Timeouts>,
     /// Results of the last commands, oldest first, so that a repeated command is applied once.
     pub(crate) outcomes: VecDeque<(RequestId, MembershipOutcome)>,
 }
@@ -189,7 +205,7 @@ impl GroupRecord {
         let is_founder = |id: ReplicaId| initial_voters.iter().any(|founder| founder.id == id);
         let record = |member: &GroupMember| MemberRecord {
             member: member.clone(),
-            zone: String::new(),
+            placement: Placement::default(),
             role: if is_founder(member.id) { MemberRole::Voter } else { MemberRole::Observer },
             is_standby: false,
             replaces: None,

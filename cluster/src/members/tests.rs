@@ -287,7 +287,7 @@ fn a_replacement_is_joint_within_a_zone_and_sequential_across_zones() {
     for (zone, steps) in [("", vec![3, 2]), ("other", vec![4])] {
         let mut group = TestRecord::new(3);
         group.add(4);
-        group.record.members.get_mut(&ReplicaId(4)).unwrap().zone = zone.to_owned();
+        group.record.members.get_mut(&ReplicaId(4)).unwrap().placement.zone = zone.to_owned();
         let (old, new) = (ReplicaId(1), ReplicaId(4));
         group.execute(MembershipCommand::Replace { old, new, force: false });
         let step = group.record.next_conf_change(&group.conf).unwrap();
@@ -367,7 +367,7 @@ fn members_removed_before_a_change_was_cancelled_stay_removed() {
 fn a_partly_applied_change_is_cancelled_only_if_forced() {
     let mut group = TestRecord::new(3);
     group.add(4);
-    group.record.members.get_mut(&ReplicaId(4)).unwrap().zone = "other".to_owned();
+    group.record.members.get_mut(&ReplicaId(4)).unwrap().placement.zone = "other".to_owned();
     let started = group.execute(MembershipCommand::Replace {
         old: ReplicaId(1),
         new: ReplicaId(4),

@@ -4,12 +4,17 @@
 //! certificate of the CA proves only a name: it may belong to a machine that never joined or was
 //! removed. So the known members are queried.
 
+use std::time::Duration;
+
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, timeout_at};
 
 use super::connection;
 use super::hello::{Hello, InfoRequest, InfoResponse};
 use super::peer_connections::PeerConnections;
+
+/// Three round trips to another continent, and less than the longest dial timeout of the sender.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl PeerConnections {
     /// Whether a known member confirms that the sender of `hello` is a member.
@@ -29,11 +34,10 @@ impl PeerConnections {
             })
             .map(|(address, name)| async move {
                 let target = (address.as_str(), &self.local.resolver);
-                connection::request_info(target, &name, tls, request, self.local.dial_timeout).await
+                connection::request_info(target, &name, tls, request, CONFIRMATION_TIMEOUT).await
             })
             .collect();
-        // The sender's dial timeout limits the time for the response.
-        let deadline = Instant::now() + self.local.dial_timeout * 2 / 3;
+        let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
         // Older releases do not respond to this request. They are ignored, unless no other release
         // responds.
         let (mut older, mut denied) = (false, false);

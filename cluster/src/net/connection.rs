@@ -52,6 +52,7 @@ fn describe_frame_error(error: &FrameError) -> String {
         FrameError::TooLong
         | FrameError::TooShort
         | FrameError::UnknownKind(_)
+        | FrameError::Compression
         | FrameError::Checksum => error.to_string(),
     }
 }

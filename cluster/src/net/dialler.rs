@@ -7,6 +7,7 @@ use std::time::Duration;
 use rand::Rng;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Lane;
@@ -24,6 +25,9 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of different errors that are logged per connection loss.
 const LOGGED_ERRORS_MAX: usize = 32;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The dial timeout doubles up to this while attempts time out: a connection takes three round
+/// trips, and the peer may be far away.
+const DIAL_TIMEOUT_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct Dialler {
     pub(super) connections: Arc<PeerConnections>,
@@ -41,19 +45,29 @@ impl Dialler {
     pub(super) async fn run(self) {
         let mut pause = RETRY_DELAY_MIN;
         let mut logged = BTreeSet::new();
+        let least_timeout = self.connections.local.dial_timeout;
+        let mut timeout = least_timeout;
         let sent = metrics::counter!("muster_peer_sent_bytes_total", "lane" => self.lane.label());
         for attempt in 0_usize.. {
             let address = self.addresses.for_attempt(attempt);
+            let started = Instant::now();
             let opened = tokio::select! {
                 () = self.stop.cancelled() => return,
-                opened = self.open(&address) => opened,
+                opened = self.open(&address, timeout) => opened,
             };
+            if matches!(opened, Ok(_) | Err(ConnectionError::TimedOut)) {
+                timeout = (started.elapsed() * 2).min(DIAL_TIMEOUT_MAX).max(least_timeout);
+            }
             let end = match opened {
-                Ok(channel) => {
+                Ok((channel, welcome)) => {
                     pause = RETRY_DELAY_MIN;
                     logged.clear();
                     let (from_peer, to_peer) = tokio::io::split(channel.into_inner());
-                    self.connected(ConnectionWriter::new(to_peer, sent.clone()));
+                    self.connected(ConnectionWriter::new(
+                        to_peer,
+                        sent.clone(),
+                        welcome.decompresses,
+                    ));
                     let end = tokio::select! {
                         end = self.write_until_closed(from_peer) => end,
                         () = self.flush_timeout() => Ok(()),
@@ -78,17 +92,24 @@ impl Dialler {
     }
 
     /// The timeout does not include the DNS lookup, which takes seconds if a DNS server is down.
-    async fn open(&self, address: &str) -> Result<Channel, ConnectionError> {
+    async fn open(
+        &self,
+        address: &str,
+        timeout: Duration,
+    ) -> Result<(Channel, Welcome), ConnectionError> {
         if address.is_empty() {
             return Err(ConnectionError::NoAddress);
         }
         let local = &self.connections.local;
         let target = local.resolver.resolve(address).await.map_err(ConnectionError::Lookup)?;
-        let opened = tokio::time::timeout(local.dial_timeout, self.handshake(&target)).await;
+        let opened = tokio::time::timeout(timeout, self.handshake(&target)).await;
         opened.unwrap_or(Err(ConnectionError::TimedOut))
     }
 
-    async fn handshake(&self, target: &ResolvedAddress<'_>) -> Result<Channel, ConnectionError> {
+    async fn handshake(
+        &self,
+        target: &ResolvedAddress<'_>,
+    ) -> Result<(Channel, Welcome), ConnectionError> {
         let tls = self.connections.local.tls.as_ref();
         let mut channel = connection::dial(target, &self.peer.name, tls).await?;
         let hello = self.connections.hello(self.peer.id, self.lane);
@@ -100,7 +121,7 @@ impl Dialler {
         if !PROTOCOL.contains(&welcome.protocol) {
             return Err(ConnectionError::Rejected(Reason::Version));
         }
-        Ok(channel)
+        Ok((channel, welcome))
     }
 
     /// Writes the messages that senders could not write. Returns an error when the connection

@@ -7,6 +7,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use tokio_util::codec::{Decoder, Encoder, LengthDelimitedCodec, LengthDelimitedCodecError};
 
 const HEADER: usize = 5;
+/// The bytes of a frame besides its payload.
+pub(super) const OVERHEAD: usize = 4 + HEADER;
 
 /// The type of a frame. The numbers are part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +26,8 @@ pub enum FrameKind {
     InfoRequest = 5,
     /// The response to such a request; the connection is closed after it.
     InfoResponse = 6,
+    /// A compressed message, only for peers that announced support in their welcome.
+    CompressedMessage = 7,
 }
 
 impl FrameKind {
@@ -35,6 +39,7 @@ impl FrameKind {
             4 => FrameKind::Message,
             5 => FrameKind::InfoRequest,
             6 => FrameKind::InfoResponse,
+            7 => FrameKind::CompressedMessage,
             _ => return None,
         })
     }
@@ -62,6 +67,8 @@ pub enum FrameError {
     UnknownKind(u8),
     #[error("the frame has a wrong checksum")]
     Checksum,
+    #[error("the frame cannot be decompressed")]
+    Compression,
 }
 
 pub struct FrameCodec {
@@ -117,7 +124,7 @@ impl Encoder<Frame> for FrameCodec {
 /// Appends a frame. The caller checks that the payload is at most `MAX_PAYLOAD` long.
 pub fn append(kind: FrameKind, payload: &[u8], target: &mut BytesMut) {
     let length = u32::try_from(payload.len() + HEADER).unwrap_or(u32::MAX);
-    target.reserve(payload.len() + HEADER + 4);
+    target.reserve(payload.len() + OVERHEAD);
     target.put_u32(length);
     target.put_u8(kind as u8);
     target.put_u32(sum(kind as u8, payload));

@@ -45,6 +45,9 @@ pub(crate) struct Welcome {
     pub(crate) replica: u64,
     #[prost(uint64, tag = "3")]
     pub(crate) incarnation: u64,
+    /// The sender accepts compressed messages. Not set by older releases.
+    #[prost(bool, tag = "4")]
+    pub(crate) decompresses: bool,
 }
 
 /// Rejects a [`Hello`]; the connection is closed after it.

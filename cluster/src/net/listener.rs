@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::connection::{self, Channel, ConnectionError};
-use super::frame::FrameKind;
+use super::frame::{Frame, FrameKind};
 use super::hello::{Hello, HelloRejection, InfoRequest, InfoResponse, PROTOCOL, Reason, Welcome};
 use super::peer_connections::PeerConnections;
 use super::{Lane, MAX_PAYLOAD, tls};
@@ -205,6 +205,7 @@ impl PeerListener {
             FrameKind::Welcome
             | FrameKind::Rejection
             | FrameKind::Message
+            | FrameKind::CompressedMessage
             | FrameKind::InfoResponse => {
                 return Err(ConnectionError::UnexpectedFrame);
             }
@@ -215,6 +216,7 @@ impl PeerListener {
                     protocol: *PROTOCOL.end(),
                     replica: self.connections.local.me.0,
                     incarnation: self.connections.local.incarnation,
+                    decompresses: true,
                 };
                 connection::send(&mut channel, FrameKind::Welcome, &welcome).await?;
                 Ok(Some((caller, channel)))
@@ -276,16 +278,24 @@ impl PeerListener {
                 events.received_all();
                 connection::receive(&mut channel).await
             };
-            match received {
-                Ok(frame) if frame.kind == FrameKind::Message => {
-                    events.received(caller.id, caller.lane, frame.payload);
-                }
-                end => {
+            match received.and_then(message_of) {
+                Ok(payload) => events.received(caller.id, caller.lane, payload),
+                Err(error) => {
                     events.received_all();
-                    return end.err().unwrap_or(ConnectionError::UnexpectedFrame);
+                    return error;
                 }
             }
         }
+    }
+}
+
+fn message_of(frame: Frame) -> Result<Bytes, ConnectionError> {
+    if frame.kind == FrameKind::Message {
+        Ok(frame.payload)
+    } else if frame.kind == FrameKind::CompressedMessage {
+        Ok(super::compression::decompress(&frame.payload)?)
+    } else {
+        Err(ConnectionError::UnexpectedFrame)
     }
 }
 

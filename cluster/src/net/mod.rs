@@ -20,6 +20,7 @@ use self::send_queue::PushError;
 use self::tcp::CachingResolver;
 use crate::types::{GroupId, GroupMember, ReplicaId};
 
+mod compression;
 mod confirmation;
 pub(crate) mod connection;
 mod dialler;

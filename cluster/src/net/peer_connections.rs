@@ -10,7 +10,7 @@ use tokio_util::task::TaskTracker;
 use super::dialler::Dialler;
 use super::hello::{Hello, PROTOCOL, Reason};
 use super::peer_addresses::PeerAddresses;
-use super::send_queue::SendQueue;
+use super::send_queue::{Route, SendQueue};
 use super::{Lane, LocalReplica};
 use crate::types::{GroupMember, ReplicaId};
 
@@ -25,6 +25,8 @@ pub struct MemberList {
     pub members: Vec<GroupMember>,
     /// Removed replicas. Their connections are rejected with this reason.
     pub removed: BTreeSet<ReplicaId>,
+    /// The regions of the members; empty where unknown.
+    pub regions: BTreeMap<ReplicaId, String>,
 }
 
 pub(super) struct PeerConnections {
@@ -119,15 +121,16 @@ impl PeerConnections {
             }
             is_kept
         });
+        let region = |id| roster.regions.get(&id).map_or("", String::as_str);
         for (id, member) in wanted {
             if id == me {
                 continue;
             }
-            match peers.get_mut(&id) {
-                Some(peer) => peer.unlisted_revision = None,
-                None => {
-                    peers.insert(id, self.connect(member, None));
-                }
+            let peer = peers.entry(id).or_insert_with(|| self.connect(member, None));
+            peer.unlisted_revision = None;
+            let is_remote = region(id) != region(me);
+            for (queue, _) in peer.lanes.values() {
+                queue.set_route(Route::new(&peer.member.name, region(id), is_remote));
             }
         }
         if !peers.is_empty() {

@@ -14,6 +14,7 @@ use metrics::Counter;
 use tokio::io::{AsyncWrite, WriteHalf};
 use tokio::sync::Notify;
 
+use super::compression;
 use super::connection::ByteStream;
 use super::frame::{self, FrameKind};
 
@@ -38,6 +39,24 @@ pub(super) struct SendQueue {
     /// Notifies the dialler that it has to write.
     blocked: Notify,
     writer: Mutex<Option<ConnectionWriter>>,
+    route: Mutex<Option<Route>>,
+}
+
+/// Where the messages of a queue go.
+pub(super) struct Route {
+    /// To another region.
+    is_remote: bool,
+    uncompressed: Counter,
+    sent: Counter,
+}
+
+impl Route {
+    pub(super) fn new(peer: &str, region: &str, is_remote: bool) -> Route {
+        let labels = [("peer", peer.to_owned()), ("peer_region", region.to_owned())];
+        let uncompressed = metrics::counter!("muster_peer_uncompressed_bytes_total", &labels);
+        let sent = metrics::counter!("muster_peer_traffic_bytes_total", &labels);
+        Route { is_remote, uncompressed, sent }
+    }
 }
 
 #[derive(Default)]
@@ -55,11 +74,17 @@ pub(super) struct ConnectionWriter {
     /// up.
     is_blocked: bool,
     sent: Counter,
+    /// The peer accepts compressed messages.
+    may_compress: bool,
 }
 
 impl ConnectionWriter {
-    pub(super) fn new(link: WriteHalf<Box<dyn ByteStream>>, sent: Counter) -> ConnectionWriter {
-        ConnectionWriter { link, batch: BytesMut::new(), is_blocked: false, sent }
+    pub(super) fn new(
+        link: WriteHalf<Box<dyn ByteStream>>,
+        sent: Counter,
+        may_compress: bool,
+    ) -> ConnectionWriter {
+        ConnectionWriter { link, batch: BytesMut::new(), is_blocked: false, sent, may_compress }
     }
 
     pub(super) fn into_stream(self) -> WriteHalf<Box<dyn ByteStream>> {
@@ -72,7 +97,7 @@ impl ConnectionWriter {
                 if self.batch.capacity() > KEPT_BUFFER_BYTES_MAX {
                     self.batch = BytesMut::new();
                 }
-                queue.drain(&mut self.batch);
+                queue.drain(&mut self.batch, self.may_compress);
             }
             if self.batch.is_empty() {
                 return Pin::new(&mut self.link).poll_flush(context);
@@ -91,6 +116,10 @@ impl SendQueue {
     pub(super) fn open(&self, line: ConnectionWriter) {
         *self.writer() = Some(line);
         self.lock().open = true;
+    }
+
+    pub(super) fn set_route(&self, route: Route) {
+        *self.route.lock().unwrap_or_else(PoisonError::into_inner) = Some(route);
     }
 
     /// Discards the queued messages and rejects further ones; returns the connection.
@@ -156,7 +185,9 @@ impl SendQueue {
     }
 
     /// Encodes queued messages into `batch` until it is large enough for one write.
-    fn drain(&self, batch: &mut BytesMut) {
+    fn drain(&self, batch: &mut BytesMut, may_compress: bool) {
+        let route = self.route.lock().unwrap_or_else(PoisonError::into_inner);
+        let compresses = may_compress && route.as_ref().is_some_and(|route| route.is_remote);
         while batch.len() < BATCH_BYTES {
             // The lock is taken per message, so that senders do not wait for copies and checksums.
             let payload = {
@@ -165,7 +196,16 @@ impl SendQueue {
                 waiting.bytes -= payload.len();
                 payload
             };
-            frame::append(FrameKind::Message, &payload, batch);
+            let compressed = compresses.then(|| compression::compress(&payload)).flatten();
+            let (kind, content) = match &compressed {
+                Some(compressed) => (FrameKind::CompressedMessage, compressed.as_slice()),
+                None => (FrameKind::Message, payload.as_ref()),
+            };
+            frame::append(kind, content, batch);
+            if let Some(route) = &*route {
+                route.uncompressed.increment((payload.len() + frame::OVERHEAD) as u64);
+                route.sent.increment((content.len() + frame::OVERHEAD) as u64);
+            }
         }
     }
 
@@ -187,7 +227,20 @@ mod tests {
     fn writer(capacity: usize) -> (ConnectionWriter, Box<dyn ByteStream>) {
         let (near, far) = tokio::io::duplex(capacity);
         let near: Box<dyn ByteStream> = Box::new(near);
-        (ConnectionWriter::new(tokio::io::split(near).1, Counter::noop()), Box::new(far))
+        (ConnectionWriter::new(tokio::io::split(near).1, Counter::noop(), true), Box::new(far))
+    }
+
+    #[tokio::test]
+    async fn messages_are_compressed_for_other_regions_if_the_peer_supports_it() {
+        for (is_remote, may_compress) in [(false, true), (true, false), (true, true)] {
+            let queue = SendQueue::default();
+            queue.open(writer(100).0);
+            queue.set_route(Route::new("b", "us", is_remote));
+            queue.push(Bytes::from(vec![0; 1000])).unwrap();
+            let mut batch = BytesMut::new();
+            queue.drain(&mut batch, may_compress);
+            assert_eq!(batch.len() < 100, is_remote && may_compress);
+        }
     }
 
     #[tokio::test]
@@ -199,7 +252,7 @@ mod tests {
         queue.close();
         queue.open(writer(100).0);
         let mut batch = BytesMut::new();
-        queue.drain(&mut batch);
+        queue.drain(&mut batch, true);
         assert!(batch.is_empty());
     }
 
@@ -211,7 +264,7 @@ mod tests {
         queue.push(large.clone()).unwrap();
         queue.push(large.clone()).unwrap();
         assert_eq!(queue.push(large.clone()), Err(PushError::Full));
-        queue.drain(&mut BytesMut::new());
+        queue.drain(&mut BytesMut::new(), true);
         queue.push(large).unwrap();
 
         let queue = SendQueue::default();

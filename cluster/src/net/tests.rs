@@ -282,6 +282,7 @@ fn hello_of_a() -> Hello {
 
 fn roster(revision: u64, members: &[GroupMember], removed: &[u64]) -> MemberList {
     MemberList {
+        regions: BTreeMap::new(),
         revision,
         members: members.to_vec(),
         removed: removed.iter().copied().map(ReplicaId).collect(),
@@ -392,7 +393,7 @@ async fn invalid_hellos_are_rejected_with_a_reason() {
         connection::request(&mut channel, FrameKind::Hello, &sound, FrameKind::Welcome)
             .await
             .unwrap();
-    assert_eq!(welcome, Welcome { protocol: 1, replica: 2, incarnation: 1 });
+    assert_eq!(welcome, Welcome { protocol: 1, replica: 2, incarnation: 1, decompresses: true });
     let older = Hello { incarnation: 4, ..sound };
     assert_eq!(rejection_reason(&members[1], &older, None).await, Reason::OldIncarnation);
 }

@@ -9,6 +9,9 @@ use std::{
 
 use crate::durable;
 
+/// A snapshot is synced after each part of this size.
+const SYNC_BYTES: usize = 4 << 20;
+
 /// A folder in which only synced data is durable: file contents by [`DraftFile::sync`], names by
 /// [`SnapshotFolder::sync`].
 pub trait SnapshotFolder: fmt::Debug + Send + Sync {
@@ -58,7 +61,7 @@ impl SnapshotFolder for OsFolder {
     fn create(&self, name: &str) -> io::Result<Box<dyn DraftFile>> {
         let mut options = durable::private_options();
         let file = options.write(true).create(true).truncate(true).open(self.0.join(name))?;
-        Ok(Box::new(file))
+        Ok(Box::new(OsDraft { file, unsynced_bytes: 0 }))
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn Read + Send>> {
@@ -82,8 +85,31 @@ impl SnapshotFolder for OsFolder {
     }
 }
 
-impl DraftFile for File {
+/// A file that is synced in parts while it is written. One sync of a large file at its end would
+/// delay the syncs of the log, and so all writes of clients.
+struct OsDraft {
+    file: File,
+    unsynced_bytes: usize,
+}
+
+impl Write for OsDraft {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if self.unsynced_bytes >= SYNC_BYTES {
+            self.file.sync_data()?;
+            self.unsynced_bytes = 0;
+        }
+        let written = self.file.write(bytes)?;
+        self.unsynced_bytes += written;
+        Ok(written)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+impl DraftFile for OsDraft {
     fn sync(&mut self) -> io::Result<()> {
-        self.sync_all()
+        self.file.sync_all()
     }
 }

@@ -137,6 +137,11 @@ impl Context<'_> {
                            restore confirm";
             add("MusterRestoreQuarantine", "", summary.to_owned(), since);
         }
+        let disconnected = self.state.fleet().monitoring().disconnected_regions();
+        for (region, since) in disconnected.filter(|it| is_in_region(settings, it.0)) {
+            let summary = format!("no replica in region {region} responds to the leader");
+            add("MusterRegionDisconnected", region, summary, since);
+        }
         let disruptions = self.state.fleet().monitoring().disruptions();
         if let Some(since) = disruptions.fleet() {
             let summary = "most clusters of the fleet have problems: check the network to Muster";

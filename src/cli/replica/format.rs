@@ -4,6 +4,8 @@ use muster_proto::muster::v1::{Disk, GroupStatus, MemberStatus, ReplicaStatus, R
 use serde_json::{Value, json};
 
 use super::health::{HealthReport, evaluate};
+use super::layout::Layout;
+use super::regions;
 use crate::cli::go_format;
 use crate::cli::table::{format_duration, or_dash, properties, table};
 
@@ -58,7 +60,7 @@ fn promotion_blocker<'a>(
     report: &Report,
 ) -> Option<&'a str> {
     let (_, member) = leader_view(group, health, &report.id)?;
-    Some(member.waits.as_str()).filter(|waits| !waits.is_empty())
+    Some(member.waits.as_str()).filter(|waits| !waits.is_empty() && !report.observer_only)
 }
 
 pub(super) fn members_table(group: &GroupStatus) -> String {
@@ -73,6 +75,7 @@ pub(super) fn members_table(group: &GroupStatus) -> String {
             });
             let contact = seen.and_then(|(_, member)| member.last_contact_ms).map(format_duration);
             let status = report.status.as_ref();
+            let round_trip = seen.and_then(|(_, member)| member.round_trip_us);
             [
                 report.name.clone(),
                 role_of(report),
@@ -86,6 +89,8 @@ pub(super) fn members_table(group: &GroupStatus) -> String {
                 or_dash(&status.map(|status| status.version.clone()).unwrap_or_default()),
                 or_dash(&report.zone),
                 report.peer_address.clone(),
+                or_dash(&report.region),
+                or_dash(&round_trip.map(regions::format_round_trip).unwrap_or_default()),
             ]
         })
         .collect();
@@ -102,6 +107,8 @@ pub(super) fn members_table(group: &GroupStatus) -> String {
         "VERSION",
         "ZONE",
         "PEER ADDRESS",
+        "REGION",
+        "RTT",
     ];
     format!("{}{}", table(header, &rows), footer(group, &health))
 }
@@ -124,6 +131,9 @@ fn footer(group: &GroupStatus, health: &HealthReport) -> String {
             text.extend(["  ", &report.name, " does not vote yet: ", waits, "\n"]);
         }
     }
+    if group.replicas.iter().any(|it| !it.region.is_empty() || !it.zone.is_empty()) {
+        text.extend(["survives: ", &Layout::of(group).text(), "\n"]);
+    }
     if !group.change.is_empty() {
         text.extend(["in progress: ", &group.change, "\n"]);
     }
@@ -140,7 +150,9 @@ pub(super) fn group_json(group: &GroupStatus) -> Value {
             "role": role_of(report),
             "state": state_of(report).to_lowercase(),
             "voter": report.voter,
+            "region": report.region,
             "zone": report.zone,
+            "observer_only": report.observer_only,
             "peer_address": report.peer_address,
             "matched_index": seen.and_then(|member| member.matched_index),
             "last_contact_ms": seen.and_then(|member| member.last_contact_ms),
@@ -164,11 +176,17 @@ pub(super) fn group_json(group: &GroupStatus) -> Value {
         "removed": group.removed,
         "target_voters": group.target_voters,
         "dead_after_seconds": group.dead_after_seconds,
+        "survives": Layout::of(group).to_json(),
+        "leader_preference": group.leader_preference.as_ref().map(regions::preference_json),
+        "timeouts": regions::timeouts_json(group),
         "replicas": replicas.collect::<Vec<_>>(),
     })
 }
 
 fn status_json(status: &ReplicaStatus) -> Value {
+    let round_trips = status.members.iter();
+    let round_trips =
+        round_trips.filter_map(|it| Some((it.name.clone(), it.round_trip_us?.into())));
     json!({
         "role": role_text(status.role()),
         "leader": status.leader,
@@ -187,6 +205,7 @@ fn status_json(status: &ReplicaStatus) -> Value {
         "ready": !status.unready,
         "problems": status.problems,
         "feature_level": status.feature_level,
+        "round_trips_us": round_trips.collect::<serde_json::Map<String, Value>>(),
     })
 }
 
@@ -194,9 +213,12 @@ pub(super) fn group_properties(group: &GroupStatus) -> String {
     let health = evaluate(group);
     let leader = health.leader.as_deref().unwrap_or_default();
     let dead_after = group.dead_after_seconds;
+    let preference = group.leader_preference.clone().unwrap_or_default();
     let mut text = properties(&[
         ("group", group.group.clone()),
         ("leader", or_dash(&name_of(group, leader))),
+        ("leader regions", regions::preference_text(&preference)),
+        ("timeouts", regions::timeouts_text(group)),
         ("removed for ever", group.removed.to_string()),
         (
             "dead voters",
@@ -226,6 +248,8 @@ fn replica_properties(group: &GroupStatus, health: &HealthReport, report: &Repor
         ("state", state_of(report).to_owned()),
         ("peer address", report.peer_address.clone()),
     ];
+    let place = [("region", &report.region), ("zone", &report.zone)].into_iter();
+    lines.extend(place.filter(|(_, name)| !name.is_empty()).map(|(of, name)| (of, name.clone())));
     if let Some(waits) = promotion_blocker(group, health, report) {
         lines.push(("no vote yet", waits.to_owned()));
     }
@@ -237,6 +261,7 @@ fn replica_properties(group: &GroupStatus, health: &HealthReport, report: &Repor
             lines.extend([
                 ("leader", or_dash(&name_of(group, &status.leader))),
                 ("leader seen", or_dash(&seen.unwrap_or_default())),
+                ("round trips", regions::round_trips_text(report)),
                 ("term", status.term.to_string()),
                 ("last index", status.last_index.to_string()),
                 ("commit index", status.commit_index.to_string()),

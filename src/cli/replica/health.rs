@@ -41,7 +41,7 @@ pub(in crate::cli) struct HealthReport {
     pub(in crate::cli) level: Health,
     /// Why the group is not healthy.
     pub(in crate::cli) problems: Vec<String>,
-    /// What will become a problem soon.
+    /// What will become a problem soon, or after a failure.
     pub(in crate::cli) notices: Vec<String>,
     /// The ID of the leader that a majority of the voters follows.
     pub(in crate::cli) leader: Option<String>,
@@ -102,7 +102,8 @@ pub(in crate::cli) fn evaluate(group: &GroupStatus) -> HealthReport {
     }
     problems.extend(license_key_problems(group));
     problems.extend(agreed.and_then(unaccepted_clock_problem));
-    let (expired, notices) = expiries(group);
+    let (expired, mut notices) = expiries(group);
+    notices.extend(super::layout::warnings(group));
     problems.extend(expired);
     if agreed.is_some_and(|leader| leader.quarantined) {
         let text = "in quarantine after a restore: run muster restore status";

@@ -311,9 +311,7 @@ impl Configure {
             accept_clock: self.accept_clock.map(to_message),
             ..ConfigureMembershipRequest::default()
         };
-        let response = server.call(server.membership().configure(request)).await;
-        response
-            .map_err(|status| request_failure(&server, "cannot configure the group of", &status))?;
+        super::regions::configure(&server, request).await?;
         print_result(&self.remote, "configured", &[])
     }
 }
@@ -330,7 +328,11 @@ fn ids(replicas: &[Report]) -> Vec<String> {
     replicas.iter().map(|it| it.id.clone()).collect()
 }
 
-fn print_result(remote: &Remote, text: &str, replicas: &[Report]) -> Result<(), Failure> {
+pub(super) fn print_result(
+    remote: &Remote,
+    text: &str,
+    replicas: &[Report],
+) -> Result<(), Failure> {
     output::data(&match remote.output {
         Format::Table => format!("{text}\n"),
         Format::Json => {

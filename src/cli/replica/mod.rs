@@ -2,7 +2,9 @@
 
 mod format;
 pub(super) mod health;
+pub(super) mod layout;
 mod membership;
+mod regions;
 
 use clap::{Args, Subcommand};
 use muster_proto::muster::v1::{GroupStatus, GroupStatusRequest, Report, TransferLeaderRequest};
@@ -35,6 +37,11 @@ pub(super) enum Replica {
     Abandon(membership::Abandon),
     /// Configure automatic membership changes and the group's time.
     Configure(membership::Configure),
+    /// Keep the leader in preferred regions: leadership moves to a healthy voter there
+    /// automatically.
+    Prefer(regions::Prefer),
+    /// Print the round-trip times and the Raft timeouts, or set the timeouts of all replicas.
+    Timeouts(regions::Timeouts),
     /// Transfer leadership to another replica. Any replica accepts the request.
     TransferLeader(TransferLeader),
 }
@@ -59,6 +66,8 @@ pub(super) async fn run(command: Replica, invocation: &Invocation) -> Result<(),
         Replica::Replace(command) => command.run(invocation).await,
         Replica::Abandon(command) => command.run(invocation).await,
         Replica::Configure(command) => command.run(invocation).await,
+        Replica::Prefer(command) => command.run(invocation).await,
+        Replica::Timeouts(command) => command.run(invocation).await,
         Replica::TransferLeader(command) => command.run(invocation).await,
     }
 }

@@ -1,12 +1,15 @@
-//! Validates the settings for the group: initial replicas, joining, peer TLS, timers and snapshots.
+//! Validates the settings for the group: members, placement, peer TLS, timers and snapshots.
 
 use std::time::Duration;
+
+use muster_cluster::members::Placement;
 
 use super::Check;
 use crate::config::resolved::{
     InitialMember, JoinOptions, PeerTlsFiles, RaftTimers, SnapshotOptions,
 };
 use crate::config::values;
+use crate::state::monitoring::selector::is_label_value;
 
 /// Longer ticks only delay the detection of a failed leader.
 const TICK_MAX: Duration = Duration::from_secs(10);
@@ -76,6 +79,24 @@ impl Check<'_> {
                 self.problem("peer-ca", "must be set together with --peer-cert and --peer-key");
                 None
             }
+        }
+    }
+
+    pub(super) fn placement(&mut self) -> Placement {
+        let region = self.read("region", |text| {
+            let remedy = "must have at most 63 letters, digits, -, _ and ., and start and end with \
+                          a letter or digit";
+            is_label_value(text).then(|| text.to_owned()).ok_or(remedy.to_owned())
+        });
+        let is_observer_only = self.read("role", |text| match text.to_lowercase().as_str() {
+            "" | "voter" => Ok(false),
+            "observer" => Ok(true),
+            _ => Err("must be voter or observer".to_owned()),
+        });
+        Placement {
+            region: region.unwrap_or_default(),
+            zone: self.text("zone").unwrap_or_default(),
+            is_observer_only: is_observer_only.unwrap_or_default(),
         }
     }
 

@@ -142,7 +142,7 @@ impl Check<'_> {
             peer_listen: peer_listen?,
             initial_cluster,
             peer_address,
-            zone: self.text("zone").unwrap_or_default(),
+            placement: self.placement(),
             join,
             promote_after: promote_after?,
             replace_after: replace_after?,

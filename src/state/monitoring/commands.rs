@@ -42,15 +42,16 @@ impl ReplicatedCommand for EvaluateFleet {
 
         let now = state.time;
         state.fleet.report_available(self.term, now);
+        state.fleet.monitoring.excuse_disconnected_regions(now);
+        if !self.members.is_empty() {
+            state.fleet.report_members(&self.members, now);
+        }
         for id in &self.clusters {
             state.fleet.evaluate(id, now);
         }
         state.fleet.evaluate_regions(now);
         state.fleet.report_restore(state.quarantine.is_active());
         state.fleet.report_license(state.licensing.record().map(AsRef::as_ref), now);
-        if !self.members.is_empty() {
-            state.fleet.report_members(&self.members);
-        }
         Ok(DONE)
     }
 }

@@ -6,7 +6,7 @@ use muster_proto::muster::log::v1::{
 
 use crate::state::fleet::Fleet;
 use crate::state::license::effective_expiry;
-use crate::state::monitoring::Monitoring;
+use crate::state::monitoring::{Monitoring, disconnection};
 use crate::state::time::LogTime;
 
 const DAY: u64 = 24 * 60 * 60;
@@ -27,8 +27,11 @@ impl Monitoring {
 
 impl Fleet {
     /// Stores the replicas of the group, and records what changed since the last report.
-    pub(super) fn report_members(&mut self, members: &[GroupMemberState]) {
+    pub(super) fn report_members(&mut self, members: &[GroupMemberState], now: LogTime) {
         let known = std::mem::replace(&mut self.monitoring.members, members.to_vec());
+        let regions = disconnection::disconnected(members);
+        let regions_before = disconnection::disconnected(&known);
+        self.monitoring.set_disconnected_regions(&regions, now);
         if known.is_empty() {
             return;
         }
@@ -37,12 +40,15 @@ impl Fleet {
             let old = before(&member.id);
             let is_new = old.is_none();
             let was_voter = old.is_some_and(|old| old.votes);
-            let was_unreachable = old.is_some_and(|old| old.unreachable);
+            // The event of a disconnected region replaces those of its replicas.
+            let region = member.region.as_str();
+            let was_unreachable =
+                old.is_some_and(|old| old.unreachable) && !regions_before.contains(region);
             let changes = [
                 (is_new, FleetEventKind::MemberJoined, Severity::None),
                 (member.votes && !was_voter, FleetEventKind::MemberPromoted, Severity::None),
                 (
-                    member.unreachable && !was_unreachable,
+                    member.unreachable && !was_unreachable && !regions.contains(region),
                     FleetEventKind::MemberUnreachable,
                     Severity::Warning,
                 ),

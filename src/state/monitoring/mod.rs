@@ -10,6 +10,7 @@ pub mod attributes;
 pub mod changes;
 mod commands;
 pub mod counts;
+mod disconnection;
 mod disruption;
 pub mod evaluation;
 pub mod events;
@@ -58,6 +59,8 @@ pub struct Monitoring {
     /// Whether the last event about a restore was its quarantine.
     quarantined: bool,
     members: Vec<GroupMemberState>,
+    /// Ordered by region.
+    disconnected_regions: Vec<log::Disruption>,
     /// Number of events about the end of the current license.
     license_notices: u32,
     /// Index and time of the current entry; not stored.
@@ -121,6 +124,7 @@ impl Monitoring {
             event_limits: windows,
             quarantined: self.quarantined,
             members: self.members.clone(),
+            disconnected_regions: self.disconnected_regions.clone(),
             license_notices: self.license_notices,
         };
         let record = (record != MonitoringRecord::default()).then_some(record);
@@ -143,6 +147,7 @@ impl Monitoring {
             events: EventLog::load(record.last_event, record.event_limits),
             quarantined: record.quarantined,
             members: record.members,
+            disconnected_regions: record.disconnected_regions,
             license_notices: record.license_notices,
             entry: self.entry,
         };

@@ -90,6 +90,11 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         Kind::MemberRemoved => format!("replica {subject} was removed from the group"),
         Kind::MemberUnreachable => format!("replica {subject} does not respond to the leader"),
         Kind::MemberReachable => format!("replica {subject} responds to the leader again"),
+        Kind::RegionDisconnected => format!(
+            "no replica in region {subject} responds to the leader: heartbeats of its clusters are \
+             excused"
+        ),
+        Kind::RegionReconnected => format!("region {subject} is connected again after {duration}"),
         Kind::LicenseChanged => "license changed".to_owned(),
         Kind::RestoreQuarantined => {
             "the group was restored: check muster restore status, then run muster restore confirm"

@@ -68,15 +68,18 @@ impl ScriptLine<'_> {
     }
 }
 
-/// `NAME` of an observer, `NAME+` of a voter, `NAME+!` of one that does not respond.
+/// `NAME` of an observer, `NAME+` of a voter, `NAME+!` of one that does not respond. `NAME`
+/// may start with `REGION/`.
 fn members(text: &str) -> Vec<GroupMemberState> {
     let member = |text: &str| {
+        let (region, text) = text.split_once('/').unwrap_or(("", text));
         let name = text.trim_end_matches(['+', '!']).to_owned();
         GroupMemberState {
             id: name.clone(),
             name,
             votes: text.contains('+'),
             unreachable: text.contains('!'),
+            region: region.to_owned(),
         }
     };
     text.split(',').filter(|text| !text.is_empty()).map(member).collect()

@@ -11,7 +11,7 @@ use crate::{
     core::{
         Core, Input, Output, Proposal,
         message::{Kind, PeerMessage, SnapshotOffer},
-        splitmix,
+        timers::splitmix,
     },
     snapshot::SnapshotMeta,
     types::{ClockReading, GroupId, ReplicaId, Timestamp},

@@ -3,6 +3,7 @@
 mod invalid_messages;
 mod members;
 mod raft_rs;
+mod regions;
 mod scenarios;
 mod test_group;
 
@@ -34,6 +35,8 @@ fn single_core(voters: &[u64]) -> Core {
         seed: 1,
         election_ticks: 10,
         heartbeat_ticks: 2,
+        probe_ticks: 0,
+        placement: crate::members::Placement::default(),
         snapshot: NO_SNAPSHOTS,
         membership_policy: MembershipPolicy::default(),
     };

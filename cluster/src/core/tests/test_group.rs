@@ -13,12 +13,14 @@ use crate::{
         Core, CoreConfig, CoreError, Input, MembershipPolicy, Output, Proposal, RaftRole,
         SnapshotPolicy,
         message::{Kind, PeerMessage},
-        reconcile, splitmix,
+        reconcile,
+        timers::splitmix,
     },
     disk::DiskHealth,
     log::{EntryId, LoadedLog, LogBatch, LogEntry},
     members::{
         GroupRecord, MembershipCommand, MembershipOutcome, MembershipRejection, MembershipRequest,
+        Placement,
     },
     snapshot::SnapshotMeta,
     stall::StallAction,
@@ -141,6 +143,16 @@ pub(super) struct TestGroup {
     pub(super) slow_snapshots: bool,
     pub(super) delayed: Vec<(ReplicaId, Input)>,
     pub(super) trace: u64,
+    /// With any of them, round trips are measured.
+    pub(super) placements: BTreeMap<ReplicaId, Placement>,
+    /// The delay of messages between regions in microseconds, a multiple of the tick.
+    pub(super) remote_delay: u64,
+    /// With the times of their arrival.
+    in_flight: VecDeque<(u64, ReplicaId, Input)>,
+    /// Sender and number of each chunk of a snapshot that was not lost.
+    pub(super) chunks_sent: Vec<(ReplicaId, u64)>,
+    /// Further chunks are lost.
+    pub(super) chunks_max: usize,
 }
 
 impl TestGroup {
@@ -164,6 +176,11 @@ impl TestGroup {
             slow_snapshots: false,
             delayed: Vec::new(),
             trace: 0,
+            placements: BTreeMap::new(),
+            remote_delay: 0,
+            in_flight: VecDeque::new(),
+            chunks_sent: Vec::new(),
+            chunks_max: usize::MAX,
         };
         for id in voters {
             group.start(id);
@@ -182,6 +199,8 @@ impl TestGroup {
             seed: 42,
             election_ticks: 10,
             heartbeat_ticks: 2,
+            probe_ticks: if self.placements.is_empty() { 0 } else { 10 },
+            placement: self.placements.get(&me).cloned().unwrap_or_default(),
             snapshot: self.policy,
             membership_policy: self.changes,
         }
@@ -248,6 +267,11 @@ impl TestGroup {
     /// Runs one tick, but stops after the step that makes the condition true.
     fn tick_until(&mut self, holds: impl Fn(&Self) -> bool) -> bool {
         self.now += 50_000;
+        while let Some((_, to, input)) = self.in_flight.pop_front_if(|(at, ..)| *at <= self.now) {
+            if let Some(replica) = self.replicas.get_mut(&to) {
+                replica.inbox.push_back(input);
+            }
+        }
         for id in self.running() {
             let health = self.health.get(&id).copied().unwrap_or_default();
             let inputs = StallAction::Continue.inputs(health);
@@ -379,6 +403,10 @@ impl TestGroup {
                 for number in first..first + count {
                     let place = usize::try_from(number).unwrap();
                     let Some(data) = chunks.get(place).cloned() else { break };
+                    if self.chunks_sent.len() >= self.chunks_max {
+                        break;
+                    }
+                    self.chunks_sent.push((id, number));
                     let last = place + 1 == chunks.len();
                     let payload = PeerMessage::snapshot_chunk(transfer, number, last, data);
                     self.deliver(id, to, payload);
@@ -434,7 +462,11 @@ impl TestGroup {
             .replicas
             .get(&to)
             .is_some_and(|replica| replica.core.record().tombstones.contains_key(&from));
-        if is_rejected {
+        let region = |id| self.placements.get(&id).map(|placement| &placement.region);
+        if self.remote_delay > 0 && region(from) != region(to) {
+            let input = Input::Received { from, payload };
+            self.in_flight.push_back((self.now + self.remote_delay, to, input));
+        } else if is_rejected {
             if let Some(replica) = self.replicas.get_mut(&from) {
                 replica.inbox.push_back(Input::RemovalReported);
             }

@@ -7,8 +7,9 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use super::{
-    FinishedChange, Formats, GroupRecord, JoinDigest, JoinInfo, JoinToken, MemberRecord,
-    MemberRole, MembershipChange, MembershipChangeKind, MembershipRejection, Tombstone,
+    FinishedChange, Formats, GroupRecord, JoinDigest, JoinInfo, JoinToken, LeaderPreference,
+    MemberRecord, MemberRole, MembershipChange, MembershipChangeKind, MembershipRejection,
+    Placement, Timeouts, Tombstone,
 };
 use crate::types::{GroupId, GroupMember, ReplicaId, RequestId, Timestamp};
 use outcome::{OutcomeMessage, RejectionMessage};
@@ -61,6 +62,31 @@ pub(super) struct GroupRecordMessage {
     state_format: Option<u32>,
     #[prost(uint64, tag = "14")]
     accepted_clock: u64,
+    /// Absent for no preference.
+    #[prost(message, optional, tag = "15")]
+    leader_preference: Option<PreferenceMessage>,
+    #[prost(uint64, tag = "16")]
+    last_leader_move: u64,
+    #[prost(uint64, tag = "17")]
+    round_trip_us: u64,
+    #[prost(message, optional, tag = "18")]
+    fixed_timeouts: Option<TimeoutsMessage>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct PreferenceMessage {
+    #[prost(string, repeated, tag = "1")]
+    regions: Vec<String>,
+    #[prost(uint64, tag = "2")]
+    interval_us: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+struct TimeoutsMessage {
+    #[prost(uint64, tag = "1")]
+    election_us: u64,
+    #[prost(uint64, tag = "2")]
+    heartbeat_us: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -81,6 +107,10 @@ struct MemberMessage {
     replaces: u64,
     #[prost(uint64, tag = "8")]
     since: u64,
+    #[prost(string, tag = "9")]
+    region: String,
+    #[prost(bool, tag = "10")]
+    observer_only: bool,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -194,15 +224,50 @@ impl From<MemberMessage> for GroupMember {
     }
 }
 
+impl MemberMessage {
+    fn with_placement(self, placement: &Placement) -> Self {
+        let Placement { region, zone, is_observer_only } = placement.clone();
+        Self { region, zone, observer_only: is_observer_only, ..self }
+    }
+
+    fn placement(&self) -> Placement {
+        let (region, zone) = (self.region.clone(), self.zone.clone());
+        Placement { region, zone, is_observer_only: self.observer_only }
+    }
+}
+
+impl From<LeaderPreference> for PreferenceMessage {
+    fn from(LeaderPreference { regions, interval_us }: LeaderPreference) -> Self {
+        Self { regions, interval_us }
+    }
+}
+
+impl From<PreferenceMessage> for LeaderPreference {
+    fn from(PreferenceMessage { regions, interval_us }: PreferenceMessage) -> Self {
+        Self { regions, interval_us }
+    }
+}
+
+impl From<Timeouts> for TimeoutsMessage {
+    fn from(Timeouts { election_us, heartbeat_us }: Timeouts) -> Self {
+        Self { election_us, heartbeat_us }
+    }
+}
+
+impl From<TimeoutsMessage> for Timeouts {
+    fn from(TimeoutsMessage { election_us, heartbeat_us }: TimeoutsMessage) -> Self {
+        Self { election_us, heartbeat_us }
+    }
+}
+
 impl From<&MemberRecord> for MemberMessage {
     fn from(record: &MemberRecord) -> Self {
         Self {
-            zone: record.zone.clone(),
             voter: record.role == MemberRole::Voter,
             standby: record.is_standby,
             replaces: record.replaces.map_or(0, |id| id.0),
             since: record.added_index,
-            ..Self::from(&record.member)
+            ..Self::from(&record.member).with_placement(&record.placement)
         }
     }
 }
@@ -210,7 +275,7 @@ impl From<&MemberRecord> for MemberMessage {
 impl From<MemberMessage> for MemberRecord {
     fn from(message: MemberMessage) -> Self {
         Self {
-            zone: message.zone.clone(),
+            placement: message.placement(),
             role: if message.voter { MemberRole::Voter } else { MemberRole::Observer },
             is_standby: message.standby,
             replaces: (message.replaces != 0).then_some(ReplicaId(message.replaces)),
@@ -264,6 +329,12 @@ impl From<&GroupRecord> for GroupRecordMessage {
             group_format: newer(record.formats.group, first.group),
             state_format: newer(record.formats.state, first.state),
             accepted_clock: record.accepted_clock_until.0,
+            leader_preference: Some(record.leader_preference.clone())
+                .filter(|preference| *preference != LeaderPreference::default())
+                .map(PreferenceMessage::from),
+            last_leader_move: record.last_leader_move.0,
+            round_trip_us: record.round_trip_us,
+            fixed_timeouts: record.fixed_timeouts.map(TimeoutsMessage::from),
             revision: record.revision,
             founders: record.initial_voters.iter().map(MemberMessage::from).collect(),
             members: record.members.values().map(MemberMessage::from).collect(),
@@ -340,6 +411,10 @@ impl From<GroupRecordMessage> for GroupRecord {
                 state: record.state_format.unwrap_or(first.state),
             },
             accepted_clock_until: Timestamp(record.accepted_clock),
+            leader_preference: record.leader_preference.unwrap_or_default().into(),
+            last_leader_move: Timestamp(record.last_leader_move),
+            round_trip_us: record.round_trip_us,
+            fixed_timeouts: record.fixed_timeouts.map(Timeouts::from),
             revision: record.revision,
             initial_voters: record.founders.into_iter().map(GroupMember::from).collect(),
             members: members.map(|member| (member.member.id, member)).collect(),

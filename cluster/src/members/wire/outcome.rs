@@ -104,6 +104,8 @@ impl From<&MembershipRejection> for RejectionMessage {
             MembershipRejection::JointConfiguration(change) => new(25, *change, 0, ""),
             MembershipRejection::PartlyApplied(change) => new(26, *change, 0, ""),
             MembershipRejection::ReplacesVoter { new: id, old } => new(27, id.0, old.0, ""),
+            MembershipRejection::ObserverOnly(id) => new(28, id.0, 0, ""),
+            MembershipRejection::InvalidTimeouts => new(29, 0, 0, ""),
             MembershipRejection::Other => new(0, 0, 0, ""),
         }
     }
@@ -140,6 +142,8 @@ impl From<RejectionMessage> for MembershipRejection {
             25 => Self::JointConfiguration(first),
             26 => Self::PartlyApplied(first),
             27 => Self::ReplacesVoter { new: id, old: ReplicaId(second) },
+            28 => Self::ObserverOnly(id),
+            29 => Self::InvalidTimeouts,
             24 => Self::Disk {
                 replica: id,
                 health: DiskHealth::from_number(u32::try_from(second).unwrap_or(u32::MAX)),

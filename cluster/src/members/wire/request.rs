@@ -1,7 +1,10 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::{ChangeMessage, MemberMessage, RejectionMessage, TokenMessage};
+use super::{
+    ChangeMessage, MemberMessage, PreferenceMessage, RejectionMessage, TimeoutsMessage,
+    TokenMessage,
+};
 use crate::{
     members::{Formats, JoinDigest, MembershipCommand, MembershipRejection, MembershipRequest},
     types::{GroupMember, ReplicaId, Timestamp},
@@ -23,7 +26,7 @@ struct RequestMessage {
     founders: Vec<MemberMessage>,
     #[prost(
         oneof = "CommandMessage",
-        tags = "200, 201, 202, 203, 204, 205, 206, 207, 208, 209, 210, 211, 212"
+        tags = "200, 201, 202, 203, 204, 205, 206, 207, 208, 209, 210, 211, 212, 213, 214, 215, 216, 217"
     )]
     command: Option<CommandMessage>,
 }
@@ -56,6 +59,22 @@ enum CommandMessage {
     RaiseFormats(FormatsMessage),
     #[prost(uint64, tag = "212")]
     AcceptClock(u64),
+    #[prost(message, tag = "213")]
+    SetPlacement(MemberMessage),
+    #[prost(message, tag = "214")]
+    SetLeaderPreference(PreferenceMessage),
+    #[prost(message, tag = "215")]
+    MoveLeader(()),
+    #[prost(uint64, tag = "216")]
+    SetRoundTrip(u64),
+    #[prost(message, tag = "217")]
+    SetTimeouts(FixedTimeoutsMessage),
+}
+
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+struct FixedTimeoutsMessage {
+    #[prost(message, optional, tag = "1")]
+    timeouts: Option<TimeoutsMessage>,
 }
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
@@ -157,6 +176,17 @@ impl From<&MembershipCommand> for CommandMessage {
             MembershipCommand::ReplaceDeadVoter { dead, with } => {
                 Self::ReplaceDeadVoter(change(&[*dead, *with], false))
             }
+            MembershipCommand::SetPlacement { id, placement } => Self::SetPlacement(
+                MemberMessage { id: id.0, ..MemberMessage::default() }.with_placement(placement),
+            ),
+            MembershipCommand::SetLeaderPreference(preference) => {
+                Self::SetLeaderPreference(preference.clone().into())
+            }
+            MembershipCommand::MoveLeader => Self::MoveLeader(()),
+            MembershipCommand::SetRoundTrip { round_trip_us } => Self::SetRoundTrip(*round_trip_us),
+            MembershipCommand::SetTimeouts(timeouts) => {
+                Self::SetTimeouts(FixedTimeoutsMessage { timeouts: timeouts.map(Into::into) })
+            }
         }
     }
 }
@@ -218,6 +248,18 @@ impl CommandMessage {
             Self::ReplaceDeadVoter(change) => {
                 let (dead, with) = pair(change.ids)?;
                 MembershipCommand::ReplaceDeadVoter { dead, with }
+            }
+            Self::SetPlacement(member) => MembershipCommand::SetPlacement {
+                id: ReplicaId(member.id),
+                placement: member.placement(),
+            },
+            Self::SetLeaderPreference(preference) => {
+                MembershipCommand::SetLeaderPreference(preference.into())
+            }
+            Self::MoveLeader(()) => MembershipCommand::MoveLeader,
+            Self::SetRoundTrip(round_trip_us) => MembershipCommand::SetRoundTrip { round_trip_us },
+            Self::SetTimeouts(fixed) => {
+                MembershipCommand::SetTimeouts(fixed.timeouts.map(Into::into))
             }
         })
     }

@@ -1,0 +1,130 @@
+//! Records the regions of the members, and moves leadership to a preferred region.
+//!
+//! A transfer interrupts all requests for a moment. So it takes place only while the group is
+//! stable, and is written to the log first, so that every leader keeps the interval.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use muster_hooks::mutant;
+
+use super::{Core, Output, message::Kind};
+use crate::{
+    members::{MembershipCommand, Placement},
+    types::{ReplicaId, Timestamp},
+};
+
+/// The leader's local knowledge. Times are in ticks.
+#[derive(Default)]
+pub(super) struct PlacementController {
+    /// Settings of members that the record does not have yet.
+    reported: BTreeMap<ReplicaId, Placement>,
+    /// The voters that are in contact, and since when there are no others.
+    in_contact: (BTreeSet<ReplicaId>, u64),
+    /// Since when each voter has been able to take over.
+    eligible_since: BTreeMap<ReplicaId, u64>,
+    /// The time of the last transfer before the one that this leader has proposed.
+    proposed_after: Option<Timestamp>,
+    next_proposal_tick: u64,
+}
+
+impl Core {
+    /// The settings of this replica, if the record has other ones.
+    fn unrecorded_placement(&self) -> Option<Placement> {
+        let recorded = &self.membership.record.members.get(&self.config.me)?.placement;
+        Some(self.config.placement.or(recorded)).filter(|own| own != recorded)
+    }
+
+    pub(super) fn report_placement(&mut self, out: &mut Vec<Output>) {
+        let is_due = self.ticks.is_multiple_of(self.election_ticks())
+            && self.membership.record.formats.group >= 2;
+        let Some(leader) = self.leadership.leader.filter(|_| is_due) else { return };
+        let Some(placement) = self.unrecorded_placement() else { return };
+        if leader == self.config.me {
+            self.handle_placement(leader, placement);
+        } else {
+            out.push(Output::control(leader, Kind::Placement(placement.into())));
+        }
+    }
+
+    pub(super) fn handle_placement(&mut self, from: ReplicaId, placement: Placement) {
+        if placement.check().is_ok() {
+            self.controller.placement.reported.insert(from, placement);
+        }
+    }
+
+    /// Follows the health of the voters; called at each tick of a leader.
+    pub(super) fn observe_voters(&mut self, now: Timestamp) {
+        let voters = &self.membership.conf.voters;
+        let in_contact: BTreeSet<_> =
+            voters.iter().copied().filter(|id| self.is_in_contact(*id)).collect();
+        let eligible: Vec<_> =
+            voters.iter().copied().filter(|id| self.can_lead(*id, now)).collect();
+        let state = &mut self.controller.placement;
+        if in_contact != state.in_contact.0 {
+            state.in_contact = (in_contact, self.ticks);
+        }
+        state.eligible_since.retain(|id, _| eligible.contains(id));
+        for id in eligible {
+            state.eligible_since.entry(id).or_insert(self.ticks);
+        }
+    }
+
+    /// Whether a voter in a better region than the leader's could take over now.
+    fn can_lead(&self, id: ReplicaId, now: Timestamp) -> bool {
+        let record = &self.membership.record;
+        record.preference_rank(id) < record.preference_rank(self.config.me)
+            && self.readiness_problem(id, now).is_none()
+            && self.controller.health_report(id).is_some_and(|report| report.reaches_quorum)
+            && self.would_keep_leadership(id)
+    }
+
+    /// The voter in the best region, if it has been able to take over for long enough, and no voter
+    /// was lost or has returned in that time.
+    fn preferred_leader(&self) -> Option<ReplicaId> {
+        let state = &self.controller.placement;
+        let period = self.config.membership_policy.reconnect_grace_ticks;
+        let is_stable = |since: u64| self.ticks - since >= period || mutant!(MoveWhileDisturbed);
+        if !is_stable(state.in_contact.1) || self.membership.record.change.is_some() {
+            return None;
+        }
+        // A worse region would delay the transfer to a better one by the whole interval.
+        let best = state.eligible_since.iter().min_by_key(|(id, since)| {
+            (self.membership.record.preference_rank(**id), **since, **id)
+        });
+        best.filter(|(_, since)| is_stable(**since)).map(|(id, _)| *id)
+    }
+
+    /// Proposes changes of regions and timeouts, and transfers leadership. Returns whether a
+    /// transfer has started.
+    pub(super) fn run_placement_controller(&mut self, now: Timestamp) -> bool {
+        if self.membership.record.formats.group < 2 {
+            return false;
+        }
+        for (id, placement) in std::mem::take(&mut self.controller.placement.reported) {
+            let member = self.membership.record.members.get(&id);
+            if member.is_some_and(|member| member.placement != placement) {
+                self.propose_command(MembershipCommand::SetPlacement { id, placement }, now);
+            }
+        }
+        let last_move = self.membership.record.last_leader_move;
+        let proposed = &mut self.controller.placement.proposed_after;
+        let is_recorded = proposed.take_if(|before| *before != last_move).is_some();
+        let preferred = self.preferred_leader();
+        if let Some(to) = preferred.filter(|_| is_recorded) {
+            self.node.transfer_leader(to.0);
+            return true;
+        }
+        if self.ticks < self.controller.placement.next_proposal_tick {
+            return false;
+        }
+        let is_due = self.membership.record.may_move_leader(now) || mutant!(MoveIntervalIgnored);
+        if preferred.is_some() && is_due && self.controller.placement.proposed_after.is_none() {
+            let is_appended = self.propose_command(MembershipCommand::MoveLeader, now);
+            self.controller.placement.proposed_after = is_appended.then_some(last_move);
+        } else if let Some(command) = self.round_trip_update() {
+            self.controller.placement.next_proposal_tick = self.ticks + 2 * self.election_ticks();
+            self.propose_command(command, now);
+        }
+        false
+    }
+}

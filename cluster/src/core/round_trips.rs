@@ -1,0 +1,118 @@
+//! Measures the round-trip times to all members, and records the longest one between voters.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use super::{
+    Core, Output,
+    message::{Kind, Pong},
+};
+use crate::{members::MembershipCommand, types::ReplicaId};
+
+/// The round-trip time is the shortest of this many samples: the others include queues and
+/// retransmissions, which say nothing about the distance.
+const SAMPLES: usize = 8;
+/// A peer that has not responded for this many probes has no round-trip time.
+const MISSED_PROBES_MAX: u64 = 4;
+/// Shorter round trips are those of a local network, in microseconds.
+pub(super) const LOCAL_ROUND_TRIP_US: u64 = 10_000;
+
+#[derive(Default)]
+pub(super) struct RoundTrips {
+    peers: BTreeMap<ReplicaId, PeerSamples>,
+}
+
+#[derive(Default)]
+struct PeerSamples {
+    /// In microseconds, oldest first.
+    samples: VecDeque<u64>,
+    last_tick: u64,
+    applied: u64,
+}
+
+impl RoundTrips {
+    /// In microseconds; `None` if the peer does not respond.
+    pub(super) fn to(&self, peer: ReplicaId) -> Option<u64> {
+        self.peers.get(&peer)?.samples.iter().min().copied()
+    }
+
+    /// Like [`RoundTrips::to`], once a few slow samples cannot distort it.
+    fn stable(&self, peer: ReplicaId) -> Option<u64> {
+        let is_stable = self.peers.get(&peer)?.samples.len() >= SAMPLES / 2;
+        self.to(peer).filter(|_| is_stable)
+    }
+
+    /// The nearest peer that has applied at least `index`, with its round-trip time.
+    pub(super) fn nearest(&self, index: u64) -> Option<(u64, ReplicaId)> {
+        let current = self.peers.iter().filter(|(_, peer)| peer.applied >= index);
+        current.filter_map(|(id, _)| Some((self.to(*id)?, *id))).min()
+    }
+
+    pub(super) fn remove(&mut self, peer: ReplicaId) {
+        self.peers.remove(&peer);
+    }
+}
+
+impl Core {
+    pub(super) fn probe_round_trips(&mut self, out: &mut Vec<Output>) {
+        let interval = u64::from(self.config.probe_ticks);
+        if interval == 0 || !self.ticks.is_multiple_of(interval) {
+            return;
+        }
+        let oldest = self.ticks.saturating_sub(interval * MISSED_PROBES_MAX);
+        self.round_trips.peers.retain(|_, peer| peer.last_tick >= oldest);
+        for peer in self.membership.record.members.keys().filter(|id| **id != self.config.me) {
+            self.ping(*peer, out);
+        }
+    }
+
+    pub(super) fn ping(&self, peer: ReplicaId, out: &mut Vec<Output>) {
+        if self.config.probe_ticks > 0 {
+            out.push(Output::control(peer, Kind::Ping(self.now.monotonic)));
+        }
+    }
+
+    pub(super) fn handle_ping(&self, from: ReplicaId, sent_us: u64, out: &mut Vec<Output>) {
+        let pong = Pong { sent_us, applied: self.snapshots.applied_index() };
+        out.push(Output::control(from, Kind::Pong(pong)));
+    }
+
+    pub(super) fn handle_pong(&mut self, from: ReplicaId, pong: Pong) {
+        // A later time is that of a previous process.
+        let Some(sample) = self.now.monotonic.checked_sub(pong.sent_us) else { return };
+        let peer = self.round_trips.peers.entry(from).or_default();
+        if peer.samples.len() == SAMPLES {
+            peer.samples.pop_front();
+        }
+        peer.samples.push_back(sample);
+        (peer.last_tick, peer.applied) = (self.ticks, pong.applied);
+    }
+
+    /// The longest round-trip time to the voters that respond; `None` if there are none.
+    pub(super) fn longest_round_trip(&self) -> Option<u64> {
+        self.membership.conf.voters.iter().filter_map(|id| self.round_trips.stable(*id)).max()
+    }
+
+    pub(super) fn reaches_quorum(&self) -> bool {
+        let responds = |id| id == self.config.me || self.round_trips.to(id).is_some();
+        self.membership.conf.is_quorum(responds)
+    }
+
+    /// Records the longest round-trip time between voters if it changed by more than a quarter. It
+    /// decreases only if all voters report theirs, so that a lost region changes nothing.
+    pub(super) fn round_trip_update(&self) -> Option<MembershipCommand> {
+        let others = self.membership.conf.voters.iter().filter(|id| **id != self.config.me);
+        let reported = |id: &ReplicaId| {
+            let longest = self.controller.health_report(*id)?.round_trip_us;
+            longest.zip(self.round_trips.stable(*id)).map(|(its, own)| its.max(own))
+        };
+        let reported: Vec<Option<u64>> = others.map(reported).collect();
+        let longest = reported.iter().flatten().copied().max().unwrap_or(0);
+        let recorded = self.membership.record.round_trip_us;
+        let has_increased =
+            longest >= LOCAL_ROUND_TRIP_US && longest > recorded.saturating_add(recorded / 4);
+        let has_decreased = longest < recorded - recorded / 4 && !reported.contains(&None);
+        let round_trip_us = if longest < LOCAL_ROUND_TRIP_US { 0 } else { longest };
+        (has_increased || has_decreased)
+            .then_some(MembershipCommand::SetRoundTrip { round_trip_us })
+    }
+}
