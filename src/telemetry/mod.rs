@@ -229,8 +229,8 @@ fn describe_peers() {
         "muster_peer_uncompressed_bytes_total",
         "Bytes of messages to each peer before compression"
     );
-    describe_gauge!("muster_peer_round_trip_seconds", "Round-trip time to each peer");
-    describe_gauge!("muster_raft_election_timeout_seconds", "The election timeout in use");
+    metrics::describe_gauge!("muster_peer_round_trip_seconds", "Round-trip time to each peer");
+    metrics::describe_gauge!("muster_raft_election_timeout_seconds", "The election timeout in use");
     describe_counter!(
         "muster_peer_queue_full_total",
         "Messages not sent because the peer is too slow, by lane"

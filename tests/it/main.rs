@@ -46,6 +46,7 @@ mod pachctl_config;
 mod pachctl_idp;
 mod provider;
 mod rate_limits;
+mod regions;
 mod requirements;
 mod restart_settings;
 mod secrets;

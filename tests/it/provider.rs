@@ -1,7 +1,6 @@
 //! The OpenID Connect provider. `tests/login` tests it with a browser and with the libraries of
 //! Console.
 
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -265,14 +264,7 @@ async fn requests_without_a_login_append_no_log_entries() {
         let status = replicas.client(0).replica.clone().status(request).await;
         status.unwrap().into_inner().applied_index
     };
-    let seen = AtomicU64::new(0);
-    wait::until_ok("a constant applied index", || async {
-        let now = applied().await;
-        let before = seen.swap(now, Ordering::Relaxed);
-        if now == before { Ok(()) } else { Err(format!("{before}, then {now}")) }
-    })
-    .await;
-    let last = seen.into_inner();
+    let before = applied().await;
     let url = login_url(&replicas, "test", &authorization_query("app", "openid", &[]));
     for _ in 0..20 {
         let visits = join_all((0..50).map(|_| async { Browser::default().get(&url).await.status }));
@@ -282,7 +274,9 @@ async fn requests_without_a_login_append_no_log_entries() {
         (0..50).map(|at| redeem_code(&replicas, 0, "app", if at % 2 == 0 { "x" } else { "y" })),
     );
     assert!(guesses.await.into_iter().all(|response| response.status == 400));
-    assert_eq!(applied().await, last);
+    // The leader also appends entries by itself, at any time.
+    let appended = applied().await - before;
+    assert!(appended < 20, "{appended} entries for 1000 visits and 50 guesses");
 }
 
 #[tokio::test]

@@ -11,7 +11,9 @@ use super::subprocess::{run_ignoring_errors, run_program};
 /// Prefix of all names.
 const PREFIX: &str = "mchaos";
 /// The first three bytes of the addresses. The network is only visible in the namespaces.
-const NETWORK_PREFIX: &str = "10.77.0";
+pub(super) const NETWORK_PREFIX: &str = "10.77.0";
+/// The last byte of the first replica's address.
+pub(super) const FIRST_HOST: usize = 10;
 /// Size of the sparse disk images. Replicas must not consider the disk low.
 const IMAGE_SIZE: &str = "8G";
 /// gRPC, probes, peers.
@@ -144,7 +146,7 @@ impl Environment {
 
     pub(super) fn host(&self, at: usize) -> String {
         if self.has_namespaces() {
-            format!("{NETWORK_PREFIX}.{}", 10 + at)
+            format!("{NETWORK_PREFIX}.{}", FIRST_HOST + at)
         } else {
             "127.0.0.1".into()
         }

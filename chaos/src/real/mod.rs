@@ -10,6 +10,7 @@ mod faults;
 mod membership;
 mod packet_delay;
 mod recorder;
+mod regions;
 mod replicas;
 mod report;
 mod requests;
@@ -65,6 +66,8 @@ pub(crate) struct RealArgs {
     /// Keep the folder of the run also after success.
     #[arg(long)]
     keep: bool,
+    #[command(flatten)]
+    regions: regions::RegionArgs,
     /// Environment created by the outer process.
     #[arg(long, hide = true, num_args = 4)]
     stage: Vec<String>,
@@ -255,19 +258,22 @@ async fn run_inner(args: &RealArgs) -> Result<TestResult, String> {
         signals.next().await;
         stop_on_signal.store(true, Ordering::Relaxed);
     });
-    let driven = test_run::run_test(stage, &binary, args, &stop).await;
+    let (page, result) = if args.regions.regions {
+        regions::run(stage, &binary, args, &stop).await?
+    } else {
+        let outcome = test_run::run_test(stage, &binary, args, &stop).await?;
+        if let Some(checked) = &outcome.checked {
+            print_line(checked);
+        }
+        (report::render(&outcome, args), outcome.result())
+    };
     listener.abort();
-    let outcome = driven?;
-    let page = report::render(&outcome, args);
     print_line(format_args!("\n{page}"));
-    if let Some(checked) = &outcome.checked {
-        print_line(checked);
-    }
     if let Some(path) = &args.report {
         fs::write(path, page).map_err(|error| format!("{}: {error}", path.display()))?;
     }
     if stop.load(Ordering::Relaxed) {
         return Err("the run was interrupted".into());
     }
-    Ok(outcome.result())
+    Ok(result)
 }

@@ -1,15 +1,13 @@
-//! Delays, reorders and drops the packets of one replica, which the kernel passes through a queue.
-//! For kernels without `netem`.
+//! Delays, reorders and drops packets, which the kernel passes through a queue. For kernels without
+//! `netem`.
 
 #[cfg(target_os = "linux")]
 use std::collections::BTreeMap;
 #[cfg(target_os = "linux")]
 use std::io::ErrorKind;
-#[cfg(target_os = "linux")]
 use std::time::{Duration, Instant};
 
 use super::DelayArgs;
-#[cfg(target_os = "linux")]
 use crate::random::SeededRng;
 
 #[cfg(target_os = "linux")]
@@ -18,14 +16,31 @@ const POLL_INTERVAL: Duration = Duration::from_micros(300);
 #[cfg(target_os = "linux")]
 const MAX_QUEUED_PACKETS: u32 = 8192;
 
-/// Processes packets until it is killed.
-#[cfg(target_os = "linux")]
+/// Processes the packets of one replica until it is killed.
 pub(super) fn delay_packets(args: &DelayArgs) -> std::io::Result<()> {
-    let mut queue = nfq::Queue::open()?;
-    queue.bind(args.queue)?;
-    queue.set_queue_max_len(args.queue, MAX_QUEUED_PACKETS)?;
-    queue.set_nonblocking(true);
     let mut rng = SeededRng::stream(args.seed, "packets");
+    process_queue(args.queue, |_| {
+        if rng.permille(args.lost_permille) {
+            return None;
+        }
+        let wait = args.delay_ms * 1000 + rng.below(args.spread_ms * 1000 + 1);
+        Some(Instant::now() + Duration::from_micros(wait))
+    })
+}
+
+/// Holds each IP packet until the time that `arrival` returns for it; `None` drops it. Returns only
+/// after an error.
+#[cfg(target_os = "linux")]
+pub(super) fn process_queue(
+    queue_number: u16,
+    mut arrival: impl FnMut(&[u8]) -> Option<Instant>,
+) -> std::io::Result<()> {
+    let mut queue = nfq::Queue::open()?;
+    queue.bind(queue_number)?;
+    queue.set_queue_max_len(queue_number, MAX_QUEUED_PACKETS)?;
+    // A full socket buffer only loses packets.
+    queue.set_recv_enobufs(false)?;
+    queue.set_nonblocking(true);
     let mut held: BTreeMap<(Instant, u64), nfq::Message> = BTreeMap::new();
     let mut number = 0;
     loop {
@@ -34,12 +49,11 @@ pub(super) fn delay_packets(args: &DelayArgs) -> std::io::Result<()> {
             Ok(mut message) => {
                 idle = false;
                 number += 1;
-                if rng.permille(args.lost_permille) {
+                if let Some(due) = arrival(message.get_payload()) {
+                    held.insert((due, number), message);
+                } else {
                     message.set_verdict(nfq::Verdict::Drop);
                     queue.verdict(message)?;
-                } else {
-                    let wait = args.delay_ms * 1000 + rng.below(args.spread_ms * 1000 + 1);
-                    held.insert((Instant::now() + Duration::from_micros(wait), number), message);
                 }
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => {}
@@ -61,6 +75,9 @@ pub(super) fn delay_packets(args: &DelayArgs) -> std::io::Result<()> {
 }
 
 #[cfg(not(target_os = "linux"))]
-pub(super) fn delay_packets(_args: &DelayArgs) -> std::io::Result<()> {
+pub(super) fn process_queue(
+    _: u16,
+    _: impl FnMut(&[u8]) -> Option<Instant>,
+) -> std::io::Result<()> {
     Err(std::io::ErrorKind::Unsupported.into())
 }

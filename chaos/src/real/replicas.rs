@@ -42,6 +42,10 @@ struct ReplicaProcess {
     connection: RootConnection,
     /// The file with its join token, and the address of the replica through which it joined.
     joined_with: Option<(PathBuf, String)>,
+    /// Replaces the binary of the group.
+    binary: Option<PathBuf>,
+    /// Further environment variables.
+    variables: Vec<(&'static str, String)>,
 }
 
 /// An unexpected exit.
@@ -79,6 +83,8 @@ impl Replicas {
                 cgroup,
                 connection: line,
                 joined_with: None,
+                binary: None,
+                variables: Vec::new(),
             });
         }
         let faketime = abilities.faketime.clone();
@@ -132,6 +138,18 @@ impl Replicas {
         self.environment.folder.join(format!("r{at}.log"))
     }
 
+    /// Sets the binary and further environment variables for the next start of a replica.
+    pub(super) fn configure(
+        &mut self,
+        at: usize,
+        binary: Option<PathBuf>,
+        variables: Vec<(&'static str, String)>,
+    ) {
+        if let Some(process) = self.processes.get_mut(at) {
+            (process.binary, process.variables) = (binary, variables);
+        }
+    }
+
     /// Starts a replica unless it is running.
     pub(super) fn start(&mut self, at: usize) -> Result<(), String> {
         let log = OpenOptions::new()
@@ -175,10 +193,12 @@ impl Replicas {
         let stage = &self.environment;
         let folder = &stage.folder;
         let mut line = stage.enter_replica_namespace(at);
-        line.push(path_text(&self.binary));
+        let process = self.processes.get(at);
+        line.push(path_text(process.and_then(|it| it.binary.as_ref()).unwrap_or(&self.binary)));
         let mut words = line.into_iter();
         let mut command = Command::new(words.next().unwrap_or_default());
         command.args(words).env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+        command.envs(process.iter().flat_map(|it| it.variables.iter().cloned()));
         if let Some(library) = &self.faketime {
             command
                 .env("LD_PRELOAD", library)
@@ -208,7 +228,7 @@ impl Replicas {
             .arg(tls.join("peer.crt"))
             .arg("--peer-key")
             .arg(tls.join("peer.key"));
-        match self.processes.get(at).and_then(|member| member.joined_with.as_ref()) {
+        match process.and_then(|member| member.joined_with.as_ref()) {
             Some((token, through)) => {
                 command.args(["--join", through, "--join-token-file"]).arg(token)
             }

@@ -246,7 +246,7 @@ async fn compare_states(
     Err(format!("cannot save snapshots with the same index: {:x?}", outcome.digests))
 }
 
-fn issue_activation_code(replicas: &Replicas) -> Result<String, String> {
+pub(super) fn issue_activation_code(replicas: &Replicas) -> Result<String, String> {
     let key = path_text(&replicas.environment.folder.join("license.key"));
     let muster = path_text(replicas.binary());
     let line = [&muster, "license", "issue", "--key", &key, "--expires", "2200-01-01"];

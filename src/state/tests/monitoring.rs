@@ -247,6 +247,21 @@ fn one_event_replaces_those_of_a_disrupted_region() {
 }
 
 #[test]
+fn clusters_of_a_disconnected_region_are_excused_until_it_returns() {
+    let replica = monitored(
+        "1 evaluate members=eu/a+,eu/b+,us/c+,us/d+,ap/e+ as=internal
+         1 add near x secret=s
+         1 add far x secret=s
+         2 heartbeat near/s every=3600 region=eu
+         2 heartbeat far/s every=3600 region=us
+         30 evaluate members=eu/a+,eu/b+,us/c+!,us/d+!,ap/e+ as=internal
+         400 evaluate members=eu/a+,eu/b+,us/c+,us/d+!,ap/e+ as=internal",
+        480,
+    );
+    check_events(&replica, &expect![[""]]);
+}
+
+#[test]
 fn the_agent_reports_problems_of_its_cluster() {
     let replica = monitored(
         "1 add a x secret=s

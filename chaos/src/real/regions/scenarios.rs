@@ -1,0 +1,154 @@
+//! The failures of regions. Each starts with all replicas running and the leader in region a.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use tokio::time::{Instant, sleep};
+
+use super::groups::{Groups, HOME, leadership, retry};
+use super::network::Condition;
+use super::workload::{RegionResult, Workload};
+
+/// The time with clients before and after a fault.
+const MARGIN: Duration = Duration::from_secs(1);
+const FAULT: Duration = Duration::from_secs(8);
+const IDLE: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Scenario {
+    Upgrade,
+    None,
+    KillLeader,
+    LoseRegion,
+    Partition,
+    SlowRegion,
+    FailRepeatedly,
+}
+
+pub(super) struct ScenarioResult {
+    pub(super) scenario: Scenario,
+    /// Muster first.
+    pub(super) systems: Vec<SystemResult>,
+    pub(super) traffic: Option<Traffic>,
+}
+
+pub(super) struct SystemResult {
+    pub(super) name: &'static str,
+    /// By how much the Raft term increased.
+    pub(super) elections: u64,
+    pub(super) regions: Vec<RegionResult>,
+}
+
+/// The bytes per second that each replica of Muster sends to other regions.
+pub(super) struct Traffic {
+    pub(super) idle: Vec<u64>,
+    pub(super) with_heartbeats: Vec<u64>,
+    pub(super) heartbeats_per_second: u64,
+}
+
+impl ScenarioResult {
+    /// Whether Muster has kept its guarantees, and each region has tested them.
+    pub(super) fn is_correct(&self) -> bool {
+        let mut regions = self.systems.iter().take(1).flat_map(|muster| &muster.regions);
+        regions.all(|it| it.lost_writes + it.stale_reads == 0 && it.writes.min(it.reads) > 0)
+    }
+}
+
+impl Scenario {
+    pub(super) fn description(self) -> &'static str {
+        match self {
+            Scenario::Upgrade => "rolling upgrade",
+            Scenario::None => "no fault",
+            Scenario::KillLeader => "leader killed for 8 s",
+            Scenario::LoseRegion => "region a lost for 8 s",
+            Scenario::Partition => "region a cut off for 8 s",
+            Scenario::SlowRegion => "region b 300 ms slower",
+            Scenario::FailRepeatedly => "region a cut off 3 times for 4 s",
+        }
+    }
+
+    pub(super) async fn play(self, groups: &mut Groups) -> Result<ScenarioResult, String> {
+        groups.settle().await?;
+        let traffic =
+            if self == Scenario::None { Some(measure_traffic(groups).await) } else { None };
+        let mut running = Vec::new();
+        for (name, stores) in groups.systems() {
+            let before = retry("a leader", async || leadership(&stores).await).await?;
+            running.push((name, before, Workload::start(&groups.network.layout, &stores), stores));
+        }
+        sleep(MARGIN).await;
+        self.inject(groups, running.first().map_or(0, |(_, (_, leader), ..)| *leader)).await?;
+        let ended = Instant::now();
+        retry("heartbeats in all regions", async || {
+            running.iter().all(|(_, _, workload, _)| workload.is_served_since(ended)).then_some(())
+        })
+        .await?;
+        sleep(MARGIN).await;
+        let mut systems = Vec::new();
+        for (name, (term_before, _), mut workload, stores) in running {
+            let stopped = workload.stop().await;
+            let keys =
+                retry("all keys", async || stores.first()?.clone().keys().await.ok()).await?;
+            let (term, _) = retry("a leader", async || leadership(&stores).await).await?;
+            let regions = workload.results(stopped, &keys);
+            systems.push(SystemResult { name, elections: term - term_before, regions });
+        }
+        Ok(ScenarioResult { scenario: self, systems, traffic })
+    }
+
+    async fn inject(self, groups: &mut Groups, leader: usize) -> Result<(), String> {
+        match self {
+            Scenario::Upgrade => groups.upgrade().await?,
+            Scenario::None => sleep(3 * FAULT).await,
+            Scenario::KillLeader => {
+                groups.kill_host(leader).await;
+                sleep(FAULT).await;
+                groups.start_host(leader)?;
+            }
+            Scenario::LoseRegion => {
+                // First, so that no peer learns of the exits.
+                groups.network.set(Condition::Cut(HOME));
+                for at in groups.network.layout.replicas_in(HOME) {
+                    groups.kill_host(at).await;
+                }
+                during(groups, Condition::Cut(HOME), FAULT).await;
+                for at in groups.network.layout.replicas_in(HOME) {
+                    groups.start_host(at)?;
+                }
+            }
+            Scenario::Partition => during(groups, Condition::Cut(HOME), FAULT).await,
+            Scenario::SlowRegion => during(groups, Condition::Slow(1), 2 * FAULT).await,
+            Scenario::FailRepeatedly => {
+                for _ in 0..3 {
+                    during(groups, Condition::Cut(HOME), FAULT / 2).await;
+                    sleep(FAULT).await;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn during(groups: &Groups, condition: Condition, time: Duration) {
+    groups.network.set(condition);
+    sleep(time).await;
+    groups.network.set(Condition::Normal);
+}
+
+async fn measure_traffic(groups: &Groups) -> Traffic {
+    let rates = async || {
+        let before = groups.remote_bytes();
+        sleep(IDLE).await;
+        let bytes = groups.remote_bytes().into_iter().zip(before);
+        bytes.map(|(after, before)| after.saturating_sub(before) / IDLE.as_secs()).collect()
+    };
+    let idle = rates().await;
+    let (_, stores) = groups.systems().swap_remove(0);
+    let mut workload = Workload::start_heartbeats(&groups.network.layout, &stores);
+    let with_heartbeats = rates().await;
+    let stopped = workload.stop().await;
+    let results = workload.results(stopped, &BTreeSet::new());
+    let heartbeats = results.iter().map(|region| region.heartbeats as u64).sum::<u64>();
+    Traffic { idle, with_heartbeats, heartbeats_per_second: heartbeats / IDLE.as_secs() }
+}
