@@ -138,7 +138,8 @@ impl Links {
             return Some(now);
         }
         let mut delay = self.layout.round_trip_ms(from, to) * 500;
-        match *self.condition.lock().unwrap_or_else(PoisonError::into_inner) {
+        let condition = *self.condition.lock().unwrap_or_else(PoisonError::into_inner);
+        match condition {
             Condition::Cut(region) if [from, to].contains(&region) => return None,
             Condition::Slow(region) if [from, to].contains(&region) => delay += SLOW_DELAY,
             _ => {}

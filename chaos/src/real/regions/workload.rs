@@ -1,7 +1,6 @@
 //! The clients of each region, which use only the replicas of their region.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -72,7 +71,7 @@ impl RegionClient {
         result.ok()
     }
 
-    async fn send_heartbeats(self: Arc<Self>) -> Infallible {
+    async fn send_heartbeats(self: Arc<Self>) -> ! {
         let mut interval = tokio::time::interval(HEARTBEAT_INTERVAL);
         interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut requests = JoinSet::new();
@@ -89,7 +88,7 @@ impl RegionClient {
         }
     }
 
-    async fn write_keys(self: Arc<Self>) -> Infallible {
+    async fn write_keys(self: Arc<Self>) -> ! {
         loop {
             let key = format!("key-{}", NEXT_KEY.fetch_add(1, Ordering::Relaxed));
             if self.call(|store| store.insert(key.clone())).await.is_some() {
@@ -100,7 +99,7 @@ impl RegionClient {
         }
     }
 
-    async fn read_keys(self: Arc<Self>) -> Infallible {
+    async fn read_keys(self: Arc<Self>) -> ! {
         loop {
             let key = lock(&self.newest_key).clone();
             if let Some(is_found) = self.call(|store| store.contains(key)).await {
@@ -117,7 +116,7 @@ impl RegionClient {
 pub(super) struct Workload {
     clients: Vec<Arc<RegionClient>>,
     started: Instant,
-    tasks: JoinSet<Infallible>,
+    tasks: JoinSet<()>,
 }
 
 impl Workload {
@@ -125,8 +124,9 @@ impl Workload {
     pub(super) fn start(layout: &Layout, stores: &[Store]) -> Workload {
         let mut workload = Workload::start_heartbeats(layout, stores);
         for client in &workload.clients {
-            workload.tasks.spawn(Arc::clone(client).write_keys());
-            workload.tasks.spawn(Arc::clone(client).read_keys());
+            let (writer, reader) = (Arc::clone(client), Arc::clone(client));
+            workload.tasks.spawn(async { writer.write_keys().await });
+            workload.tasks.spawn(async { reader.read_keys().await });
         }
         workload
     }
@@ -144,7 +144,8 @@ impl Workload {
                 observed: Mutex::default(),
                 newest_key: Arc::clone(&newest_key),
             });
-            tasks.spawn(Arc::clone(&client).send_heartbeats());
+            let sender = Arc::clone(&client);
+            tasks.spawn(async { sender.send_heartbeats().await });
             clients.push(client);
         }
         Workload { clients, started: Instant::now(), tasks }

@@ -2,7 +2,8 @@
 
 use bolero::check;
 use muster_cluster::members::{
-    Formats, JoinDigest, MembershipCommand, MembershipRejection, MembershipRequest, StoredConf,
+    Formats, JoinDigest, LeaderPreference, MembershipCommand, MembershipRejection,
+    MembershipRequest, Placement, StoredConf, Timeouts,
 };
 use muster_cluster::types::{GroupMember, ReplicaId, Timestamp};
 use muster_fuzz::{Mutation, samples};
@@ -63,7 +64,21 @@ fn next_kind(command: &MembershipCommand) -> Option<MembershipCommand> {
         MembershipCommand::RaiseFormats { .. } => {
             MembershipCommand::AcceptClock { until: Timestamp(9) }
         }
-        MembershipCommand::AcceptClock { .. } => return None,
+        MembershipCommand::AcceptClock { .. } => {
+            let placement =
+                Placement { region: text("eu"), zone: text("z"), is_observer_only: true };
+            MembershipCommand::SetPlacement { id: one, placement }
+        }
+        MembershipCommand::SetPlacement { .. } => {
+            let regions = vec![text("eu"), text("us")];
+            MembershipCommand::SetLeaderPreference(LeaderPreference { regions, interval_us: 9 })
+        }
+        MembershipCommand::SetLeaderPreference(_) => MembershipCommand::MoveLeader,
+        MembershipCommand::MoveLeader => MembershipCommand::SetRoundTrip { round_trip_us: 9 },
+        MembershipCommand::SetRoundTrip { .. } => {
+            MembershipCommand::SetTimeouts(Some(Timeouts { election_us: 9, heartbeat_us: 3 }))
+        }
+        MembershipCommand::SetTimeouts(_) => return None,
     })
 }
 
