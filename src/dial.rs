@@ -35,6 +35,8 @@ pub enum TrustedCertificates {
     System,
     /// Only these certificates, in PEM.
     Pem(String),
+    /// Only a server with the first of these certificates, in PEM, at any address.
+    Pinned(String),
 }
 
 impl TrustedCertificates {
@@ -46,6 +48,11 @@ impl TrustedCertificates {
     /// Trusts only the certificates in `text`, which is PEM.
     pub fn from_pem(text: &str) -> Result<TrustedCertificates, PemError> {
         pem::certificates_as_pem(text).map(TrustedCertificates::Pem)
+    }
+
+    /// Trusts only a server that presents the first certificate of a PEM file.
+    pub fn read_pinned(path: &Path) -> Result<TrustedCertificates, PemError> {
+        pem::certificates_as_pem(&muster_text::read(path)?).map(TrustedCertificates::Pinned)
     }
 }
 
@@ -148,6 +155,7 @@ fn endpoint(address: &Address, roots: &TrustedCertificates) -> Result<Endpoint, 
         let verifier = match roots {
             TrustedCertificates::System => ServerVerifier::from_system(),
             TrustedCertificates::Pem(pem) => ServerVerifier::from_pem(pem),
+            TrustedCertificates::Pinned(pem) => ServerVerifier::pinned(pem),
         };
         let verifier = verifier
             .map_err(|reason| DialError::InvalidOptions { address: address.clone(), reason })?;

@@ -18,6 +18,8 @@ use x509_parser::prelude::{ASN1Time, X509Certificate, parse_x509_certificate};
 pub struct ServerVerifier {
     webpki: Arc<WebPkiServerVerifier>,
     trusted: Vec<CertificateDer<'static>>,
+    /// If set, only this certificate is accepted.
+    pinned: Option<CertificateDer<'static>>,
 }
 
 impl ServerVerifier {
@@ -29,7 +31,8 @@ impl ServerVerifier {
     ) -> Result<ServerVerifier, String> {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let issued = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
-        Ok(ServerVerifier { webpki: issued.map_err(|error| error.to_string())?, trusted: given })
+        let webpki = issued.map_err(|error| error.to_string())?;
+        Ok(ServerVerifier { webpki, trusted: given, pinned: None })
     }
 
     /// Uses the machine's trust store.
@@ -53,6 +56,13 @@ impl ServerVerifier {
             roots.add(certificate.clone()).map_err(|error| error.to_string())?;
         }
         ServerVerifier::new(Arc::new(roots), given)
+    }
+
+    /// Accepts only the first certificate of a PEM file, whatever its names, issuer and validity
+    /// are. The handshake proves that the server has its key.
+    pub fn pinned(text: &str) -> Result<ServerVerifier, String> {
+        let verifier = ServerVerifier::from_pem(text)?;
+        Ok(ServerVerifier { pinned: verifier.trusted.first().cloned(), ..verifier })
     }
 }
 
@@ -95,6 +105,10 @@ impl ServerCertVerifier for ServerVerifier {
         ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        if let Some(pinned) = &self.pinned {
+            let is_same = (pinned == end_entity).then(ServerCertVerified::assertion);
+            return is_same.ok_or_else(|| CertificateError::UnknownIssuer.into());
+        }
         if self.trusted.iter().any(|given| given == end_entity) {
             return check_trusted(end_entity, server_name, now)
                 .map(|()| ServerCertVerified::assertion());

@@ -58,7 +58,7 @@ masked! {
     auth_v2::RevokeAuthTokenRequest {  } hides { token }
     muster::log::v1::License { expires, customer, max_clusters, grace_days } hides { activation_code, activation_code_sealed }
     muster::v1::MintJoinTokenResponse { expires } hides { token }
-    muster::v1::JoinRequest { name, peer_address, zone } hides { token }
+    muster::v1::JoinRequest { name, peer_address, zone } hides { token, nonce }
     muster::v1::SetReceiverRequest { receiver, new_secret, replace } hides { secret }
     muster::v1::SetReceiverResponse {  } hides { secret }
 }

@@ -15,6 +15,7 @@ use muster_proto::muster::v1::{
 use tonic::{Code, Request, Response, Status};
 
 use super::admission::RequestAdmission;
+use super::auto_join::{self, AutoJoinKey};
 use super::replica::{ReplicaService, display_name, parse_id};
 use crate::actors::{Auditor, Call, Replica};
 use crate::clock;
@@ -27,6 +28,7 @@ pub(super) struct MembershipService {
     pub(super) auditor: Auditor,
     pub(super) admission: RequestAdmission,
     pub(super) entropy: Arc<dyn Entropy>,
+    pub(super) auto_join_key: Option<AutoJoinKey>,
 }
 
 /// The default lifetime of a join token.
@@ -96,8 +98,12 @@ impl membership_server::Membership for MembershipService {
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let request = request.into_inner();
-        let JoinRequest { token, name, peer_address, zone } = &request;
+        let JoinRequest { token, name, peer_address, zone, .. } = &request;
         call.origin.set_action(format!("replica {} at {}", request.name, request.peer_address));
+        if self.auto_join_key.as_ref().is_some_and(|key| key.authorizes(&request)) {
+            let prepared = auto_join::prepare(self.replica.group(), &request, call.deadline).await;
+            prepared.map_err(membership_error)?;
+        }
         let digest = JoinDigest::new(token);
         let joined =
             self.replica.group().join(digest, name, peer_address, zone, call.deadline).await;

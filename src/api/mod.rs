@@ -9,6 +9,7 @@ mod agent_heartbeat;
 mod audit;
 mod audit_layer;
 mod auth;
+mod auto_join;
 mod body;
 mod caller;
 mod coalescing;
@@ -35,6 +36,7 @@ mod times;
 mod tls;
 mod version;
 
+pub use auto_join::AutoJoinKey;
 pub use concurrency::ConcurrencyLimits;
 pub use identity::FromEnvironment as IdentityFromEnvironment;
 pub use own_addresses::OwnAddresses;

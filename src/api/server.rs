@@ -23,6 +23,7 @@ use super::admission::RequestAdmission;
 use super::audit::AuditService;
 use super::audit_layer::{AuditLayer, AuditLayerOptions};
 use super::auth::AuthService;
+use super::auto_join::AutoJoinKey;
 use super::body::BodyLayer;
 use super::caller::RequestTimeout;
 use super::concurrency::{ConcurrencyLimit, ConcurrencyLimits};
@@ -104,6 +105,8 @@ pub struct ApiOptions {
     pub entropy: Arc<dyn Entropy>,
     pub version: CompatVersion,
     pub own_addresses: OwnAddresses,
+    /// `None`: replicas only join with tokens of operators.
+    pub auto_join_key: Option<AutoJoinKey>,
     /// Whether the license is set by the environment.
     pub key_from_environment: bool,
     /// Whether the root token is set by the environment.
@@ -213,6 +216,7 @@ fn routes(api: &ApiHandles, options: &ApiOptions) -> Routes {
         auditor: api.auditor.clone(),
         admission: operators.clone(),
         entropy: Arc::clone(&api.entropy),
+        auto_join_key: options.auto_join_key.clone(),
     };
     let restore = RestoreService { fleet: api.fleet.clone(), admission: operators.clone() };
     let provider = ProviderService { grants: api.grants.clone(), admission: operators.clone() };

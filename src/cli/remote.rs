@@ -34,6 +34,16 @@ pub(super) struct Connection {
     /// PEM file of the CA certificates to trust for `--address` instead of the system's.
     #[arg(long, env = "MUSTER_CA_CERT", value_name = "FILE", requires = "address")]
     ca_cert: Option<PathBuf>,
+    /// PEM file of the certificate that the server at `--address` must present, instead of
+    /// `--ca-cert`. It need not contain the host of the address.
+    #[arg(
+        long,
+        env = "MUSTER_SERVER_CERT",
+        value_name = "FILE",
+        requires = "address",
+        conflicts_with = "ca_cert"
+    )]
+    server_cert: Option<PathBuf>,
     /// File with the token to send to `--address`. A context has its own token.
     #[arg(long, env = "MUSTER_TOKEN_FILE", value_name = "FILE", requires = "address")]
     token_file: Option<PathBuf>,
@@ -76,9 +86,19 @@ impl Connection {
         Ok(server)
     }
 
+    /// Ignores the files of `--server-cert` and `--token-file` if they do not exist.
+    pub(super) fn ignore_missing_files(&mut self) {
+        self.server_cert.take_if(|path| !path.exists());
+        self.token_file.take_if(|path| !path.exists());
+    }
+
     fn roots(&self) -> Result<TrustedCertificates, Failure> {
-        let Some(path) = &self.ca_cert else { return Ok(TrustedCertificates::System) };
-        TrustedCertificates::read(path).map_err(|error| {
+        let (path, roots) = match (&self.server_cert, &self.ca_cert) {
+            (Some(path), _) => (path, TrustedCertificates::read_pinned(path)),
+            (None, Some(path)) => (path, TrustedCertificates::read(path)),
+            (None, None) => return Ok(TrustedCertificates::System),
+        };
+        roots.map_err(|error| {
             Failure::new(format!("cannot read the certificates in {}", file_name(path)))
                 .caused_by(&error)
         })

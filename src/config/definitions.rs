@@ -133,8 +133,8 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         "join-ca",
         "FILE",
         "",
-        "These CA certificates (PEM) are trusted for the address in join, instead of those of the \
-         system.",
+        "These CA certificates (PEM) are trusted for the address in join or auto-join, instead of \
+         those of the system.",
     ),
     single(
         "join-token-file",
@@ -152,6 +152,20 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
                variable, because other users can see flags.",
         secret: true,
     },
+    single(
+        "auto-join",
+        "ADDRESS",
+        "",
+        "With an empty data folder, the replica joins the group whose API has this address, unless \
+         it creates that group with those in initial-cluster. All replicas can have the same value.",
+    ),
+    single(
+        "auto-join-token-file",
+        "FILE",
+        "",
+        "This file has a secret that authorizes any number of replicas to join with auto-join. The \
+         members of the group need it, too.",
+    ),
     single(
         "promote-after",
         "DURATION",
@@ -216,6 +230,11 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
          Without it, they use plaintext.",
     ),
     single("tls-key", "FILE", "", "This file has the private key (PEM) of tls-cert."),
+    switch(
+        "plaintext-login",
+        "The login callbacks and the identity provider use plaintext despite tls-cert, as in \
+         Pachyderm, for example behind a proxy that terminates TLS.",
+    ),
     single(
         "issuer-ca",
         "FILE",

@@ -3,11 +3,12 @@
 use super::definitions::SETTINGS;
 
 /// Variables that are not settings of `muster serve`.
-const OTHER_VARIABLES: [&str; 5] = [
+const OTHER_VARIABLES: [&str; 6] = [
     "MUSTER_ADDRESS",
     "MUSTER_BENCH_TOKEN_FILE",
     "MUSTER_CA_CERT",
     "MUSTER_CONFIG",
+    "MUSTER_SERVER_CERT",
     "MUSTER_TOKEN_FILE",
 ];
 const AGENT_PREFIX: &str = "MUSTER_AGENT_";

@@ -31,6 +31,9 @@ pub struct Config {
     pub peer_address: Option<String>,
     pub zone: String,
     pub join: Option<JoinOptions>,
+    pub auto_join: Option<JoinOptions>,
+    /// With it, other replicas can join automatically.
+    pub auto_join_token: Option<Secret>,
     pub promote_after: Duration,
     pub replace_after: Duration,
     pub bootstrap_token: Option<Secret>,
@@ -39,6 +42,8 @@ pub struct Config {
     pub peer_tls: Option<PeerTlsFiles>,
     /// `None`: plaintext API.
     pub api_tls: Option<ApiTlsFiles>,
+    /// The login callbacks and the identity provider do not use `api_tls`.
+    pub plaintext_login: bool,
     pub issuer_ca: Option<PathBuf>,
     /// `None`: this replica.
     pub localhost_issuer: Option<String>,

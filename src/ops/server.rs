@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use actix_web::dev::ServerHandle;
 use actix_web::rt::net::TcpStream;
-use actix_web::{App, HttpResponse, HttpServer, Route, guard, web};
+use actix_web::{App, HttpRequest, HttpResponse, HttpServer, Route, guard, web};
 
 use super::fleet_gauges::FleetGauges;
 use super::fleet_scan;
@@ -114,11 +114,16 @@ async fn livez(ops: web::Data<Ops>) -> HttpResponse {
     probe_response((!ops.watchdog.is_live()).then_some("the API's runtime is blocked: restart it"))
 }
 
-async fn readyz(ops: web::Data<Ops>) -> HttpResponse {
+/// With the query `strict`, also fails while this replica waits to replace a voter, so that an
+/// orchestrator does not count it as one and stop another.
+async fn readyz(ops: web::Data<Ops>, request: HttpRequest) -> HttpResponse {
     let Some(replica) = ops.replica() else {
         return probe_response(Some("the group has not started yet"));
     };
     match replica.unready_reason() {
+        None if request.query_string() == "strict" && replaces_voter(replica) => {
+            probe_response(Some("has not replaced the voter of the same name yet"))
+        }
         None if replica.group().with_local(|view| view.quarantine().is_active()) => {
             HttpResponse::Ok()
                 .content_type("text/plain")
@@ -126,6 +131,12 @@ async fn readyz(ops: web::Data<Ops>) -> HttpResponse {
         }
         unready => probe_response(unready.map(|problem| problem.to_string()).as_deref()),
     }
+}
+
+fn replaces_voter(replica: &Replica) -> bool {
+    let (me, record) = (replica.group().status().me, replica.group().record());
+    let replaced = record.members.get(&me).and_then(|member| member.replaces);
+    record.voters().any(|voter| Some(voter.member.id) == replaced)
 }
 
 /// Succeeds once the data folder is open. The replica has joined its group, or waits for its

@@ -8,6 +8,7 @@ use muster_cluster::members::JoinInfo;
 use muster_cluster::types::GroupId;
 use muster_proto::muster::v1::membership_client::MembershipClient;
 use muster_proto::muster::v1::{JoinRequest, JoinResponse};
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::{ServeError, startup};
@@ -16,7 +17,7 @@ use crate::config::{Config, JoinOptions};
 use crate::dial::{self, TrustedCertificates};
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Sends join requests until one is accepted or rejected, and initializes the data folder. Fails if
 /// a retry would not help.
@@ -25,18 +26,17 @@ pub(super) async fn join(
     join: &JoinOptions,
     folder: &mut DataFolder,
 ) -> Result<BootstrappedReplica, ServeError> {
-    let roots = match &join.ca {
-        None => TrustedCertificates::System,
-        Some(path) => TrustedCertificates::Pem(startup::read_ca_certificates("join-ca", path)?),
-    };
+    let roots = trusted_certificates(join)?;
+    let request = join_request(config, join.token.expose());
     let mut last = String::new();
     loop {
-        match send_join_request(config, join, &roots).await {
-            Ok(response) => {
-                let (admission, lineage) = parse_response(&response)
-                    .ok_or_else(|| ServeError::JoinRejected("invalid response".to_owned()))?;
-                return Ok(bootstrap::join(folder, &admission, lineage, SystemClock.now())?);
-            }
+        let waiting = |_: &str| {};
+        let response = match dial::connect(&join.address, &roots, ATTEMPT_TIMEOUT, waiting).await {
+            Ok(channel) => send_join_request(channel, &request).await,
+            Err(error) => Err(Status::unavailable(error.to_string())),
+        };
+        match response {
+            Ok(response) => return initialize_folder(folder, &response),
             Err(error) if is_retryable(&error) => {
                 if last != error.message() {
                     error.message().clone_into(&mut last);
@@ -51,6 +51,22 @@ pub(super) async fn join(
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
+}
+
+pub(super) fn trusted_certificates(join: &JoinOptions) -> Result<TrustedCertificates, ServeError> {
+    Ok(match &join.ca {
+        None => TrustedCertificates::System,
+        Some(path) => TrustedCertificates::Pem(startup::read_ca_certificates("join-ca", path)?),
+    })
+}
+
+pub(super) fn initialize_folder(
+    folder: &mut DataFolder,
+    response: &JoinResponse,
+) -> Result<BootstrappedReplica, ServeError> {
+    let (admission, lineage) = parse_response(response)
+        .ok_or_else(|| ServeError::JoinRejected("invalid response".to_owned()))?;
+    Ok(bootstrap::join(folder, &admission, lineage, SystemClock.now())?)
 }
 
 fn parse_response(response: &JoinResponse) -> Option<(JoinInfo, Lineage)> {
@@ -73,21 +89,21 @@ fn is_retryable(error: &Status) -> bool {
     )
 }
 
-async fn send_join_request(
-    config: &Config,
-    join: &JoinOptions,
-    roots: &TrustedCertificates,
-) -> Result<JoinResponse, Status> {
-    let waiting = |_: &str| {};
-    let channel = dial::connect(&join.address, roots, ATTEMPT_TIMEOUT, waiting)
-        .await
-        .map_err(|error| Status::unavailable(error.to_string()))?;
-    let mut request = tonic::Request::new(JoinRequest {
-        token: join.token.expose().to_owned(),
+pub(super) fn join_request(config: &Config, token: &str) -> JoinRequest {
+    JoinRequest {
+        token: token.to_owned(),
+        nonce: String::new(),
         name: config.name.clone(),
         peer_address: startup::peer_address(config),
         zone: config.zone.clone(),
-    });
+    }
+}
+
+pub(super) async fn send_join_request(
+    channel: Channel,
+    request: &JoinRequest,
+) -> Result<JoinResponse, Status> {
+    let mut request = tonic::Request::new(request.clone());
     request.set_timeout(ATTEMPT_TIMEOUT);
     Ok(MembershipClient::new(channel).join(request).await?.into_inner())
 }

@@ -1,5 +1,6 @@
 //! Composes a replica from all modules, runs it and shuts it down.
 
+mod auto_join;
 mod certificates;
 mod clock_skew;
 mod error;
@@ -108,7 +109,8 @@ async fn start_replica(
 ) -> Result<StartedReplica, ServeError> {
     let trust_roots = Arc::new(startup::trust_roots(config)?);
     let api_tls = startup::load_api_tls(config)?;
-    let web_tls = api_tls.as_ref().map(|tls| web::WebTls::new(tls.certificate())).transpose();
+    let web_tls = api_tls.as_ref().filter(|_| !config.plaintext_login);
+    let web_tls = web_tls.map(|tls| web::WebTls::new(tls.certificate())).transpose();
     let web_tls = web_tls.map_err(ServeError::WebTls)?;
     let loopback = startup::listen("identity-listen", LOOPBACK_ADDRESS)?;
     let issuer_roots = startup::issuer_roots(config)?;
@@ -418,6 +420,7 @@ fn api_options(
         tls,
         version: config.compat_version.clone(),
         own_addresses: OwnAddresses::new(config.grpc_listen.port(), &config.own_addresses),
+        auto_join_key: config.auto_join_token.as_ref().map(|it| api::AutoJoinKey::new(it.expose())),
         key_from_environment: config.environment.license_key.is_some(),
         root_token_from_environment: config.environment.root_token.is_some(),
         data_key: config.data_key.clone(),
@@ -425,7 +428,7 @@ fn api_options(
         identity_from_environment: IdentityFromEnvironment {
             settings: config.environment.identity.settings.is_some(),
             connectors: config.environment.identity.connectors.is_some(),
-            uses_tls: config.api_tls.is_some(),
+            uses_tls: config.api_tls.is_some() && !config.plaintext_login,
         },
     }
 }

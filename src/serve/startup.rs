@@ -18,7 +18,7 @@ use muster_cluster::net::PeerTls;
 use muster_text::pem;
 use tokio::net::{TcpListener, TcpSocket};
 
-use super::{ServeError, join};
+use super::{ServeError, auto_join, join};
 use crate::activation::{TrustRoot, TrustRoots};
 use crate::actors::Machine;
 use crate::api::ApiTls;
@@ -228,12 +228,30 @@ pub(super) async fn start_or_join_group(
     let token = config.bootstrap_token.as_ref().map(|token| TokenDigest::of(token.expose()));
     let mut seeds = configured_peer_addresses(config);
     seeds.entry(config.name.clone()).or_insert_with(|| peer_address(config));
+    if let Some(record) = folder.bootstrap_record().filter(|_| config.auto_join.is_some()) {
+        // The list grows with the group, which is no reason for a warning.
+        seeds.retain(|name, _| record.names().any(|initial| initial == name));
+    }
     if let Some(started) = bootstrap::resume(folder, &config.name, &seeds, token)? {
         return Ok(started);
     }
     if let Some(join_settings) = &config.join {
         return join::join(config, join_settings, folder).await;
     }
+    if let Some(options) = &config.auto_join {
+        return auto_join::create_or_join(config, options, folder, listener, tls).await;
+    }
+    create_group(config, folder, listener, tls).await
+}
+
+/// Creates the group together with the other initial members.
+pub(super) async fn create_group(
+    config: &Config,
+    folder: &mut DataFolder,
+    listener: &TcpListener,
+    tls: Option<PeerTls>,
+) -> Result<BootstrappedReplica, ServeError> {
+    let token = config.bootstrap_token.as_ref().map(|token| TokenDigest::of(token.expose()));
     warn_if_peer_address_is_wildcard(config);
     let list: Vec<(String, String)> = if config.initial_cluster.is_empty() {
         vec![(config.name.clone(), peer_address(config))]

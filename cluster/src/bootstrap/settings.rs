@@ -129,7 +129,8 @@ impl BootstrapRecord {
         GroupId(first)
     }
 
-    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
+    /// The names of the initial members.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
         self.disks.keys()
     }
 

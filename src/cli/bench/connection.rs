@@ -164,6 +164,7 @@ fn connector(trusted: &TrustedCertificates) -> io::Result<TlsConnector> {
     let verifier = match trusted {
         TrustedCertificates::System => ServerVerifier::from_system(),
         TrustedCertificates::Pem(pem) => ServerVerifier::from_pem(pem),
+        TrustedCertificates::Pinned(pem) => ServerVerifier::pinned(pem),
     };
     let verifier = Arc::new(verifier.map_err(io::Error::other)?);
     let builder = builder.dangerous().with_custom_certificate_verifier(verifier);

@@ -6,11 +6,14 @@ use super::Check;
 use crate::config::resolved::{
     InitialMember, JoinOptions, PeerTlsFiles, RaftTimers, SnapshotOptions,
 };
+use crate::config::secret::Secret;
 use crate::config::values;
 
 /// Longer ticks only delay the detection of a failed leader.
 const TICK_MAX: Duration = Duration::from_secs(10);
 const TICKS_MAX: u32 = 1000;
+/// A join request allows to test guesses of the token offline.
+const AUTO_JOIN_TOKEN_BYTES_MIN: usize = 32;
 
 impl Check<'_> {
     pub(super) fn initial_members(&mut self) -> Vec<InitialMember> {
@@ -50,6 +53,36 @@ impl Check<'_> {
             address: address?,
             ca: self.text("join-ca").map(Into::into),
             token: token?,
+        })
+    }
+
+    pub(super) fn auto_join_token(&mut self) -> Option<Secret> {
+        const NAME: &str = "auto-join-token-file";
+        let token = self.secret_in_file(NAME)?;
+        if token.expose().len() < AUTO_JOIN_TOKEN_BYTES_MIN {
+            let least = AUTO_JOIN_TOKEN_BYTES_MIN;
+            let what = format!("has fewer than {least} bytes: `openssl rand -hex 32` creates one");
+            self.problem(NAME, &what);
+        }
+        Some(token)
+    }
+
+    pub(super) fn auto_join(&mut self, token: Option<&Secret>) -> Option<JoinOptions> {
+        self.text("auto-join")?;
+        let address = self.parsed("auto-join");
+        if self.text("join").is_some() {
+            self.problem("auto-join", "cannot be combined with --join");
+        }
+        if self.text("auto-join-token-file").is_none() {
+            self.problem(
+                "auto-join-token-file",
+                "is required with --auto-join: all replicas need the same secret",
+            );
+        }
+        Some(JoinOptions {
+            address: address?,
+            ca: self.text("join-ca").map(Into::into),
+            token: token?.clone(),
         })
     }
 

@@ -88,7 +88,10 @@ impl Check<'_> {
     fn config(&mut self) -> Option<Config> {
         let initial_cluster = self.at_first_start(Self::initial_members);
         let join = self.at_first_start(Self::join);
-        let is_listed = !initial_cluster.is_empty() || self.text("join").is_some();
+        let auto_join_token = self.auto_join_token();
+        let auto_join = self.at_first_start(|check| check.auto_join(auto_join_token.as_ref()));
+        let joins = self.text("join").is_some() || self.text("auto-join").is_some();
+        let is_listed = !initial_cluster.is_empty() || joins;
         let alone = !is_listed && self.text("peer-ca").is_none();
         let peer_default = if alone { "127.0.0.1:31659" } else { "0.0.0.0:31659" };
         let data = self.required("data");
@@ -144,12 +147,15 @@ impl Check<'_> {
             peer_address,
             zone: self.text("zone").unwrap_or_default(),
             join,
+            auto_join,
+            auto_join_token,
             promote_after: promote_after?,
             replace_after: replace_after?,
             bootstrap_token,
             data_key,
             peer_tls,
             api_tls,
+            plaintext_login: self.switch("plaintext-login"),
             issuer_ca: self.text("issuer-ca").map(PathBuf::from),
             localhost_issuer: self.localhost_issuer(),
             login_lifetime: login_lifetime?,
@@ -297,13 +303,20 @@ impl Check<'_> {
                 "is required with --join: the other replicas connect to it",
             );
         }
+        if config.auto_join.is_some() && config.peer_address.is_none() && is_anywhere {
+            self.problem(
+                "peer-address",
+                "is required with --auto-join: the other replicas connect to it",
+            );
+        }
         if config.initial_cluster.is_empty() {
             return;
         }
         if config.join.is_some() {
             self.problem("join", "cannot be combined with --initial-cluster");
         }
-        if !config.initial_cluster.iter().any(|seed| seed.name == config.name) {
+        let is_initial = config.initial_cluster.iter().any(|seed| seed.name == config.name);
+        if !is_initial && self.text("auto-join").is_none() {
             self.problem(
                 "name",
                 "is missing in --initial-cluster: the list must include this replica",

@@ -19,6 +19,11 @@ impl Check<'_> {
             // Trimmed like a file, because variables in containers often end with a line break.
             return Some(Secret::new(secret.trim().to_owned()));
         }
+        self.secret_in_file(file)
+    }
+
+    /// The secret in the file that the setting `file` names.
+    pub(super) fn secret_in_file(&mut self, file: &str) -> Option<Secret> {
         let path = self.text(file)?;
         let text = self.secret_file(file, &path, "")?;
         if text.trim().is_empty() {

@@ -1,0 +1,94 @@
+//! Replicas with the same settings create a group or join it. `tests/kubernetes` has the usual cases.
+
+use std::fs;
+use std::process::Command;
+
+use crate::support::cli::Cli;
+use crate::support::http;
+use crate::support::operator::Operator;
+use crate::support::replicas::{Replicas, Setup};
+
+const TOKEN: &str = "a token for any number of replicas of this test";
+
+/// Adds `--auto-join` with the address of the replica `through`.
+fn auto_join(replicas: &Replicas, mut command: Command, through: usize, token: &str) -> Command {
+    let file = replicas.folder().join(format!("join-{}", token.len()));
+    if !file.exists() {
+        fs::write(&file, token).unwrap();
+    }
+    command.args(["--auto-join", &replicas.pachd_address(through)]);
+    command.arg("--auto-join-token-file").arg(file);
+    command
+}
+
+/// Starts a replica whose list of initial members has only itself.
+fn launch_alone(replicas: &mut Replicas, at: usize, through: usize, token: &str) {
+    let mut command = auto_join(replicas, replicas.command_without_peers(at), through, token);
+    let own = format!("r{at}=127.0.0.1:{}", replicas.replica(at).peer);
+    replicas.launch_command(at, command.args(["--initial-cluster", &own]));
+}
+
+#[tokio::test]
+async fn a_single_initial_member_joins_a_group_that_responds_and_needs_its_token() {
+    let mut replicas = Replicas::prepare(2, Setup::default());
+    launch_alone(&mut replicas, 0, 1, TOKEN);
+    replicas.wait_replica_ready(0);
+
+    launch_alone(&mut replicas, 1, 0, "a token that is long enough, but another one");
+    replicas.wait_log_line(1, &["another --auto-join-token-file"]);
+    assert_eq!(replicas.client(0).status().await.unwrap().members.len(), 1);
+    replicas.kill(1);
+
+    launch_alone(&mut replicas, 1, 0, TOKEN);
+    replicas.wait_replica_ready(1);
+    let first = replicas.client(0).status().await.unwrap();
+    assert_eq!(replicas.client(1).status().await.unwrap().group, first.group);
+    assert!(!replicas.log_text(0).contains(TOKEN) && !replicas.log_text(1).contains(TOKEN));
+}
+
+#[tokio::test]
+async fn a_disk_may_be_lost_again_before_the_replacement_is_complete() {
+    let mut replicas = Replicas::prepare(3, Setup::with_flags(&["--replace-after=1h"]));
+    let launch = |replicas: &mut Replicas, at: usize| {
+        let mut command = auto_join(replicas, replicas.command(at), (at + 1) % 3, TOKEN);
+        replicas.launch_command(at, &mut command);
+    };
+    (0..3).for_each(|at| launch(&mut replicas, at));
+    replicas.wait_ready();
+    let mut ids = vec![replicas.client(0).status().await.unwrap().id];
+    for _ in 0..2 {
+        replicas.kill(0);
+        fs::remove_dir_all(replicas.data_folder(0)).unwrap();
+        launch(&mut replicas, 0);
+        replicas.wait_replica_ready(0);
+        let id = replicas.client(0).status().await.unwrap().id;
+        assert!(!ids.contains(&id), "{id} in {ids:?}");
+        ids.push(id);
+    }
+    let ops = replicas.replica(0).ops;
+    assert_eq!(http::get(ops, "/readyz?strict").unwrap().status, 503);
+
+    let operator = Operator::new(&replicas);
+    operator.ok(&["replace", &ids[0], &ids[2]]);
+    operator.wait_voters(&["r0", "r1", "r2"]);
+    crate::support::wait::until("the strict probe", || {
+        http::get(ops, "/readyz?strict").filter(|response| response.status == 200)
+    });
+}
+
+#[test]
+fn incomplete_settings_are_rejected() {
+    let cli = Cli::new();
+    fs::write(cli.home().join("short"), "a short secret").unwrap();
+    let check = ["serve", "--check-config", "--insecure", "--data=d", "--auto-join=a.example:1"];
+    for (flags, problem) in [
+        (&[][..], "auto-join-token-file is required with --auto-join"),
+        (&["--auto-join-token-file=short"], "has fewer than 32 bytes"),
+        (&["--auto-join-token-file=short"], "peer-address is required with --auto-join"),
+        (&["--join=a.example:1"], "cannot be combined with --join"),
+    ] {
+        let ran = cli.run(&[&check[..], flags].concat());
+        assert_eq!(ran.code, 78, "{ran:?}");
+        assert!(ran.err.contains(problem) && !ran.err.contains("a short secret"), "{ran:?}");
+    }
+}
