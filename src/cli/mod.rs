@@ -12,8 +12,11 @@ mod demo;
 mod environment;
 mod fleet;
 mod go_format;
+mod group_wait;
+mod health;
 mod idp;
 mod license_authority;
+mod migrate;
 mod notification;
 pub mod output;
 mod pachctl;
@@ -28,6 +31,7 @@ mod snapshot;
 mod status;
 mod table;
 mod tls;
+mod upgrade;
 mod usage_error;
 
 use std::env;
@@ -94,6 +98,11 @@ enum Command {
     Tls(tls::Tls),
     Agent(Box<agent::AgentArgs>),
     Status(status::ShowStatus),
+    Health(health::CheckHealth),
+    #[command(subcommand)]
+    Upgrade(upgrade::Upgrade),
+    #[command(subcommand)]
+    Migrate(migrate::Migrate),
     #[command(subcommand)]
     Replica(replica::Replica),
     #[command(subcommand)]
@@ -150,6 +159,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Tls(command) => tls::run(&command),
         Command::Agent(command) => block_on(agent::run(*command, &invocation.environment)),
         Command::Status(command) => block_on(command.run(&invocation)),
+        Command::Health(command) => block_on(command.run()),
+        Command::Upgrade(command) => block_on(upgrade::run(command, &invocation)),
+        Command::Migrate(command) => migrate::run(&command),
         Command::Replica(command) => block_on(replica::run(command, &invocation)),
         Command::Fleet(command) => block_on(fleet::run(command, &invocation)),
         Command::Notification(command) => block_on(notification::run(command, &invocation)),

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 use super::fleet::cluster::{STATES, cluster_json, state_name};
+use super::group_wait::wait_for_group;
 use super::output::{self, Exit, Failure};
 use super::pachctl::connect::{Invocation, Server, with_timeout};
 use super::relative_time::milliseconds_between;
@@ -19,6 +20,7 @@ use super::replica::fetch_group;
 use super::replica::health::{Health, HealthReport, evaluate, license_seconds_left};
 use super::table::{format_duration, properties};
 use crate::clock::{self, Clock as _, SystemClock};
+use crate::go_duration;
 
 /// For the summary of the fleet, so that the command responds within a few seconds.
 const FLEET_TIMEOUT: Duration = Duration::from_secs(3);
@@ -31,15 +33,27 @@ const SHOWN_MAX: usize = 3;
 /// The exit code is 0 if the group is healthy, 7 if it is degraded and 8 if it is down.
 #[derive(Debug, Args)]
 pub(super) struct ShowStatus {
+    /// First wait until the group is healthy, for at most this time.
+    #[arg(
+        long,
+        value_name = "DURATION",
+        num_args = 0..=1,
+        default_missing_value = "5m",
+        value_parser = go_duration::parse
+    )]
+    wait: Option<Duration>,
+    /// The exit code is also 7 if the group has fewer voters.
+    #[arg(long, value_name = "COUNT", default_value_t = 1)]
+    voters: usize,
     #[command(flatten)]
     remote: Remote,
 }
 
 impl ShowStatus {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let server = self.remote.connect(invocation).await;
-        let mut server = server.map_err(|failure| failure.exit_if_unreached(Exit::Down))?;
-        let group = fetch_group(&server).await?;
+        let observed = self.observe(invocation).await;
+        let (mut server, group) =
+            observed.map_err(|failure| failure.exit_if_unreached(Exit::Down))?;
         let health = evaluate(&group);
         if health.level == Health::Down {
             server.allow_staleness(STALENESS_MAX);
@@ -58,11 +72,28 @@ impl ShowStatus {
             (Some(exit), _) => {
                 Err(Failure::new(format!("the group is {}", health.level.label())).exit(exit))
             }
+            (None, _) if health.voters < self.voters => {
+                let what = format!("the group has {} of {} voters", health.voters, self.voters);
+                Err(Failure::new(what).hint("muster replica list").exit(Exit::Degraded))
+            }
             (None, Err(status)) => {
                 Err(request_failure(&server, "cannot get the state of the fleet from", &status))
             }
             (None, Ok(_)) => Ok(()),
         }
+    }
+
+    async fn observe(&self, invocation: &Invocation) -> Result<(Server, GroupStatus), Failure> {
+        let Some(limit) = self.wait else {
+            let server = self.remote.connect(invocation).await?;
+            let group = fetch_group(&server).await?;
+            return Ok((server, group));
+        };
+        let is_healthy = |group: &GroupStatus| {
+            let health = evaluate(group);
+            health.level == Health::Healthy && health.voters >= self.voters
+        };
+        wait_for_group(&self.remote.connection, invocation, limit, is_healthy).await
     }
 }
 

@@ -1,10 +1,14 @@
 //! A rolling upgrade from the previous release, under load.
 
+use std::collections::BTreeMap;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::failover::Load;
 use crate::support::authority::code;
+use crate::support::cli::Cli;
+use crate::support::process::EXIT_REJECTED;
 use crate::support::replicas::{Replicas, Setup};
 use crate::support::wait;
 
@@ -66,14 +70,110 @@ async fn rolling_upgrade_loses_no_acknowledged_write() {
     load.wait_acknowledged(100).await;
     load.stop_and_check(&replicas).await;
 
-    // The previous release does not start with data that it does not support.
-    replicas.terminate(2);
-    let mut command = with_binary(&released, &replicas.command(2));
-    replicas.launch_command(2, &mut command);
-    assert_ne!(replicas.wait_exit(2).code(), Some(0));
-    let printed = replicas.log_text(2);
+    assert_downgrade_is_refused(&mut replicas, 2, &released);
+}
+
+/// The content of all files in a folder and its subfolders, except the counter of starts.
+fn stored_data(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut files = BTreeMap::new();
+    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            files.extend(stored_data(&path));
+        } else if !path.ends_with("incarnation") {
+            files.insert(path.clone(), fs::read(&path).unwrap());
+        }
+    }
+    files
+}
+
+/// The previous release neither starts with data that it does not support, nor changes it.
+fn assert_downgrade_is_refused(replicas: &mut Replicas, at: usize, released: &Path) {
+    replicas.terminate(at);
+    let before = stored_data(&replicas.data_folder(at));
+    let mut command = with_binary(released, &replicas.command(at));
+    replicas.launch_command(at, &mut command);
+    let code = replicas.wait_exit(at).code();
+    let printed = replicas.log_text(at);
     let last = printed.lines().last().unwrap_or_default();
+    eprintln!("DOWNGRADE {code:?} {last}");
+    assert_eq!(code, Some(EXIT_REJECTED), "{last}");
     assert!(last.contains("upgrade this replica") || last.contains("is not known"), "{last}");
-    replicas.launch(2);
-    replicas.wait_replica_ready(2);
+    let after = stored_data(&replicas.data_folder(at));
+    let changed: Vec<_> = after.keys().filter(|it| after.get(*it) != before.get(*it)).collect();
+    assert!(changed.is_empty() && after.len() == before.len(), "{changed:?}");
+    replicas.launch(at);
+    replicas.wait_replica_ready(at);
+}
+
+/// The test is the service manager: the command creates a file, and waits until it is deleted.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn upgrade_run_restarts_one_replica_at_a_time() {
+    let Some(released) = previous_release() else { return };
+    let mut replicas = Replicas::prepare(3, Setup::default());
+    for at in 0..3 {
+        let mut command = with_binary(&released, &replicas.command(at));
+        replicas.launch_command(at, &mut command);
+    }
+    replicas.wait_ready();
+    replicas.client(0).activate(&code()).await.unwrap();
+    let load = Load::start(&replicas);
+    let folder = replicas.folder().to_owned();
+    let address = format!("--address={}", replicas.pachd_address(0));
+    let running = std::thread::spawn(move || {
+        let script = "touch \"$0\"; while [ -e \"$0\" ]; do sleep 0.1; done";
+        let file = format!("{}/restart-{{name}}", folder.display());
+        Cli::new().ok(&[
+            "upgrade",
+            "run",
+            "--min-ready=1s",
+            &address,
+            "--",
+            "sh",
+            "-c",
+            script,
+            &file,
+        ])
+    });
+    let mut restarted = Vec::new();
+    for _ in 0..3 {
+        let file = |at: usize| replicas.folder().join(format!("restart-r{at}"));
+        let (at, file) = wait::until("the next restart", || {
+            (0..3).map(|at| (at, file(at))).find(|(_, file)| file.exists())
+        });
+        for other in &restarted {
+            replicas.client(*other).status().await.unwrap();
+        }
+        assert_eq!(replicas.terminate(at).code(), Some(0));
+        // Like `systemctl restart`, the command may return before the replica is ready.
+        fs::remove_file(file).unwrap();
+        load.wait_acknowledged(20).await;
+        replicas.launch(at);
+        restarted.push(at);
+    }
+    assert!(running.join().unwrap().ends_with("all replicas were restarted\n"));
+    restarted.sort_unstable();
+    assert_eq!(restarted, [0, 1, 2]);
+    wait::until_ok("the new feature level", || async {
+        let levels = feature_levels(&replicas).await;
+        if levels == [2, 2, 2] { Ok(()) } else { Err(format!("{levels:?}")) }
+    })
+    .await;
+    load.wait_acknowledged(20).await;
+    // Without a snapshot, unlike above.
+    assert_downgrade_is_refused(&mut replicas, 1, &released);
+    load.stop_and_check(&replicas).await;
+}
+
+#[test]
+fn upgrade_run_stops_at_a_failed_command_and_needs_a_healthy_group() {
+    let mut replicas = Replicas::start(3);
+    let (cli, address) = (Cli::new(), format!("--address={}", replicas.pachd_address(0)));
+    let ran = cli.run(&["upgrade", "run", &address, "--", "sh", "-c", "echo {host}; exit 3"]);
+    assert_eq!((ran.code, ran.out.matches("127.0.0.1\n").count()), (1, 1), "{ran:?}");
+    assert!(ran.err.contains("exit status: 3"), "{ran:?}");
+
+    replicas.kill(2);
+    let ran = cli.run(&["upgrade", "run", "--timeout=1s", &address, "--", "echo", "{name}"]);
+    assert_eq!((ran.code, ran.out.as_str()), (7, ""), "{ran:?}");
+    assert!(ran.err.contains("should be stopped"), "{ran:?}");
 }

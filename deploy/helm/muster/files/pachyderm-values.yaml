@@ -1,0 +1,101 @@
+# How the values of Pachyderm's chart become values of this chart. Read by templates/_values.tpl and by
+# `muster migrate values`.
+
+# Values for which Pachyderm's chart has another default.
+defaults:
+  tls.enabled: false
+  tls.plaintextLogin: true
+
+# Pachyderm's value: this chart's value. Empty values and `false` are skipped.
+moved:
+  enterpriseServer.affinity: affinity
+  enterpriseServer.annotations: podAnnotations
+  enterpriseServer.image.pullPolicy: image.pullPolicy
+  enterpriseServer.nodeSelector: nodeSelector
+  enterpriseServer.podLabels: podLabels
+  enterpriseServer.priorityClassName: priorityClassName
+  enterpriseServer.resources: resources
+  enterpriseServer.service.apiGRPCPort: service.ports.api
+  enterpriseServer.service.identityPort: service.ports.identity
+  enterpriseServer.service.labels: service.labels
+  enterpriseServer.service.oidcPort: service.ports.login
+  enterpriseServer.service.prometheusPort: service.ports.metrics
+  enterpriseServer.service.type: service.type
+  enterpriseServer.tls.enabled: tls.enabled
+  enterpriseServer.tls.newSecret.crt: tls.certificate
+  enterpriseServer.tls.newSecret.key: tls.key
+  enterpriseServer.tls.secretName: tls.secretName
+  enterpriseServer.tolerations: tolerations
+  global.customCaCerts: tls.trustForOutbound
+  global.imagePullSecrets: image.pullSecrets
+  global.noProxy: outboundProxy.exceptions
+  global.proxy: outboundProxy.url
+  global.securityContexts.enabled: fixedUser
+  ingress.annotations: ingress.annotations
+  ingress.className: ingress.className
+  ingress.enabled: ingress.enabled
+  ingress.host: ingress.host
+  ingress.tls.enabled: ingress.tls.enabled
+  ingress.tls.secretName: ingress.tls.secretName
+  ingress.uriHttpsProtoOverride: identity.https
+  oidc.IDTokenExpiry: identity.idTokenExpiry
+  oidc.RotationTokenExpiry: identity.rotationTokenExpiry
+  oidc.additionalClients: identity.clients.value
+  oidc.additionalClientsSecretName: identity.clients.existingSecret
+  oidc.issuerURI: identity.issuer
+  oidc.mockIDP: identity.mockConnector
+  oidc.requireVerifiedEmail: auth.requireVerifiedEmail
+  oidc.upstreamIDPs: identity.connectors.value
+  oidc.upstreamIDPsSecretName: identity.connectors.existingSecret
+  oidc.userAccessibleOauthIssuerHost: auth.userAccessibleIssuerHost
+  pachd.activateAuth: auth.enabled
+  pachd.additionalTrustedPeers: auth.trustedPeers
+  pachd.clusterDeploymentID: deploymentID
+  pachd.enterpriseLicenseKey: license.key.value
+  pachd.enterpriseLicenseKeySecretName: license.key.existingSecret
+  pachd.enterpriseSecret: license.enterpriseSecret.value
+  pachd.enterpriseSecretSecretName: license.enterpriseSecret.existingSecret
+  pachd.localhostIssuer: auth.localhostIssuer
+  pachd.oauthClientID: auth.clientID
+  pachd.oauthClientSecret: auth.clientSecret.value
+  pachd.oauthClientSecretSecretName: auth.clientSecret.existingSecret
+  pachd.oauthRedirectURI: auth.redirectURI
+  pachd.pachAuthClusterRoleBindings: auth.roleBindings
+  pachd.rootToken: auth.rootToken.value
+  pachd.rootTokenSecretName: auth.rootToken.existingSecret
+  proxy.host: identity.host
+  proxy.tls.enabled: identity.https
+
+# For these, `false` is not skipped.
+trueByDefault:
+  - global.securityContexts.enabled
+  - pachd.activateAuth
+
+# Their effect follows from other values.
+switches:
+  - enterpriseServer.enabled
+  - enterpriseServer.tls.newSecret.create
+
+# Why a value, and all below it, has no equivalent.
+reasons:
+  cloudsqlAuthProxy: Muster needs no database
+  console: Console runs in the member clusters; add its OIDC client to identity.clients
+  deployTarget: Muster needs no object storage
+  determined: Determined is not installed; add its OIDC client to identity.clients
+  enterpriseServer.clusterDeploymentID: it has no effect in Pachyderm's chart either; set deploymentID
+  enterpriseServer.image: it names an image of pachd; set image.repository and image.tag
+  enterpriseServer.service.s3GatewayPort: an enterprise server has no S3 gateway
+  etcd: Muster needs no etcd; set persistence for its own volumes
+  global.image: set image.repository, including the registry
+  global.postgresql: Muster needs no database
+  ingress.tls.newSecret: create the Secret of ingress.tls.secretName yourself
+  kubeEventTail: it belongs to member clusters
+  loki-stack: Muster logs to standard error
+  oidc.dexCredentialSecretName: mount it with extraVolumes and extraVolumeMounts
+  pachd: it belongs to member clusters
+  pachw: it belongs to member clusters
+  pgbouncer: Muster needs no database
+  postgresql: Muster needs no database
+  preflightCheckJob: Muster needs no database
+  proxy: there is no Envoy; expose the API with service.type, and logins with ingress
+  testConnection: helm test uses the image of Muster

@@ -1,0 +1,96 @@
+//! `muster health`: an HTTP probe for images without a shell or an HTTP client.
+
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+
+use super::output::{self, Failure};
+use crate::escape::escape;
+use crate::go_duration;
+
+/// The response of a probe is one line.
+const RESPONSE_BYTES_MAX: u64 = 4096;
+
+/// Check one replica, as a health check of a container. It needs no token. The exit code is 0 if the
+/// probe succeeds, otherwise 1.
+#[derive(Debug, Args)]
+pub(super) struct CheckHealth {
+    /// What to check.
+    #[arg(value_enum, default_value_t = Probe::Ready)]
+    probe: Probe,
+    /// The address on which the replica serves its probes. A wildcard address means this host.
+    #[arg(
+        long,
+        env = "MUSTER_OPS_LISTEN",
+        value_name = "ADDRESS",
+        default_value = "0.0.0.0:31656"
+    )]
+    ops_listen: SocketAddr,
+    /// Time limit for the response.
+    #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = go_duration::parse)]
+    timeout: Duration,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Probe {
+    /// Clients should use the replica.
+    Ready,
+    /// A restart would not help.
+    Live,
+    /// The data folder is open.
+    Started,
+    /// The replica is the leader.
+    Leader,
+}
+
+impl Probe {
+    fn path(self) -> &'static str {
+        match self {
+            Probe::Ready => "/readyz",
+            Probe::Live => "/livez",
+            Probe::Started => "/startupz",
+            Probe::Leader => "/leaderz",
+        }
+    }
+}
+
+impl CheckHealth {
+    pub(super) async fn run(self) -> Result<(), Failure> {
+        let (address, path) = (reachable(self.ops_listen), self.probe.path());
+        let failed = || Failure::new(format!("the probe {path} of {address} failed"));
+        let response = tokio::time::timeout(self.timeout, get(address, path))
+            .await
+            .unwrap_or_else(|elapsed| Err(elapsed.into()))
+            .map_err(|error| failed().caused_by(&error))?;
+        let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
+        match head.strip_prefix("HTTP/1.").and_then(|rest| rest.split(' ').nth(1)) {
+            Some("200") => output::data(&escape(body)),
+            Some("503") => Err(failed().cause(body)),
+            _ => Err(failed()
+                .cause("the response is not that of a replica")
+                .hint("set --ops-listen to the value that muster serve has")),
+        }
+    }
+}
+
+fn reachable(mut address: SocketAddr) -> SocketAddr {
+    match address {
+        _ if !address.ip().is_unspecified() => (),
+        SocketAddr::V4(_) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
+        SocketAddr::V6(_) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
+    }
+    address
+}
+
+/// HTTP/1.0, so that the response is not chunked and ends with the connection.
+async fn get(address: SocketAddr, path: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect(address).await?;
+    stream.write_all(format!("GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes()).await?;
+    let mut response = Vec::new();
+    stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await?;
+    Ok(String::from_utf8_lossy(&response).into_owned())
+}

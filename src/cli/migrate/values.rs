@@ -1,0 +1,195 @@
+//! `muster migrate values`: converts the values of Pachyderm's Helm chart to those of Muster's.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use muster_text::file_name;
+use serde::Deserialize;
+use serde_json::{Map, Value};
+
+use crate::cli::output::{self, Failure};
+use crate::escape::escape;
+use crate::parse_error;
+
+/// The chart uses the same table for values that were not converted.
+const TABLE: &str = include_str!("../../../deploy/helm/muster/files/pachyderm-values.yaml");
+
+/// Convert values of Pachyderm's Helm chart to those of Muster's chart and print them. Settings
+/// without an equivalent are listed on standard error.
+#[derive(Debug, Args)]
+pub(in crate::cli) struct Values {
+    /// Values of an enterprise server, or `-` for standard input. `helm get values RELEASE -o yaml`
+    /// prints them.
+    file: PathBuf,
+}
+
+/// See the comments in the file.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Table {
+    defaults: BTreeMap<String, Value>,
+    moved: BTreeMap<String, String>,
+    true_by_default: Vec<String>,
+    switches: Vec<String>,
+    reasons: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Default)]
+struct Conversion {
+    values: Value,
+    /// Settings without an equivalent, with the reason. Never their values, which may be secret.
+    dropped: Vec<String>,
+}
+
+impl Values {
+    pub(in crate::cli) fn run(&self) -> Result<(), Failure> {
+        let name = file_name(&self.file);
+        let failed = || Failure::new(format!("cannot convert {name}"));
+        let text = if self.file == Path::new("-") {
+            muster_text::read_from(io::stdin())
+        } else {
+            muster_text::read(&self.file)
+        };
+        let text = text.map_err(|error| failed().caused_by(&error))?;
+        // Like Helm, this reads `yes` and `no` without quotes as booleans.
+        let given: Value = serde_saphyr::from_str(&text)
+            .map_err(|error| failed().cause(parse_error::yaml(&error)))?;
+        if !is_on(&given, "enterpriseServer.enabled") || is_on(&given, "pachd.enabled") {
+            return Err(failed()
+                .cause("an enterprise server has enterpriseServer.enabled: true, and no pachd")
+                .hint("the values of member clusters need no conversion"));
+        }
+        let table: Table = serde_saphyr::from_str(TABLE)
+            .map_err(|error| failed().cause(parse_error::yaml(&error)))?;
+        let Conversion { values, dropped } = table.convert(&given);
+        let options = serde_saphyr::ser_options! { compact_list_indent: false };
+        let yaml = serde_saphyr::to_string_with_options(&values, options)
+            .map_err(|error| failed().caused_by(&error))?;
+        if contains_secrets(&values) { output::secret(&yaml) } else { output::data(&yaml) }?;
+        print_list("settings without an equivalent", &dropped);
+        print_list("differences from Pachyderm's chart", &differences(&given, &values));
+        Ok(())
+    }
+}
+
+impl Table {
+    fn convert(&self, given: &Value) -> Conversion {
+        let mut conversion = Conversion::default();
+        for (path, value) in &self.defaults {
+            set(&mut conversion.values, path, value.clone());
+        }
+        for (key, value) in given.as_object().into_iter().flatten() {
+            self.convert_setting(key, value, &mut conversion);
+        }
+        conversion
+    }
+
+    fn convert_setting(&self, path: &str, value: &Value, conversion: &mut Conversion) {
+        let is_in = |paths: &[String]| paths.iter().any(|it| it == path);
+        let is_switched_off = *value == Value::Bool(false) && is_in(&self.true_by_default);
+        if (is_empty(value) && !is_switched_off) || is_in(&self.switches) {
+            return;
+        }
+        let prefix = format!("{path}.");
+        if let Some(target) = self.moved.get(path) {
+            set(&mut conversion.values, target, value.clone());
+        } else if let Some(children) = value.as_object()
+            && self.moved.keys().any(|moved| moved.starts_with(&prefix))
+        {
+            for (key, child) in children {
+                self.convert_setting(&format!("{prefix}{key}"), child, conversion);
+            }
+        } else if get(value, "enabled").is_none_or(|_| is_on(value, "enabled")) {
+            conversion.dropped.push(format!("{path}: {}", self.reason(path)));
+        }
+    }
+
+    /// The reason for `path` or its nearest parent.
+    fn reason(&self, path: &str) -> &str {
+        let parent = || path.rsplit_once('.').map(|(parent, _)| self.reason(parent));
+        self.reasons.get(path).map(String::as_str).or_else(parent).unwrap_or("unknown setting")
+    }
+}
+
+/// What Pachyderm's chart did by default, and Muster's does not.
+fn differences(given: &Value, values: &Value) -> Vec<String> {
+    let has = |path: &str| get(values, path).is_some();
+    let mut found = Vec::new();
+    if !has("license.key") {
+        return found;
+    }
+    if !has("identity.connectors") && get(given, "oidc.mockIDP").is_none() {
+        let text = "oidc.mockIDP is not set: the test login admin/password is off; set \
+                    identity.mockConnector to keep it";
+        found.push(text.to_owned());
+    }
+    let has_host = has("identity.host") || has("ingress.enabled");
+    for (source, target) in
+        [("oidc.issuerURI", "identity.issuer"), ("pachd.oauthRedirectURI", "auth.redirectURI")]
+    {
+        if !has(target) && !has_host {
+            found
+                .push(format!("{source} is not set: {target} refers to the Service, not to pachd"));
+        }
+    }
+    for (source, target) in [
+        ("pachd.enterpriseSecret", "license.enterpriseSecret"),
+        ("pachd.rootToken", "auth.rootToken"),
+        ("pachd.oauthClientSecret", "auth.clientSecret"),
+    ] {
+        if !has(target) {
+            found.push(format!(
+                "{source} is not set: the chart generates none; create-secrets copies the current \
+                 one from the namespace, or generates one"
+            ));
+        }
+    }
+    found
+}
+
+fn contains_secrets(values: &Value) -> bool {
+    let is_secret = |(key, child): (&String, &Value)| key == "value" || contains_secrets(child);
+    get(values, "tls.key").is_some()
+        || values.as_object().is_some_and(|children| children.iter().any(is_secret))
+}
+
+fn print_list(title: &str, lines: &[String]) {
+    if !lines.is_empty() {
+        output::write_stderr_line(&format!("{title}:"));
+    }
+    for line in lines {
+        output::write_stderr_line(&format!("  {}", escape(line)));
+    }
+}
+
+/// As in Helm's templates.
+fn is_empty(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Bool(is_on) => !is_on,
+        Value::Number(number) => number.as_u64() == Some(0),
+        Value::String(text) => text.is_empty(),
+        Value::Array(items) => items.is_empty(),
+        Value::Object(children) => children.is_empty(),
+    }
+}
+
+fn is_on(values: &Value, path: &str) -> bool {
+    get(values, path) == Some(&Value::Bool(true))
+}
+
+fn get<'a>(values: &'a Value, path: &str) -> Option<&'a Value> {
+    path.split('.').try_fold(values, |parent, key| parent.get(key))
+}
+
+fn set(values: &mut Value, path: &str, value: Value) {
+    let mut children =
+        if let Value::Object(children) = values.take() { children } else { Map::new() };
+    match path.split_once('.') {
+        Some((key, rest)) => set(children.entry(key).or_insert(Value::Null), rest, value),
+        None => drop(children.insert(path.to_owned(), value)),
+    }
+    *values = Value::Object(children);
+}

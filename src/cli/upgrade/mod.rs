@@ -1,0 +1,59 @@
+//! `muster upgrade …`: replaces the replicas one by one, the leader last, each only while the group
+//! can do without it.
+
+mod rolling;
+mod statefulset;
+
+use clap::Subcommand;
+use muster_proto::muster::v1::{GroupStatus, Report};
+
+use super::output::{Exit, Failure};
+use super::pachctl::connect::Invocation;
+use super::replica::health::evaluate;
+
+/// Upgrade or restart the replicas without an outage.
+#[derive(Debug, Subcommand)]
+pub(super) enum Upgrade {
+    Run(rolling::Run),
+    Prepare(statefulset::Prepare),
+}
+
+pub(super) async fn run(command: Upgrade, invocation: &Invocation) -> Result<(), Failure> {
+    match command {
+        Upgrade::Run(command) => command.run(invocation).await,
+        Upgrade::Prepare(command) => command.run(invocation).await,
+    }
+}
+
+/// Why no replica should be stopped now; the state of the replica `except` does not count. Other
+/// problems, such as an expired license, are no obstacle: the upgrade may be their solution.
+fn obstacles(group: &GroupStatus, except: Option<&str>) -> Vec<String> {
+    let Some(leader) = evaluate(group).leader else {
+        return vec!["the group has no leader".to_owned()];
+    };
+    let others = group.replicas.iter().filter(|it| Some(it.name.as_str()) != except);
+    let mut found: Vec<String> = others.filter_map(|it| unavailability(it, &leader)).collect();
+    if !group.change.is_empty() {
+        found.push(format!("a membership change is in progress: {}", group.change));
+    }
+    found
+}
+
+fn unavailability(replica: &Report, leader: &str) -> Option<String> {
+    let name = &replica.name;
+    match &replica.status {
+        None => Some(format!("{name} does not respond: {}", replica.silence)),
+        Some(status) if status.unready || status.draining => {
+            Some(format!("{name} is not ready: {}", status.problems.join("; ")))
+        }
+        Some(status) if status.leader != leader => {
+            Some(format!("{name} does not follow the leader"))
+        }
+        Some(_) => None,
+    }
+}
+
+fn not_healthy(obstacles: Vec<String>) -> Failure {
+    let failure = Failure::new("the group is not healthy, so no replica should be stopped");
+    obstacles.into_iter().fold(failure.exit(Exit::Degraded), Failure::cause)
+}

@@ -1,0 +1,136 @@
+//! `muster upgrade prepare`: what Kubernetes cannot check before it updates a `StatefulSet`. It
+//! replaces the pods from the highest ordinal to 0, and starts even if other pods are down.
+
+use std::time::Duration;
+
+use clap::Args;
+use muster_proto::muster::v1::{GroupStatus, TransferLeaderRequest};
+
+use super::{not_healthy, obstacles};
+use crate::cli::group_wait::{observe_group, wait_for_group};
+use crate::cli::output::{self, Exit, Failure};
+use crate::cli::pachctl::connect::{Invocation, Server};
+use crate::cli::remote::{Connection, request_failure};
+use crate::cli::replica::health::evaluate;
+use crate::escape::escape;
+use crate::go_duration;
+use crate::state::level::NEWEST;
+
+#[derive(Debug, Args)]
+#[command(
+    about = "Check that a StatefulSet can be updated to this release, and make its pod 0 the \
+                   leader, which is replaced last. The Helm chart runs this before each upgrade"
+)]
+pub(in crate::cli) struct Prepare {
+    /// Its name: the replicas are NAME-0, NAME-1 and so on.
+    #[arg(long, value_name = "NAME")]
+    statefulset: String,
+    /// Its number of replicas after the update.
+    #[arg(long, value_name = "COUNT")]
+    replicas: u32,
+    /// Time limit for the group to become healthy.
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = go_duration::parse)]
+    timeout: Duration,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+impl Prepare {
+    pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
+        // The update may be the one that creates their Secrets.
+        self.connection.ignore_missing_files();
+        let group = match observe_group(&self.connection, invocation).await {
+            Ok((_, group)) => group,
+            // The update cannot cause an outage then, and may end one.
+            Err(failure) if failure.is_no_response() => {
+                let reason = escape(failure.text());
+                return output::data(&format!("no replica serves, nothing to check: {reason}\n"));
+            }
+            Err(failure) => return Err(failure),
+        };
+        check_feature_level(&group)?;
+        self.check_scale_down(&group)?;
+        let accept = |group: &GroupStatus| self.obstacles(group).is_empty();
+        let (server, group) =
+            wait_for_group(&self.connection, invocation, self.timeout, accept).await?;
+        let found = self.obstacles(&group);
+        if !found.is_empty() {
+            return Err(not_healthy(found).hint("repair it first, or use helm upgrade --no-hooks"));
+        }
+        self.lead_with_last_pod(&server, &group).await?;
+        output::data("the group is ready for the update\n")
+    }
+
+    fn ordinal(&self, name: &str) -> Option<u32> {
+        name.strip_prefix(&self.statefulset)?.strip_prefix('-')?.parse().ok()
+    }
+
+    /// The pod that is replaced first may be down, as after an update that failed.
+    fn obstacles(&self, group: &GroupStatus) -> Vec<String> {
+        let names = group.replicas.iter().map(|it| it.name.as_str());
+        let pods = names.filter(|name| self.ordinal(name).is_some());
+        obstacles(group, pods.max_by_key(|name| self.ordinal(name)))
+    }
+
+    /// A deleted pod remains a member, and counts as a failed one.
+    fn check_scale_down(&self, group: &GroupStatus) -> Result<(), Failure> {
+        let names = group.replicas.iter().map(|it| it.name.as_str());
+        let surplus: Vec<&str> =
+            names.filter(|name| self.ordinal(name) >= Some(self.replicas)).collect();
+        if surplus.is_empty() {
+            return Ok(());
+        }
+        let what = format!("the update would delete members of the group: {}", surplus.join(", "));
+        let remove = |pair: &[&str]| format!("muster replica remove {}", pair.join(" "));
+        let commands: Vec<String> = surplus.chunks(2).map(remove).collect();
+        Err(Failure::new(what).hint(commands.join("; ")))
+    }
+
+    async fn lead_with_last_pod(
+        &self,
+        server: &Server,
+        group: &GroupStatus,
+    ) -> Result<(), Failure> {
+        let Some(leader) = evaluate(group).leader else { return Ok(()) };
+        let pods = || group.replicas.iter().filter_map(|it| Some((self.ordinal(&it.name)?, it)));
+        // A leader in another StatefulSet is not replaced at all.
+        let is_replaced_early = pods().any(|(ordinal, it)| ordinal > 0 && it.id == leader);
+        let last = pods().find(|(ordinal, it)| *ordinal == 0 && it.voter && is_replaced_early);
+        let Some((_, last)) = last else { return Ok(()) };
+        let request = TransferLeaderRequest { to: last.id.clone() };
+        server.call(server.replica().transfer_leader(request)).await.map_err(|status| {
+            request_failure(server, "cannot transfer the leadership of", &status)
+        })?;
+        output::data(&format!("transferred leadership to {}\n", escape(&last.name)))
+    }
+}
+
+fn check_feature_level(group: &GroupStatus) -> Result<(), Failure> {
+    let levels = group.replicas.iter().flat_map(|it| &it.status).map(|it| it.feature_level);
+    let Some(level) = levels.max().filter(|level| *level > NEWEST) else { return Ok(()) };
+    let what = format!(
+        "the group uses feature level {level}, but release {} supports only {NEWEST}",
+        env!("CARGO_PKG_VERSION")
+    );
+    Err(Failure::new(what)
+        .hint("keep the newer release, or restore a snapshot from before its upgrade")
+        .exit(Exit::InvalidConfig))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::replica::health::tests::{group, report};
+
+    #[test]
+    fn a_downgrade_below_the_feature_level_is_refused() {
+        let at_level = |level| {
+            let mut replica = report("a", Some("a"));
+            replica.status.as_mut().unwrap().feature_level = level;
+            check_feature_level(&group(vec![replica]))
+        };
+        at_level(NEWEST).unwrap();
+        let refusal = at_level(NEWEST + 1).unwrap_err();
+        assert!(refusal.text().ends_with(&format!("supports only {NEWEST}")), "{refusal:?}");
+    }
+}

@@ -1,0 +1,45 @@
+//! `muster migrate values`. `tests/kubernetes` renders its results.
+
+use expect_test::expect;
+
+use crate::support::cli::Cli;
+
+#[test]
+fn values_are_converted_and_the_rest_is_listed() {
+    let given = "\u{feff}deployTarget: LOCAL\r
+console: {enabled: false}\r
+enterpriseServer:
+  enabled: yes
+  image: {tag: 2.11.6}
+  service: {type: NodePort, labels: {}}
+global: {postgresql: {postgresqlPassword: a-password}}
+pachd:
+  enabled: false
+  activateAuth: false
+  enterpriseLicenseKeySecretName: license
+  rootToken: '0123'
+  oauthClientSecret: 'no'
+  storage: {amazon: {secret: a-password}}
+colour: blue
+";
+    let ran = Cli::new().run_with(&["migrate", "values", "-"], given);
+    assert_eq!(ran.code, 0, "{ran:?}");
+    expect![[r#""#]].assert_eq(&ran.out);
+    expect![[r#""#]].assert_eq(&ran.err);
+}
+
+#[test]
+fn other_files_are_rejected_without_their_content() {
+    for (given, reason) in [
+        ("", "enterpriseServer.enabled: true"),
+        ("- a-password", "enterpriseServer.enabled: true"),
+        ("pachd: {rootToken: a-password}", "member clusters"),
+        ("enterpriseServer: {enabled: true}\npachd: {enabled: true}", "no pachd"),
+        ("pachd:\n  rootToken: \"a-password\n x: [", "line"),
+    ] {
+        let ran = Cli::new().run_with(&["migrate", "values", "-"], given);
+        assert_eq!((ran.code, ran.out.as_str()), (1, ""), "{ran:?}");
+        assert!(ran.err.contains(reason) && !ran.err.contains("a-password"), "{ran:?}");
+    }
+    assert!(Cli::new().fails(&["migrate", "values", "missing.yaml"]).contains("missing.yaml"));
+}
