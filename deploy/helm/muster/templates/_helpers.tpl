@@ -1,0 +1,170 @@
+{{- define "muster.name" -}}
+{{ .Values.fullnameOverride }}
+{{- end -}}
+
+{{- define "muster.serviceName" -}}
+{{ .Values.sideBySide | ternary (include "muster.name" .) .Values.service.name }}
+{{- end -}}
+
+{{- define "muster.serviceHost" -}}
+{{ include "muster.serviceName" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{- define "muster.address" -}}
+{{ .Values.tls.enabled | ternary "grpcs" "grpc" }}://{{ include "muster.serviceHost" . }}:{{ .Values.service.ports.api }}
+{{- end -}}
+
+{{- define "muster.peerDomain" -}}
+{{- $headless := printf "%s-peers.%s.svc.%s" (include "muster.name" .) .Release.Namespace .Values.clusterDomain -}}
+{{ .Values.group.peerDomain | default $headless }}
+{{- end -}}
+
+{{/* The prefix of the objects that Pachyderm's chart creates, too. */}}
+{{- define "muster.pachydermPrefix" -}}
+{{ .Values.sideBySide | ternary (include "muster.name" .) "pachyderm" }}
+{{- end -}}
+
+{{- define "muster.keysSecret" -}}
+{{ .Values.existingSecret | default (include "muster.name" .) }}
+{{- end -}}
+
+{{- define "muster.tlsSecret" -}}
+{{- $default := printf "%s-tls" (include "muster.name" .) -}}
+{{- if and .Values.sideBySide .Values.tls.certificate -}}
+{{ $default }}-copy
+{{- else -}}
+{{ .Values.tls.secretName | default $default }}
+{{- end -}}
+{{- end -}}
+
+{{- define "muster.peerTLSSecret" -}}
+{{ .Values.peerTLS.secretName | default (printf "%s-peer-tls" (include "muster.name" .)) }}
+{{- end -}}
+
+{{- define "muster.image" -}}
+{{- with .Values.image -}}
+{{ .repository }}{{ if .digest }}@{{ .digest }}{{ else }}:{{ .tag | default $.Chart.AppVersion }}{{ end }}
+{{- end -}}
+{{- end -}}
+
+{{- define "muster.releaseLabels" -}}
+app.kubernetes.io/name: {{ .Chart.Name }}
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end -}}
+
+{{- define "muster.selectorLabels" -}}
+{{ include "muster.releaseLabels" . }}
+app.kubernetes.io/component: server
+{{- end -}}
+
+{{- define "muster.labels" -}}
+{{ include "muster.releaseLabels" . }}
+app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
+app.kubernetes.io/managed-by: {{ .Release.Service }}
+helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
+{{- end -}}
+
+{{/* pachctl finds the pods by these labels for its port forwarding. */}}
+{{- define "muster.pachydermLabels" -}}
+app: {{ include "muster.serviceName" . }}
+suite: pachyderm
+{{- end -}}
+
+{{/* Takes a list: the context, the name, and optionally maps of further labels. */}}
+{{- define "muster.metadata" -}}
+{{- $context := first . -}}
+{{- $labels := include "muster.labels" $context | fromYaml -}}
+{{- range slice . 2 -}}
+  {{- $labels = merge $labels . -}}
+{{- end -}}
+name: {{ index . 1 | quote }}
+namespace: {{ $context.Release.Namespace | quote }}
+labels: {{- toYaml $labels | nindent 2 }}
+{{- end -}}
+
+{{/* Takes a list: the context, an API version, and the value that needs it. */}}
+{{- define "muster.requireAPI" -}}
+{{- $version := index . 1 -}}
+{{- if not ((first .).Capabilities.APIVersions.Has $version) -}}
+  {{- fail (printf "%s needs the API %s: install its CRDs, or add --api-versions %s to helm template" (last .) $version $version) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The fields that all pods have. */}}
+{{- define "muster.podFields" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  {{- if .Values.fixedUser }}
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  {{- end }}
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- range $field := list "priorityClassName" "nodeSelector" "tolerations" }}
+{{- if get $.Values $field }}
+{{ pick $.Values $field | toYaml }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* The fields that all containers have. */}}
+{{- define "muster.containerFields" -}}
+image: {{ include "muster.image" . | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end -}}
+
+{{/* The spec of a pod that runs one command against the group. Takes a list: the context and the arguments. */}}
+{{- define "muster.commandPod" -}}
+{{- $arguments := last . -}}
+{{- with first . -}}
+restartPolicy: Never
+{{ include "muster.podFields" . }}
+containers:
+  - name: muster
+    {{- include "muster.containerFields" . | nindent 4 }}
+    args: {{ toJson $arguments }}
+    env:
+      - {name: MUSTER_ADDRESS, value: {{ include "muster.address" . | quote }}}
+      - {name: MUSTER_TOKEN_FILE, value: /etc/muster/token/root-token}
+      {{- if .Values.tls.enabled }}
+      - {name: MUSTER_SERVER_CERT, value: /etc/muster/tls/tls.crt}
+      {{- end }}
+    resources:
+      requests: {cpu: 10m, memory: 32Mi}
+      limits: {cpu: 500m, memory: 128Mi}
+    volumeMounts:
+      - {name: token, mountPath: /etc/muster/token, readOnly: true}
+      {{- if .Values.tls.enabled }}
+      - {name: tls, mountPath: /etc/muster/tls, readOnly: true}
+      {{- end }}
+# Optional, because a hook runs before the upgrade creates new Secrets.
+volumes:
+  - name: token
+    secret:
+      secretName: {{ include "muster.secretOf" (list . .Values.auth.rootToken "auth") | quote }}
+      items: [{key: root-token, path: root-token}]
+      defaultMode: 288 # 0440
+      optional: true
+  {{- if .Values.tls.enabled }}
+  - name: tls
+    secret:
+      secretName: {{ include "muster.tlsSecret" . | quote }}
+      items: [{key: tls.crt, path: tls.crt}]
+      optional: true
+  {{- end }}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,117 @@
+{{/* The settings of `muster serve` by name, as YAML. Empty ones are not rendered. */}}
+{{- define "muster.settings" -}}
+data: /var/lib/muster/data
+grpc-listen: 0.0.0.0:1650
+ops-listen: 0.0.0.0:1656
+login-listen: 0.0.0.0:1657
+identity-listen: 0.0.0.0:1658
+peer-listen: 0.0.0.0:31659
+peer-address: $(MUSTER_NAME).{{ include "muster.peerDomain" . }}:31659
+own-address: {{ include "muster.address" . }}
+log-format: json
+region: {{ .Values.region | quote }}
+zone: {{ .Values.zone | quote }}
+role: {{ .Values.role | quote }}
+deployment-id: {{ .Values.deploymentID | quote }}
+
+auto-join: {{ .Values.group.joinAddress | default (include "muster.address" .) | quote }}
+auto-join-token-file: /etc/muster/keys/join-token
+bootstrap-token-file: /etc/muster/keys/bootstrap-token
+# A StatefulSet runs at most one pod of each name, so the previous one does not return.
+replace-after: 10s
+
+data-key-file: /etc/muster/keys/data-key
+{{- if .Values.previousDataKey }}
+previous-data-key-file: /etc/muster/keys/previous-data-key
+{{- end }}
+peer-ca: /etc/muster/peer-tls/ca.crt
+peer-cert: /etc/muster/peer-tls/tls.crt
+peer-key: /etc/muster/peer-tls/tls.key
+{{- if .Values.tls.enabled }}
+tls-cert: /etc/muster/tls/tls.crt
+tls-key: /etc/muster/tls/tls.key
+plaintext-login: {{ .Values.tls.plaintextLogin }}
+{{- else }}
+insecure: true
+{{- end }}
+
+license-public-key:
+{{- range $index, $_ := .Values.license.publicKeys }}
+  - /etc/muster/trust/authority-{{ $index }}.pub
+{{- end }}
+{{- if .Values.identity.caCertificates }}
+issuer-ca: /etc/muster/trust/issuer-ca.crt
+{{- end }}
+{{- if include "muster.usesMockConnector" . }}
+allow-mock-connectors: true
+{{- end }}
+
+backup-schedule: {{ .Values.backup.schedule | quote }}
+backup-to: {{ .Values.backup.to | quote }}
+backup-keep: {{ .Values.backup.keep | int }}
+backup-max-age: {{ .Values.backup.maxAge | quote }}
+{{- end -}}
+
+{{/* Variables that are not settings, as YAML. Empty ones are not rendered. */}}
+{{- define "muster.standardVariables" -}}
+{{- with .Values.backup.s3 }}
+AWS_ENDPOINT_URL: {{ .endpoint | quote }}
+AWS_ALLOW_HTTP: {{ hasPrefix "http://" .endpoint }}
+AWS_REGION: {{ .region | quote }}
+{{- end }}
+{{- with .Values.outboundProxy }}
+http_proxy: {{ .url | quote }}
+https_proxy: {{ .url | quote }}
+no_proxy: {{ .exceptions | quote }}
+{{- end }}
+{{- if and .Values.tls.enabled .Values.tls.trustForOutbound }}
+SSL_CERT_FILE: /etc/ssl/certs/ca-certificates.crt
+SSL_CERT_DIR: /etc/muster/tls
+{{- end }}
+{{- end -}}
+
+{{/* The environment of a replica. */}}
+{{- define "muster.environment" -}}
+- name: MUSTER_NAME
+  valueFrom:
+    fieldRef: {fieldPath: metadata.name}
+{{- $variables := dict }}
+{{- range $name, $value := include "muster.standardVariables" . | fromYaml }}
+  {{- if $value }}{{ $_ := set $variables $name $value }}{{ end }}
+{{- end }}
+{{- range $name, $value := include "muster.settings" . | fromYaml }}
+  {{- if $value }}{{ $_ := set $variables (include "muster.variableName" $name) $value }}{{ end }}
+{{- end }}
+{{- range $name, $value := .Values.settings }}
+  {{- $_ := set $variables (include "muster.variableName" $name) $value }}
+{{- end }}
+{{- range $name, $value := $variables }}
+- name: {{ $name }}
+  {{- if kindIs "slice" $value }}
+  value: {{ join "," $value | quote }}
+  {{- else if kindIs "string" $value }}
+  value: {{ quote $value }}
+  {{- else }}
+  value: {{ toJson $value | quote }}
+  {{- end }}
+{{- end }}
+{{- range include "muster.pachydermVariables" . | fromYamlArray }}
+- name: {{ .variable }}
+  {{- if .value }}
+  value: {{ quote .value }}
+  {{- else if .configMap }}
+  valueFrom:
+    configMapKeyRef: {name: {{ quote .configMap }}, key: {{ .key }}}
+  {{- else }}
+  valueFrom:
+    secretKeyRef: {name: {{ quote .secret }}, key: {{ .key }}}
+  {{- end }}
+{{- end }}
+{{- with .Values.extraEnv }}
+{{ toYaml . }}
+{{- end }}
+{{- end -}}
+
+{{- define "muster.variableName" -}}
+MUSTER_{{ replace "-" "_" . | upper }}
+{{- end -}}

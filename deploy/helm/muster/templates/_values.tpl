@@ -1,0 +1,84 @@
+{{/*
+Converts Pachyderm's values, fills in defaults that depend on other values, and rejects contradictions. It changes
+.Values in place, once. Every template starts with it.
+*/}}
+{{- define "muster.resolveValues" -}}
+{{- if not (hasKey .Values "resolved") -}}
+  {{- $values := .Values -}}
+  {{- $_ := set $values "resolved" (dict "ignored" list) -}}
+  {{- $defaults := dict "tls.enabled" true "tls.plaintextLogin" false -}}
+  {{- if or $values.enterpriseServer $values.pachd $values.oidc -}}
+    {{- if or (not ($values.enterpriseServer).enabled) ($values.pachd).enabled -}}
+      {{- fail "these are not the values of an enterprise server, which has enterpriseServer.enabled: true and no pachd" -}}
+    {{- end -}}
+    {{- $table := .Files.Get "files/pachyderm-values.yaml" | fromYaml -}}
+    {{- $defaults = $table.defaults -}}
+    {{- $blocks := dict -}}
+    {{- range concat (keys $table.moved) (keys $table.reasons) -}}
+      {{- $key := splitList "." . | first -}}
+      {{- $_ := set $blocks $key (get $values $key | default dict | deepCopy) -}}
+    {{- end -}}
+    {{- range $key, $block := $blocks -}}
+      {{- include "muster.convertValue" (dict "values" $values "table" $table "path" $key "value" $block) -}}
+    {{- end -}}
+  {{- end -}}
+  {{- range $path, $default := $defaults -}}
+    {{- if kindIs "invalid" (index $values.tls (trimPrefix "tls." $path)) -}}
+      {{- include "muster.setValue" (list $values $path $default) -}}
+    {{- end -}}
+  {{- end -}}
+  {{- include "muster.validateValues" $values -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Converts one of Pachyderm's values, with the same rules as `muster migrate values`. */}}
+{{- define "muster.convertValue" -}}
+{{- $isSwitchedOff := and (kindIs "bool" .value) (has .path .table.trueByDefault) -}}
+{{- if and (or .value $isSwitchedOff) (not (has .path .table.switches)) -}}
+  {{- $hasMovedChild := contains (printf " %s." .path) (printf " %s" (keys .table.moved | join " ")) -}}
+  {{- if hasKey .table.moved .path -}}
+    {{- include "muster.setValue" (list .values (get .table.moved .path) .value) -}}
+  {{- else if and $hasMovedChild (kindIs "map" .value) -}}
+    {{- range $key, $child := .value -}}
+      {{- $path := printf "%s.%s" $.path $key -}}
+      {{- include "muster.convertValue" (dict "values" $.values "table" $.table "path" $path "value" $child) -}}
+    {{- end -}}
+  {{- else if or (not (kindIs "map" .value)) (dig "enabled" true .value) -}}
+    {{- $_ := set .values.resolved "ignored" (append .values.resolved.ignored .path) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Takes a list: the values, a path with dots, and the new value. */}}
+{{- define "muster.setValue" -}}
+{{- $parent := index . 0 -}}
+{{- $keys := splitList "." (index . 1) -}}
+{{- range initial $keys -}}
+  {{- $parent = get $parent . -}}
+{{- end -}}
+{{- $_ := set $parent (last $keys) (index . 2) -}}
+{{- end -}}
+
+{{- define "muster.validateValues" -}}
+{{- if and (not .group.joinAddress) (eq (mod .replicas 2) 0) -}}
+  {{- fail "replicas must be 1, 3, 5 or 7: an even number tolerates no more failures than one less" -}}
+{{- end -}}
+{{- if and (eq .role "observer") (not .group.joinAddress) -}}
+  {{- fail "role observer needs group.joinAddress: a group cannot consist of observers" -}}
+{{- end -}}
+{{- if ne (empty .tls.certificate) (empty .tls.key) -}}
+  {{- fail "tls.certificate and tls.key must be set together" -}}
+{{- end -}}
+{{- if and .tls.certManager.enabled (or .tls.certificate (not .tls.enabled) (not .tls.certManager.issuerRef.name)) -}}
+  {{- fail "tls.certManager needs issuerRef.name and tls.enabled, and excludes tls.certificate" -}}
+{{- end -}}
+{{- if and .ingress.enabled (not .ingress.host) -}}
+  {{- fail "ingress.enabled needs ingress.host" -}}
+{{- end -}}
+{{- if and .backup.schedule (not .backup.to) -}}
+  {{- fail "backup.schedule needs backup.to" -}}
+{{- end -}}
+{{- if ne (hasPrefix "/" .backup.to) (not (empty .backup.existingClaim)) -}}
+  {{- fail "a folder in backup.to and backup.existingClaim must be set together" -}}
+{{- end -}}
+{{- end -}}

@@ -1,0 +1,37 @@
+{{- include "muster.resolveValues" . -}}
+{{- $name := include "muster.name" . -}}
+{{- $members := list -}}
+{{- range until (int .Values.replicas) -}}
+  {{- $members = append $members (printf "%s-%d=%s-%d.%s:31659" $name . $name . (include "muster.peerDomain" $)) -}}
+{{- end -}}
+# Only a replica with an empty volume uses the list. It is not part of the pods, so that scaling restarts none.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "muster.metadata" (list . (printf "%s-members" $name)) | nindent 2 }}
+data:
+  {{- $creates := and .Values.group.create (not .Values.group.joinAddress) }}
+  MUSTER_INITIAL_CLUSTER: {{ $creates | ternary (join "," $members) "" | quote }}
+{{- if or .Values.license.publicKeys .Values.identity.caCertificates }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "muster.metadata" (list . (printf "%s-trust" $name)) | nindent 2 }}
+data:
+  {{- range $index, $key := .Values.license.publicKeys }}
+  authority-{{ $index }}.pub: {{ quote $key }}
+  {{- end }}
+  {{- with .Values.identity.caCertificates }}
+  issuer-ca.crt: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- if include "muster.hasLicense" . }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "muster.metadata" (list . (printf "%s-identity-config" (include "muster.pachydermPrefix" .))) | nindent 2 }}
+data:
+  {{- include "muster.identityConfig" . | nindent 2 }}
+{{- end }}

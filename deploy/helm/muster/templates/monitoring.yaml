@@ -1,0 +1,56 @@
+{{- include "muster.resolveValues" . -}}
+{{- $name := include "muster.name" . -}}
+{{- with .Values.monitoring.serviceMonitor }}
+{{- if .enabled }}
+{{- include "muster.requireAPI" (list $ "monitoring.coreos.com/v1" "monitoring.serviceMonitor") }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  {{- include "muster.metadata" (list $ $name .labels) | nindent 2 }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "muster.releaseLabels" $ | nindent 6 }}
+      app.kubernetes.io/component: metrics
+  endpoints:
+    - port: prom-metrics
+      interval: {{ .interval }}
+      relabelings:
+        # The rules aggregate by job, so each group needs its own. The address of a pod changes, its name does not.
+        - {action: replace, targetLabel: job, replacement: "{{ $.Release.Namespace }}/{{ $name }}"}
+        - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
+{{- end }}
+{{- end }}
+{{- with .Values.monitoring.prometheusRule }}
+{{- if .enabled }}
+{{- include "muster.requireAPI" (list $ "monitoring.coreos.com/v1" "monitoring.prometheusRule") }}
+{{- $example := "https://git.example/muster/deploy/monitoring/runbooks.md" }}
+{{- $runbooks := .runbookURL | default $example }}
+{{- $groups := list }}
+{{- range list "recording" "alerts" }}
+  {{- $rules := $.Files.Get (printf "files/monitoring/%s.rules.yml" .) | replace $example $runbooks | fromYaml }}
+  {{- $groups = concat $groups (required "files/monitoring must be a link to deploy/monitoring" $rules.groups) }}
+{{- end }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+metadata:
+  {{- include "muster.metadata" (list $ $name .labels) | nindent 2 }}
+spec:
+  groups: {{- toYaml $groups | nindent 4 }}
+{{- end }}
+{{- end }}
+{{- with .Values.monitoring.dashboards }}
+{{- if .enabled }}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "muster.metadata" (list $ (printf "%s-dashboards" $name) .labels) | nindent 2 }}
+data:
+  {{- range $path, $_ := $.Files.Glob "files/monitoring/*.json" }}
+  muster-{{ base $path }}: {{ $.Files.Get $path | fromJson | toJson | quote }}
+  {{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,59 @@
+{{- include "muster.resolveValues" . -}}
+{{- $name := include "muster.name" . -}}
+{{- $service := .Values.service -}}
+{{- $type := .Values.sideBySide | ternary "ClusterIP" $service.type -}}
+{{- $labels := include "muster.pachydermLabels" . | fromYaml -}}
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "muster.metadata" (list . (include "muster.serviceName" .) $labels $service.labels) | nindent 2 }}
+  annotations:
+    {{- $scrape := dict "prometheus.io/scrape" "true" "prometheus.io/port" "1656" }}
+    {{- merge (deepCopy $service.annotations) $scrape | toYaml | nindent 4 }}
+spec:
+  type: {{ $type }}
+  {{- if and (eq $type "LoadBalancer") $service.loadBalancerSourceRanges }}
+  loadBalancerSourceRanges: {{ toJson $service.loadBalancerSourceRanges }}
+  {{- end }}
+  {{- if and $service.trafficDistribution (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) }}
+  trafficDistribution: {{ $service.trafficDistribution }}
+  {{- end }}
+  selector:
+    {{- include "muster.selectorLabels" . | nindent 4 }}
+  ports:
+    {{- $names := dict "api" "api-grpc-port" "login" "oidc-port" "identity" "identity-port" "metrics" "prom-metrics" }}
+    {{- range list "api" "login" "identity" "metrics" }}
+    - name: {{ get $names . }}
+      protocol: TCP
+      port: {{ get $service.ports . }}
+      targetPort: {{ get $names . }}
+      {{- if eq $type "NodePort" }}
+      nodePort: {{ get $service.ports . }}
+      {{- end }}
+    {{- end }}
+---
+# The names of the pods. Replicas must find each other before they are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- include "muster.metadata" (list . (printf "%s-peers" $name)) | nindent 2 }}
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "muster.selectorLabels" . | nindent 4 }}
+  ports:
+    - {name: raft, port: 31659, targetPort: raft}
+---
+# Probes and metrics, also of replicas that are not ready.
+apiVersion: v1
+kind: Service
+metadata:
+  {{- $component := dict "app.kubernetes.io/component" "metrics" }}
+  {{- include "muster.metadata" (list . (printf "%s-metrics" $name) $component) | nindent 2 }}
+spec:
+  publishNotReadyAddresses: true
+  selector:
+    {{- include "muster.selectorLabels" . | nindent 4 }}
+  ports:
+    - {name: prom-metrics, port: 1656, targetPort: prom-metrics}

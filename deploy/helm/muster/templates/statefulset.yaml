@@ -1,0 +1,165 @@
+{{- include "muster.resolveValues" . -}}
+{{- $name := include "muster.name" . -}}
+{{- $hasTrust := or .Values.license.publicKeys .Values.identity.caCertificates -}}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  {{- include "muster.metadata" (list . $name) | nindent 2 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ $name }}-peers
+  # No replica is ready before all initial ones have started.
+  podManagementPolicy: Parallel
+  minReadySeconds: {{ .Values.upgrade.minReadySeconds }}
+  updateStrategy:
+    type: RollingUpdate
+    rollingUpdate:
+      partition: {{ .Values.upgrade.partition }}
+  persistentVolumeClaimRetentionPolicy:
+    whenDeleted: Retain
+    whenScaled: Retain
+  selector:
+    matchLabels:
+      {{- include "muster.selectorLabels" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- $labels := printf "%s\n%s" (include "muster.selectorLabels" .) (include "muster.pachydermLabels" .) }}
+        {{- merge (fromYaml $labels) .Values.podLabels | toYaml | nindent 8 }}
+      annotations:
+        {{- /* What a replica reads only at its start. It reloads certificates while it runs. */}}
+        {{- $read := list (include "muster.pachydermSecrets" .) (include "muster.identityConfig" .) }}
+        {{- $read = concat $read (list .Values.license.publicKeys .Values.identity.caCertificates) }}
+        {{- merge (dict "checksum/config" (toJson $read | sha256sum)) .Values.podAnnotations | toYaml | nindent 8 }}
+    spec:
+      {{- include "muster.podFields" . | nindent 6 }}
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
+      # For the leadership transfer, the drain delay and requests in progress.
+      terminationGracePeriodSeconds: 60
+      affinity:
+        {{- with .Values.affinity }}
+        {{- toYaml . | nindent 8 }}
+        {{- else }}
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    {{- include "muster.selectorLabels" . | nindent 20 }}
+        {{- end }}
+      topologySpreadConstraints:
+        {{- with .Values.topologySpreadConstraints }}
+        {{- toYaml . | nindent 8 }}
+        {{- else }}
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: {{ .Values.zoneSpread }}
+          labelSelector:
+            matchLabels:
+              {{- include "muster.selectorLabels" . | nindent 14 }}
+        {{- end }}
+      containers:
+        - name: muster
+          {{- include "muster.containerFields" . | nindent 10 }}
+          args: [serve]
+          env:
+            {{- include "muster.environment" . | nindent 12 }}
+          envFrom:
+            - configMapRef: {name: {{ $name }}-members}
+            {{- with .Values.backup.s3.existingSecret }}
+            - secretRef: {name: {{ quote . }}}
+            {{- end }}
+          ports:
+            - {name: api-grpc-port, containerPort: 1650}
+            - {name: prom-metrics, containerPort: 1656}
+            - {name: oidc-port, containerPort: 1657}
+            - {name: identity-port, containerPort: 1658}
+            - {name: raft, containerPort: 31659}
+          startupProbe:
+            httpGet: {path: /startupz, port: prom-metrics}
+            periodSeconds: 2
+            failureThreshold: 300
+          livenessProbe:
+            httpGet: {path: /livez, port: prom-metrics}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          # Two failures take less than the drain delay, for which a removed replica still serves.
+          readinessProbe:
+            httpGet: {path: "/readyz?strict", port: prom-metrics}
+            periodSeconds: 2
+            timeoutSeconds: 3
+            failureThreshold: 2
+          resources:
+            {{- with .Values.resources }}
+            {{- toYaml . | nindent 12 }}
+            {{- else }}
+            # No CPU limit: a throttled leader misses its heartbeats.
+            requests: {cpu: 100m, memory: 256Mi}
+            limits: {memory: 2Gi}
+            {{- end }}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/muster}
+            - {name: keys, mountPath: /etc/muster/keys, readOnly: true}
+            - {name: peer-tls, mountPath: /etc/muster/peer-tls, readOnly: true}
+            {{- if .Values.tls.enabled }}
+            - {name: tls, mountPath: /etc/muster/tls, readOnly: true}
+            {{- end }}
+            {{- if $hasTrust }}
+            - {name: trust, mountPath: /etc/muster/trust, readOnly: true}
+            {{- end }}
+            {{- if .Values.backup.existingClaim }}
+            - {name: backups, mountPath: {{ quote .Values.backup.to }}}
+            {{- end }}
+            - {name: tmp, mountPath: /tmp}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      volumes:
+        - name: keys
+          secret:
+            secretName: {{ include "muster.keysSecret" . | quote }}
+            defaultMode: 288 # 0440
+            items:
+              - {key: data-key, path: data-key}
+              - {key: bootstrap-token, path: bootstrap-token}
+              - {key: join-token, path: join-token}
+              {{- if .Values.previousDataKey }}
+              - {key: previous-data-key, path: previous-data-key}
+              {{- end }}
+        - name: peer-tls
+          secret: {secretName: {{ include "muster.peerTLSSecret" . | quote }}, defaultMode: 288}
+        {{- if .Values.tls.enabled }}
+        - name: tls
+          secret: {secretName: {{ include "muster.tlsSecret" . | quote }}, defaultMode: 288}
+        {{- end }}
+        {{- if $hasTrust }}
+        - name: trust
+          configMap: {name: {{ $name }}-trust}
+        {{- end }}
+        {{- with .Values.backup.existingClaim }}
+        - name: backups
+          persistentVolumeClaim: {claimName: {{ quote . }}}
+        {{- end }}
+        - name: tmp
+          emptyDir: {}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.persistence.size }}

@@ -1,0 +1,242 @@
+# The values of the chart. Unknown keys are errors. Values of Pachyderm's chart are accepted as well, see
+# files/pachyderm-values.yaml.
+
+# 1, 3, 5 or 7. Increase it at any time. Before you decrease it, run `muster replica remove`.
+replicas: 3
+
+# The name of the StatefulSet, and the prefix of the pods and other objects. It cannot be changed later.
+fullnameOverride: muster
+
+image:
+  repository: muster
+  # Default: the appVersion of the chart.
+  tag: ""
+  # sha256:…; takes precedence over the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+# The Secret with data-key, bootstrap-token and join-token; see ../create-secrets. Default: fullnameOverride.
+existingSecret: ""
+# That Secret also has the key previous-data-key, for a rotation.
+previousDataKey: false
+
+# Runs beside Pachyderm's enterprise server in one namespace, until the data is migrated: the Service and the Secrets
+# have other names, and there is no Ingress or node port.
+sideBySide: false
+
+# The region and failure domain of these replicas.
+region: ""
+zone: ""
+# voter (default) or observer. Observers need group.joinAddress.
+role: ""
+
+group:
+  # Replicas create a group if all of them have empty volumes. With false, they only join an existing one.
+  create: true
+  # Join the group of another release at this address, grpcs://HOST:PORT, instead of creating one.
+  joinAddress: ""
+  # Other replicas connect to POD.DOMAIN:31659. Default: the headless Service.
+  peerDomain: ""
+
+clusterDomain: cluster.local
+
+# The Service for pachctl, member clusters and browsers.
+service:
+  name: pach-enterprise
+  # ClusterIP, NodePort or LoadBalancer.
+  type: ClusterIP
+  # With NodePort, these are also the node ports.
+  ports:
+    api: 31650
+    metrics: 31656
+    login: 31657
+    identity: 31658
+  annotations: {}
+  labels: {}
+  loadBalancerSourceRanges: []
+  # PreferClose or PreferSameZone; rendered from Kubernetes 1.30 on.
+  trafficDistribution: ""
+
+# Routes /dex and /authorization-code/callback, but not gRPC. Most controllers need tls.plaintextLogin.
+ingress:
+  enabled: false
+  className: ""
+  host: ""
+  annotations: {}
+  tls:
+    enabled: false
+    secretName: ""
+
+# TLS for clients.
+tls:
+  # Default: true; with Pachyderm's values, false.
+  enabled: null
+  # The login and identity ports use plaintext anyway. Default: false; with Pachyderm's values, true.
+  plaintextLogin: null
+  # Has tls.crt and tls.key. Default: fullnameOverride with -tls.
+  secretName: ""
+  # PEM. If they are set, the chart creates the Secret.
+  certificate: ""
+  key: ""
+  # Also trust the certificates in the Secret for connections to identity providers.
+  trustForOutbound: false
+  certManager:
+    enabled: false
+    # Required: name, and optionally kind and group.
+    issuerRef: {}
+    # Default: the names of the Service.
+    dnsNames: []
+
+# Mutual TLS between the replicas, which is always on.
+peerTLS:
+  # Has ca.crt, tls.crt and tls.key. The certificate contains the names of all pods. Default: fullnameOverride with
+  # -peer-tls.
+  secretName: ""
+  certManager:
+    enabled: false
+    # A CA that issues nothing else: its certificates give full access to the group. Default: the chart creates one.
+    issuerRef: {}
+
+# The deployment ID that clients see.
+deploymentID: ""
+
+# A secret is given as `value`, or as the name of an `existingSecret` with the key in the comment.
+license:
+  # enterprise-license-key: the activation code. Without it, auth and identity have no effect: use the command line.
+  key: {value: "", existingSecret: ""}
+  # enterprise-secret: for the server's own registration. Default: from the Secret of existingSecret.
+  enterpriseSecret: {value: "", existingSecret: ""}
+  # Public keys (PEM) of your own license authorities.
+  publicKeys: []
+
+auth:
+  enabled: true
+  # root-token. Default: from the Secret of existingSecret. Also used by helm test and helm upgrade.
+  rootToken: {value: "", existingSecret: ""}
+  # The OIDC client of this server.
+  clientID: pachd
+  # pachd-oauth-client-secret. Default: from the Secret of existingSecret.
+  clientSecret: {value: "", existingSecret: ""}
+  # Default: /authorization-code/callback at identity.host, or at localhost.
+  redirectURI: ""
+  # The server reaches the issuer at its own address.
+  localhostIssuer: true
+  # The host at which browsers reach the issuer. Default: identity.host, or localhost.
+  userAccessibleIssuerHost: ""
+  requireVerifiedEmail: false
+  trustedPeers: []
+  # Principal: list of roles. If it is set, other bindings of the cluster are deleted.
+  roleBindings: {}
+
+identity:
+  # The host of a proxy for logins. With ingress.enabled, it is ingress.host.
+  host: ""
+  # That host uses HTTPS. Also set by ingress.tls.enabled.
+  https: false
+  # Default: /dex at that host, or at the Service.
+  issuer: ""
+  idTokenExpiry: 24h
+  rotationTokenExpiry: 48h
+  # upstream-idps. If it is set, other connectors are deleted.
+  connectors: {value: [], existingSecret: ""}
+  # additional-oidc-clients.
+  clients: {value: [], existingSecret: ""}
+  # Only for tests: without connectors, anybody can log in as an administrator with admin/password.
+  mockConnector: false
+  # Additional CA certificates (PEM) for identity providers and receivers of notifications.
+  caCertificates: ""
+
+# For requests to identity providers and S3.
+outboundProxy:
+  url: ""
+  # Separated by commas, as in no_proxy.
+  exceptions: ""
+
+backup:
+  # A cron expression, in UTC.
+  schedule: ""
+  # s3://BUCKET/PREFIX, or the folder at which existingClaim is mounted.
+  to: ""
+  # Backups to keep; 0: the server's default.
+  keep: 0
+  # A duration, such as 30d.
+  maxAge: ""
+  # A PersistentVolumeClaim with ReadWriteMany.
+  existingClaim: ""
+  s3:
+    endpoint: ""
+    region: ""
+    # Has AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. For workload identity, set serviceAccountName instead.
+    existingSecret: ""
+
+# Further settings of `muster serve`, such as `log-level: debug`. They take precedence.
+settings: {}
+
+# The volume of each replica. It cannot be changed later, and is kept when the release is uninstalled.
+persistence:
+  size: 10Gi
+  storageClass: ""
+
+upgrade:
+  # Before an upgrade or rollback, check that the group is healthy, and make pod 0 the leader.
+  check: true
+  # Time limit of that check.
+  timeout: 1m
+  # Only pods with this ordinal or a higher one are updated.
+  partition: 0
+  minReadySeconds: 10
+
+podDisruptionBudget:
+  enabled: true
+
+networkPolicy:
+  enabled: true
+  # NetworkPolicyPeers that may reach the API, login and identity ports. Default: all.
+  clients: []
+  # Those that may reach the metrics. Default: all.
+  monitoring: []
+  # Replicas of other releases.
+  peers: []
+  egress:
+    # Allows only DNS, other replicas and these rules, such as for identity providers and S3.
+    enabled: false
+    rules: []
+
+monitoring:
+  # For the Prometheus operator. With `helm template`, add --api-versions monitoring.coreos.com/v1.
+  serviceMonitor:
+    enabled: false
+    interval: 15s
+    labels: {}
+  prometheusRule:
+    enabled: false
+    labels: {}
+    # The URL of your copy of deploy/monitoring/runbooks.md.
+    runbookURL: ""
+  # A ConfigMap for the sidecar of Grafana's chart.
+  dashboards:
+    enabled: false
+    labels: {grafana_dashboard: "1"}
+
+# Default: requests of 100m and 256Mi, and a limit of 2Gi.
+resources: {}
+# Run as user and group 65532. Use false where the platform assigns them, as OpenShift does.
+fixedUser: true
+# An existing account, for workload identity. Its token for the Kubernetes API is not mounted.
+serviceAccountName: ""
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+# Default: prefer different nodes.
+affinity: {}
+# With three or more zones, use DoNotSchedule.
+zoneSpread: ScheduleAnyway
+# Replaces the constraint of zoneSpread.
+topologySpreadConstraints: []
+podAnnotations: {}
+podLabels: {}
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
