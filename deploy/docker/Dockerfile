@@ -21,6 +21,8 @@ ENV MUSTER_DATA=/var/lib/muster \
     MUSTER_IDENTITY_LISTEN=0.0.0.0:1658 \
     MUSTER_LOG_FORMAT=json
 EXPOSE 1650 1656 1657 1658 31659
+# Kubernetes ignores it, and buildah and podman keep it only with `--format docker`.
+HEALTHCHECK --interval=5s --timeout=5s --start-period=1m CMD ["/usr/bin/muster", "health"]
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/usr/bin/muster"]
 CMD ["serve"]
