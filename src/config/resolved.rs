@@ -32,6 +32,9 @@ pub struct Config {
     pub peer_address: Option<String>,
     pub placement: Placement,
     pub join: Option<JoinOptions>,
+    pub auto_join: Option<JoinOptions>,
+    /// With it, other replicas can join automatically.
+    pub auto_join_token: Option<Secret>,
     pub promote_after: Duration,
     pub replace_after: Duration,
     pub bootstrap_token: Option<Secret>,
@@ -40,6 +43,8 @@ pub struct Config {
     pub peer_tls: Option<PeerTlsFiles>,
     /// `None`: plaintext API.
     pub api_tls: Option<ApiTlsFiles>,
+    /// The login callbacks and the identity provider do not use `api_tls`.
+    pub plaintext_login: bool,
     pub issuer_ca: Option<PathBuf>,
     /// `None`: this replica.
     pub localhost_issuer: Option<String>,
