@@ -258,6 +258,13 @@ groups:
           description: >-
             Within an hour, {{ printf "%.0f" $value }} heartbeats had an unknown cluster ID or a wrong secret.
           runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#mustersecretrejections
+      - alert: MusterIdConflict
+        expr: sum by (job, kind) (increase(muster_id_conflicts_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Two clusters use the same ID
+          description: A {{ $labels.kind }} was to be registered with the ID of another one, and may have replaced it.
+          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musteridconflict
       - alert: MusterRestoreQuarantine
         expr: max by (job) (muster_restore_quarantined) == 1
         for: 1h

@@ -109,3 +109,15 @@ tests:
                 No replica knows a leader, or no replica responds. Writes and heartbeats fail. Clusters keep their
                 license until it expires.
               runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musternoleader
+
+  - name: a second cluster uses the ID of the first
+    interval: 1m
+    input_series:
+      - {series: 'muster_id_conflicts_total{job="muster",instance="a",kind="cluster"}', values: 0x9 1x90}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="MusterIdConflict"}', eval_time: 5m, exp_samples: []}
+      - expr: count by (kind) (ALERTS{alertname="MusterIdConflict",alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{kind="cluster"}', value: 1}
+      - {expr: 'ALERTS{alertname="MusterIdConflict"}', eval_time: 80m, exp_samples: []}

@@ -65,6 +65,8 @@ impl std::fmt::Debug for AgentRegistration {
 
 /// The text with which a license server rejects an existing id.
 const ID_NOT_UNIQUE: &str = "cluster ID is not unique";
+/// The metadata key of the warnings that Muster adds to it.
+const WARNINGS_KEY: &str = "muster-warning-bin";
 
 const RETRY_DELAY_MAX: Duration = Duration::from_mins(5);
 
@@ -132,6 +134,11 @@ async fn register(
     match license.add_cluster(with_token(add, registration)?).await {
         Ok(_) => Ok(()),
         Err(status) if status.message().contains(ID_NOT_UNIQUE) => {
+            let warnings = status.metadata().get_all_bin(WARNINGS_KEY);
+            for warning in warnings.iter().filter_map(|warning| warning.to_bytes().ok()) {
+                let warning = String::from_utf8_lossy(&warning);
+                warn!(id = registration.id, %warning, "replacing an existing registration");
+            }
             let update = UpdateClusterRequest {
                 id: registration.id.clone(),
                 address: registration.address.clone(),

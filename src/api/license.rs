@@ -18,6 +18,7 @@ use tonic::{Request, Response, Status};
 
 use super::admission::RequestAdmission;
 use super::agent_heartbeat::AgentHeartbeat;
+use super::id_conflicts;
 use super::rate_limit_layer::ClientAddress;
 use super::server::MESSAGE_BYTES_MAX;
 use super::staleness::response_with_age;
@@ -106,7 +107,10 @@ impl Api for LicenseService {
             enterprise_server: request.enterprise_server,
             secret: request.secret,
         };
-        let secret = self.fleet.add_cluster(call, cluster).await?;
+        let added = self.fleet.add_cluster(call, cluster.clone()).await;
+        let secret = added.map_err(|error| {
+            self.reader.with_local(|view| id_conflicts::registration_error(error, &cluster, view))
+        })?;
         Ok(Response::new(AddClusterResponse { secret }))
     }
 
@@ -146,12 +150,12 @@ impl Api for LicenseService {
             secret: request.secret,
         };
         let previous = self.reader.with_local(|view| view.fleet().get(&cluster.id).cloned());
-        let current = (cluster.id.clone(), cluster.deployment_id.clone());
-        self.fleet.update_cluster(call, cluster).await?;
+        self.fleet.update_cluster(call, cluster.clone()).await?;
+        let mut response = Response::new(UpdateClusterResponse {});
         if let Some(previous) = previous {
-            warn_if_taken_over(&previous, &current);
+            id_conflicts::warn_if_taken_over(&previous, &cluster, response.metadata_mut());
         }
-        Ok(Response::new(UpdateClusterResponse {}))
+        Ok(response)
     }
 
     async fn heartbeat(
@@ -210,18 +214,6 @@ impl Api for LicenseService {
             enterprise_server: cluster.enterprise_server,
         }))?;
         Ok(response_with_age(ListUserClustersResponse { clusters }, age))
-    }
-}
-
-/// Warns if another deployment takes over a registration: the previous one is deactivated as soon
-/// as its secret becomes invalid.
-fn warn_if_taken_over(previous: &Cluster, (id, deployment): &(String, String)) {
-    let known = &previous.deployment_id;
-    if !known.is_empty() && !deployment.is_empty() && **known != **deployment {
-        tracing::warn!(
-            id, previous = %known, current = deployment,
-            "cluster registration taken over by another deployment: give each cluster its own ID"
-        );
     }
 }
 

@@ -16,6 +16,7 @@ mod concurrency;
 mod enterprise;
 mod fleet;
 mod health;
+mod id_conflicts;
 mod identity;
 mod license;
 mod membership;

@@ -167,6 +167,7 @@ fn start_counters() {
 fn describe() {
     describe_group();
     describe_fleet();
+    describe_id_conflicts();
     describe_api();
     describe_audit();
     describe_notifications();
@@ -269,6 +270,17 @@ fn describe_fleet() {
     );
     describe_gauge!("muster_region_disrupted", "1 while most clusters of the region have problems");
     describe_gauge!("muster_fleet_disrupted", "1 while all regions are disrupted");
+fn describe_id_conflicts() {
+    metrics::describe_counter!(
+        "muster_id_conflicts_total",
+        "Attempts to register a cluster or OIDC client with the ID of another one, by kind"
+    );
+    // Alerts detect an increase only if the series existed before.
+    for kind in ["cluster", "client"] {
+        metrics::counter!("muster_id_conflicts_total", "kind" => kind).absolute(0);
+    }
+}
+
     describe_gauge!("muster_fleet_events", "Sequence number of the newest event of the fleet");
     describe_gauge!(
         "muster_cluster_heartbeat_age_clusters",

@@ -30,6 +30,7 @@ mod flags;
 mod fleet;
 mod fleet_cli;
 mod identity;
+mod id_conflicts;
 mod invalid_input;
 mod ldap_connector;
 mod license;

@@ -13,6 +13,7 @@ use tonic::{Request, Status};
 
 use super::{ID_NOT_FOUND, IdentityService, decryption_error, required, setup_error};
 use crate::actors::{Call, CallError};
+use crate::api::id_conflicts;
 use crate::entropy;
 use crate::provider::{secrets, validation};
 use crate::state::State;
@@ -30,17 +31,24 @@ impl IdentityService {
     ) -> Result<CreateOidcClientResponse, Status> {
         self.admission.current_state(&call).await?;
         let given = request.into_inner().client;
-        let mut given = given.ok_or_else(|| required("CreateOIDCClientRequest", "Client"))?;
+        let asked = given.ok_or_else(|| required("CreateOIDCClientRequest", "Client"))?;
+        let mut given = asked.clone();
         let is_generated = given.secret.is_empty();
         if is_generated {
             given.secret = entropy::client_secret(self.entropy.as_ref());
         }
-        let stored = validation::check_client(given.clone(), self.data_key.as_ref());
+        let stored = validation::check_client(given, self.data_key.as_ref());
         let mut stored = stored.map_err(|error| setup_error(&error))?;
         let command =
             log::CreateClient { client: Some(stored.clone()), secret_generated: is_generated };
         // A repeated request gets the secret that was generated for the first one.
-        let reply = self.proposer.propose(call, Kind::CreateClient(command)).await?.reply;
+        let proposed = self.proposer.propose(call, Kind::CreateClient(command)).await;
+        let explain = |error| {
+            let known = self.admission.reader.local().identity().clients().get(&asked.id).cloned();
+            let known = known.and_then(|known| self.with_secret(&known).ok());
+            id_conflicts::client_error(error, &asked, known)
+        };
+        let reply = proposed.map_err(explain)?.reply;
         let reply::Kind::ClientCreated(created) = reply else {
             return Err(CallError::UnexpectedReply.into());
         };

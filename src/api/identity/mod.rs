@@ -58,7 +58,7 @@ pub(super) struct IdentityService {
 type RpcResult<T> = Result<Response<T>, Status>;
 
 /// The metadata key for warnings in a response: one value for each, in UTF-8.
-const WARNINGS: &str = "muster-warning-bin";
+pub(super) const WARNINGS: &str = "muster-warning-bin";
 /// All warnings of one response. Clients accept about 8 KiB of metadata.
 const WARNING_BYTES_MAX: usize = 4096;
 
