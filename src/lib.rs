@@ -10,6 +10,7 @@ pub mod address;
 pub mod agent;
 pub mod api;
 pub mod audit;
+pub mod backup;
 pub mod cli;
 pub mod client_tls;
 pub mod clock;

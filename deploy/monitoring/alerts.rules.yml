@@ -341,6 +341,29 @@ groups:
             the new one.
           runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#mustercertificatereloadfailed
 
+  # Scheduled backups. Without --backup-schedule, their metrics do not exist.
+  - name: muster-backups
+    rules:
+      - alert: MusterBackupMissing
+        expr: time() - max by (job) (muster_backup_due_timestamp_seconds) > 1800
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A scheduled backup is missing
+          description: >-
+            The backup of {{ $labels.job }} that was due {{ $value | humanizeDuration }} ago has not been written and
+            verified.
+          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterbackupmissing
+      - alert: MusterBackupFailing
+        expr: >-
+          sum by (job, operation) (increase(muster_backup_failures_total{operation="backup"}[15m])) > 8 or
+          sum by (job, operation) (increase(muster_backup_failures_total{operation="retention"}[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Backups cannot be written or deleted
+          description: The {{ $labels.operation }} of {{ $labels.job }} fails. The log of the leader has the reason.
+          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterbackupfailing
+
   # Audit log.
   - name: muster-audit
     rules:

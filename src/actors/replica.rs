@@ -215,6 +215,10 @@ impl Replica {
         &self.group
     }
 
+    pub fn group_id(&self) -> GroupId {
+        self.identity.group
+    }
+
     pub fn is_leader(&self) -> bool {
         self.group.status().role == RaftRole::Leader
     }

@@ -3,6 +3,7 @@
 mod agent;
 mod audit;
 mod auth;
+mod backup;
 mod bench;
 mod bool_flags;
 mod completion;
@@ -99,6 +100,8 @@ enum Command {
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
     #[command(subcommand)]
+    Backup(backup::Backup),
+    #[command(subcommand)]
     DataKey(data_key::DataKey),
     #[command(subcommand)]
     Restore(restore::Restore),
@@ -154,6 +157,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Fleet(command) => block_on(fleet::run(command, &invocation)),
         Command::Notification(command) => block_on(notification::run(command, &invocation)),
         Command::Snapshot(command) => block_on(snapshot::run(command, &invocation)),
+        Command::Backup(command) => block_on(backup::run(command, &invocation)),
         Command::DataKey(command) => block_on(data_key::run(command, &invocation)),
         Command::Restore(command) => block_on(restore::run(command, &invocation)),
         Command::Recover(command) => recover::run(command),

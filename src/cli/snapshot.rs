@@ -59,6 +59,13 @@ pub(super) struct Save {
 pub(super) struct Restore {
     /// Snapshot file.
     file: PathBuf,
+    #[command(flatten)]
+    target: RestoreTarget,
+}
+
+// Not a doc comment: clap would print it as the description of the command. The new replica.
+#[derive(Debug, Args)]
+pub(super) struct RestoreTarget {
     /// Data folder to create; it must be empty or not exist.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
@@ -82,7 +89,7 @@ pub(super) async fn run(command: Snapshot, invocation: &Invocation) -> Result<()
     match command {
         Snapshot::Inspect(command) => command.run(),
         Snapshot::Verify(command) => command.verify(),
-        Snapshot::Restore(command) => command.run(),
+        Snapshot::Restore(command) => command.target.restore(verify(&command.file)?),
         Snapshot::Save(command) => command.run(invocation).await,
     }
 }
@@ -156,9 +163,8 @@ fn verify(file: &Path) -> Result<RestorableSnapshot, Failure> {
     disaster_recovery::verify(file).map_err(|error| recover::recovery_failure(&what, &error))
 }
 
-impl Restore {
-    fn run(self) -> Result<(), Failure> {
-        let verified = verify(&self.file)?;
+impl RestoreTarget {
+    pub(super) fn restore(self, verified: RestorableSnapshot) -> Result<(), Failure> {
         let (from, index) = (verified.meta.group, verified.meta.index);
         let identity = disaster_recovery::restore(
             verified,

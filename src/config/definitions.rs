@@ -317,6 +317,26 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         "10",
         "This many rotated audit files are kept, as FILE.1, FILE.2 and so on.",
     ),
+    single(
+        "backup-schedule",
+        "CRON",
+        "",
+        "The leader writes a backup at these times, a cron expression in UTC such as `0 2 * * *`.",
+    ),
+    single(
+        "backup-to",
+        "DESTINATION",
+        "",
+        "Backups are stored in this folder, which all replicas share, or in `s3://BUCKET/PREFIX`. S3 \
+         is configured by the `AWS_*` variables.",
+    ),
+    single("backup-keep", "COUNT", "30", "This many scheduled backups are kept; 0 keeps all."),
+    single(
+        "backup-max-age",
+        "DURATION",
+        "",
+        "Scheduled backups that are older than this are deleted, except the newest one.",
+    ),
     single("request-timeout", "DURATION", "30s", "A request fails if it takes longer than this."),
     single(
         "max-staleness",

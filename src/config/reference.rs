@@ -25,7 +25,7 @@ Lists are separated by commas in flags and variables, and are arrays in the file
 ";
 
 /// The headings, each with the first setting below it.
-const SECTIONS: [(&str, &str); 10] = [
+const SECTIONS: [(&str, &str); 11] = [
     ("data", "Replica and listeners"),
     ("initial-cluster", "Group membership"),
     ("data-key-file", "Keys and certificates"),
@@ -33,6 +33,7 @@ const SECTIONS: [(&str, &str); 10] = [
     ("insecure", "Clients and license"),
     ("tick", "Consensus and snapshots"),
     ("audit-records", "Audit log"),
+    ("backup-schedule", "Backups"),
     ("request-timeout", "Requests and rate limits"),
     ("own-heartbeat-interval", "Heartbeats and shutdown"),
     ("log-format", "Log"),

@@ -9,6 +9,7 @@ use super::identity::InvalidConnector;
 use super::secret::Secret;
 use crate::address::Address;
 use crate::api::CompatVersion;
+use crate::backup::BackupOptions;
 use crate::data_key::DataKey;
 use crate::rate_limits::{AddressRules, RateRules};
 use crate::telemetry::LogOptions;
@@ -53,6 +54,8 @@ pub struct Config {
     pub timers: RaftTimers,
     pub snapshots: SnapshotOptions,
     pub audit: AuditOptions,
+    /// `None`: no scheduled backups.
+    pub backups: Option<BackupOptions>,
     pub request_timeout: Duration,
     pub max_staleness: Duration,
     pub connection_age: Duration,

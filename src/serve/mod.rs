@@ -33,6 +33,7 @@ use crate::api::{
     self, ApiHandles, ApiOptions, ConcurrencyLimits, IdentityFromEnvironment, OwnAddresses,
 };
 use crate::audit::{Sink, SinkThread};
+use crate::backup::BackupScheduler;
 use crate::client_tls::TrustedRoots;
 use crate::clock::{Clock, SystemClock};
 use crate::config::Config;
@@ -260,6 +261,16 @@ async fn serve(
         sender: notifications,
     };
     watches.spawn(notifier.run());
+    if let Some(options) = config.backups.clone() {
+        let backups = BackupScheduler {
+            options,
+            data_folder: config.data.clone(),
+            reader: started.reader.clone(),
+            replica: started.replica.clone(),
+            clock: Arc::clone(&api.clock),
+        };
+        watches.spawn(backups.run());
+    }
     watches.spawn(clock_skew::watch(started.replica.clone()));
     watches.spawn(membership_log::watch(started.replica.clone()));
     watches.spawn(started.expiry.run(

@@ -171,6 +171,23 @@ fn describe() {
     describe_api();
     describe_audit();
     describe_notifications();
+    describe_backups();
+}
+
+fn describe_backups() {
+    use metrics::{describe_counter, describe_gauge};
+    describe_counter!("muster_backups_total", "Scheduled backups written by this replica");
+    describe_counter!("muster_backup_failures_total", "Failed attempts, by operation");
+    describe_gauge!(
+        "muster_backup_due_timestamp_seconds",
+        "Scheduled time of the first backup that this replica has not verified"
+    );
+    describe_gauge!(
+        "muster_backup_last_success_timestamp_seconds",
+        "When the newest backup that this replica has verified was written"
+    );
+    describe_gauge!("muster_backup_size_bytes", "Size of the newest verified backup");
+    describe_gauge!("muster_backup_duration_seconds", "Time to write and verify the last backup");
 }
 
 fn describe_group() {
@@ -253,6 +270,17 @@ fn describe_log() {
     describe_gauge!("muster_raft_snapshot_size_bytes", "Size of the last snapshot written");
 }
 
+fn describe_id_conflicts() {
+    metrics::describe_counter!(
+        "muster_id_conflicts_total",
+        "Attempts to register a cluster or OIDC client with the ID of another one, by kind"
+    );
+    // Alerts detect an increase only if the series existed before.
+    for kind in ["cluster", "client"] {
+        metrics::counter!("muster_id_conflicts_total", "kind" => kind).absolute(0);
+    }
+}
+
 fn describe_fleet() {
     use metrics::{describe_counter, describe_gauge, describe_histogram};
     describe_gauge!("muster_clusters", "Registered clusters, by state, region and tier");
@@ -270,17 +298,6 @@ fn describe_fleet() {
     );
     describe_gauge!("muster_region_disrupted", "1 while most clusters of the region have problems");
     describe_gauge!("muster_fleet_disrupted", "1 while all regions are disrupted");
-fn describe_id_conflicts() {
-    metrics::describe_counter!(
-        "muster_id_conflicts_total",
-        "Attempts to register a cluster or OIDC client with the ID of another one, by kind"
-    );
-    // Alerts detect an increase only if the series existed before.
-    for kind in ["cluster", "client"] {
-        metrics::counter!("muster_id_conflicts_total", "kind" => kind).absolute(0);
-    }
-}
-
     describe_gauge!("muster_fleet_events", "Sequence number of the newest event of the fleet");
     describe_gauge!(
         "muster_cluster_heartbeat_age_clusters",

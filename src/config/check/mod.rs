@@ -1,5 +1,6 @@
 //! Validates [`Settings`] and converts them to a [`Config`], or reports all problems.
 
+mod backups;
 mod clients;
 mod environment;
 mod group;
@@ -112,6 +113,7 @@ impl Check<'_> {
         let timers = self.timers();
         let snapshots = self.snapshots();
         let audit = self.audit();
+        let backups = self.backups();
         let request_timeout = self.read("request-timeout", values::parse_duration);
         let own_heartbeat_interval = self.read("own-heartbeat-interval", values::parse_duration);
         let heartbeat_grace = self.read("heartbeat-grace", values::parse_duration);
@@ -167,6 +169,7 @@ impl Check<'_> {
             timers: timers?,
             snapshots: snapshots?,
             audit: audit?,
+            backups,
             request_timeout: request_timeout?,
             max_staleness: max_staleness?,
             connection_age: connection_age?,

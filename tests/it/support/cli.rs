@@ -11,6 +11,7 @@ use super::replicas::muster;
 
 pub(crate) struct Cli {
     home: TempDir,
+    environment: Vec<(String, String)>,
 }
 
 /// Exit code and output of a command.
@@ -23,7 +24,11 @@ pub(crate) struct CommandOutput {
 
 impl Cli {
     pub(crate) fn new() -> Cli {
-        Cli { home: tempfile::tempdir().unwrap() }
+        Cli::with_environment(Vec::new())
+    }
+
+    pub(crate) fn with_environment(environment: Vec<(String, String)>) -> Cli {
+        Cli { home: tempfile::tempdir().unwrap(), environment }
     }
 
     /// A command line whose active contexts have this address (`grpc://host:port`).
@@ -61,6 +66,7 @@ impl Cli {
     pub(crate) fn run_with(&self, arguments: &[&str], input: &str) -> CommandOutput {
         let mut child = muster()
             .args(arguments)
+            .envs(self.environment.iter().cloned())
             .env("HOME", self.home.path())
             .current_dir(self.home.path())
             .stdin(Stdio::piped())

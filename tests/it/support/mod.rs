@@ -15,6 +15,7 @@ pub(crate) mod ports;
 pub(crate) mod process;
 pub(crate) mod provider;
 pub(crate) mod replicas;
+pub(crate) mod s3_server;
 pub(crate) mod tmpfs;
 pub(crate) mod transcript;
 pub(crate) mod wait;

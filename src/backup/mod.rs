@@ -1,0 +1,20 @@
+//! Backups: snapshot files in a folder or in S3, written on a schedule.
+//!
+//! The name of a scheduled backup depends only on the group and the scheduled time, and the store
+//! creates each name at most once. So the store decides which backups exist: a new leader continues
+//! where the previous one stopped, and of two replicas that write the same backup, one succeeds.
+
+mod destination;
+mod name;
+mod retention;
+mod s3;
+mod schedule;
+mod scheduler;
+mod store;
+
+pub use destination::Destination;
+pub use name::{BackupKind, BackupName};
+pub use retention::Retention;
+pub use schedule::Schedule;
+pub use scheduler::{BackupOptions, BackupScheduler};
+pub use store::{BackupError, BackupStore, StoredBackup};
