@@ -24,6 +24,7 @@ pub mod escape;
 pub mod go_duration;
 pub mod heartbeat_metadata;
 mod http_client;
+pub mod migration;
 pub mod oidc_client;
 pub mod ops;
 mod outbound;

@@ -47,7 +47,7 @@ impl ActivationCodeCipher {
     ///
     /// # Errors
     /// Also when this replica has no key although the stored license is encrypted.
-    pub(super) fn encrypt(&self, license: License, stored: &State) -> Result<License, CallError> {
+    pub fn encrypt(&self, license: License, stored: &State) -> Result<License, CallError> {
         let Some(key) = &self.key else {
             if stored.licensing().record().is_some_and(|stored| is_encrypted(stored)) {
                 return Err(CallError::Encryption(

@@ -33,6 +33,8 @@ pub(crate) struct Environment {
     pub(crate) enterprise_server_token: Option<String>,
     /// `ENTERPRISE_SECRET`: the member's shared secret. Secret.
     pub(crate) enterprise_secret: Option<String>,
+    /// `PGPASSWORD`: the password of the databases to migrate. Secret.
+    pub(crate) pg_password: Option<String>,
 }
 
 impl Environment {
@@ -54,6 +56,7 @@ impl Environment {
             enterprise_member_config: text("ENTERPRISE_MEMBER_CONFIG"),
             enterprise_server_token: text("ENTERPRISE_SERVER_TOKEN"),
             enterprise_secret: text("ENTERPRISE_SECRET"),
+            pg_password: text("PGPASSWORD"),
         }
     }
 }

@@ -15,6 +15,7 @@ mod fleet;
 mod go_format;
 mod idp;
 mod license_authority;
+mod migrate;
 mod notification;
 pub mod output;
 mod pachctl;
@@ -102,6 +103,8 @@ enum Command {
     #[command(subcommand)]
     Backup(backup::Backup),
     #[command(subcommand)]
+    Migrate(migrate::Migrate),
+    #[command(subcommand)]
     DataKey(data_key::DataKey),
     #[command(subcommand)]
     Restore(restore::Restore),
@@ -158,6 +161,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Notification(command) => block_on(notification::run(command, &invocation)),
         Command::Snapshot(command) => block_on(snapshot::run(command, &invocation)),
         Command::Backup(command) => block_on(backup::run(command, &invocation)),
+        Command::Migrate(command) => block_on(migrate::run(command, &invocation)),
         Command::DataKey(command) => block_on(data_key::run(command, &invocation)),
         Command::Restore(command) => block_on(restore::run(command, &invocation)),
         Command::Recover(command) => recover::run(command),

@@ -56,6 +56,15 @@ impl Remote {
 }
 
 impl Connection {
+    /// For a server that is named by other flags.
+    pub(super) fn to(
+        address: String,
+        ca_cert: Option<PathBuf>,
+        token_file: Option<PathBuf>,
+    ) -> Connection {
+        Connection { address: vec![address], ca_cert, token_file }
+    }
+
     /// Connects to all addresses in parallel and returns the first replica that responds.
     pub(super) async fn connect(&self, invocation: &Invocation) -> Result<Server, Failure> {
         if self.address.is_empty() {
@@ -85,7 +94,7 @@ impl Connection {
     }
 
     /// The token of `--token-file`, or an empty string.
-    fn token(&self) -> Result<String, Failure> {
+    pub(super) fn token(&self) -> Result<String, Failure> {
         let Some(path) = &self.token_file else { return Ok(String::new()) };
         let name = file_name(path);
         let text = muster_text::read(path).map_err(|error| {

@@ -38,6 +38,7 @@ mod license;
 mod license_server_link;
 mod login;
 mod membership;
+mod migration;
 mod module_dependencies;
 mod notifications;
 mod oidc_connector;

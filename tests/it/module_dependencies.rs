@@ -76,13 +76,14 @@ fn modules_depend_only_on_the_listed_modules() {
             entropy heartbeat_metadata oidc_client protobuf_struct provider rate_limits reencryption
             sign_in state
         audit: actors clock state
-        cli: activation address agent audit clock config connection_limits
-            dial disaster_recovery entropy escape go_duration parse_error protobuf_struct
-            serve server_certificate state telemetry
+        backup: actors client_tls clock disaster_recovery
+        cli: activation address agent audit backup clock config
+            connection_limits data_key dial disaster_recovery entropy escape go_duration
+            migration parse_error protobuf_struct serve server_certificate state telemetry
         client_tls: server_certificate
         clock:
-        config: address api data_key go_duration parse_error rate_limits state
-            telemetry
+        config: address api backup data_key go_duration parse_error rate_limits
+            state telemetry
         connection_limits:
         data_key:
         dial: address server_certificate
@@ -93,6 +94,8 @@ fn modules_depend_only_on_the_listed_modules() {
         heartbeat_metadata:
         http_client: client_tls outbound
         main: cli
+        migration: activation actors client_tls clock data_key disaster_recovery entropy
+            provider sign_in state
         oidc_client: client_tls clock http_client state
         ops: actors clock connection_limits escape state
         outbound:
@@ -102,9 +105,9 @@ fn modules_depend_only_on_the_listed_modules() {
             outbound protobuf_struct state
         rate_limits: state
         reencryption: actors data_key provider sign_in state
-        serve: activation actors api audit client_tls clock config
-            connection_limits data_key dial entropy oidc_client ops provider
-            rate_limits sign_in state telemetry web
+        serve: activation actors api audit backup client_tls clock
+            config connection_limits data_key dial entropy oidc_client ops
+            provider rate_limits sign_in state telemetry web
         server_certificate:
         sign_in: actors clock data_key entropy oidc_client state
         state: escape

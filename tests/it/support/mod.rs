@@ -12,6 +12,7 @@ pub(crate) mod mock_oidc_provider;
 pub(crate) mod mock_pachd;
 pub(crate) mod operator;
 pub(crate) mod ports;
+pub(crate) mod postgres;
 pub(crate) mod process;
 pub(crate) mod provider;
 pub(crate) mod replicas;

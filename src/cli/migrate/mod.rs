@@ -1,0 +1,30 @@
+//! `muster migrate …`: migration from Pachyderm's enterprise server.
+
+mod api_reader;
+mod destination;
+mod import;
+mod plan_format;
+mod sources;
+
+use clap::Subcommand;
+
+use super::output::Failure;
+use super::pachctl::connect::Invocation;
+
+/// Migrate from Pachyderm's enterprise server.
+#[derive(Debug, Subcommand)]
+pub(super) enum Migrate {
+    /// Read the server's Postgres databases, which have all secrets, and print a plan. With
+    /// --snapshot or --import, execute it.
+    Database(Box<sources::FromDatabase>),
+    /// Read what the server's API returns to an administrator, and print a plan. With --snapshot or
+    /// --import, execute it. The API does not return the secrets of clusters.
+    Api(Box<sources::FromApi>),
+}
+
+pub(super) async fn run(command: Migrate, invocation: &Invocation) -> Result<(), Failure> {
+    match command {
+        Migrate::Database(command) => Box::pin(command.run(invocation)).await,
+        Migrate::Api(command) => Box::pin(command.run(invocation)).await,
+    }
+}
