@@ -258,6 +258,13 @@ groups:
           description: >-
             Within an hour, {{ printf "%.0f" $value }} heartbeats had an unknown cluster ID or a wrong secret.
           runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#mustersecretrejections
+      - alert: MusterIdConflict
+        expr: sum by (job, kind) (increase(muster_id_conflicts_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Two clusters use the same ID
+          description: A {{ $labels.kind }} was to be registered with the ID of another one, and may have replaced it.
+          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musteridconflict
       - alert: MusterRestoreQuarantine
         expr: max by (job) (muster_restore_quarantined) == 1
         for: 1h
@@ -333,6 +340,29 @@ groups:
             {{ $labels.instance }} keeps its current certificate for {{ $labels.listener }}, because it cannot load
             the new one.
           runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#mustercertificatereloadfailed
+
+  # Scheduled backups. Without --backup-schedule, their metrics do not exist.
+  - name: muster-backups
+    rules:
+      - alert: MusterBackupMissing
+        expr: time() - max by (job) (muster_backup_due_timestamp_seconds) > 1800
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A scheduled backup is missing
+          description: >-
+            The backup of {{ $labels.job }} that was due {{ $value | humanizeDuration }} ago has not been written and
+            verified.
+          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterbackupmissing
+      - alert: MusterBackupFailing
+        expr: >-
+          sum by (job, operation) (increase(muster_backup_failures_total{operation="backup"}[15m])) > 8 or
+          sum by (job, operation) (increase(muster_backup_failures_total{operation="retention"}[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: Backups cannot be written or deleted
+          description: The {{ $labels.operation }} of {{ $labels.job }} fails. The log of the leader has the reason.
+          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterbackupfailing
 
   # Audit log.
   - name: muster-audit

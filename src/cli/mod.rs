@@ -3,6 +3,7 @@
 mod agent;
 mod audit;
 mod auth;
+mod backup;
 mod bench;
 mod bool_flags;
 mod completion;
@@ -108,6 +109,10 @@ enum Command {
     #[command(subcommand)]
     Snapshot(snapshot::Snapshot),
     #[command(subcommand)]
+    Backup(backup::Backup),
+    #[command(subcommand)]
+    Migrate(migrate::Migrate),
+    #[command(subcommand)]
     DataKey(data_key::DataKey),
     #[command(subcommand)]
     Restore(restore::Restore),
@@ -166,6 +171,8 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Fleet(command) => block_on(fleet::run(command, &invocation)),
         Command::Notification(command) => block_on(notification::run(command, &invocation)),
         Command::Snapshot(command) => block_on(snapshot::run(command, &invocation)),
+        Command::Backup(command) => block_on(backup::run(command, &invocation)),
+        Command::Migrate(command) => block_on(migrate::run(command, &invocation)),
         Command::DataKey(command) => block_on(data_key::run(command, &invocation)),
         Command::Restore(command) => block_on(restore::run(command, &invocation)),
         Command::Recover(command) => recover::run(command),

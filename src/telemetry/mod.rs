@@ -167,9 +167,27 @@ fn start_counters() {
 fn describe() {
     describe_group();
     describe_fleet();
+    describe_id_conflicts();
     describe_api();
     describe_audit();
     describe_notifications();
+    describe_backups();
+}
+
+fn describe_backups() {
+    use metrics::{describe_counter, describe_gauge};
+    describe_counter!("muster_backups_total", "Scheduled backups written by this replica");
+    describe_counter!("muster_backup_failures_total", "Failed attempts, by operation");
+    describe_gauge!(
+        "muster_backup_due_timestamp_seconds",
+        "Scheduled time of the first backup that this replica has not verified"
+    );
+    describe_gauge!(
+        "muster_backup_last_success_timestamp_seconds",
+        "When the newest backup that this replica has verified was written"
+    );
+    describe_gauge!("muster_backup_size_bytes", "Size of the newest verified backup");
+    describe_gauge!("muster_backup_duration_seconds", "Time to write and verify the last backup");
 }
 
 fn describe_group() {
@@ -257,6 +275,17 @@ fn describe_log() {
     describe_counter!("muster_raft_snapshots_total", "Snapshots, by direction and result");
     describe_histogram!("muster_raft_snapshot_duration_seconds", "Time to write a snapshot");
     describe_gauge!("muster_raft_snapshot_size_bytes", "Size of the last snapshot written");
+}
+
+fn describe_id_conflicts() {
+    metrics::describe_counter!(
+        "muster_id_conflicts_total",
+        "Attempts to register a cluster or OIDC client with the ID of another one, by kind"
+    );
+    // Alerts detect an increase only if the series existed before.
+    for kind in ["cluster", "client"] {
+        metrics::counter!("muster_id_conflicts_total", "kind" => kind).absolute(0);
+    }
 }
 
 fn describe_fleet() {
