@@ -1,14 +1,15 @@
 //! Accepts client connections, performs the TLS handshake and serves HTTP/2.
 
 use std::convert::Infallible;
+use std::io;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
+use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::service::TowerToHyperService;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
@@ -18,11 +19,11 @@ use tokio_util::task::TaskTracker;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tonic::transport::server::{Connected as _, TcpConnectInfo};
-use tower::{Service, ServiceExt as _};
+use tower::Service;
 
-use super::coalescing::CoalescedWrites;
 use super::preface::ClientConnection;
 use super::tls::ApiTls;
+use super::{coalescing, metadata_size};
 use crate::connection_limits::{Connection, Connections, LogThrottle};
 use crate::entropy::{self, Entropy};
 
@@ -138,28 +139,29 @@ async fn serve_http2<IO, S>(
     S: Clone + Send + 'static,
     S::Future: Send,
 {
-    let service = service.map_request(move |mut request: Request<Incoming>| {
+    let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(info.clone());
-        request.map(Body::new)
+        metadata_size::call_within_limit(&service, request.map(Body::new))
     });
+    let (io, writes) = coalescing::coalesce(io);
     let connection = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_INTERVAL)
         .max_concurrent_streams(STREAMS_MAX)
-        .serve_connection(
-            TokioIo::new(CoalescedWrites::new(io)),
-            TowerToHyperService::new(service),
-        );
+        .max_header_list_size(metadata_size::RECEIVED_BYTES_MAX)
+        .serve_connection(TokioIo::new(io), service);
     let mut connection = pin!(connection);
-    let served = tokio::select! {
-        served = connection.as_mut() => served,
-        _ = tokio::time::timeout(age, stop.cancelled()) => {
-            connection.as_mut().graceful_shutdown();
-            connection.await
+    let served = writes.drive(async {
+        tokio::select! {
+            served = connection.as_mut() => served,
+            _ = tokio::time::timeout(age, stop.cancelled()) => {
+                connection.as_mut().graceful_shutdown();
+                connection.await
+            }
         }
-    };
-    if let Err(error) = served {
+    });
+    if let Err(error) = served.await.and_then(|served| served.map_err(io::Error::other)) {
         tracing::debug!(%error, "client connection failed");
     }
 }

@@ -169,7 +169,10 @@ where
             });
             if let Ok(response) = &mut result {
                 if let Some(index) = place.get() {
-                    response.headers_mut().insert(LOG_INDEX, index.into());
+                    let mut index = HeaderValue::from(index);
+                    // Keeps a value that always changes out of the tables of header compression.
+                    index.set_sensitive(true);
+                    response.headers_mut().insert(LOG_INDEX, index);
                 }
                 let code = code(response);
                 if code == Code::Unimplemented && !response.headers().contains_key("grpc-message") {

@@ -252,6 +252,19 @@ async fn unknown_methods_and_invalid_metadata_are_handled() {
     client.clusters().await.unwrap();
 }
 
+#[tokio::test]
+async fn only_the_command_line_of_pachctl_may_be_long_metadata() {
+    let (_replicas, client) = Replicas::start_licensed(1).await;
+    let list = async |name: &'static str| {
+        let mut request = Request::new(ListClustersRequest {});
+        request.metadata_mut().insert(name, "x".repeat(200_000).parse().unwrap());
+        client.license.clone().list_clusters(request).await
+    };
+    list("command").await.unwrap();
+    assert_eq!(list("other").await.unwrap_err().code(), Code::ResourceExhausted);
+    client.clusters().await.unwrap();
+}
+
 /// The paths of all methods in the compiled descriptors.
 fn methods() -> Vec<&'static str> {
     use prost::Message as _;
