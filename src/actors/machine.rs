@@ -44,11 +44,15 @@ impl StateMachine for Machine {
     }
 
     fn load(records: &mut dyn Iterator<Item = Bytes>) -> Result<Machine, LoadError> {
-        let records = records
-            .map(Record::decode)
-            .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| LoadError(error.to_string()))?;
-        State::from_records(records).map(Machine).map_err(|error| LoadError(error.to_string()))
+        // One record at a time: all of them together need half as much memory as the state.
+        let mut undecodable = None;
+        let decoded = records
+            .map_while(|bytes| Record::decode(bytes).map_err(|it| undecodable = Some(it)).ok());
+        let state = State::from_records(decoded);
+        match undecodable {
+            Some(error) => Err(LoadError(error.to_string())),
+            None => state.map(Machine).map_err(|error| LoadError(error.to_string())),
+        }
     }
 }
 
@@ -81,6 +85,17 @@ mod tests {
         let loaded = Machine::load(&mut Machine::save(&view)).unwrap();
         assert_eq!(loaded.view().digest(), view.digest());
         assert_eq!(loaded.view().server().cluster_id, "c");
+    }
+
+    #[test]
+    fn records_are_loaded_one_at_a_time_and_must_all_be_decodable() {
+        let view = Machine::empty().view();
+        let mut damaged = Machine::save(&view).chain([Bytes::from_static(b"\xff")]);
+        assert!(Machine::load(&mut damaged).unwrap_err().0.contains("decode"));
+        // Without the summary, the first record is the last one that is read.
+        let mut rest = Machine::save(&view).skip(1);
+        Machine::load(&mut rest).unwrap_err();
+        assert!(rest.next().is_some());
     }
 
     #[test]

@@ -304,16 +304,28 @@ impl Fleet {
         self.get(id)?.matching_secret(secret, now)
     }
 
-    /// Stores a heartbeat whose ID and secret were checked.
-    pub(super) fn store_heartbeat(
+    /// Checks first ID and secret, then the fields and the license, and stores the heartbeat. The
+    /// cluster is looked up only once, because that is the largest cost in a large fleet.
+    fn store_heartbeat(
         &mut self,
         heartbeat: &Beat,
-        version: SecretVersion,
+        secret: &Digest,
+        has_license: bool,
         now: LogTime,
-    ) {
+    ) -> BeatOutcome {
         let Some(cluster) = self.clusters.get_mut(heartbeat.id.as_str()) else {
-            return;
+            return BeatOutcome::IdOrSecretInvalid;
         };
+        let Some(version) = cluster.matching_secret(secret, now) else {
+            return BeatOutcome::IdOrSecretInvalid;
+        };
+        if check_heartbeat(heartbeat).is_err() {
+            return BeatOutcome::FieldInvalid;
+        }
+        if !has_license {
+            return BeatOutcome::LicenseAbsent;
+        }
+
         let cluster = Arc::make_mut(cluster);
         if version == SecretVersion::Current {
             cluster.previous_secret = None;
@@ -326,6 +338,7 @@ impl Fleet {
         if let Some(change) = change {
             self.finish_heartbeat(&heartbeat.id, *change);
         }
+        BeatOutcome::Recorded
     }
 }
 
@@ -749,18 +762,7 @@ pub(super) fn record_heartbeat(
     let Ok(secret) = secret::read("secret_digest", &heartbeat.secret_digest) else {
         return BeatOutcome::FieldInvalid;
     };
-    let Some(version) = fleet.matching_secret(&heartbeat.id, &secret, now) else {
-        return BeatOutcome::IdOrSecretInvalid;
-    };
-    if check_heartbeat(heartbeat).is_err() {
-        return BeatOutcome::FieldInvalid;
-    }
-    if licensing.record().is_none() {
-        return BeatOutcome::LicenseAbsent;
-    }
-
-    fleet.store_heartbeat(heartbeat, version, now);
-    BeatOutcome::Recorded
+    fleet.store_heartbeat(heartbeat, &secret, licensing.record().is_some(), now)
 }
 
 pub fn check_heartbeat(heartbeat: &Beat) -> Result<(), Rejection> {
