@@ -3,6 +3,10 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
+use futures::{StreamExt as _, TryStreamExt as _};
+use muster_proto::license_v2::AddClusterRequest;
+use muster_proto::muster::v1::fleet_client::FleetClient;
+use muster_proto::muster::v1::{ListRequest, WatchRequest};
 use serde_json::Value;
 
 use crate::support::authority::code;
@@ -179,4 +183,39 @@ async fn the_status_is_shown_with_unreachable_replicas() {
     let ran = wait::until("no quorum", || Some(status()).filter(|ran| ran.code == 8));
     assert!(ran.out.contains("DOWN, 1 of 3 voters respond"), "{ran:?}");
     assert!(ran.out.contains("clusters: 1: 1 pending"), "the fleet of an older state: {ran:?}");
+}
+
+#[tokio::test]
+async fn clusters_with_long_texts_are_listed_and_watched_in_small_messages() {
+    let (replicas, client) = Replicas::start_licensed(1).await;
+    let long = "x".repeat(4000);
+    let added = (0..300).map(|number| {
+        client.add_cluster(AddClusterRequest {
+            id: format!("{number:03}{long}"),
+            address: long.clone(),
+            user_address: long.clone(),
+            cluster_deployment_id: long.clone(),
+            ..AddClusterRequest::default()
+        })
+    });
+    futures::stream::iter(added).buffered(16).try_collect::<Vec<_>>().await.unwrap();
+
+    // All clusters together exceed the 4 MiB that this client accepts.
+    let mut fleet = FleetClient::new(client.channel.clone());
+    let page = fleet.list(ListRequest::default()).await.unwrap().into_inner();
+    assert!(!page.next_page_token.is_empty());
+    let mut watch = fleet.watch(WatchRequest::default()).await.unwrap().into_inner();
+    let mut watched = 0;
+    while watched < 300 {
+        watched += watch.message().await.unwrap().unwrap().clusters.len();
+    }
+
+    let cli = Cli::connected(&replicas.pachd_address(0));
+    for order in ["id", "severity"] {
+        let listed = json(&cli, &["fleet", "list", "--sort", order]);
+        let ids = listed["clusters"].as_array().unwrap().iter().map(|it| it["id"].to_string());
+        let numbers: Vec<usize> = ids.map(|id| id[1..4].parse().unwrap()).collect();
+        assert_eq!(numbers, (0..300).collect::<Vec<_>>());
+    }
+    assert_eq!(cli.ok(&["fleet", "list", "--limit", "5", "-o", "name"]).lines().count(), 5);
 }

@@ -6,6 +6,7 @@ use muster_proto::muster::v1::{
     ClusterCount, ClusterFilter, Disruption, FleetCluster, ListOrder, ListRequest, ListResponse,
     MaintenanceWindow, Outage, SummaryResponse,
 };
+use prost::Message as _;
 use tonic::Status;
 
 use super::attributes::milliseconds;
@@ -18,6 +19,8 @@ use crate::state::{LogTime, State};
 
 /// Maximum and default page size.
 const PAGE_MAX: usize = 5000;
+/// A message ends with the cluster that exceeds this size. gRPC clients accept 4 MiB by default.
+pub(super) const MESSAGE_BYTES_TARGET: usize = 3 << 20;
 /// Problems and outages in a summary.
 const SUMMARY_MAX: usize = 10;
 
@@ -129,11 +132,7 @@ pub(super) fn page(
     } else {
         let after = state.fleet().iter_after(&request.page_token, &request.id_prefix);
         let mut matching = after.filter(|(id, cluster)| query.matches(id, cluster, now));
-        let clusters: Vec<FleetCluster> = matching
-            .by_ref()
-            .take(size)
-            .map(|(id, cluster)| fleet_cluster(state, id, cluster, now))
-            .collect();
+        let (clusters, _) = take_page(state, now, &mut matching, size);
         let token = match (matching.next(), clusters.last()) {
             (Some(_), Some(last)) => last.id.clone(),
             _ => String::new(),
@@ -190,13 +189,32 @@ fn page_by_severity(
         .chain(all_of(Health::Pending))
         .chain(all_of(Health::Healthy))
         .filter(|(id, cluster)| query.matches(id, cluster, now));
-    let found: Vec<(&str, &Cluster)> = matching.by_ref().take(size).collect();
-    let token = match (matching.next(), found.last()) {
-        (Some(_), Some((id, cluster))) => format!("{}/{id}", cluster.health.status.name()),
+    let (clusters, status) = take_page(state, now, &mut matching, size);
+    let token = match (matching.next(), status, clusters.last()) {
+        (Some(_), Some(status), Some(last)) => format!("{}/{}", status.name(), last.id),
         _ => String::new(),
     };
-    let clusters = found.into_iter().map(|(id, cluster)| fleet_cluster(state, id, cluster, now));
-    Ok((clusters.collect(), token))
+    Ok((clusters, token))
+}
+
+/// The next clusters up to `size` or the size of a message, and the state of the last one.
+fn take_page<'a>(
+    state: &State,
+    now: LogTime,
+    matching: &mut impl Iterator<Item = (&'a str, &'a Cluster)>,
+    size: usize,
+) -> (Vec<FleetCluster>, Option<Health>) {
+    let (mut clusters, mut bytes, mut status) = (Vec::new(), 0, None);
+    while clusters.len() < size
+        && bytes < MESSAGE_BYTES_TARGET
+        && let Some((id, cluster)) = matching.next()
+    {
+        let message = fleet_cluster(state, id, cluster, now);
+        bytes += message.encoded_len();
+        clusters.push(message);
+        status = Some(cluster.health.status);
+    }
+    (clusters, status)
 }
 
 fn counts(state: &State) -> Vec<ClusterCount> {

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use muster_proto::muster::v1::{FleetCluster, WatchResponse};
+use prost::Message as _;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::cluster::fleet_cluster;
-use super::query::Query;
+use super::query::{MESSAGE_BYTES_TARGET, Query};
 use super::{FleetService, search, time};
 use crate::actors::Call;
 use crate::api::concurrency::RequestPermit;
@@ -64,7 +65,8 @@ fn has_changes(changes: &WatchResponse) -> bool {
     !changes.clusters.is_empty() || !changes.removed.is_empty()
 }
 
-/// The changes after a log index. `None` if more clusters may have changed than are known.
+/// The changes after a log index. `None` if more clusters may have changed than are known, or
+/// than fit into a message.
 fn changes(state: &State, query: &Query, index: u64, now: LogTime) -> Option<WatchResponse> {
     let ids: BTreeSet<&str> = state.fleet().changes().after(index)?.map(AsRef::as_ref).collect();
     let mut response = end_of(state, now);
@@ -74,7 +76,7 @@ fn changes(state: &State, query: &Query, index: u64, now: LogTime) -> Option<Wat
             None => response.removed.push(id.to_owned()),
         }
     }
-    Some(response)
+    (response.encoded_len() <= MESSAGE_BYTES_TARGET).then_some(response)
 }
 
 /// The last message about a state: before it, a client that reconnects has to start again.
@@ -115,12 +117,14 @@ fn part(
     after: &str,
     now: LogTime,
 ) -> (Vec<FleetCluster>, Option<String>) {
-    let mut clusters = Vec::new();
+    let (mut clusters, mut bytes) = (Vec::new(), 0);
     for (id, cluster) in state.fleet().iter_after(after, "") {
         if query.matches(id, cluster, now) {
-            clusters.push(fleet_cluster(state, id, cluster, now));
+            let message = fleet_cluster(state, id, cluster, now);
+            bytes += message.encoded_len();
+            clusters.push(message);
         }
-        if clusters.len() >= MESSAGE_CLUSTERS_MAX {
+        if clusters.len() >= MESSAGE_CLUSTERS_MAX || bytes >= MESSAGE_BYTES_TARGET {
             return (clusters, Some(id.to_owned()));
         }
     }

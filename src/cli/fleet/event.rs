@@ -17,7 +17,7 @@ pub(super) fn row(event: &FleetEvent) -> [String; 4] {
     [whole_seconds(event.time.as_ref()), event.r#type.clone(), notification, event.message.clone()]
 }
 
-pub(super) fn event_json(event: &FleetEvent) -> Value {
+pub(in crate::cli) fn event_json(event: &FleetEvent) -> Value {
     json!({
         "id": event.id,
         "time": time_json(event.time.as_ref()),

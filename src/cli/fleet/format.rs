@@ -12,7 +12,7 @@ use super::cluster::{
 use super::csv;
 use crate::cli::output::{self, Exit, Failure};
 use crate::cli::relative_time::{ago, in_future};
-use crate::cli::table::{or_dash, table};
+use crate::cli::table::{GrowingTable, or_dash};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum ListFormat {
@@ -50,33 +50,92 @@ pub(super) const WIDE_COLUMNS: [&str; 14] = [
     "REASON",
 ];
 
-/// `response` is that of the last page.
-pub(super) fn format_list(
+/// Formats a list page by page, so that a large fleet is never in memory as a whole.
+pub(super) struct ListFormatter {
     format: ListFormat,
-    clusters: &[FleetCluster],
-    response: &ListResponse,
-) -> Result<String, Failure> {
-    let now = response.time.as_ref();
-    let footer = || format!("{} of {} clusters\n", clusters.len(), response.total);
-    Ok(match format {
-        ListFormat::Table => {
-            let rows: Vec<_> = clusters.iter().map(|cluster| row(cluster, now)).collect();
-            table(COLUMNS, &rows) + &footer()
+    table: GrowingTable<8>,
+    wide_table: GrowingTable<14>,
+    is_first_page: bool,
+    /// The clusters so far.
+    count: usize,
+}
+
+impl ListFormatter {
+    pub(super) fn new(format: ListFormat) -> ListFormatter {
+        let (table, wide_table) = (GrowingTable::new(COLUMNS), GrowingTable::new(WIDE_COLUMNS));
+        ListFormatter { format, table, wide_table, is_first_page: true, count: 0 }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.count
+    }
+
+    pub(super) fn page(
+        &mut self,
+        clusters: &[FleetCluster],
+        now: Option<&Timestamp>,
+    ) -> Result<String, Failure> {
+        let is_first_page = std::mem::replace(&mut self.is_first_page, false);
+        let before = self.count;
+        self.count += clusters.len();
+        Ok(match self.format {
+            ListFormat::Table => {
+                self.table.append(&clusters.iter().map(|it| row(it, now)).collect::<Vec<_>>())
+            }
+            ListFormat::Wide => {
+                let rows: Vec<_> = clusters.iter().map(|it| wide_row(it, now)).collect();
+                self.wide_table.append(&rows)
+            }
+            ListFormat::Json => {
+                let mut text = String::new();
+                for (position, cluster) in (before..).zip(clusters) {
+                    let start = if position == 0 { "{\n  \"clusters\": [" } else { "," };
+                    let item = format!("\n{:#}", cluster_json(cluster));
+                    text.extend([start, &item.replace('\n', "\n    ")]);
+                }
+                text
+            }
+            ListFormat::Yaml if clusters.is_empty() => String::new(),
+            ListFormat::Yaml => {
+                let items: Vec<Value> = clusters.iter().map(cluster_json).collect();
+                let text = yaml(&json!({ "clusters": items }))?;
+                match text.split_once('\n') {
+                    Some((_key, items)) if before > 0 => items.to_owned(),
+                    _ => text,
+                }
+            }
+            ListFormat::Name => output::lines(clusters.iter().map(|cluster| &cluster.id)),
+            ListFormat::Csv => format_csv(clusters, is_first_page),
+        })
+    }
+
+    /// The text after the clusters. `response` is that of the last page.
+    pub(super) fn end(self, response: &ListResponse) -> Result<String, Failure> {
+        let mut fields = json!({
+            "total": response.total,
+            "index": response.index,
+            "time": time_json(response.time.as_ref()),
+        });
+        if self.count == 0
+            && let Some(fields) = fields.as_object_mut()
+        {
+            fields.insert("clusters".to_owned(), json!([]));
         }
-        ListFormat::Wide => {
-            let rows: Vec<_> = clusters.iter().map(|cluster| wide_row(cluster, now)).collect();
-            table(WIDE_COLUMNS, &rows) + &footer()
-        }
-        ListFormat::Json => format!("{:#}\n", list_json(clusters, response)),
-        ListFormat::Yaml => {
-            serde_saphyr::to_string(&list_json(clusters, response)).map_err(|error| {
-                Failure::new("cannot format the list as YAML")
-                    .caused_by(&error)
-                    .exit(Exit::Internal)
-            })?
-        }
-        ListFormat::Name => output::lines(clusters.iter().map(|cluster| &cluster.id)),
-        ListFormat::Csv => format_csv(clusters),
+        Ok(match self.format {
+            ListFormat::Table | ListFormat::Wide => {
+                format!("{} of {} clusters\n", self.count, response.total)
+            }
+            ListFormat::Json if self.count == 0 => format!("{fields:#}\n"),
+            ListFormat::Json => format!("{fields:#}\n").replacen('{', "\n  ],", 1),
+            ListFormat::Yaml => yaml(&fields)?,
+            ListFormat::Name | ListFormat::Csv => String::new(),
+        })
+    }
+}
+
+fn yaml(value: &Value) -> Result<String, Failure> {
+    serde_saphyr::to_string(value).map_err(|error| {
+        Failure::new("cannot format the list as YAML").caused_by(&error).exit(Exit::Internal)
     })
 }
 
@@ -116,18 +175,9 @@ pub(super) fn wide_row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [Stri
     ]
 }
 
-fn list_json(clusters: &[FleetCluster], response: &ListResponse) -> Value {
-    json!({
-        "clusters": clusters.iter().map(cluster_json).collect::<Vec<_>>(),
-        "total": response.total,
-        "index": response.index,
-        "time": time_json(response.time.as_ref()),
-    })
-}
-
 /// Times are in RFC 3339.
-fn format_csv(clusters: &[FleetCluster]) -> String {
-    let mut text = csv::line([
+fn format_csv(clusters: &[FleetCluster], with_header: bool) -> String {
+    let header = csv::line([
         "id",
         "state",
         "state_since",
@@ -147,6 +197,7 @@ fn format_csv(clusters: &[FleetCluster]) -> String {
         "muted",
         "reason",
     ]);
+    let mut text = if with_header { header } else { String::new() };
     for cluster in clusters {
         let time = |time: &Option<Timestamp>| time_json(time.as_ref()).unwrap_or_default();
         let cells = [
@@ -197,7 +248,29 @@ mod tests {
         } else {
             &clusters
         };
-        expected.assert_eq(&format_list(format, shown, &response).unwrap());
+        expected.assert_eq(&format_pages(format, &[shown], &response));
+    }
+
+    fn format_pages(format: ListFormat, pages: &[&[FleetCluster]], last: &ListResponse) -> String {
+        let mut formatter = ListFormatter::new(format);
+        let pages = pages.iter().map(|page| formatter.page(page, last.time.as_ref()).unwrap());
+        pages.collect::<String>() + &formatter.end(last).unwrap()
+    }
+
+    #[test]
+    fn pages_form_one_document() {
+        let (all, last) = (clusters(), ListResponse::default());
+        for format in [ListFormat::Json, ListFormat::Yaml, ListFormat::Name, ListFormat::Csv] {
+            let in_pages = format_pages(format, &[&[], &all[..1], &[], &all[1..]], &last);
+            assert_eq!(in_pages, format_pages(format, &[&all], &last));
+        }
+        for shown in [&all[..], &[]] {
+            let json: Value =
+                serde_json::from_str(&format_pages(ListFormat::Json, &[shown], &last)).unwrap();
+            assert_eq!(json["clusters"].as_array().unwrap().len(), shown.len());
+            let yaml = format_pages(ListFormat::Yaml, &[shown], &last);
+            assert_eq!(serde_saphyr::from_str::<Value>(&yaml).unwrap(), json);
+        }
     }
 
     #[test]

@@ -7,7 +7,7 @@ use muster_proto::muster::v1::{
 
 use super::filter::Filter;
 use super::fleet_failure;
-use super::format::{ListFormat, format_list};
+use super::format::{ListFormat, ListFormatter};
 use super::watch;
 use crate::cli::output::{self, Failure};
 use crate::cli::pachctl::connect::{Invocation, Server};
@@ -64,19 +64,24 @@ impl List {
             order: order.into(),
             ..ListRequest::default()
         };
-        let mut clusters = Vec::new();
-        let mut last;
+        let mut formatter = ListFormatter::new(self.output);
         loop {
-            last = fetch_page(&server, request.clone()).await?;
-            let page = std::mem::take(&mut last.clusters);
-            clusters.extend(page.into_iter().filter(|cluster| self.shows(cluster)));
-            if last.next_page_token.is_empty() || clusters.len() >= limit {
-                break;
+            let missing = limit - formatter.count();
+            // The server does not know `--silent`, so that may need more clusters than it prints.
+            if !self.silent {
+                request.page_size = u32::try_from(missing.max(1)).unwrap_or(0);
             }
-            request.page_token.clone_from(&last.next_page_token);
+            let mut page = fetch_page(&server, request.clone()).await?;
+            page.clusters.retain(|cluster| self.shows(cluster));
+            page.clusters.truncate(missing);
+            if output::stream(&formatter.page(&page.clusters, page.time.as_ref())?)?.is_break() {
+                return Ok(());
+            }
+            if page.next_page_token.is_empty() || formatter.count() >= limit {
+                return output::data(&formatter.end(&page)?);
+            }
+            request.page_token = page.next_page_token;
         }
-        clusters.truncate(limit);
-        output::data(&format_list(self.output, &clusters, &last)?)
     }
 
     pub(super) fn order(&self) -> Order {

@@ -4,7 +4,7 @@ mod change;
 pub(super) mod cluster;
 mod csv;
 mod describe;
-mod event;
+pub(super) mod event;
 mod events;
 mod filter;
 mod follow;
