@@ -18,7 +18,7 @@ use muster_proto::muster::log::v1::{Caller, ConfigureAudit, Internal, ServedCall
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::call::{Call, CallError, NotDone};
+use super::call::{Call, CallError, CallOrigin, NotDone};
 use super::pending_audit::{AuditClass, PendingAudit};
 use super::proposer::Proposer;
 use super::reader::Reader;
@@ -35,6 +35,15 @@ const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest time that a response waits for its record. Without a quorum, the response is sent
 /// first and the record is written later.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A problem of a login that an administrator has to solve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LoginProblem {
+    /// The identity provider is unavailable, or does not match the configuration.
+    Failed,
+    /// The user got no groups, because there are too many for the identity provider's tokens.
+    GroupsOverage,
+}
 
 #[derive(Clone)]
 pub struct AuditorOptions {
@@ -108,6 +117,22 @@ impl Auditor {
     pub fn enqueue(&self, call: &ServedCall) {
         let sort = self.classify(call);
         self.pending().add(sort, call, None);
+    }
+
+    /// Records a problem where administrators find it without searching the logs of all replicas.
+    /// Repetitions are counted like denied requests.
+    pub fn report_login(&self, problem: LoginProblem, origin: &CallOrigin, resource: String) {
+        let refusal = match problem {
+            LoginProblem::Failed => "IDENTITY_PROVIDER_FAILED",
+            LoginProblem::GroupsOverage => "GROUPS_OVERAGE",
+        };
+        self.enqueue(&ServedCall {
+            caller: None,
+            context: origin.context().cloned(),
+            resource,
+            refusal: refusal.to_owned(),
+            count: 1,
+        });
     }
 
     fn classify(&self, call: &ServedCall) -> AuditClass {

@@ -39,7 +39,7 @@ mod secret_counts;
 mod thread;
 
 pub use activation_code_cipher::ActivationCodeCipher;
-pub use auditor::{Auditor, AuditorOptions};
+pub use auditor::{Auditor, AuditorOptions, LoginProblem};
 pub use auth_commands::{AuthCommands, AuthOptions};
 pub use call::{Call, CallError, CallOrigin, NotDone, ReadConsistency, ResponseIndex};
 pub use fleet_commands::{ClusterRegistration, FleetCommands, FleetOptions};

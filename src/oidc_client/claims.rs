@@ -11,6 +11,8 @@ pub struct OidcUser {
     pub email: String,
     /// None without a groups claim.
     pub groups: Option<Vec<String>>,
+    /// The provider omitted the groups, because there are too many.
+    pub has_groups_overage: bool,
     /// When the ID token expires, in seconds since the Unix epoch.
     pub expires_at: u64,
 }
@@ -97,12 +99,14 @@ pub(super) fn user_from_claims(
         return Err(OidcError::EmailUnverified);
     }
     let groups = groups_of(claims).or_else(|| groups_of(userinfo?));
-    if groups.is_none() && has_groups_overage(claims) {
+    let has_groups_overage = groups.is_none() && has_groups_overage(claims);
+    if has_groups_overage {
         warn_groups_overage();
     }
     Ok(OidcUser {
         email: email.to_owned(),
         groups: groups.map(group_names).transpose()?,
+        has_groups_overage,
         expires_at: claims.get("exp").and_then(Value::as_u64).unwrap_or(0),
     })
 }

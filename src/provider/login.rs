@@ -10,7 +10,7 @@ use super::connector_cache::drop_groups_of_other_connectors;
 use super::scopes::Scopes;
 use super::transaction::{TRANSACTION_BYTES_MAX, Transaction};
 use super::{Provider, ProviderView, call};
-use crate::actors::{CallError, CallOrigin};
+use crate::actors::{CallError, CallOrigin, LoginProblem};
 use crate::data_key::{DataKey, EncryptionError};
 use crate::provider::connectors::{
     ConnectorCallback, ConnectorError, ConnectorIdentity, ConnectorLoginRequest, LoginMethod,
@@ -230,7 +230,12 @@ impl Provider {
             let retry = Transaction { is_repeated: true, ..retry };
             return self.start_transaction(view, retry).await.map(CallbackOutcome::Retry);
         }
-        let identity = view.check_denial(request, result)?;
+        let mut identity = view.check_denial(request, result)?;
+        // With `max_age`, the ID token must have `auth_time` (OpenID Connect Core, section 2). Some
+        // providers never send one; then this login is the only known authentication.
+        if request.max_age.is_some() {
+            identity.authenticated_at.get_or_insert_with(|| self.now());
+        }
         let url = self.issue_code(view, &login.transaction, identity, (origin, deadline)).await?;
         Ok(CallbackOutcome::SignedIn(url))
     }
@@ -254,6 +259,10 @@ impl Provider {
         (origin, deadline): (&CallOrigin, Instant),
     ) -> Result<String, LoginError> {
         let key = self.data_key()?;
+        if identity.has_groups_overage {
+            let resource = format!("login at {}: user:{}", login.connector, identity.email);
+            self.0.parts.auditor.report_login(LoginProblem::GroupsOverage, origin, resource);
+        }
         drop_groups_of_other_connectors(
             &mut identity,
             &login.connector,
@@ -367,5 +376,6 @@ pub(super) fn connector_identity(
         groups: person.groups,
         connector_data,
         authenticated_at: None,
+        has_groups_overage: false,
     })
 }

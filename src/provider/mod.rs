@@ -46,8 +46,8 @@ use self::connectors as directory;
 use self::issuer::Issuer;
 use self::keys::TokenSigner;
 use crate::actors::{
-    ATTEMPT_TIMEOUT, Call, CallError, CallOrigin, GrantCommands, RETRY_DELAY, Reader, Replica,
-    SigningKeyGenerator,
+    ATTEMPT_TIMEOUT, Auditor, Call, CallError, CallOrigin, GrantCommands, RETRY_DELAY, Reader,
+    Replica, SigningKeyGenerator,
 };
 use crate::clock::Clock;
 use crate::data_key::DataKey;
@@ -63,6 +63,7 @@ const TRY_CURRENT_CONCURRENCY: usize = 16;
 #[derive(Clone)]
 pub struct ProviderParts {
     pub grants: GrantCommands,
+    pub auditor: Auditor,
     pub reader: Reader,
     pub replica: Replica,
     pub clock: Arc<dyn Clock>,

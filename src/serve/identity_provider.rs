@@ -50,6 +50,7 @@ pub(super) fn serve_provider(
     let ProviderOptions { connectors, limits, connections } = parts;
     let parts = ProviderParts {
         grants: api.grants.clone(),
+        auditor: api.auditor.clone(),
         reader: api.reader.clone(),
         replica: api.replica.clone(),
         clock: Arc::clone(&api.clock),

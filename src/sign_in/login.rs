@@ -7,14 +7,17 @@ use std::time::Duration;
 
 use muster_proto::auth_v2::OidcConfig;
 use muster_proto::muster::log::v1::{
-    FinishLogin, GroupsClaim, Internal, RejectionKind, StartLogin,
+    Context, FinishLogin, GroupsClaim, Internal, RejectionKind, StartLogin,
 };
 use openidconnect::url::Url;
 use tokio::time::Instant;
 
 use super::error::SignInError;
 use super::oidc_config::DecryptedOidcConfig;
-use crate::actors::{ATTEMPT_TIMEOUT, AuthCommands, Call, CallError, RETRY_DELAY, Reader, Replica};
+use crate::actors::{
+    ATTEMPT_TIMEOUT, Auditor, AuthCommands, Call, CallError, CallOrigin, LoginProblem, RETRY_DELAY,
+    Reader, Replica,
+};
 use crate::clock::Clock;
 use crate::data_key::DataKey;
 use crate::entropy::{self, Entropy};
@@ -30,6 +33,8 @@ const VERIFIER_PURPOSE: &str = "verifier of a login";
 const STATE_CHARS: usize = 31;
 /// Prefix of group principals.
 const GROUP_PREFIX: &str = "group:";
+/// The callback request in the audit log.
+const CALLBACK: &str = "GET /authorization-code/callback";
 /// For the whole callback request.
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -47,6 +52,7 @@ pub struct SignInOptions {
 #[derive(Clone)]
 pub struct SignInParts {
     pub auth: AuthCommands,
+    pub auditor: Auditor,
     pub reader: Reader,
     pub replica: Replica,
     pub relying_party: Arc<RelyingParty>,
@@ -227,7 +233,16 @@ impl SignIn {
             sealed => Some(self.decrypt_verifier(sealed)?),
         };
         let response = CodeExchange { code, issuer, nonce: login.nonce, verifier };
-        match self.parts.relying_party.user_from_code(&configuration, response).await {
+        let user = self.parts.relying_party.user_from_code(&configuration, response).await;
+        let origin = CallOrigin::new(Context { rpc: CALLBACK.to_owned(), ..Context::default() });
+        match &user {
+            Ok(user) => self.report_groups_overage(user, &origin),
+            Err(error) => {
+                let resource = format!("login: {error}");
+                self.parts.auditor.report_login(LoginProblem::Failed, &origin, resource);
+            }
+        }
+        match user {
             Ok(person) => Ok(Ok(person)),
             Err(error) if error.is_temporary() => Err(error.into()),
             Err(error) => {
@@ -239,6 +254,13 @@ impl SignIn {
                     LoginOutcome::Rejected
                 }))
             }
+        }
+    }
+
+    pub(super) fn report_groups_overage(&self, user: &OidcUser, origin: &CallOrigin) {
+        if user.has_groups_overage {
+            let resource = format!("login: user:{}", user.email);
+            self.parts.auditor.report_login(LoginProblem::GroupsOverage, origin, resource);
         }
     }
 

@@ -70,6 +70,7 @@ impl SignIn {
         let user = self.parts.relying_party.user_from_id_token(&configuration, id_token);
         let user =
             tokio::time::timeout_at(deadline, user).await.unwrap_or(Err(OidcError::Timeout))?;
+        self.report_groups_overage(&user, origin);
         let now = Duration::from_micros(self.parts.clock.now().0);
         let remaining = Duration::from_secs(user.expires_at).saturating_sub(now);
         let command = IssueUserToken {

@@ -5,7 +5,7 @@ use muster_proto::identity_v2::{
 };
 use serde_json::{Value, json};
 
-use crate::support::auth::{ROOT_TOKEN, with_token};
+use crate::support::auth::{ROOT_TOKEN, wait_audit_line, with_token};
 use crate::support::ldap_server::LdapServer;
 use crate::support::mock_oidc_provider::{CLIENT_CREDENTIALS, MockOidcProvider};
 use crate::support::provider::{
@@ -94,7 +94,7 @@ async fn auth_time_and_refresh_tokens_depend_on_the_external_provider() {
     assert!(refresh.is_string());
     let (url, auth_time, _) = log_in(&[("prompt", "login"), ("max_age", "60")]).await;
     assert!(url.ends_with("&prompt=login+consent&max_age=60"), "{url}");
-    assert_eq!(auth_time, Value::Null);
+    assert!(auth_time.as_u64().unwrap() > 1_700_000_000, "max_age requires auth_time");
     company.update(|state| {
         state.claims["auth_time"] = json!(1_700_000_000);
         state.refresh_token = None;
@@ -102,6 +102,30 @@ async fn auth_time_and_refresh_tokens_depend_on_the_external_provider() {
     let (_, auth_time, refresh) = log_in(&[]).await;
     assert_eq!(auth_time, 1_700_000_000);
     assert_eq!(refresh, Value::Null);
+    let (_, auth_time, _) = log_in(&[("max_age", "60")]).await;
+    assert_eq!(auth_time, 1_700_000_000, "the provider's time is never replaced");
+}
+
+#[tokio::test]
+async fn problems_of_connectors_are_in_the_audit_log() {
+    let (replicas, company) = start_with_external_provider().await;
+    let log_in = async |connector: &str| {
+        let query = authorization_query("app", "openid email groups", &[]);
+        let (mut browser, url) = start(&replicas, connector, &query).await;
+        send_callback(&replicas, &mut browser, &company.authorize(&url)).await
+    };
+    company.update(|state| {
+        state.claims["groups"] = Value::Null;
+        state.claims["hasgroups"] = json!(true);
+    });
+    assert_eq!(log_in("groups").await.status, 303);
+    wait_audit_line(&replicas, &["GROUPS_OVERAGE", "login at groups: user:"]);
+
+    company.update(|state| state.claims["name"] = Value::Null);
+    let page = log_in("company").await;
+    let (_, number) = page.body.split_once("Error number: ").unwrap();
+    let number = number.split('<').next().unwrap();
+    wait_audit_line(&replicas, &["IDENTITY_PROVIDER_FAILED", "company", number, "userNameKey"]);
 }
 
 #[tokio::test]

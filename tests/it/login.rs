@@ -9,13 +9,15 @@ use serde_json::Value;
 use tonic::{Code, Status};
 
 use crate::support::auth::{
-    ROOT_TOKEN, TOKEN_UNKNOWN, environment, owned, root_cli, start_setup_with_auth, who_am_i,
-    with_token,
+    ROOT_TOKEN, TOKEN_UNKNOWN, environment, owned, root_cli, start_setup_with_auth,
+    wait_audit_line, who_am_i, with_token,
 };
 use crate::support::client::Client;
 use crate::support::identity_admin::{IdentityAdmin, setup_with_data_key};
-use crate::support::mock_oidc_provider::MockOidcProvider;
-use crate::support::provider::{Browser, CLIENT_SECRET, MOCK_EMAIL, start_provider_with_flags};
+use crate::support::mock_oidc_provider::{CLIENT_CREDENTIALS, MockOidcProvider};
+use crate::support::provider::{
+    Browser, CLIENT_SECRET, MOCK_EMAIL, encode_form, start_provider_with_flags,
+};
 use crate::support::replicas::{Replicas, Setup};
 use crate::support::{http, ports, wait};
 
@@ -80,6 +82,38 @@ async fn d47_discovery_document_is_cached() {
     for _ in 0..10 {
         assert_eq!(start().await, first);
     }
+}
+
+#[tokio::test]
+async fn problems_of_a_direct_provider_are_in_the_audit_log() {
+    let (provider, pages) = (MockOidcProvider::start(), ports::free());
+    let (_folder, mut setup) = setup_with_data_key();
+    setup.flags.push(format!("--login-listen=127.0.0.1:{pages}"));
+    let replicas = start_setup_with_auth(1, setup).await;
+    let client = replicas.client(0);
+    let configuration = OidcConfig {
+        issuer: provider.issuer.clone(),
+        client_id: CLIENT_CREDENTIALS.0.to_owned(),
+        client_secret: CLIENT_CREDENTIALS.1.to_owned(),
+        redirect_uri: format!("http://127.0.0.1:{pages}/authorization-code/callback"),
+        ..OidcConfig::default()
+    };
+    configure(&client, configuration).await;
+    let log_in = async || {
+        let login = client.auth.clone().get_oidc_login(GetOidcLoginRequest {}).await.unwrap();
+        let query = provider.authorize(&login.into_inner().login_url);
+        let query: Vec<_> = query.iter().map(|(key, value)| (&**key, &**value)).collect();
+        http::get(pages, &format!("/authorization-code/callback?{}", encode_form(&query))).unwrap()
+    };
+    provider.update(|state| {
+        state.claims["groups"] = Value::Null;
+        state.claims["hasgroups"] = true.into();
+    });
+    assert_eq!(log_in().await.status, 200);
+    wait_audit_line(&replicas, &["GROUPS_OVERAGE", "login: user:"]);
+    provider.update(|state| state.claims["groups"] = 7.into());
+    assert_eq!(log_in().await.status, 401);
+    wait_audit_line(&replicas, &["IDENTITY_PROVIDER_FAILED", "groups must be a list"]);
 }
 
 #[tokio::test]

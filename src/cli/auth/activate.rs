@@ -54,6 +54,9 @@ pub(crate) struct Activate {
     /// Scopes to request from the identity provider.
     #[arg(long, value_delimiter = ',', default_value = "email,profile,groups,openid")]
     scopes: Vec<String>,
+    /// Reject users whose e-mail address the identity provider has not verified.
+    #[arg(long, conflicts_with = "without_provider")]
+    require_email_verified: bool,
     #[command(flatten)]
     ignored: IgnoredArgs,
 }
@@ -172,6 +175,7 @@ impl Activate {
             redirect_uri: self.redirect,
             scopes: self.scopes,
             localhost_issuer: is_own,
+            require_email_verified: self.require_email_verified,
             ..Default::default()
         };
         let request = SetConfigurationRequest { configuration: Some(configuration) };

@@ -20,7 +20,8 @@ pub(super) fn invalid_setting(reason: impl Into<String>) -> ConnectorConfigError
     ConnectorConfigError::InvalidSetting(reason.into())
 }
 
-/// Errors of a login or refresh. Details from the identity provider are only in this replica's log.
+/// Errors of a login or refresh. They appear in the audit log; details from the identity provider
+/// are only in this replica's log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectorError {
     /// The user is known, but not allowed to sign in.

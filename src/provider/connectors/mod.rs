@@ -53,6 +53,8 @@ pub struct ConnectorIdentity {
     pub connector_data: Option<String>,
     /// Time of the authentication in seconds since the Unix epoch, if known.
     pub authenticated_at: Option<u64>,
+    /// The identity provider omitted the groups, because there are too many.
+    pub has_groups_overage: bool,
 }
 
 impl fmt::Debug for ConnectorIdentity {

@@ -13,6 +13,7 @@ use super::super::page::{NO_FORMS, secure_response};
 use super::cookies;
 use super::pages::{self, PasswordForm};
 use super::server::ProviderServerState;
+use crate::actors::LoginProblem;
 use crate::provider::authorization_request::{AuthorizationRejection, Parameters, RequestError};
 use crate::provider::{
     CallbackOutcome, LoginError, PendingLogin, ProviderView, StartedTransaction,
@@ -87,7 +88,10 @@ impl LoginPageRequest<'_> {
             return self.redirect_at_start(&url);
         }
         match self.server.provider.start_login(self.view, connector, &parameters).await {
-            Err(error) => self.start_error_response(&error),
+            Err(error) => {
+                self.report_connector_error(connector, &error);
+                self.start_error_response(&error)
+            }
             Ok(started) => {
                 let form = self.path(&format!(
                     "/auth/{}/login?state={}",
@@ -133,6 +137,14 @@ impl LoginPageRequest<'_> {
     fn redirect_at_start(&self, url: &str) -> HttpResponse {
         let is_post = self.request.method() == Method::POST;
         redirect(if is_post { StatusCode::SEE_OTHER } else { StatusCode::FOUND }, url)
+    }
+
+    fn report_connector_error(&self, connector: &str, error: &LoginError) {
+        if let LoginError::Connector(error) = error {
+            let origin = self.server.origin(self.request);
+            let resource = format!("login at {connector}, error {}: {error}", self.reference);
+            self.server.auditor.report_login(LoginProblem::Failed, &origin, resource);
+        }
     }
 
     fn error_response(&self, error: &LoginError) -> HttpResponse {
@@ -204,6 +216,7 @@ impl LoginPageRequest<'_> {
             }
             Err(error) => {
                 guess.not_checked();
+                self.report_connector_error(connector, &error);
                 self.error_response(&error)
             }
         }
@@ -257,6 +270,7 @@ impl LoginPageRequest<'_> {
                 answer
             }
             Err(error) => {
+                self.report_connector_error(&login.transaction.connector, &error);
                 let page = || {
                     pages::error_page(&error)
                         .without_reload()

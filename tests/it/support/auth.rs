@@ -171,3 +171,12 @@ pub(crate) async fn wait_expired(client: &Client, token: &str) {
     })
     .await;
 }
+
+/// Waits for a line of `muster audit list` that contains all these texts.
+pub(crate) fn wait_audit_line(replicas: &Replicas, texts: &[&str]) {
+    let cli = root_cli(replicas, 0);
+    wait::until(&format!("an audit record with {texts:?}"), || {
+        let records = cli.ok(&["audit", "list"]);
+        records.lines().any(|line| texts.iter().all(|text| line.contains(text))).then_some(())
+    });
+}

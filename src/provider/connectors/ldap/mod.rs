@@ -180,5 +180,6 @@ async fn load_identity(
         groups,
         connector_data: Some(login),
         authenticated_at: None,
+        has_groups_overage: false,
     })
 }

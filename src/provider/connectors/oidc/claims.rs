@@ -84,6 +84,7 @@ impl ClaimMapping {
         let only = |name: &String, key| {
             text(claims, std::slice::from_ref(name)).ok_or_else(|| missing(&[name], key))
         };
+        let lacks_groups = self.reads_groups && find(claims, &self.groups).is_none();
         Ok(ConnectorIdentity {
             user_id: only(&self.user_id, "userIDKey")?.to_owned(),
             username: only(&self.username, "userNameKey")?.to_owned(),
@@ -95,6 +96,7 @@ impl ClaimMapping {
             groups: self.groups(claims)?,
             connector_data: None,
             authenticated_at: claims.get("auth_time").and_then(Value::as_u64),
+            has_groups_overage: lacks_groups && has_groups_overage(claims),
         })
     }
 
