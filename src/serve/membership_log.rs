@@ -1,13 +1,20 @@
-//! Logs membership and leader changes with the names of the replicas.
+//! Logs membership and leader changes with the names of the replicas, and records promotions and
+//! removals in the audit log, because the group also makes them without a request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use muster_cluster::group::GroupStatus;
+use muster_proto::muster::log::v1::{Context, Internal, RecordCalls, ServedCall, command::Kind};
+use tokio::time::Instant;
 
-use crate::actors::Replica;
+use crate::actors::{ATTEMPT_TIMEOUT, Call, RETRY_DELAY, Replica};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// How long the audit record of a change is retried.
+const AUDIT_TIMEOUT: Duration = Duration::from_mins(1);
+/// In the place of the method in audit records.
+const AUDITED_ACTION: &str = "membership change";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct MembershipView {
@@ -66,17 +73,60 @@ impl MembershipView {
 pub(super) async fn watch(replica: Replica) -> ! {
     let mut every = tokio::time::interval(CHECK_INTERVAL);
     let mut before: Option<MembershipView> = None;
+    let mut was_ready = false;
     loop {
         every.tick().await;
         let mut now = MembershipView::new(replica.group().status());
         if let Some(before) = &before {
             for (change, id, name) in now.changes(before) {
                 log_event(change, id, name);
+                // A replica that catches up sees changes that were recorded long ago.
+                if was_ready && let Some(resource) = audited_resource(change, id, name) {
+                    let request_id = format!("membership-{change:?}-{id}");
+                    tokio::spawn(audit(replica.clone(), request_id, resource));
+                }
             }
             // During an election, keep the last leader.
             now.leader = now.leader.or_else(|| before.leader.clone());
         }
         before = Some(now);
+        was_ready = replica.unready_reason().is_none();
+    }
+}
+
+/// Replicas are only added by a request, which has its own record.
+fn audited_resource(change: MembershipEvent, id: &str, name: &str) -> Option<String> {
+    match change {
+        MembershipEvent::Promoted => Some(format!("replica {name} ({id}) promoted to voter")),
+        MembershipEvent::Removed => Some(format!("replica {name} ({id}) removed")),
+        MembershipEvent::Added | MembershipEvent::Demoted | MembershipEvent::NewLeader => None,
+    }
+}
+
+/// Every replica proposes the same command with the same idempotency key. So there is one record,
+/// also if the leader stops right after the change.
+async fn audit(replica: Replica, request_id: String, resource: String) {
+    let deadline = Instant::now() + AUDIT_TIMEOUT;
+    let call = Call { request_id, ..Call::internal(Internal::EnterpriseService, deadline) };
+    let calls = vec![ServedCall {
+        caller: Some(call.caller.clone()),
+        context: Some(Context { rpc: AUDITED_ACTION.to_owned(), ..Context::default() }),
+        resource,
+        refusal: String::new(),
+        count: 1,
+    }];
+    let (proposer, kind) = (replica.proposer(), Kind::RecordCalls(RecordCalls { calls }));
+    loop {
+        let attempt = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
+        match proposer.execute(Call { deadline: attempt, ..call.clone() }, kind.clone()).await {
+            Ok(()) => return,
+            Err(error) if replica.should_retry(&error, deadline) => {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            Err(error) => {
+                return tracing::warn!(%error, "cannot write a membership change to the audit log");
+            }
+        }
     }
 }
 

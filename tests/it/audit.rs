@@ -25,6 +25,7 @@ use crate::support::auth::{
 };
 use crate::support::cli::Cli;
 use crate::support::client::Client;
+use crate::support::operator::{Operator, join_replica};
 use crate::support::replicas::{Replicas, Setup};
 use crate::support::{ports, wait};
 
@@ -177,6 +178,38 @@ async fn membership_changes_are_audited_before_the_response() {
         assert_eq!(records.iter().filter(|it| **it == line).count(), 1, "{line}: {records:#?}");
     }
     cli.ok(&["audit", "verify"]);
+}
+
+#[test]
+fn automatic_promotions_and_removals_have_one_record_each() {
+    let setup = Setup::with_flags(&["--promote-after=2s", "--replace-after=3s"]);
+    let mut replicas = Replicas::start_first(3, setup);
+    let operator = Operator::new(&replicas);
+    for at in [1, 2] {
+        join_replica(&mut replicas, &operator, at);
+    }
+    operator.wait_voters(&["r0", "r1", "r2"]);
+    let cli = Cli::connected(&replicas.pachd_address(0));
+    let wait_changes = |count: usize| {
+        wait::until("the records of the changes", || {
+            let mut changes = summaries(&cli);
+            changes.retain(|it| it.starts_with("internal:enterprise-service membership change ok"));
+            (changes.len() >= count).then_some(changes)
+        })
+    };
+    wait_changes(2);
+
+    // The group replaces a voter with a new replica of the same name.
+    replicas.kill(2);
+    fs::remove_dir_all(replicas.data_folder(2)).unwrap();
+    join_replica(&mut replicas, &operator, 2);
+    operator.wait_voters(&["r0", "r1", "r2"]);
+    let changes = wait_changes(4);
+    let count = |name: &str, end: &str| {
+        changes.iter().filter(|it| it.contains(name) && it.ends_with(end)).count()
+    };
+    let counts = [count("r1", "to voter"), count("r2", "to voter"), count("r2", "removed")];
+    assert_eq!(counts, [1, 2, 1], "{changes:#?}");
 }
 
 #[tokio::test]
