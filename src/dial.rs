@@ -3,7 +3,7 @@
 
 use std::error::Error as _;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,7 @@ use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 use tower::service_fn;
 
 use crate::address::{Address, DEFAULT_PORT};
+use crate::outbound;
 use crate::server_certificate::ServerVerifier;
 
 /// In both directions.
@@ -88,13 +89,31 @@ pub async fn connect(
     limit: Duration,
     on_failure: impl Fn(&str),
 ) -> Result<Channel, DialError> {
+    connect_if(|_| true, address, roots, limit, on_failure).await
+}
+
+/// Like [`connect`], for a replica that got the address in a request. Link-local and cloud metadata
+/// addresses are blocked, as for identity providers.
+pub async fn connect_outbound(address: &Address, limit: Duration) -> Result<Channel, DialError> {
+    let roots = TrustedCertificates::System;
+    connect_if(outbound::is_allowed_address, address, &roots, limit, |_| ()).await
+}
+
+async fn connect_if(
+    is_allowed: fn(IpAddr) -> bool,
+    address: &Address,
+    roots: &TrustedCertificates,
+    limit: Duration,
+    on_failure: impl Fn(&str),
+) -> Result<Channel, DialError> {
+    let connector = service_fn(move |uri| open_tcp(uri, is_allowed));
     let endpoint = endpoint(address, roots)?;
     let mut reason = "no response".to_owned();
     let attempts = async {
         let mut pause = Duration::from_millis(100);
         loop {
             let attempt = match address {
-                Address::Tcp { .. } => endpoint.connect_with_connector(service_fn(open_tcp)).await,
+                Address::Tcp { .. } => endpoint.connect_with_connector(connector).await,
                 Address::Unix { .. } => endpoint.connect().await,
             };
             match attempt {
@@ -105,6 +124,12 @@ pub async fn connect(
                 }
                 Err(error) => {
                     reason = root_cause(&error);
+                    if reason == outbound::BLOCKED {
+                        return Err(DialError::InvalidOptions {
+                            address: address.clone(),
+                            reason: root_cause(&error),
+                        });
+                    }
                     on_failure(&reason);
                 }
             }
@@ -121,15 +146,23 @@ pub async fn connect(
 /// Opens a TCP connection to a host. Tries all addresses of its name, so that an unreachable one
 /// does not prevent the connection. Fails with the error of the last address.
 pub async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
-    let addresses: Vec<SocketAddr> = lookup_host((host, port)).await?.collect();
+    tcp_if(|_| true, host, port).await
+}
+
+async fn tcp_if(is_allowed: fn(IpAddr) -> bool, host: &str, port: u16) -> io::Result<TcpStream> {
+    let addresses = lookup_host((host, port)).await?;
+    let addresses: Vec<SocketAddr> = addresses.filter(|it| is_allowed(it.ip())).collect();
+    if addresses.is_empty() {
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, outbound::BLOCKED));
+    }
     let stream = tcp::connect(&addresses, tcp::NEXT_ADDRESS_AFTER, ADDRESS_TIMEOUT).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
-async fn open_tcp(uri: Uri) -> io::Result<TokioIo<TcpStream>> {
+async fn open_tcp(uri: Uri, is_allowed: fn(IpAddr) -> bool) -> io::Result<TokioIo<TcpStream>> {
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    tcp(host, uri.port_u16().unwrap_or(DEFAULT_PORT)).await.map(TokioIo::new)
+    tcp_if(is_allowed, host, uri.port_u16().unwrap_or(DEFAULT_PORT)).await.map(TokioIo::new)
 }
 
 fn endpoint(address: &Address, roots: &TrustedCertificates) -> Result<Endpoint, DialError> {
@@ -200,6 +233,17 @@ mod tests {
             .unwrap_err();
         assert!(tried.get() >= 2);
         assert!(matches!(error, DialError::TimedOut { .. }), "{error}");
+    }
+
+    #[tokio::test]
+    async fn blocked_addresses_get_no_connection_and_no_retry() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let address: Address = listener.local_addr().unwrap().to_string().parse().unwrap();
+        let (roots, retried) = (TrustedCertificates::System, |_: &str| panic!("retried"));
+        let connected = connect_if(|it| !it.is_loopback(), &address, &roots, DIAL_TIMEOUT, retried);
+        assert_eq!(connected.await.unwrap_err().reason(), outbound::BLOCKED);
+        assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
     }
 
     #[test]

@@ -18,6 +18,9 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// For each address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
+pub(super) const BLOCKED: &str =
+    "the host has only link-local or cloud metadata addresses, which are blocked";
+
 /// Metadata services of EC2 and Google Compute Engine.
 const CLOUD_METADATA_ADDRESSES: [Ipv6Addr; 2] = [
     Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0x254),
@@ -40,10 +43,7 @@ async fn resolve_allowed(host: &str) -> io::Result<Vec<IpAddr>> {
     let found: Vec<IpAddr> =
         found.map(|address| address.ip()).filter(|address| is_allowed_address(*address)).collect();
     if found.is_empty() {
-        return Err(io::Error::new(
-            io::ErrorKind::PermissionDenied,
-            "the host has only link-local or cloud metadata addresses, which are blocked",
-        ));
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, BLOCKED));
     }
     Ok(found)
 }

@@ -24,7 +24,7 @@ use super::replica::Replica;
 use crate::address::Address;
 use crate::clock::Clock;
 use crate::data_key::{DataKey, EncryptionError};
-use crate::dial::{self, DIAL_TIMEOUT, MESSAGE_BYTES_MAX, TrustedCertificates};
+use crate::dial::{self, DIAL_TIMEOUT, MESSAGE_BYTES_MAX};
 use crate::state::command::access_rule;
 use crate::state::enterprise::LicenseRegistration;
 use crate::state::secret::cluster_secret_digest;
@@ -225,7 +225,7 @@ impl LicenseServerLink {
         };
         let attempt = async {
             let limit = deadline.saturating_duration_since(Instant::now()).min(DIAL_TIMEOUT);
-            let channel = dial::connect(&to.address, &TrustedCertificates::System, limit, |_| {})
+            let channel = dial::connect_outbound(&to.address, limit)
                 .await
                 .map_err(|error| CallError::LicenseServer(error.reason().to_owned()))?;
             let mut client = ApiClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use crate::address::{Address, AddressError};
-use crate::dial::{self, TrustedCertificates};
+use crate::dial::{self};
 
 /// Ports on localhost that always mean this server.
 const OWN_PORTS: [u16; 2] = [1653, 653];
@@ -76,7 +76,7 @@ impl OwnAddresses {
 
 /// Requests the cluster ID of the server at `address`.
 async fn fetch_cluster_id(address: &Address) -> Result<String, Status> {
-    let channel = dial::connect(address, &TrustedCertificates::System, DIAL_TIMEOUT, |_| ())
+    let channel = dial::connect_outbound(address, DIAL_TIMEOUT)
         .await
         .map_err(|_| unreachable_server("connection failed"))?;
     let info = ApiClient::new(channel)
