@@ -30,6 +30,7 @@ pub mod parse_error;
 pub mod protobuf_struct;
 pub mod provider;
 pub mod rate_limits;
+pub mod redact;
 pub mod reencryption;
 pub mod serve;
 pub mod server_certificate;

@@ -12,6 +12,7 @@ use std::time::Duration;
 use muster_proto::muster::log::v1::{
     ConfigureMonitoring, EvaluateFleet, GroupMemberState, Internal, command::Kind,
 };
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::call::{Call, CallError};
@@ -40,7 +41,7 @@ pub struct FleetMonitor {
     pub replica: Replica,
     pub clock: Arc<dyn Clock>,
     /// The least time without heartbeats before a cluster is LATE. The group uses the leader's.
-    pub grace: Duration,
+    pub grace: watch::Receiver<Duration>,
 }
 
 impl FleetMonitor {
@@ -108,7 +109,7 @@ impl FleetMonitor {
     }
 
     fn configuration(&self, state: &State) -> Option<ConfigureMonitoring> {
-        let grace = u64::try_from(self.grace.as_micros()).unwrap_or(u64::MAX);
+        let grace = u64::try_from(self.grace.borrow().as_micros()).unwrap_or(u64::MAX);
         let is_set = state.fleet().monitoring().grace() == grace;
         (!is_set).then_some(ConfigureMonitoring { grace_ms: grace / 1000 })
     }

@@ -9,6 +9,7 @@ use muster_cluster::folder::Lineage;
 use muster_cluster::group::{Group, GroupMemberStatus, MembershipError, RaftRole};
 use muster_cluster::members::MembershipCommand;
 use muster_cluster::types::{GroupId, ReplicaId};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::activation_code_cipher::ActivationCodeCipher;
@@ -27,13 +28,14 @@ pub struct Replica {
     flags: Arc<ReplicaFlags>,
     code_cipher: ActivationCodeCipher,
     /// How long load balancers may still send clients after the replica became unready.
-    drain_delay: Duration,
+    drain_delay: watch::Receiver<Duration>,
 }
 
 struct ReplicaIdentity {
     group: GroupId,
     name: String,
     lineage: Lineage,
+    api_port: u16,
 }
 
 #[derive(Default)]
@@ -94,6 +96,7 @@ pub struct ReplicaInfo {
     /// may only jump there after an operator has accepted it.
     pub unaccepted_clock_us: Option<u64>,
     pub feature_level: u32,
+    pub api_port: u16,
 }
 
 /// The timeout for the leadership transfer at shutdown.
@@ -108,10 +111,11 @@ impl Replica {
         group: Group<Machine>,
         own: muster_cluster::folder::Identity,
         code_cipher: ActivationCodeCipher,
-        drain_delay: Duration,
+        drain_delay: watch::Receiver<Duration>,
+        api_port: u16,
     ) -> Replica {
         let (id, name, lineage) = (own.group, own.name, own.lineage);
-        let identity = Arc::new(ReplicaIdentity { group: id, name, lineage });
+        let identity = Arc::new(ReplicaIdentity { group: id, name, lineage, api_port });
         Replica { group, identity, flags: Arc::default(), code_cipher, drain_delay }
     }
 
@@ -141,6 +145,7 @@ impl Replica {
             problems: self.problems(),
             unaccepted_clock_us: status.unaccepted_clock.map(|clock| clock.0),
             feature_level: local.view.level(),
+            api_port: self.identity.api_port,
             expiries: self.expiries().clone(),
             members: status.members,
         }
@@ -197,7 +202,13 @@ impl Replica {
         self.group.set_status_report(move |group| {
             let (identity, flags) = (Arc::clone(&identity), Arc::clone(&flags));
             let (group, codes) = (group.clone(), codes.clone());
-            let replica = Replica { group, identity, flags, code_cipher: codes, drain_delay };
+            let replica = Replica {
+                group,
+                identity,
+                flags,
+                code_cipher: codes,
+                drain_delay: drain_delay.clone(),
+            };
             write(replica.info()).into()
         });
     }
@@ -268,7 +279,7 @@ impl Replica {
         change: impl Future<Output = Result<(), MembershipError>>,
     ) -> Result<(), MembershipError> {
         let left = deadline.saturating_duration_since(Instant::now());
-        let delay = self.drain_delay.min(left / 2);
+        let delay = (*self.drain_delay.borrow()).min(left / 2);
         if !self.group.would_reject(command) && self.group.notify_leaving(ids, left) {
             tokio::time::sleep(delay).await;
         }

@@ -131,7 +131,7 @@ pub(super) struct AgentArgs {
 
 pub(super) async fn run(command: AgentArgs, environment: &Environment) -> Result<(), Failure> {
     let log = LogOptions { format: LogFormat::Text, level: command.log_level.clone() };
-    let _log = telemetry::start_log(&log)
+    let (_log, _) = telemetry::start_log(&log)
         .map_err(|error| Failure::new("cannot start").caused_by(&error).exit(Exit::Usage))?;
     let options = command.options(environment)?;
     let agent = agent::Agent::bind(options, Arc::new(SystemClock), Arc::new(SystemEntropy));

@@ -1,6 +1,7 @@
 //! `muster serve`: runs one replica until it receives a shutdown signal.
 
 use std::env;
+use std::sync::Arc;
 
 use clap::Args;
 
@@ -16,11 +17,9 @@ pub(crate) struct Serve {
 }
 
 /// Reads the settings, then prints them, checks them or serves.
-#[expect(clippy::disallowed_methods, reason = "reads the settings from the environment")]
 pub(crate) fn run(command: Serve) -> Result<(), Failure> {
     let flags = command.settings;
-    let settings = Settings::merge(&flags, &|name| env::var(name).ok())
-        .warn_of_unknown_variables(env::vars_os().filter_map(|(name, _)| name.into_string().ok()));
+    let settings = read_settings(&flags);
     if flags.print_config {
         output::data(&settings.print())?;
     }
@@ -46,7 +45,8 @@ pub(crate) fn run(command: Serve) -> Result<(), Failure> {
     let internal = |error| Failure::new("cannot start").caused_by(&error).exit(Exit::Internal);
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(internal)?;
-    let result = runtime.block_on(serve::run(config));
+    let reread = Arc::new(move || read_settings(&flags));
+    let result = runtime.block_on(serve::run(config, settings, reread));
     // Does not wait for running tasks: all acknowledged writes are on disk.
     runtime.shutdown_background();
     result.map_err(|error| {
@@ -57,4 +57,10 @@ pub(crate) fn run(command: Serve) -> Result<(), Failure> {
             None => failure,
         }
     })
+}
+
+#[expect(clippy::disallowed_methods, reason = "reads the settings from the environment")]
+fn read_settings(flags: &Flags) -> Settings {
+    Settings::merge(flags, &|name| env::var(name).ok())
+        .warn_of_unknown_variables(env::vars_os().filter_map(|(name, _)| name.into_string().ok()))
 }

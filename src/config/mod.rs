@@ -3,6 +3,7 @@
 //! sources, and [`Config`] is the validated result. Validation reports all problems at once.
 
 mod auth_config;
+mod changes;
 mod check;
 mod definitions;
 mod identity;
@@ -16,6 +17,7 @@ mod settings;
 mod values;
 
 pub use auth_config::{AuthConfig, OidcDocument};
+pub use changes::{ActiveSettings, ChangeEffect, SettingChange};
 pub use definitions::Flags;
 pub use identity::{
     ClientDocument, InvalidConnector, SettingsDocument, document, ignored_keys, read,

@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 
 use expect_test::expect_file;
 
+use super::changes::RELOADABLE;
 use super::definitions::{SETTINGS, ValueKind};
 
 const INTRODUCTION: &str = "\
@@ -41,6 +42,8 @@ const SECTIONS: [(&str, &str); 10] = [
 #[test]
 fn configuration_reference_is_up_to_date() {
     let mut page = INTRODUCTION.to_owned();
+    page.push_str("\nA [reload](operations.md#reload-the-configuration) applies these settings without a restart:\n\n");
+    page.extend(RELOADABLE.map(|name| format!("- `{name}`\n")));
     let mut sections = 0;
     for setting in SETTINGS {
         if let Some((_, heading)) = SECTIONS.iter().find(|(first, _)| *first == setting.name) {

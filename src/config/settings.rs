@@ -6,6 +6,7 @@ use std::fmt;
 use super::definitions::{Flags, SETTINGS, SettingDefinition, ValueKind};
 use super::names;
 use super::secret::Secret;
+use crate::redact;
 
 /// The source of a value, with the path or name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +31,7 @@ impl fmt::Display for SettingSource {
 /// The merged settings as text, before validation.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    values: BTreeMap<&'static str, (Vec<String>, SettingSource)>,
+    pub(super) values: BTreeMap<&'static str, (Vec<String>, SettingSource)>,
     /// Pachyderm's environment variables.
     pub(super) pachyderm: BTreeMap<&'static str, Secret>,
     /// Errors that were found before validation.
@@ -119,20 +120,25 @@ impl Settings {
         self.values.get(name).map_or(SettingSource::Default, |(_, origin)| origin.clone())
     }
 
+    /// The value of a setting in TOML, if it is set. Secrets are masked.
+    pub(super) fn display(&self, key: &SettingDefinition) -> Option<String> {
+        let (values, _) = self.values.get(key.name)?;
+        let shown: Vec<String> = values.iter().map(|value| display_value(key, value)).collect();
+        Some(match key.kind {
+            ValueKind::List => format!("[{}]", shown.join(", ")),
+            ValueKind::Single | ValueKind::Switch => shown.join(", "),
+        })
+    }
+
     /// Every setting as a line of TOML with its source as a comment. Secrets are masked.
     pub fn print(&self) -> String {
         let mut lines = Vec::new();
         for key in SETTINGS {
-            let Some((values, origin)) = self.values.get(key.name) else {
+            let Some(shown) = self.display(key) else {
                 lines.push(format!("# {} is not set", key.name));
                 continue;
             };
-            let shown: Vec<String> = values.iter().map(|value| display_value(key, value)).collect();
-            let shown = match key.kind {
-                ValueKind::List => format!("[{}]", shown.join(", ")),
-                ValueKind::Single | ValueKind::Switch => shown.join(", "),
-            };
-            lines.push(format!("{} = {shown}  # {origin}", key.name));
+            lines.push(format!("{} = {shown}  # {}", key.name, self.origin(key.name)));
         }
         for name in self.pachyderm.keys() {
             lines.push(format!("# {name} is set in the environment"));
@@ -151,7 +157,9 @@ fn display_value(key: &SettingDefinition, value: &str) -> String {
     }
     match key.kind {
         ValueKind::Switch => value.to_owned(),
-        ValueKind::Single | ValueKind::List => toml::Value::String(value.to_owned()).to_string(),
+        ValueKind::Single | ValueKind::List => {
+            toml::Value::String(redact::url(value).into_owned()).to_string()
+        }
     }
 }
 

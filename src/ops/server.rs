@@ -41,6 +41,15 @@ impl Ops {
         }
     }
 
+    /// All metrics in Prometheus' text format. Takes long with thousands of series.
+    pub fn render_metrics(&self) -> String {
+        if let Some((replica, reader)) = self.joined_group.get() {
+            gauges::update_gauges(reader, &self.fleet);
+            gauges::set_problems(&replica.problems());
+        }
+        (self.metrics)()
+    }
+
     fn replica(&self) -> Option<&Replica> {
         self.joined_group.get().map(|(replica, _)| replica)
     }
@@ -173,13 +182,7 @@ fn status_text(replica: &Replica) -> String {
 
 async fn metrics(ops: web::Data<Ops>) -> HttpResponse {
     // On a separate thread: thousands of series take time, and probes must not wait.
-    let text = web::block(move || {
-        if let Some((replica, reader)) = ops.joined_group.get() {
-            gauges::update_gauges(reader, &ops.fleet);
-            gauges::set_problems(&replica.problems());
-        }
-        (ops.metrics)()
-    });
+    let text = web::block(move || ops.render_metrics());
     match text.await {
         Ok(text) => {
             HttpResponse::Ok().content_type("text/plain; version=0.0.4; charset=utf-8").body(text)

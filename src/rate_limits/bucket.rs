@@ -26,6 +26,7 @@ pub struct Rate {
 /// The buckets of one limit. A slot stores the time, in microseconds, at which it is full again.
 #[derive(Debug)]
 pub(crate) struct Buckets {
+    rate: Rate,
     /// Microseconds to refill one unit.
     cost: u64,
     /// Microseconds to refill an empty bucket.
@@ -37,7 +38,11 @@ impl Buckets {
     pub(crate) fn new(rate: Rate) -> Buckets {
         let refill_time = micros(rate.duration).max(u64::from(rate.count));
         let cost = refill_time / u64::from(rate.count.max(1));
-        Buckets { cost, refill_time, full_at: vec![0; HASH_ROWS * SLOTS] }
+        Buckets { rate, cost, refill_time, full_at: vec![0; HASH_ROWS * SLOTS] }
+    }
+
+    pub(crate) fn rate(&self) -> Rate {
+        self.rate
     }
 
     /// Takes one unit. The error is the wait in microseconds until one is available.

@@ -15,6 +15,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use arc_swap::{ArcSwap, Guard};
 use tonic::Status;
 
 pub use bucket::Rate;
@@ -40,9 +41,9 @@ struct Inner {
     started: Instant,
     /// Makes the slots unpredictable for callers.
     seed: (u64, u64),
-    address_rules: AddressRules,
-    /// In the order of [`LIMITS`].
-    buckets: [Option<Mutex<Buckets>>; LIMITS.len()],
+    address_rules: ArcSwap<AddressRules>,
+    /// In the order of [`LIMITS`]; `None` if the limit is disabled.
+    buckets: [Mutex<Option<Buckets>>; LIMITS.len()],
     /// Callers that were authenticated before, by credential and address.
     trusted: Mutex<TrustedCallers>,
 }
@@ -110,20 +111,30 @@ impl SecretAttempt {
 impl RateLimits {
     /// `seed` must be random for each start.
     pub fn new(rules: &RateRules, origins: AddressRules, seed: (u64, u64)) -> RateLimits {
-        let buckets =
-            LIMITS.map(|row| rules.rate(row.limit).map(|rate| Mutex::new(Buckets::new(rate))));
+        let buckets = LIMITS.map(|row| Mutex::new(rules.rate(row.limit).map(Buckets::new)));
         let known = Mutex::new(TrustedCallers::new());
         RateLimits(Arc::new(Inner {
             started: Instant::now(),
             seed,
-            address_rules: origins,
+            address_rules: ArcSwap::from_pointee(origins),
             buckets,
             trusted: known,
         }))
     }
 
-    pub(crate) fn address_rules(&self) -> &AddressRules {
-        &self.0.address_rules
+    /// Replaces the rules. Limits with the same rate as before keep their counters.
+    pub fn reconfigure(&self, rules: &RateRules, address_rules: AddressRules) {
+        for (row, buckets) in LIMITS.iter().zip(&self.0.buckets) {
+            let (rate, mut buckets) = (rules.rate(row.limit), lock(buckets));
+            if buckets.as_ref().map(Buckets::rate) != rate {
+                *buckets = rate.map(Buckets::new);
+            }
+        }
+        self.0.address_rules.store(Arc::new(address_rules));
+    }
+
+    pub(crate) fn address_rules(&self) -> Guard<Arc<AddressRules>> {
+        self.0.address_rules.load()
     }
 
     /// Callers that were authenticated before, by credential and address.
@@ -247,7 +258,7 @@ impl RateLimits {
         connection.map_or_else(String::new, |connection| {
             peer_name(
                 connection,
-                self.0.address_rules.forwarded_address(connection.ip().to_canonical(), forwarded),
+                self.address_rules().forwarded_address(connection.ip().to_canonical(), forwarded),
             )
         })
     }
@@ -261,12 +272,12 @@ impl RateLimits {
     }
 
     fn forwarded_address_key(&self, peer: Option<IpAddr>, forwarded: &[&str]) -> Option<u128> {
-        self.address_key(self.0.address_rules.forwarded_address(peer?.to_canonical(), forwarded))
+        self.address_key(self.address_rules().forwarded_address(peer?.to_canonical(), forwarded))
     }
 
     /// The key by which an address is limited, or `None` if it is exempt.
     pub(crate) fn address_key(&self, from: IpAddr) -> Option<u128> {
-        (!self.0.address_rules.is_unlimited(from)).then(|| client_address::address_key(from))
+        (!self.address_rules().is_unlimited(from)).then(|| client_address::address_key(from))
     }
 
     pub(crate) fn key(&self, about: impl Hash) -> u64 {
@@ -311,9 +322,9 @@ impl RateLimits {
         limit: Limit,
         change: impl FnOnce(&mut Buckets, u64) -> T,
     ) -> Option<T> {
-        let buckets = self.0.buckets.get(limit.index())?.as_ref()?;
+        let buckets = self.0.buckets.get(limit.index())?;
         let now = u64::try_from(self.0.started.elapsed().as_micros()).unwrap_or(u64::MAX);
-        Some(change(&mut lock(buckets), now))
+        Some(change(lock(buckets).as_mut()?, now))
     }
 }
 

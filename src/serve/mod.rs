@@ -2,15 +2,18 @@
 
 mod certificates;
 mod clock_skew;
+mod diagnostics;
 mod error;
 mod expiry;
 mod identity_config;
 mod identity_provider;
 mod join;
 mod membership_log;
+mod reload;
 mod shutdown;
 mod startup;
 mod startup_config;
+mod systemd;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -35,9 +38,9 @@ use crate::api::{
 use crate::audit::{Sink, SinkThread};
 use crate::client_tls::TrustedRoots;
 use crate::clock::{Clock, SystemClock};
-use crate::config::Config;
+use crate::config::{Config, Settings};
 use crate::connection_limits::{self, AddressGroup, Connections, Listeners};
-use crate::entropy::{self, Entropy, SystemEntropy};
+use crate::entropy::{Entropy, SystemEntropy};
 use crate::oidc_client::RelyingParty;
 use crate::ops::{self, Ops};
 use crate::provider::connectors::ConnectorOptions;
@@ -48,7 +51,10 @@ use crate::{telemetry, web};
 use certificates::CertificateReloader;
 pub use error::ServeError;
 use expiry::ExpiryMonitor;
+use reload::LiveSettings;
+pub use reload::SettingsReader;
 pub use startup::{check_files, check_peer_certificate};
+use systemd::{Phase, SystemdNotifier};
 
 /// The loopback listener of this replica's own identity provider, on any free port.
 const LOOPBACK_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
@@ -56,8 +62,13 @@ const LOOPBACK_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALH
 const AUDIT_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs one replica until a shutdown is requested. Once per process, on a multi-threaded runtime.
-pub async fn run(config: Config) -> Result<(), ServeError> {
-    let log = telemetry::start_log(&config.log)?;
+/// `config` is the validated form of `settings`.
+pub async fn run(
+    config: Config,
+    settings: Settings,
+    reread: SettingsReader,
+) -> Result<(), ServeError> {
+    let (log, log_control) = telemetry::start_log(&config.log)?;
     let recorder = telemetry::start_metrics()?;
     tokio::spawn(telemetry::maintain_metrics(recorder.clone(), &log));
     tracing::info!(version = env!("CARGO_PKG_VERSION"), name = config.name, "starting");
@@ -65,16 +76,23 @@ pub async fn run(config: Config) -> Result<(), ServeError> {
         tracing::warn!("{notice}");
     }
     let mut signals = Signals::listen()?;
-    let origins = config.address_rules.clone();
-    let group: AddressGroup = Arc::new(move |address| origins.connection_group(address));
+    let live = Arc::new(LiveSettings::new(&config, settings, log_control));
+    let systemd = SystemdNotifier::start();
+    // From the start on, as SIGHUP would otherwise terminate the process.
+    let hangup = signal(SignalKind::hangup())?;
+    tokio::spawn(reload::reload_on_signal(hangup, Arc::clone(&live), reread, systemd.clone()));
+    let limits = live.limits.clone();
+    let group: AddressGroup =
+        Arc::new(move |address| limits.address_rules().connection_group(address));
     let listeners = Listeners::new(connection_limits::raise_file_limit(), &group);
     let ops = Ops::new(Arc::new(move || recorder.render()), Arc::new(SystemClock));
     tokio::select! {
         () = signals.next() => {
             tracing::info!("shutdown requested before the group started");
+            systemd.enter(Phase::Stopping);
             Ok(())
         }
-        started = start_replica(&config, ops, listeners) => serve(config, started?, signals).await,
+        started = start_replica(&config, ops, listeners, live, systemd.clone()) => serve(config, started?, signals).await,
     }
 }
 
@@ -98,6 +116,9 @@ struct StartedReplica {
     certificates: CertificateReloader,
     expiry: ExpiryMonitor,
     audit_sink: Option<Sink>,
+    diagnostics: api::DiagnosticsSource,
+    live: Arc<LiveSettings>,
+    systemd: SystemdNotifier,
 }
 
 /// Checks the configuration, opens the data folder and starts or joins the group.
@@ -105,6 +126,8 @@ async fn start_replica(
     config: &Config,
     ops: Ops,
     listeners: Listeners,
+    live: Arc<LiveSettings>,
+    systemd: SystemdNotifier,
 ) -> Result<StartedReplica, ServeError> {
     let trust_roots = Arc::new(startup::trust_roots(config)?);
     let api_tls = startup::load_api_tls(config)?;
@@ -133,14 +156,21 @@ async fn start_replica(
     let audit_sink = startup::audit_sink(config)?;
     let ops_server = ops::serve(ops_listener.into_std()?, ops.clone(), listeners.ops.clone())?;
 
+    systemd.enter(Phase::WaitingForPeers);
     let bootstrapped =
         startup::start_or_join_group(config, &mut folder, &peer_listener, peer_tls.clone()).await?;
+    systemd.enter(Phase::Loading);
     let (group, group_end) =
         startup::start_group(config, folder, &bootstrapped, peer_listener, peer_tls).await?;
     let reader = Reader::new(group.clone(), Arc::new(SystemClock), config.max_staleness);
     let code_cipher = ActivationCodeCipher::new(config.data_key.clone());
-    let replica =
-        Replica::new(group.clone(), bootstrapped.identity, code_cipher.clone(), config.drain_delay);
+    let replica = Replica::new(
+        group.clone(),
+        bootstrapped.identity,
+        code_cipher.clone(),
+        live.drain_delay.subscribe(),
+        api_listener.local_addr()?.port(),
+    );
     replica.set_status_response(api::report);
     ops.joined_group(replica.clone(), reader.clone());
     Ok(StartedReplica {
@@ -162,6 +192,9 @@ async fn start_replica(
         certificates,
         expiry,
         audit_sink,
+        diagnostics: diagnostics::source(Arc::clone(&live), ops),
+        live,
+        systemd,
     })
 }
 
@@ -183,6 +216,7 @@ async fn serve(
         .transpose()?;
     let sign_in_parts = SignInParts {
         auth: auth.clone(),
+        auditor: auditor.clone(),
         reader: started.reader.clone(),
         replica: started.replica.clone(),
         relying_party: started.relying_party,
@@ -200,8 +234,9 @@ async fn serve(
     let connectors = startup::connector_options(&config, started.issuer_roots);
     let Listeners { api: connections, login, identity: identity_connections, .. } =
         started.listeners;
-    let options = api_options(&config, started.api_tls, connectors.clone(), connections);
-    let limits = options.limits.clone();
+    let limits = started.live.limits.clone();
+    let options =
+        api_options(&config, started.api_tls, connectors.clone(), connections, limits.clone());
     let login_page = |listener: TcpListener| {
         web::serve(listener.into_std()?, started.web_tls, sign_in.clone(), limits.clone(), login)
     };
@@ -230,6 +265,7 @@ async fn serve(
         notifications: notifications.clone(),
         reader: started.reader.clone(),
         replica: started.replica.clone(),
+        diagnostics: started.diagnostics,
         clock,
         entropy,
     };
@@ -249,7 +285,7 @@ async fn serve(
         reader: started.reader.clone(),
         replica: started.replica.clone(),
         clock: Arc::clone(&api.clock),
-        grace: config.heartbeat_grace,
+        grace: started.live.heartbeat_grace.subscribe(),
     };
     watches.spawn(monitor.run());
     let notifier = Notifier {
@@ -283,6 +319,7 @@ async fn serve(
     };
     let config_task = tokio::spawn(startup_config::apply_startup_config(config.clone(), parts));
 
+    started.systemd.enter(Phase::Serving(started.replica.clone()));
     let mut group_end = started.group_end;
     let exit = tokio::select! {
         () = signals.next() => Ok(()),
@@ -291,6 +328,7 @@ async fn serve(
         name = actors.exited() => Err(ServeError::TaskStopped(name)),
         _ = &mut api_server => Err(ServeError::TaskStopped("the API server")),
     };
+    started.systemd.enter(Phase::Stopping);
     config_task.abort();
     watches.abort_all();
     certificate_task.abort();
@@ -302,7 +340,7 @@ async fn serve(
             api_server,
             stop,
         };
-        shutdown::drain(parts, &config, &mut signals).await;
+        shutdown::drain(parts, &started.live, &mut signals).await;
     }
     provider_server.stop().await;
     if let Some(pages) = pages {
@@ -402,14 +440,11 @@ fn api_options(
     tls: Option<api::ApiTls>,
     connectors: ConnectorOptions,
     connections: Connections,
+    limits: RateLimits,
 ) -> ApiOptions {
     ApiOptions {
         concurrency: ConcurrencyLimits::default(),
-        limits: RateLimits::new(
-            &config.rate_rules,
-            config.address_rules.clone(),
-            (entropy::seed(&SystemEntropy), entropy::seed(&SystemEntropy)),
-        ),
+        limits,
         request_timeout: config.request_timeout,
         connections,
         connection_age: config.connection_age,
@@ -433,9 +468,6 @@ fn api_options(
 struct Signals {
     terminate: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,
-    /// Registered at the start, as SIGHUP would otherwise terminate the process. [`CertificateReloader`]
-    /// handles it later.
-    _hangup: tokio::signal::unix::Signal,
 }
 
 impl Signals {
@@ -443,7 +475,6 @@ impl Signals {
         Ok(Signals {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
-            _hangup: signal(SignalKind::hangup())?,
         })
     }
 

@@ -8,8 +8,8 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::Signals;
+use super::reload::LiveSettings;
 use crate::actors::{Auditor, Machine, Replica};
-use crate::config::Config;
 use crate::entropy::{self, SystemEntropy};
 
 /// The timeout for stopping the group, including a leadership transfer.
@@ -27,25 +27,26 @@ pub(super) struct DrainParts {
 }
 
 /// Shuts down gracefully; a second signal aborts this.
-pub(super) async fn drain(parts: DrainParts, config: &Config, signals: &mut Signals) {
+pub(super) async fn drain(parts: DrainParts, settings: &LiveSettings, signals: &mut Signals) {
     tracing::info!("shutdown requested, draining connections");
     tokio::select! {
-        () = drain_in_order(parts, config) => tracing::info!("connections drained"),
+        () = drain_in_order(parts, settings) => tracing::info!("connections drained"),
         () = signals.next() => tracing::warn!("second signal received, exiting immediately"),
     }
 }
 
-async fn drain_in_order(parts: DrainParts, config: &Config) {
+async fn drain_in_order(parts: DrainParts, settings: &LiveSettings) {
+    let (delay, drain_timeout) = (*settings.drain_delay.borrow(), *settings.drain_timeout.borrow());
     parts.replica.set_draining();
     // Before the delay, so that new requests are forwarded to a leader that keeps running.
     parts.replica.step_down().await;
     // Gives load balancers time to notice that this replica is not ready. A single replica has no
     // alternative.
     if parts.replica.info().members.len() > 1 {
-        tokio::time::sleep(config.drain_delay).await;
+        tokio::time::sleep(delay).await;
     }
     parts.stop.cancel();
-    match timeout(config.drain_timeout, parts.api_server).await {
+    match timeout(drain_timeout, parts.api_server).await {
         Ok(Ok(())) => (),
         Ok(Err(error)) => tracing::warn!(%error, "the API server failed during shutdown"),
         Err(_) => tracing::warn!("drain timeout exceeded, aborting requests in progress"),

@@ -9,6 +9,9 @@ use std::time::Duration;
 
 use tracing_subscriber::fmt::MakeWriter;
 
+use super::recent_lines::RecentLines;
+use crate::escape::escape;
+
 /// Lines in the queue, and at most as many being written: a few MiB.
 const LINES_MAX: usize = 8192;
 
@@ -30,6 +33,8 @@ struct LogQueueState {
     waiting: VecDeque<Vec<u8>>,
     is_writing: bool,
     dropped: u64,
+    /// Includes dropped lines.
+    recent: RecentLines,
 }
 
 impl LogQueue {
@@ -54,6 +59,7 @@ impl LogQueue {
 
     fn push(&self, line: &[u8]) {
         let mut state = self.lock();
+        state.recent.push(line);
         if state.waiting.len() < LINES_MAX {
             state.waiting.push_back(line.to_owned());
             drop(state);
@@ -78,6 +84,12 @@ impl LogQueue {
     /// The number of lines dropped because the queue was full.
     pub(super) fn dropped(&self) -> u64 {
         self.lock().dropped
+    }
+
+    /// The last lines, escaped like those that are written.
+    pub(super) fn recent(&self) -> String {
+        let bytes = self.lock().recent.concat();
+        escape(&String::from_utf8_lossy(&bytes)).into_owned()
     }
 
     /// Waits until all lines are written, at most for `timeout`.

@@ -1,14 +1,17 @@
 //! Logging to stderr, and the recorder for `/metrics`.
 
 mod log_writer;
+mod recent_lines;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::panic::PanicHookInfo;
 use std::time::Duration;
 
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
-use tracing_subscriber::EnvFilter;
 use tracing_subscriber::filter::LevelFilter;
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
 use crate::escape::EscapingWriter;
 pub use log_writer::LogGuard;
@@ -46,6 +49,9 @@ impl LogOptions {
     }
 }
 
+/// The target of log messages about a reload of the configuration, which appear at every level.
+pub const RELOAD_TARGET: &str = "reload";
+
 /// Histogram buckets for durations, in seconds.
 const DURATION_BUCKETS: [f64; 14] =
     [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
@@ -65,23 +71,49 @@ pub enum TelemetryError {
     Metrics(String),
 }
 
-/// Sends log events and panics to stderr until the result is dropped. Once per process.
-pub fn start_log(options: &LogOptions) -> Result<LogGuard, TelemetryError> {
+/// Changes the level of the log, and reads its last lines. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct LogControl {
+    filter: reload::Handle<EnvFilter, Registry>,
+    lines: LogQueue,
+}
+
+impl LogControl {
+    /// `level` as in [`LogOptions`].
+    pub fn set_level(&self, level: &str) -> Result<(), TelemetryError> {
+        self.filter.reload(filter(level)?).map_err(log_error)
+    }
+
+    /// The last lines, the oldest first.
+    pub fn recent_lines(&self) -> String {
+        self.lines.recent()
+    }
+}
+
+/// Sends log events and panics to stderr until the guard is dropped. Once per process.
+pub fn start_log(options: &LogOptions) -> Result<(LogGuard, LogControl), TelemetryError> {
+    let (filter, handle) = reload::Layer::new(filter(&options.level)?);
+    let lines = LogQueue::start(EscapingWriter(std::io::stderr())).map_err(log_error)?;
+    let log = tracing_subscriber::registry().with(filter);
+    let layer = fmt::layer().with_writer(lines.clone());
+    let started = match options.format {
+        LogFormat::Text => log.with(layer.with_ansi(false)).try_init(),
+        LogFormat::Json => log.with(layer.json().flatten_event(true)).try_init(),
+    };
+    started.map_err(log_error)?;
+    std::panic::set_hook(Box::new(log_panic));
+    Ok((LogGuard(lines.clone()), LogControl { filter: handle, lines }))
+}
+
+fn filter(level: &str) -> Result<EnvFilter, TelemetryError> {
     // The HTTP server logs the start of each of its threads. Without free file descriptors it logs
     // an error twice a second; the API's listener logs the same once a minute.
-    let level = format!("actix_server=warn,actix_server::accept=off,{}", options.level);
-    let filter =
-        EnvFilter::try_new(level).map_err(|error| TelemetryError::Log(error.to_string()))?;
-    let lines = LogQueue::start(EscapingWriter(std::io::stderr()))
-        .map_err(|error| TelemetryError::Log(error.to_string()))?;
-    let log = tracing_subscriber::fmt().with_env_filter(filter).with_writer(lines.clone());
-    let started = match options.format {
-        LogFormat::Text => log.with_ansi(false).try_init(),
-        LogFormat::Json => log.json().flatten_event(true).try_init(),
-    };
-    started.map_err(|error| TelemetryError::Log(error.to_string()))?;
-    std::panic::set_hook(Box::new(log_panic));
-    Ok(LogGuard(lines))
+    let fixed = format!("actix_server=warn,actix_server::accept=off,{RELOAD_TARGET}=info");
+    EnvFilter::try_new(format!("{fixed},{level}")).map_err(log_error)
+}
+
+fn log_error(error: impl std::fmt::Display) -> TelemetryError {
+    TelemetryError::Log(error.to_string())
 }
 
 /// The default hook writes to stderr directly, which blocks while it is not read.
@@ -161,6 +193,7 @@ fn start_counters() {
         counter!("muster_audit_dropped_total", "sink" => sink).increment(0);
     }
     counter!("muster_raft_leader_changes_total").increment(0);
+    counter!("muster_config_reloads_total", "result" => "failed").increment(0);
 }
 
 /// Sets the descriptions of this crate's metrics.
@@ -175,6 +208,8 @@ fn describe() {
 fn describe_group() {
     use metrics::{describe_counter, describe_gauge};
     describe_gauge!("muster_build_info", "Always 1; the label has the version");
+    describe_counter!("muster_config_reloads_total", "Reloads of the configuration, by result");
+    describe_gauge!("muster_config_restart_needed", "Changed settings that need a restart");
     describe_gauge!("muster_replica_problem", "1 for each problem that this replica has");
     describe_gauge!("muster_state_objects", "Objects in the replicated state, by kind");
     describe_gauge!("muster_raft_is_leader", "Whether this replica is the leader (1 or 0)");

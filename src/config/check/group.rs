@@ -40,7 +40,7 @@ impl Check<'_> {
         let token = self.secret("join-token", "join-token-file");
         let is_given =
             ["join-token", "join-token-file"].iter().any(|name| self.text(name).is_some());
-        if !is_given {
+        if !is_given && !self.has_started {
             self.problem(
                 "join-token-file",
                 "is required with --join: `muster replica token` creates a token",

@@ -26,6 +26,7 @@ use super::settings::{FILE, SettingSource, Settings};
 use super::{ConfigError, values};
 use crate::address::Address;
 use crate::api::CompatVersion;
+use crate::redact;
 
 /// The default port for login callbacks, as in Pachyderm's Helm chart.
 const LOGIN_PORT: u16 = 31657;
@@ -311,7 +312,8 @@ impl Check<'_> {
         }
         // An unreadable file is already reported.
         let is_given = self.text("bootstrap-token-file").is_some();
-        if config.initial_cluster.len() > 1 && config.bootstrap_token.is_none() && !is_given {
+        let is_needed = config.initial_cluster.len() > 1 && !self.has_started;
+        if is_needed && config.bootstrap_token.is_none() && !is_given {
             self.problem(
                 "bootstrap-token-file",
                 "is required with --initial-cluster: all replicas in the list need the same secret",
@@ -389,6 +391,7 @@ impl Check<'_> {
             // Already reported, and the value may be a secret.
             return;
         }
+        let value = redact::url(value);
         self.problems.push(format!("{name} = {value:?} ({origin}) {what}"));
     }
 }

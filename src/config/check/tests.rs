@@ -130,6 +130,23 @@ fn problems_of_first_start_settings_are_warnings_later() {
 }
 
 #[test]
+fn tokens_are_not_missed_after_the_first_start() {
+    let data = tempfile::tempdir().unwrap();
+    let folder = data.path().display().to_string();
+    let common = [("data", folder.as_str()), ("name", "a"), ("insecure", "true")];
+    let founder = [&common[..], &[("initial-cluster", "a=h:1"), ("initial-cluster", "b=h:2")]];
+    let joiner = [&common[..], &[("join", "grpc://h:1"), ("peer-address", "h:2")]];
+    let all = [founder.concat(), joiner.concat()];
+    for settings in &all {
+        assert!(check(settings).unwrap_err().to_string().contains("token-file is required"));
+    }
+    std::fs::write(data.path().join("identity"), "").unwrap();
+    for settings in &all {
+        assert_eq!(check(settings).unwrap().warnings, Vec::<String>::new());
+    }
+}
+
+#[test]
 fn flags_override_variables_file_and_defaults() {
     let file = file("tick = \"1s\"\nname = \"file\"\nlog-level = \"warn\"\nsnapshot-entries = 5\n");
     let path = file.path().display().to_string();
