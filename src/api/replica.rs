@@ -7,12 +7,14 @@ use muster_cluster::snapshot::SnapshotMeta;
 use muster_cluster::types::ReplicaId;
 use muster_proto::muster::v1::replica_server;
 use muster_proto::muster::v1::{
-    Disk, Expiry, GroupStatus, GroupStatusRequest, MemberStatus, ReencryptedSecrets, ReplicaStatus,
-    Report, Role, SaveSnapshotRequest, SaveSnapshotResponse, SecretLeft, SnapshotChunk,
-    StatusRequest, TransferLeaderRequest, TransferLeaderResponse,
+    DiagnosticsRequest, DiagnosticsResponse, Disk, Expiry, GroupStatus, GroupStatusRequest,
+    MemberStatus, ReencryptedSecrets, ReplicaStatus, Report, Role, SaveSnapshotRequest,
+    SaveSnapshotResponse, SecretLeft, SnapshotChunk, StatusRequest, TransferLeaderRequest,
+    TransferLeaderResponse,
 };
 use prost::Message as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::fs::File;
 use tokio::io::AsyncReadExt as _;
@@ -38,8 +40,12 @@ const REPORT_BYTES_MAX: usize = 12 * 1024;
 /// The timeout for a status request to the peers.
 const PEER_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Collects the diagnostic data of this replica; may block.
+pub type DiagnosticsSource = Arc<dyn Fn(DiagnosticsRequest) -> DiagnosticsResponse + Send + Sync>;
+
 #[derive(Clone)]
 pub(super) struct ReplicaService {
+    pub(super) diagnostics: DiagnosticsSource,
     pub(super) replica: Replica,
     pub(super) admission: RequestAdmission,
     pub(super) reencryption: Reencryption,
@@ -225,6 +231,7 @@ fn replica_status(info: ReplicaInfo) -> ReplicaStatus {
         disk: disk(info.disk).into(),
         license_closed: info.license_undecryptable,
         data_key: info.data_key,
+        api_port: info.api_port.into(),
         unready: info.problems.iter().any(|problem| problem.is_unready()),
         problems: info.problems.iter().map(ToString::to_string).collect(),
         feature_level: info.feature_level,
@@ -256,6 +263,18 @@ impl replica_server::Replica for ReplicaService {
         let (_permit, call) = self.admission.admit(&request)?;
         self.authorize_read(&call)?;
         Ok(Response::new(self.group_status().await))
+    }
+
+    async fn diagnostics(
+        &self,
+        request: Request<DiagnosticsRequest>,
+    ) -> Result<Response<DiagnosticsResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        call.origin.set_action(format!("diagnostics of {}", self.replica.info().name));
+        self.authorize_read(&call)?;
+        let (collect, request) = (Arc::clone(&self.diagnostics), request.into_inner());
+        let collected = tokio::task::spawn_blocking(move || collect(request)).await;
+        collected.map(Response::new).map_err(|_| Status::internal("cannot collect the diagnostics"))
     }
 
     async fn transfer_leader(

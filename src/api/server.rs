@@ -36,7 +36,7 @@ use super::notification::NotificationService;
 use super::own_addresses::OwnAddresses;
 use super::provider::ProviderService;
 use super::rate_limit_layer::RateLimitLayer;
-use super::replica::ReplicaService;
+use super::replica::{DiagnosticsSource, ReplicaService};
 use super::request_metrics::MetricsLayer;
 use super::restore::RestoreService;
 use super::size::SizeLimits;
@@ -82,6 +82,7 @@ pub struct ApiHandles {
     pub notifications: NotificationSender,
     pub reader: Reader,
     pub replica: Replica,
+    pub diagnostics: DiagnosticsSource,
     pub clock: Arc<dyn Clock>,
     /// Generates tokens and secrets.
     pub entropy: Arc<dyn Entropy>,
@@ -203,6 +204,7 @@ fn routes(api: &ApiHandles, options: &ApiOptions) -> Routes {
         version: options.version.clone(),
     };
     let replica = ReplicaService {
+        diagnostics: Arc::clone(&api.diagnostics),
         replica: api.replica.clone(),
         admission: operators.clone(),
         reencryption: reencryption(api, options),

@@ -11,6 +11,8 @@ pub(crate) struct Environment {
     /// `PACH_CONFIG`: the config file.
     pub(crate) pach_config: Option<PathBuf>,
     pub(crate) home: Option<PathBuf>,
+    /// `XDG_CACHE_HOME`: replaces `.cache` in the home folder.
+    pub(crate) cache_home: Option<PathBuf>,
     /// `KUBECONFIG`: the config files of `kubectl`.
     pub(crate) kubeconfig: Option<OsString>,
     /// `PACH_CONTEXT`: overrides the active context.
@@ -43,6 +45,9 @@ impl Environment {
         Environment {
             pach_config: env::var_os("PACH_CONFIG").map(PathBuf::from),
             home: env::var_os("HOME").filter(|home| !home.is_empty()).map(PathBuf::from),
+            cache_home: env::var_os("XDG_CACHE_HOME")
+                .map(PathBuf::from)
+                .filter(|it| it.is_absolute()),
             kubeconfig: env::var_os("KUBECONFIG").filter(|list| !list.is_empty()),
             pach_context: text("PACH_CONTEXT"),
             pach_enterprise_context: text("PACH_ENTERPRISE_CONTEXT"),

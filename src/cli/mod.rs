@@ -8,13 +8,16 @@ mod bool_flags;
 mod completion;
 mod confirm;
 mod data_key;
+mod debug;
 mod demo;
 mod environment;
 mod fleet;
 mod go_format;
 mod idp;
 mod license_authority;
+mod man;
 mod notification;
+mod other_replicas;
 pub mod output;
 mod pachctl;
 mod past_time;
@@ -54,21 +57,26 @@ struct Cli {
     command: Command,
 }
 
+/// Keeps the global flags apart from those of a command, such as the settings of `serve`.
+const CLIENT_OPTIONS: &str = "Options of client commands";
+
 /// Flags that every command accepts. `--verbose`, `--no-color` and `--rpc-timeout` are pachctl's.
 #[derive(Debug, Args)]
 struct GlobalArgs {
     /// Print more details to standard error.
-    #[arg(short, long, global = true)]
+    #[arg(short, long, global = true, help_heading = CLIENT_OPTIONS)]
     verbose: bool,
     /// Accepted for compatibility: Muster prints no colours.
     #[arg(long, global = true, hide = true)]
     no_color: bool,
     /// Time limit for connecting and all requests together, such as `10s` (0: no limit).
     #[arg(long, global = true, value_name = "DURATION", value_parser = go_duration::parse)]
+    #[arg(help_heading = CLIENT_OPTIONS)]
     rpc_timeout: Option<Duration>,
     /// Allow stale reads of the license and the fleet from a replica whose state is at most this
     /// old, such as `10s`. They need no quorum, and the age of the response is printed.
     #[arg(long, global = true, value_name = "DURATION", value_parser = go_duration::parse)]
+    #[arg(help_heading = CLIENT_OPTIONS)]
     staleness: Option<Duration>,
 }
 
@@ -112,7 +120,10 @@ enum Command {
     Audit(audit::Audit),
     #[command(subcommand)]
     Bench(bench::Bench),
+    #[command(subcommand)]
+    Debug(debug::DebugCommand),
     Completion(completion::Completion),
+    Man(man::Man),
 }
 
 pub fn main() -> ExitCode {
@@ -159,7 +170,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Recover(command) => recover::run(command),
         Command::Audit(command) => block_on(audit::run(command, &invocation)),
         Command::Bench(command) => bench::run(&command),
+        Command::Debug(command) => block_on(debug::run(command, &invocation)),
         Command::Completion(command) => completion::run(&command),
+        Command::Man(command) => man::run(&command),
     }
 }
 

@@ -137,6 +137,12 @@ impl Failure {
         self.message.trim()
     }
 
+    /// What failed and why, in one line.
+    pub fn summary(&self) -> String {
+        let causes = self.causes.iter().map(|cause| cause.trim());
+        std::iter::once(self.text()).chain(causes).collect::<Vec<_>>().join(": ")
+    }
+
     /// The text for standard error. In pachctl's format the hint is printed only to a terminal,
     /// because scripts match the text.
     fn render(&self, to_terminal: bool) -> String {

@@ -5,10 +5,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use futures::FutureExt as _;
+use futures::future::LocalBoxFuture;
 use muster_text::file_name;
 use tonic::{Code, Status};
 
 use super::go_format;
+use super::other_replicas;
 use super::output::Failure;
 use super::pachctl::connect::{Invocation, Server, with_timeout};
 use super::pachctl::context::Context;
@@ -47,7 +50,7 @@ pub(super) enum Format {
     Json,
 }
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Remote {
     pub(super) async fn connect(&self, invocation: &Invocation) -> Result<Server, Failure> {
@@ -59,8 +62,22 @@ impl Connection {
     /// Connects to all addresses in parallel and returns the first replica that responds.
     pub(super) async fn connect(&self, invocation: &Invocation) -> Result<Server, Failure> {
         if self.address.is_empty() {
-            return Server::open_enterprise_context(invocation, CONNECT_TIMEOUT).await;
+            return match Server::open_enterprise_context(invocation, CONNECT_TIMEOUT).await {
+                Err(failure) if failure.is_no_response() => {
+                    other_replicas::connect_to_cached(invocation).await.ok_or(failure)
+                }
+                result => result,
+            };
         }
+        let (server, _others) = futures::future::select_ok(self.dials(invocation)?).await?;
+        Ok(server)
+    }
+
+    /// An attempt to connect for each address of `--address`.
+    pub(super) fn dials<'a>(
+        &self,
+        invocation: &'a Invocation,
+    ) -> Result<Vec<LocalBoxFuture<'a, Result<Server, Failure>>>, Failure> {
         let roots = self.roots()?;
         let session_token = self.token()?;
         let mut dials = Vec::new();
@@ -70,10 +87,9 @@ impl Connection {
             })?;
             let target = Target { address, roots: roots.clone() };
             let context = Context { session_token: session_token.clone(), ..Context::default() };
-            dials.push(Box::pin(connect_and_check(invocation, target, context)));
+            dials.push(connect_and_check(invocation, target, context).boxed_local());
         }
-        let (server, _others) = futures::future::select_ok(dials).await?;
-        Ok(server)
+        Ok(dials)
     }
 
     fn roots(&self) -> Result<TrustedCertificates, Failure> {

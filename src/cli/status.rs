@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use tonic::Status;
 
 use super::fleet::cluster::{STATES, cluster_json, state_name};
+use super::other_replicas;
 use super::output::{self, Exit, Failure};
 use super::pachctl::connect::{Invocation, Server, with_timeout};
 use super::relative_time::milliseconds_between;
@@ -23,7 +24,7 @@ use crate::clock::{self, Clock as _, SystemClock};
 /// For the summary of the fleet, so that the command responds within a few seconds.
 const FLEET_TIMEOUT: Duration = Duration::from_secs(3);
 /// Without a quorum, the fleet of an older state is shown with its age. Replicas have a lower limit.
-const STALENESS_MAX: Duration = Duration::from_hours(1);
+pub(super) const STALENESS_MAX: Duration = Duration::from_hours(1);
 /// IDs of clusters in a problem.
 const SHOWN_MAX: usize = 3;
 
@@ -40,6 +41,7 @@ impl ShowStatus {
         let server = self.remote.connect(invocation).await;
         let mut server = server.map_err(|failure| failure.exit_if_unreached(Exit::Down))?;
         let group = fetch_group(&server).await?;
+        other_replicas::remember(invocation, &server, &group).await;
         let health = evaluate(&group);
         if health.level == Health::Down {
             server.allow_staleness(STALENESS_MAX);
@@ -66,7 +68,7 @@ impl ShowStatus {
     }
 }
 
-async fn fetch_fleet(server: &Server) -> Result<SummaryResponse, Status> {
+pub(super) async fn fetch_fleet(server: &Server) -> Result<SummaryResponse, Status> {
     let mut client = server.fleet();
     server.call(with_timeout(FLEET_TIMEOUT, client.summary(SummaryRequest {}))).await
 }
@@ -79,7 +81,7 @@ async fn fetch_license_seconds_left(server: &Server) -> Option<i64> {
     Some(expires.seconds.saturating_sub(clock::to_message(SystemClock.now()).seconds))
 }
 
-fn format_status(
+pub(super) fn format_status(
     group: &GroupStatus,
     health: &HealthReport,
     license_seconds_left: Option<i64>,
@@ -198,7 +200,7 @@ fn clusters_problem(fleet: &SummaryResponse, state: ClusterState) -> Option<Prob
     })
 }
 
-fn status_json(
+pub(super) fn status_json(
     group: &GroupStatus,
     health: &HealthReport,
     license_seconds_left: Option<i64>,

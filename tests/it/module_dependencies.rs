@@ -78,14 +78,14 @@ fn modules_depend_only_on_the_listed_modules() {
         audit: actors clock state
         cli: activation address agent audit clock config connection_limits
             dial disaster_recovery entropy escape go_duration parse_error protobuf_struct
-            serve server_certificate state telemetry
+            redact serve server_certificate state telemetry
         client_tls: server_certificate
         clock:
-        config: address api data_key go_duration parse_error rate_limits state
-            telemetry
+        config: address api data_key go_duration parse_error rate_limits redact
+            state telemetry
         connection_limits:
         data_key:
-        dial: address server_certificate
+        dial: address outbound server_certificate
         disaster_recovery: actors clock entropy state
         entropy:
         escape:
@@ -101,10 +101,11 @@ fn modules_depend_only_on_the_listed_modules() {
         provider: actors client_tls clock data_key entropy go_duration oidc_client
             outbound protobuf_struct state
         rate_limits: state
+        redact:
         reencryption: actors data_key provider sign_in state
         serve: activation actors api audit client_tls clock config
             connection_limits data_key dial entropy oidc_client ops provider
-            rate_limits sign_in state telemetry web
+            rate_limits redact sign_in state telemetry web
         server_certificate:
         sign_in: actors clock data_key entropy oidc_client state
         state: escape

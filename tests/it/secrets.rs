@@ -35,7 +35,7 @@ use crate::support::http;
 use crate::support::mock_oidc_provider::MockOidcProvider;
 use crate::support::replicas::{Replicas, Setup};
 use crate::support::webhook_server::WebhookServer;
-use crate::support::{ports, wait};
+use crate::support::{bundle, ports, wait};
 
 /// The address of a cluster, which is not secret.
 const ADDRESS: &str = "grpc://planted-address-that-is-no-secret.example:30650";
@@ -366,6 +366,16 @@ fn read_outputs(replicas: &Replicas, at: usize) -> Vec<(String, Vec<u8>)> {
     read
 }
 
+/// The files of `muster debug collect` about the group and one replica.
+fn read_debug_archive(replicas: &Replicas, at: usize) -> Vec<(String, Vec<u8>)> {
+    let cli = root_cli(replicas, at);
+    cli.ok(&["debug", "collect", "--interval=0s", "-o", "archive"]);
+    let (mut files, own) = (bundle::read(&cli.home().join("archive")), format!("replicas/r{at}/"));
+    assert!(files.contains_key(&format!("{own}log.txt")), "{}", files["contents.txt"]);
+    files.retain(|path, _| !path.starts_with("replicas/") || path.starts_with(&own));
+    files.into_iter().map(|(path, text)| (format!("archived {path}"), text.into_bytes())).collect()
+}
+
 #[tokio::test]
 async fn d03_d06_planted_secrets_are_not_written() {
     let folder = tempfile::tempdir().unwrap();
@@ -412,6 +422,7 @@ async fn d03_d06_planted_secrets_are_not_written() {
     replicas.wait_replica_ready(old);
 
     let mut written: Vec<_> = (0..3).flat_map(|at| read_outputs(&replicas, at)).collect();
+    written.extend(read_debug_archive(&replicas, next));
     for at in 0..3 {
         replicas.terminate(at);
     }

@@ -40,7 +40,7 @@ use crate::address::Address;
 use crate::cli::environment::Environment;
 use crate::cli::go_format;
 use crate::cli::output::{self, Failure};
-use crate::dial::{self, DIAL_TIMEOUT, DialError, MESSAGE_BYTES_MAX};
+use crate::dial::{self, DIAL_TIMEOUT, DialError, MESSAGE_BYTES_MAX, TrustedCertificates};
 
 /// Settings that apply to the whole command.
 #[derive(Debug)]
@@ -56,6 +56,7 @@ pub(crate) struct Invocation {
 #[derive(Debug)]
 pub(crate) struct Server {
     pub(crate) address: Address,
+    pub(crate) roots: TrustedCertificates,
     pub(crate) context: NamedContext,
     pub(crate) info: ClusterInfo,
     channel: Channel,
@@ -149,7 +150,8 @@ impl Server {
             let failure = connect_failure(&error);
             match error {
                 DialError::TimedOut { .. } => failure.hint(format!(
-                    "the context {} has one replica's address only: use --address A,B,C",
+                    "the context {} has one replica's address only, and the others may be running: \
+                     use --address A,B,C",
                     context.name
                 )),
                 DialError::InvalidOptions { .. } | DialError::Untrusted { .. } => failure,
@@ -195,6 +197,7 @@ impl Server {
         };
         Ok(Server {
             address: target.address,
+            roots: target.roots,
             context,
             info: ClusterInfo::default(),
             channel,
