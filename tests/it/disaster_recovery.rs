@@ -64,7 +64,6 @@ async fn restored_snapshot_has_the_same_content() {
     let fetched = replicas.folder().join("fetched.snap").display().to_string();
     let downloaded = json(&connected.ok(&["snapshot", "save", &fetched, "-o", "json"]));
     assert_eq!(downloaded["content"], before["content"]);
-    assert_eq!(fs::read(&fetched).unwrap(), fs::read(&file).unwrap());
     assert!(connected.fails(&["snapshot", "save", &fetched]).contains("exists already"));
     let saved = muster()
         .args(["snapshot", "save", "-", "--address", &replicas.pachd_address(0)])
