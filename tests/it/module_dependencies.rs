@@ -79,14 +79,14 @@ fn modules_depend_only_on_the_listed_modules() {
         backup: actors client_tls clock disaster_recovery
         cli: activation address agent audit backup clock config
             connection_limits data_key dial disaster_recovery entropy escape go_duration
-            migration parse_error protobuf_struct serve server_certificate state telemetry
+            migration parse_error protobuf_struct redact serve server_certificate state telemetry
         client_tls: server_certificate
         clock:
-        config: address api backup data_key go_duration parse_error rate_limits
+        config: address api backup data_key go_duration parse_error rate_limits redact
             state telemetry
         connection_limits:
         data_key:
-        dial: address server_certificate
+        dial: address outbound server_certificate
         disaster_recovery: actors clock entropy state
         entropy:
         escape:
@@ -104,10 +104,11 @@ fn modules_depend_only_on_the_listed_modules() {
         provider: actors client_tls clock data_key entropy go_duration oidc_client
             outbound protobuf_struct state
         rate_limits: state
+        redact:
         reencryption: actors data_key provider sign_in state
         serve: activation actors api audit backup client_tls clock
             config connection_limits data_key dial entropy oidc_client ops
-            provider rate_limits sign_in state telemetry web
+            provider rate_limits redact sign_in state telemetry web
         server_certificate:
         sign_in: actors clock data_key entropy oidc_client state
         state: escape
