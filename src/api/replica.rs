@@ -7,9 +7,10 @@ use muster_cluster::snapshot::SnapshotMeta;
 use muster_cluster::types::ReplicaId;
 use muster_proto::muster::v1::replica_server;
 use muster_proto::muster::v1::{
-    DiagnosticsRequest, DiagnosticsResponse, Disk, Expiry, GroupStatus, GroupStatusRequest, LeaderPreference, MemberStatus, RaftTimeouts,
-    ReencryptedSecrets, ReplicaStatus, Report, Role, SaveSnapshotRequest, SaveSnapshotResponse,
-    SecretLeft, SnapshotChunk, StatusRequest, TransferLeaderRequest, TransferLeaderResponse,
+    DiagnosticsRequest, DiagnosticsResponse, Disk, Expiry, GroupStatus, GroupStatusRequest,
+    LeaderPreference, MemberStatus, RaftTimeouts, ReencryptedSecrets, ReplicaStatus, Report, Role,
+    SaveSnapshotRequest, SaveSnapshotResponse, SecretLeft, SnapshotChunk, StatusRequest,
+    TransferLeaderRequest, TransferLeaderResponse,
 };
 use prost::Message as _;
 use std::path::PathBuf;
