@@ -75,7 +75,7 @@ impl Connection {
         ca_cert: Option<PathBuf>,
         token_file: Option<PathBuf>,
     ) -> Connection {
-        Connection { address: vec![address], ca_cert, token_file }
+        Connection { address: vec![address], ca_cert, server_cert: None, token_file }
     }
 
     /// Connects to all addresses in parallel and returns the first replica that responds.

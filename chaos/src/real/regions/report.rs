@@ -64,6 +64,7 @@ fn row(layout: &Layout, system: &SystemResult) -> String {
 }
 
 fn write_traffic(page: &mut String, traffic: &Traffic) -> std::fmt::Result {
+    writeln!(page, "One disk write takes {:.1?}.", traffic.disk_write)?;
     let heartbeats = traffic.heartbeats_per_second.max(1);
     writeln!(
         page,

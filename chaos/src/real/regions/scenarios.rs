@@ -1,6 +1,9 @@
 //! The failures of regions. Each starts with all replicas running and the leader in region a.
 
 use std::collections::BTreeSet;
+use std::fs::File;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 use std::time::Duration;
 
 use clap::ValueEnum;
@@ -45,6 +48,8 @@ pub(super) struct Traffic {
     pub(super) idle: Vec<u64>,
     pub(super) with_heartbeats: Vec<u64>,
     pub(super) heartbeats_per_second: u64,
+    /// The median time of a synced write on a replica's disk, which each latency includes.
+    pub(super) disk_write: Duration,
 }
 
 impl ScenarioResult {
@@ -150,5 +155,24 @@ async fn measure_traffic(groups: &Groups) -> Traffic {
     let stopped = workload.stop().await;
     let results = workload.results(stopped, &BTreeSet::new());
     let heartbeats = results.iter().map(|region| region.heartbeats as u64).sum::<u64>();
-    Traffic { idle, with_heartbeats, heartbeats_per_second: heartbeats / IDLE.as_secs() }
+    let disk_write = measure_disk(&groups.replicas.environment.disk(0)).unwrap_or_default();
+    Traffic {
+        idle,
+        with_heartbeats,
+        heartbeats_per_second: heartbeats / IDLE.as_secs(),
+        disk_write,
+    }
+}
+
+fn measure_disk(folder: &Path) -> std::io::Result<Duration> {
+    let file = File::create(folder.join("sync-test"))?;
+    let mut times = Vec::new();
+    for number in 0..21 {
+        let started = Instant::now();
+        file.write_all_at(&[number; 512], 0)?;
+        file.sync_data()?;
+        times.push(started.elapsed());
+    }
+    times.sort_unstable();
+    Ok(times.get(times.len() / 2).copied().unwrap_or_default())
 }
