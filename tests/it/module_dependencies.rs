@@ -79,11 +79,12 @@ fn modules_depend_only_on_the_listed_modules() {
         backup: actors client_tls clock disaster_recovery
         cli: activation address agent audit backup clock config
             connection_limits data_key dial disaster_recovery entropy escape go_duration
-            migration parse_error protobuf_struct redact serve server_certificate state telemetry
+            migration parse_error protobuf_struct redact serve server_certificate state
+            telemetry
         client_tls: server_certificate
         clock:
-        config: address api backup data_key go_duration parse_error rate_limits redact
-            state telemetry
+        config: address api backup data_key go_duration parse_error rate_limits
+            redact state telemetry
         connection_limits:
         data_key:
         dial: address outbound server_certificate

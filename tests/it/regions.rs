@@ -5,14 +5,14 @@ use muster_proto::muster::v1::DescribeRequest;
 use muster_proto::muster::v1::fleet_client::FleetClient;
 use tonic::{Code, Request};
 
-use crate::support::auth::{ROOT_TOKEN, activate_auth, activate_enterprise, with_token};
+use crate::support::auth::{ROOT_TOKEN, activate_auth, with_token};
 use crate::support::authority::code;
 use crate::support::cli::Cli;
 use crate::support::operator::{Operator, join_command};
 use crate::support::replicas::{Replicas, Setup, muster};
 use crate::support::wait;
 
-const FLAGS: [&str; 3] = ["--promote-after=1s", "--replace-after=2s", "--heartbeat-grace=20s"];
+const FLAGS: [&str; 3] = ["--promote-after=1s", "--replace-after=3s", "--heartbeat-grace=20s"];
 
 fn launch(replicas: &mut Replicas, at: usize, region: &str) {
     let mut command = replicas.command(at);
@@ -101,7 +101,7 @@ async fn an_observer_reads_locally_and_never_rejects_a_heartbeat_by_itself() {
     let promoted = operator.run(&["promote", "r1", "--force", "--yes"]);
     assert!(promoted.err.contains("runs with --role observer"), "{promoted:?}");
 
-    activate_enterprise(&leader).await;
+    leader.activate(&code()).await.unwrap();
     observer.add_with_request_id("a", "a", "s").await.unwrap();
     observer.heartbeat("a", "s", "2.11.6").await.unwrap();
     activate_auth(&leader).await;
