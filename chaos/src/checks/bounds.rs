@@ -4,7 +4,6 @@
 use bytes::Bytes;
 use muster_cluster::members::{
     GroupRecord, MAX_MEMBERS, MAX_STORED_RESULTS, MAX_TOKENS, MAX_TOMBSTONES, MAX_VOTERS,
-    MembershipChange, MembershipChangeKind,
 };
 use muster_cluster::net::MAX_PAYLOAD;
 
@@ -18,16 +17,11 @@ const MAX_JOBS: usize = 4_096 + 64;
 /// Checks the queues and the membership after a step of the core.
 pub(crate) fn check_queues(node: NodeIndex, process: &Process) -> Result<(), Violation> {
     let group: &GroupRecord = process.core.record();
-    // Across zones the new voter is added before the old one is removed.
-    let replacing = matches!(
-        &group.change,
-        Some(MembershipChange { kind: MembershipChangeKind::Replace { .. }, .. })
-    );
     for (what, waiting, most) in [
         ("jobs of the log writer", process.writer_jobs.len(), MAX_JOBS),
         ("jobs of the applier", process.applier_jobs.len(), MAX_JOBS),
         ("members", group.members.len(), MAX_MEMBERS),
-        ("voters", process.core.conf().voters.len(), MAX_VOTERS + usize::from(replacing)),
+        ("voters", process.core.conf().voters.len(), MAX_VOTERS),
         ("join tokens", group.tokens.len(), MAX_TOKENS),
         ("removed members", group.tombstones.len(), MAX_TOMBSTONES),
         ("finished changes", group.finished_changes.len(), MAX_STORED_RESULTS),

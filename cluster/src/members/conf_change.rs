@@ -1,6 +1,6 @@
 //! The Raft configuration changes that a membership change requires.
 
-use super::{Conf, GroupRecord, MembershipChangeKind};
+use super::{Conf, GroupRecord, MAX_VOTERS, MembershipChangeKind};
 use crate::types::ReplicaId;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -120,17 +120,20 @@ impl GroupRecord {
     }
 
     /// Within a zone both changes happen in one step, so that no zone ever has an additional voter.
-    /// Across zones the new replica is promoted first.
+    /// Across zones the new replica is promoted first, unless that exceeds the limit of voters.
     fn conf_change_for_replacement(
         &self,
         conf: &Conf,
         old: ReplicaId,
         new: ReplicaId,
     ) -> Option<ConfChange> {
+        let is_full = conf.voters.len() >= MAX_VOTERS && self.formats.group >= 2;
         match (conf.voters.contains(&new), conf.contains(old)) {
             (true, false) => None,
             (true, true) => Some(ConfChange::Remove(old)),
-            (false, _) if self.is_same_zone(old, new) && conf.voters.contains(&old) => {
+            (false, _)
+                if (is_full || self.is_same_zone(old, new)) && conf.voters.contains(&old) =>
+            {
                 Some(ConfChange::EnterJoint { voters: vec![new], gone: vec![old] })
             }
             (false, _) => Some(ConfChange::Promote(new)),

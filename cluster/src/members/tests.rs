@@ -299,6 +299,19 @@ fn a_replacement_is_joint_within_a_zone_and_sequential_across_zones() {
 }
 
 #[test]
+fn a_replacement_across_zones_stays_within_the_limit_of_voters() {
+    let mut group = TestRecord::new(9);
+    group.execute(MembershipCommand::RaiseFormats { formats: Formats { group: 2, state: 1 } });
+    group.add(10);
+    let (old, new) = (ReplicaId(1), ReplicaId(10));
+    let placement = Placement { zone: "other".to_owned(), ..Placement::default() };
+    group.execute(MembershipCommand::SetPlacement { id: new, placement });
+    group.execute(MembershipCommand::Replace { old, new, force: false });
+    let step = group.record.next_conf_change(&group.conf);
+    assert_eq!(step, Some(ConfChange::EnterJoint { voters: vec![new], gone: vec![old] }));
+}
+
+#[test]
 fn pitfall04_a_change_can_be_cancelled_unless_a_joint_configuration_is_active() {
     let mut group = TestRecord::new(3);
     group.add(4);
