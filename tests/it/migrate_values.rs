@@ -24,8 +24,36 @@ colour: blue
 ";
     let ran = Cli::new().run_with(&["migrate", "values", "-"], given);
     assert_eq!(ran.code, 0, "{ran:?}");
-    expect![[r#""#]].assert_eq(&ran.out);
-    expect![[r#""#]].assert_eq(&ran.err);
+    expect![[r#"
+        auth:
+          clientSecret:
+            value: "no"
+          enabled: false
+          rootToken:
+            value: "0123"
+        license:
+          key:
+            existingSecret: license
+        service:
+          type: NodePort
+        tls:
+          enabled: false
+          plaintextLogin: true
+    "#]]
+    .assert_eq(&ran.out);
+    expect![[r#"
+        settings without an equivalent:
+          colour: unknown setting
+          deployTarget: Muster needs no object storage
+          enterpriseServer.image.tag: it names an image of pachd; set image.repository and image.tag
+          global.postgresql: Muster needs no database
+          pachd.storage: it belongs to member clusters
+        differences from Pachyderm's chart:
+          oidc.mockIDP is not set: the test login admin/password is off; set identity.mockConnector to keep it
+          oidc.issuerURI is not set: identity.issuer refers to the Service, not to pachd
+          pachd.oauthRedirectURI is not set: auth.redirectURI refers to the Service, not to pachd
+          pachd.enterpriseSecret is not set: the chart generates none; create-secrets copies the current one from the namespace, or generates one
+    "#]].assert_eq(&ran.err);
 }
 
 #[test]

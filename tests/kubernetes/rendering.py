@@ -1,0 +1,58 @@
+"""Renders charts with Helm, and finds things in the result."""
+
+import base64
+import json
+import os
+import subprocess
+from pathlib import Path
+
+import yaml
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
+CHART = ROOT / "deploy/helm/muster"
+HELM_3 = os.environ.get("HELM_3", "helm")
+CRD_APIS = ["--api-versions", "cert-manager.io/v1", "--api-versions", "monitoring.coreos.com/v1"]
+
+
+class RenderError(Exception):
+    """Helm rejected the values."""
+
+
+def load(text):
+    return yaml.load(text, yaml.CSafeLoader)
+
+
+VALUES = {path.stem: load(path.read_text()) for path in sorted(HERE.glob("values/*.yaml"))}
+PACHYDERM_VALUES = [name for name in VALUES if name.startswith("pachyderm-")]
+
+
+def render(values, helm="helm", version="1.34", chart=CHART, flags=CRD_APIS):
+    """The objects for these values, by `Kind/name`."""
+    command = [helm, "template", "test", chart, "--namespace", "enterprise", "--kube-version", f"{version}.0", *flags]
+    done = subprocess.run([*command, "-f", "-"], input=json.dumps(values), capture_output=True, text=True, check=False)
+    if done.returncode != 0:
+        raise RenderError(done.stderr)
+    documents = [it for it in yaml.load_all(done.stdout, yaml.CSafeLoader) if it]
+    objects = {f"{it['kind']}/{it['metadata']['name']}": it for it in documents}
+    assert chart != CHART or len(objects) == len(documents), "two objects have the same name"
+    return objects
+
+
+def server_pod(objects):
+    """The pod template of Muster's or Pachyderm's server."""
+    found = [it for name, it in objects.items() if name == "Deployment/pach-enterprise"]
+    found += [it for it in objects.values() if it["kind"] == "StatefulSet"]
+    return found[0]["spec"]["template"]
+
+
+def variables(objects):
+    """The variables of the server that have a literal value."""
+    return {it["name"]: it["value"] for it in server_pod(objects)["spec"]["containers"][0]["env"] if "value" in it}
+
+
+def content(secret_or_config_map):
+    data = secret_or_config_map.get("data") or {}
+    if secret_or_config_map["kind"] == "Secret":
+        data = {key: base64.b64decode(value).decode() for key, value in data.items()}
+    return data | (secret_or_config_map.get("stringData") or {})

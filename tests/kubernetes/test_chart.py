@@ -1,0 +1,220 @@
+"""Checks of the chart and the container files that need no cluster."""
+
+import copy
+import functools
+import importlib.resources
+import json
+import os
+import re
+import subprocess
+
+import jsonschema
+import pytest
+from cloudcoil.models.cert_manager.v1 import Certificate, Issuer
+from cloudcoil.models.prometheus_operator.v1 import PrometheusRule, ServiceMonitor
+from pachyderm_facts import FILE, facts
+from rendering import (
+    CHART,
+    HELM_3,
+    HERE,
+    PACHYDERM_VALUES,
+    ROOT,
+    VALUES,
+    RenderError,
+    content,
+    load,
+    render,
+    variables,
+)
+
+MUSTER = os.environ["MUSTER"]
+KUBERNETES_VERSIONS = [f"1.{minor}" for minor in range(29, 38)]
+CUSTOM_RESOURCES = {model.__name__: model for model in (Certificate, Issuer, PrometheusRule, ServiceMonitor)}
+# Without an account, checkov has no severities, so every finding counts except these.
+ACCEPTED_FINDINGS = {
+    "CKV_K8S_8": "the pod of helm test runs one command and needs no liveness probe",
+    "CKV_K8S_9": "nor a readiness probe",
+    "CKV_K8S_11": "a CPU limit would throttle the leader",
+    "CKV_K8S_15": "the pull policy is a value",
+    "CKV_K8S_35": "Pachyderm's variables are read from Secrets",
+    "CKV_K8S_43": "the digest is a value",
+    "CKV2_K8S_6": "the pod of helm test has no ports and no network policy",
+}
+
+
+@functools.cache
+def rendered(name, version="1.34"):
+    return render(VALUES[name], version=version)
+
+
+def run(*command, **options):
+    done = subprocess.run(command, capture_output=True, text=True, check=False, **options)
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done
+
+
+@pytest.mark.parametrize("helm", [HELM_3, "helm"])
+def test_lint(helm):
+    run(helm, "lint", "--strict", "--kube-version", "1.34.0", CHART)
+
+
+def test_app_version_is_that_of_the_binary():
+    assert run(MUSTER, "--version").stdout.split()[1] == load((CHART / "Chart.yaml").read_text())["appVersion"]
+
+
+@pytest.mark.parametrize("name", VALUES)
+def test_helm_3_and_4_agree(name):
+    assert render(VALUES[name], helm=HELM_3) == rendered(name)
+
+
+@pytest.mark.parametrize("version", KUBERNETES_VERSIONS)
+def test_kubernetes_schemas(version):
+    folder = importlib.resources.files("kubernetes_validate") / f"kubernetes-json-schema/v{version}.0-local-strict"
+    definitions = json.loads((folder / "_definitions.json").read_text())["$defs"]
+    kinds = {
+        (f"{kind['group']}/{kind['version']}".lstrip("/"), kind["kind"]): name
+        for name, definition in definitions.items()
+        for kind in definition.get("x-kubernetes-group-version-kind", [])
+    }
+
+    def validate(resource):
+        schema = {"$defs": definitions, "$ref": f"#/$defs/{kinds[resource['apiVersion'], resource['kind']]}"}
+        jsonschema.Draft202012Validator(schema).validate(resource)
+
+    # The templates distinguish only 1.29 from later versions.
+    objects = [it for name in VALUES for it in rendered(name, "1.29" if version == "1.29" else "1.34").values()]
+    for text in {json.dumps(it) for it in objects if it["kind"] not in CUSTOM_RESOURCES}:
+        validate(json.loads(text))
+    with pytest.raises(jsonschema.ValidationError):
+        validate({"apiVersion": "v1", "kind": "Service", "spec": {"prots": []}})
+
+
+def test_custom_resources():
+    objects = [it for name in VALUES for it in rendered(name).values() if it["kind"] in CUSTOM_RESOURCES]
+    assert {it["kind"] for it in objects} == set(CUSTOM_RESOURCES)
+    for resource in objects:
+        # The models drop unknown fields.
+        parsed = CUSTOM_RESOURCES[resource["kind"]].model_validate(resource)
+        assert parsed.model_dump(mode="json", by_alias=True, exclude_unset=True) == resource
+
+
+def test_monitoring_is_that_of_deploy_monitoring():
+    objects, folder = rendered("monitoring"), ROOT / "deploy/monitoring"
+    text = "".join((folder / f"{name}.rules.yml").read_text().split("groups:\n")[1] for name in ("recording", "alerts"))
+    text = text.replace("https://git.example/muster/deploy/monitoring/runbooks.md", "https://wiki.example/muster.md")
+    assert objects["PrometheusRule/muster"]["spec"]["groups"] == load(text)
+    dashboards = {key: json.loads(it) for key, it in content(objects["ConfigMap/muster-dashboards"]).items()}
+    assert dashboards == {f"muster-{path.name}": json.loads(path.read_text()) for path in folder.glob("*.json")}
+
+
+def leaves(values, path=()):
+    for key, value in values.items():
+        if isinstance(value, dict) and value and key != "labels":
+            yield from leaves(value, (*path, key))
+        else:
+            yield (*path, key), value
+
+
+def test_every_value_changes_the_result():
+    for path, default in leaves(load((CHART / "values.yaml").read_text())):
+        for name in VALUES.keys() - set(PACHYDERM_VALUES):
+            values = copy.deepcopy(VALUES[name])
+            if functools.reduce(lambda it, key: it.get(key, {}), path[:-1], values).pop(path[-1], default) == default:
+                continue
+            try:
+                if render(values) != rendered(name):
+                    break
+            except RenderError:
+                break
+        else:
+            pytest.fail(f"{'.'.join(path)} has no effect in any file of values/")
+
+
+def test_variables_are_settings():
+    flags = set(re.findall(r"--([a-z-]+)", run(MUSTER, "serve", "--help").stdout))
+    flags |= {"region", "role", "backup-schedule", "backup-to", "backup-keep", "backup-max-age"}
+    names = {it for name in VALUES for it in variables(rendered(name)) if it.startswith("MUSTER_")}
+    assert {it.removeprefix("MUSTER_").lower().replace("_", "-") for it in names} - flags == set()
+
+
+def test_optional_variables_are_rendered_only_if_set():
+    optional = ("MUSTER_REGION", "MUSTER_ZONE", "MUSTER_ROLE", "MUSTER_BACKUP_", "AWS_")
+
+    def of(name):
+        return {key: value for key, value in variables(rendered(name)).items() if key.startswith(optional)}
+
+    assert of("default") == {}
+    assert of("observers") == {"MUSTER_REGION": "us", "MUSTER_ZONE": "us-1", "MUSTER_ROLE": "observer"}
+    assert of("backup-s3") == {
+        "MUSTER_BACKUP_SCHEDULE": "0 */6 * * *",
+        "MUSTER_BACKUP_TO": "s3://backups/muster",
+        "MUSTER_BACKUP_KEEP": "28",
+        "MUSTER_BACKUP_MAX_AGE": "30d",
+        "AWS_ENDPOINT_URL": "http://s3.example:9000",
+        "AWS_ALLOW_HTTP": "true",
+        "AWS_REGION": "eu-1",
+    }
+
+
+def test_values_keep_their_text():
+    assert content(rendered("login")["Secret/pachyderm-auth"])["root-token"] == 'a: "token" # {{ x }}'
+    assert content(rendered("login")["Secret/pachyderm-enterprise"])["enterprise-secret"] == "0123"
+    assert variables(rendered("platform"))["MUSTER_SNAPSHOT_BYTES"] == "134217728"
+
+
+@pytest.mark.parametrize("helm", [HELM_3, "helm"])
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ("replica: 3", "replica"),
+        ("service: {ports: {grpc: 1}}", "grpc"),
+        ("enterpriseServer: {enabled: true, servise: {}}", "servise"),
+        ("replicas: 4", "must be 1, 3, 5 or 7"),
+        ("role: observer", "needs group.joinAddress"),
+        ("backup: {schedule: '@daily'}", "needs backup.to"),
+        ("backup: {to: /backups}", "backup.existingClaim"),
+        ("tls: {key: a}", "must be set together"),
+        ("tls: {certManager: {enabled: true}}", "needs issuerRef.name"),
+        ("monitoring: {serviceMonitor: {enabled: true}}", "needs the API monitoring.coreos.com/v1"),
+        ("pachd: {activateEnterpriseMember: true}", "not the values of an enterprise server"),
+    ],
+)
+def test_wrong_values_are_rejected(helm, values, message):
+    with pytest.raises(RenderError, match=message):
+        render(load(values), helm=helm, flags=[])
+
+
+@pytest.mark.parametrize("name", PACHYDERM_VALUES)
+def test_members_see_the_same_as_with_pachyderms_chart(name):
+    assert facts(rendered(name)) == load(FILE.read_text())[name]
+
+
+@pytest.mark.parametrize("name", PACHYDERM_VALUES)
+def test_converted_values_render_the_same(name):
+    file = HERE / f"values/{name}.yaml"
+    converted = run(MUSTER, "migrate", "values", file)
+    assert render(load(converted.stdout)) == rendered(name)
+    notes = run("helm", "install", "--dry-run=client", "test", CHART, "-f", file).stdout.split("explains why:")[1]
+    assert set(notes.replace(",", " ").split()) == set(re.findall(r"^  (\S+): ", converted.stderr, re.MULTILINE))
+
+
+def test_side_by_side_shares_no_name_with_pachyderms_chart():
+    objects = render(VALUES["pachyderm-inline"] | {"sideBySide": True})
+    assert [name for name in objects if "/muster" not in name or name.startswith("Ingress")] == []
+    assert "pach-enterprise" not in json.dumps(objects)
+    assert objects["Service/muster"]["spec"]["type"] == "ClusterIP"
+
+
+def test_checkov(tmp_path):
+    for name in ("default", "production", "login"):
+        (tmp_path / f"{name}.yaml").write_text("\n---\n".join(json.dumps(it) for it in rendered(name).values()))
+    options = ["--framework", "kubernetes", "--skip-download", "--output", "json", "--soft-fail"]
+    environment = os.environ | {"CKV_SKIP_PACKAGE_UPDATE_CHECK": "true"}
+    results = json.loads(run("checkov", "--directory", tmp_path, *options, env=environment).stdout)["results"]
+    assert len(results["passed_checks"]) > 500
+    failed = {(it["check_id"], it["check_name"], it["resource"]) for it in results["failed_checks"]}
+    assert [it for it in failed if it[0] not in ACCEPTED_FINDINGS] == []
+
+
+def test_hadolint():
+    run("hadolint", "--failure-threshold", "style", ROOT / "deploy/docker/Dockerfile")
