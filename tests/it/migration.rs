@@ -19,8 +19,10 @@ use crate::support::ldap_server::LdapServer;
 use crate::support::postgres::{POSTGRES_PASSWORD, Postgres, upstream_file};
 use crate::support::provider::{
     Browser, at_replica, authorization_query, encode_form, redeem_code, sign_in, start_provider,
+    wait_for_keys,
 };
 use crate::support::replicas::{Replicas, Setup};
+use crate::support::{http, wait};
 
 const USER_TOKEN: &str = "a-token-of-a-user-who-logged-in";
 /// Parts of all secrets in the databases.
@@ -105,6 +107,9 @@ fn start_directory(postgres: &Postgres) -> Option<LdapServer> {
 /// the replicas instead of the issuer's address.
 async fn id_token(replicas: &Replicas, client: &str, secret: &str, redirect: &str) -> String {
     let url = |path: &str| format!("http://127.0.0.1:{}{path}", replicas.replica(0).identity);
+    wait::until("a signing key", || {
+        http::get(replicas.replica(0).identity, "/keys").filter(|response| response.status == 200)
+    });
     let query = encode_form(&[
         ("client_id", client),
         ("redirect_uri", redirect),
@@ -342,6 +347,7 @@ async fn the_api_of_a_server_is_migrated_without_unknown_secrets() {
     client.heartbeat("emea", "secret-of-emea", "2.11.6").await.unwrap();
     let unknown = client.heartbeat("apac", "secret-of-apac", "2.11.6").await.unwrap_err();
     assert_eq!(unknown.code(), tonic::Code::Unavailable, "the quarantine protects it");
+    wait_for_keys(&restored).await;
     let code = sign_in(&restored, &authorization_query("app", "openid", &[])).await;
     assert_eq!(redeem_code(&restored, 0, "app", &code.query_parameter("code")).await.status, 200);
 
