@@ -2,6 +2,7 @@
 //! logs, metrics, command output, data folders, snapshots and audit files.
 
 use std::fs;
+use std::io::BufRead as _;
 use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
@@ -99,13 +100,14 @@ fn is_snapshot(path: &Path) -> bool {
     path.components().any(|part| part.as_os_str().to_string_lossy().contains("snap"))
 }
 
-fn contains(bytes: &[u8], part: &[u8]) -> bool {
-    let first = part[0];
-    bytes
-        .iter()
-        .enumerate()
-        .filter(|(_, byte)| **byte == first)
-        .any(|(at, _)| bytes[at..].starts_with(part))
+/// `skip_until` is optimized also in a debug build, in which a loop over all bytes takes minutes.
+fn contains(mut bytes: &[u8], part: &[u8]) -> bool {
+    while bytes.skip_until(part[0]).unwrap() > 0 {
+        if bytes.starts_with(&part[1..]) {
+            return true;
+        }
+    }
+    false
 }
 
 /// Sends valid and invalid secrets to every method that accepts one.
