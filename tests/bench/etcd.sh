@@ -52,6 +52,7 @@ start_etcd() {
   etcd_pids[n]=$!
   pids+=($!)
 }
+# shellcheck disable=SC2034 # Read through a name reference.
 etcd_pids=()
 for n in 0 1 2; do start_etcd "$n"; done
 
@@ -71,6 +72,7 @@ start_muster() {
   muster_pids[n]=$!
   pids+=($!)
 }
+# shellcheck disable=SC2034 # Read through a name reference.
 muster_pids=()
 for n in 0 1 2; do start_muster "$n"; done
 

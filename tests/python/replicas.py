@@ -151,10 +151,7 @@ class Group:
             text = urllib.request.urlopen(url, timeout=5).read().decode()
         except OSError:
             return "unknown"
-        leads = any(
-            line.startswith("muster_raft_is_leader") and line.endswith(" 1")
-            for line in text.splitlines()
-        )
+        leads = any(line.startswith("muster_raft_is_leader") and line.endswith(" 1") for line in text.splitlines())
         return "leader" if leads else "follower"
 
     def kill(self, at):

@@ -90,9 +90,7 @@ def walk(group, es):
 
     secret = walk.next().add_cluster("pach-1", MEMBER, user_address=MEMBER)
     assert walk.next().beat("pach-1", secret, "2.11.6") == code
-    refused(
-        lambda: walk.next().add_cluster("pach-1", MEMBER), UNIMPLEMENTED, "cluster ID is not unique"
-    )
+    refused(lambda: walk.next().add_cluster("pach-1", MEMBER), UNIMPLEMENTED, "cluster ID is not unique")
     refused(
         lambda: walk.next().beat("pach-1", "wrong", "2.11.6"),
         UNIMPLEMENTED,

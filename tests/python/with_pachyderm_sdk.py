@@ -26,9 +26,7 @@ class Es:
         return answer.secret
 
     def beat(self, id, secret, version):
-        answer = self.client.license.heartbeat(
-            id=id, secret=secret, version=version, auth_enabled=True, client_id=id
-        )
+        answer = self.client.license.heartbeat(id=id, secret=secret, version=version, auth_enabled=True, client_id=id)
         return answer.license.activation_code
 
     def update(self, id, address):
@@ -149,15 +147,12 @@ class Es:
 
     def create_connector(self, id, name, kind, config):
         fields = {key: Value(string_value=text) for key, text in config.items()}
-        connector = identity.IdpConnector(
-            id=id, name=name, type=kind, config=Struct(fields=fields)
-        )
+        connector = identity.IdpConnector(id=id, name=name, type=kind, config=Struct(fields=fields))
         self.client.identity.create_idp_connector(connector=connector)
 
     def connectors(self):
         found = self.client.identity.list_idp_connectors().connectors
-        texts = lambda config: {key: it.string_value for key, it in config.fields.items()}
-        return {it.id: texts(it.config) for it in found}
+        return {it.id: {key: field.string_value for key, field in it.config.fields.items()} for it in found}
 
     def create_client(self, id, back):
         client = identity.OidcClient(id=id, name=id, redirect_uris=back)

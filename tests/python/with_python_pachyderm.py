@@ -29,15 +29,11 @@ class Es:
         return enterprise.State.Name(answer.state)
 
     def add_cluster(self, id, address, user_address=None, enterprise_server=False):
-        answer = self.client.add_cluster(
-            id, address, user_address=user_address, enterprise_server=enterprise_server
-        )
+        answer = self.client.add_cluster(id, address, user_address=user_address, enterprise_server=enterprise_server)
         return answer.secret
 
     def beat(self, id, secret, version):
-        request = license_v2.HeartbeatRequest(
-            id=id, secret=secret, version=version, auth_enabled=True, client_id=id
-        )
+        request = license_v2.HeartbeatRequest(id=id, secret=secret, version=version, auth_enabled=True, client_id=id)
         return self.license.Heartbeat(request).license.activation_code
 
     def update(self, id, address):
@@ -130,9 +126,7 @@ class Es:
         self.client.revoke_auth_token(token)
 
     def revoke_all_of(self, user):
-        return self.auth.RevokeAuthTokensForUser(
-            auth.RevokeAuthTokensForUserRequest(username=user)
-        ).number
+        return self.auth.RevokeAuthTokensForUser(auth.RevokeAuthTokensForUserRequest(username=user)).number
 
     def extract(self):
         return list(self.auth.ExtractAuthTokens(auth.ExtractAuthTokensRequest()).tokens)
@@ -163,9 +157,7 @@ class Es:
         return {it.id: json_format.MessageToDict(it.config) for it in found}
 
     def create_client(self, id, back):
-        return self.client.create_oidc_client(
-            identity.OIDCClient(id=id, name=id, redirect_uris=back)
-        ).secret
+        return self.client.create_oidc_client(identity.OIDCClient(id=id, name=id, redirect_uris=back)).secret
 
     def client_of(self, id):
         found = self.client.get_oidc_client(id)
