@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Registers a million clusters with three replicas on this machine, and prints the memory and disk usage
-# of each replica. Then kills all replicas and prints the time until they are ready again, and how long the
-# leaders took to evaluate the health of all clusters.
+# of each replica. Then kills all replicas and prints the time until they are ready again. Then transfers
+# leadership under load, and prints the latencies and the time until the health of all clusters is evaluated.
 #
 # Usage: tests/bench/million.sh [CLUSTERS]
 # Needs curl; builds the release binary (or uses MUSTER=path).
@@ -31,7 +31,7 @@ start() {
   MUSTER_BOOTSTRAP_TOKEN=bench "$muster" serve --data "$work/m$1" --name "m$1" \
     --grpc-listen "127.0.0.1:$((port + $1))" --ops-listen "127.0.0.1:$((port + 10 + $1))" \
     --peer-listen "127.0.0.1:$((port + 30 + $1))" --initial-cluster "$peers" \
-    --license-public-key "$work/license.pub" --log-level warn,muster::actors::monitor=debug >>"$work/m$1.log" 2>&1 &
+    --license-public-key "$work/license.pub" --log-level warn,muster::actors::monitor=debug,muster_cluster::driver=info >>"$work/m$1.log" 2>&1 &
   pids[$1]=$!
 }
 
@@ -76,4 +76,20 @@ ready
 printf 'all replicas ready again %d ms after the kill\n' $((($(date +%s%N) - killed) / 1000000))
 "$muster" bench heartbeat --clients 64 --seconds 3 --clusters 1000 --target "${targets[@]}"
 tell
-grep -h "evaluated all clusters" "$work"/m?.log | tail -3
+
+# The time of the last log line with this text, in milliseconds.
+logged_at() {
+  date +%s%3N -d "$(grep -h "$1" "$work"/m?.log | sort | tail -n 1 | cut -d' ' -f1)"
+}
+
+load=("$muster" bench heartbeat --clients 8 --seconds 6 --clusters 1000 --target "${targets[@]}")
+for round in 1 2 3; do
+  printf '\nround %d without a leader change\n' "$round"
+  "${load[@]}"
+  printf 'round %d with a leader change\n' "$round"
+  (sleep 3 && "$muster" replica transfer-leader >/dev/null) &
+  "${load[@]}"
+  wait $!
+  printf 'all clusters evaluated %d ms after the election\n' \
+    $(($(logged_at "evaluated all clusters") - $(logged_at "role=Leader")))
+done
