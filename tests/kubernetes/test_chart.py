@@ -132,7 +132,6 @@ def test_every_value_changes_the_result():
 
 def test_variables_are_settings():
     flags = set(re.findall(r"--([a-z-]+)", run(MUSTER, "serve", "--help").stdout))
-    flags |= {"region", "role", "backup-schedule", "backup-to", "backup-keep", "backup-max-age"}
     names = {it for name in VALUES for it in variables(rendered(name)) if it.startswith("MUSTER_")}
     assert {it.removeprefix("MUSTER_").lower().replace("_", "-") for it in names} - flags == set()
 
