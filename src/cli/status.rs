@@ -311,6 +311,7 @@ mod tests {
         let (health, fleet) = (evaluate(&group), fleet());
         expect![[r#"
             group:    DEGRADED, 2 of 3 voters respond, can lose 0, leader a
+            survives: any one replica
             license:  ACTIVE, expires in 212d
             clusters: 10000: 4 lost, 1 late, 9995 healthy, 40 in maintenance
 
@@ -336,6 +337,7 @@ mod tests {
         let health = evaluate(&group);
         expect![[r#"
             group:    HEALTHY, 1 of 1 voter respond, can lose 0, leader a
+            survives: no failure of a voter
             license:  NONE
             clusters: 0
         "#]]

@@ -89,5 +89,8 @@ fn demo_loses_no_acknowledged_write_at_a_failover() {
         assert!(shown.lines().any(|line| line.starts_with(row)), "{row}:\n{shown}");
     }
     assert!(shown.contains("no acknowledged write was lost\n"), "{shown}");
+    for state in ["LATE", "MISSING", "LOST"] {
+        assert!(shown.contains(&format!("is {state}")), "{state}:\n{shown}");
+    }
     assert!(shown.ends_with("sent a heartbeat: RECOVERING, was LOST\n"), "{shown}");
 }

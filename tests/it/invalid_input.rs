@@ -215,7 +215,7 @@ async fn decompression_bombs_are_rejected() {
     let client = replicas.client(0);
     let add = vec!["user:a".to_owned(); 4000];
     let usual = ModifyMembersRequest { group: "group:g".to_owned(), add, remove: Vec::new() };
-    let bomb = ModifyMembersRequest { add: vec![String::new(); 5_000_000], ..usual.clone() };
+    let bomb = ModifyMembersRequest { add: vec!["a".repeat(10_000); 1000], ..usual.clone() };
     let mut auth = client.auth.clone().send_compressed(CompressionEncoding::Gzip);
     auth = auth.max_encoding_message_size(MESSAGE_BYTES_MAX);
     auth.modify_members(with_token(usual, ROOT_TOKEN)).await.unwrap();

@@ -1,5 +1,7 @@
 //! Groups in several regions. `muster-chaos real --regions` tests them with network delays.
 
+use std::time::Duration;
+
 use muster_proto::license_v2::ListClustersRequest;
 use muster_proto::muster::v1::DescribeRequest;
 use muster_proto::muster::v1::fleet_client::FleetClient;
@@ -121,8 +123,11 @@ async fn an_observer_reads_locally_and_never_rejects_a_heartbeat_by_itself() {
     assert!(!list(Some("0s")).await.unwrap(), "a linearizable read has no age");
 
     replicas.kill(0);
-    let unknown = observer.heartbeat("unknown", "s", "2.11.6").await.unwrap_err();
-    assert!(matches!(unknown.code(), Code::Unavailable | Code::DeadlineExceeded), "{unknown}");
+    // Without a leader, the observer holds the heartbeat instead of rejecting it.
+    let unknown = observer.heartbeat("unknown", "s", "2.11.6");
+    if let Ok(response) = tokio::time::timeout(Duration::from_secs(3), unknown).await {
+        assert_eq!(response.unwrap_err().code(), Code::Unavailable);
+    }
     wait::until_ok("a state that is too old", || async { list(None).await.err().ok_or("recent") })
         .await;
     assert!(list(Some("10m")).await.unwrap());

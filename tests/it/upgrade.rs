@@ -8,7 +8,7 @@ use std::process::Command;
 use crate::failover::Load;
 use crate::support::authority::code;
 use crate::support::cli::Cli;
-use crate::support::process::EXIT_DAMAGED;
+use crate::support::process::EXIT_REJECTED;
 use crate::support::replicas::{Replicas, Setup};
 use crate::support::wait;
 
@@ -73,13 +73,13 @@ async fn rolling_upgrade_loses_no_acknowledged_write() {
     assert_downgrade_is_refused(&mut replicas, 2, &released);
 }
 
-/// The content of all files in a folder and its subfolders, except the counter of starts.
+/// The content of all files in a folder and its subfolders.
 fn stored_data(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut files = BTreeMap::new();
     for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
         if path.is_dir() {
             files.extend(stored_data(&path));
-        } else if !path.ends_with("incarnation") {
+        } else {
             files.insert(path.clone(), fs::read(&path).unwrap());
         }
     }
@@ -95,16 +95,9 @@ fn assert_downgrade_is_refused(replicas: &mut Replicas, at: usize, released: &Pa
     let code = replicas.wait_exit(at).code();
     let printed = replicas.log_text(at);
     let last = printed.lines().last().unwrap_or_default();
-    assert_eq!(code, Some(EXIT_DAMAGED), "{last}");
-    assert!(last.contains("upgrade this replica") || last.contains("is not known"), "{last}");
-    // It finds an unknown entry only when it applies that, and may have appended others by then.
-    let may_append = last.contains("upgrade this replica");
-    let after = stored_data(&replicas.data_folder(at));
-    for (path, content) in &before {
-        let is_log = path.ends_with("log.wal") || path.ends_with("log.fence");
-        let is_unchanged = after.get(path) == Some(content);
-        assert!(is_unchanged || (is_log && may_append), "{} was changed", path.display());
-    }
+    assert_eq!(code, Some(EXIT_REJECTED), "{last}");
+    assert!(last.contains("has format 2, this version knows 1"), "{last}");
+    assert!(stored_data(&replicas.data_folder(at)) == before, "the data was changed");
     replicas.launch(at);
     replicas.wait_replica_ready(at);
 }

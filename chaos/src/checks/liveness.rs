@@ -5,7 +5,6 @@
 
 use muster_cluster::core::Input;
 use muster_cluster::stall::FULL_DISK_TIMEOUT;
-use muster_cluster::types::Timestamp;
 
 use crate::checks::{Violation, require};
 use crate::simulation::event_queue::{MILLIS, Micros, SECONDS};
@@ -39,6 +38,7 @@ impl Simulation {
         }
         self.check_service()?;
         self.await_preferred_leader(self.election_time(1))?;
+        self.remove_leader_preference();
         self.check_stable_term()?;
         self.check_equal_states()
     }
@@ -190,18 +190,13 @@ impl Simulation {
         terms.max().unwrap_or(0)
     }
 
-    fn last_leader_move(&self) -> Option<Timestamp> {
-        self.checks.members.newest_record().map(|record| record.last_leader_move)
-    }
-
     fn check_stable_term(&mut self) -> Result<(), Violation> {
         // The term may still change until a broken leader is replaced.
         self.run_until(self.now() + self.election_time(3))?;
-        let (before, moved_before) = (self.highest_term(), self.last_leader_move());
+        let before = self.highest_term();
         self.run_until(self.now() + self.election_time(5))?;
         let after = self.highest_term();
-        let moves = u64::from(self.last_leader_move() != moved_before);
-        require(after <= before + 1 + moves, "LIV-2", || {
+        require(after <= before + 1, "LIV-2", || {
             format!("the term increased from {before} to {after} without a fault")
         })
     }

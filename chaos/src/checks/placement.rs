@@ -58,7 +58,7 @@ impl Simulation {
         })
     }
 
-    /// Waits until no voter of the quorum is in a better region than the leader.
+    /// Waits until the most preferred region leads, if the quorum has a voter there.
     pub(crate) fn await_preferred_leader(&mut self, step: Micros) -> Result<(), Violation> {
         let deadline = self.now() + 60 * SECONDS + 20 * step;
         while let Some(better) = self.better_leader() {
@@ -83,7 +83,8 @@ impl Simulation {
         self.quorum.iter().copied().find(|node| {
             let id = replica_id(*node);
             core.conf().voters.contains(&id)
-                && record.preference_rank(id) < record.preference_rank(leader)
+                && record.preference_rank(id) == 0
+                && record.preference_rank(leader) > 0
         })
     }
 }

@@ -35,7 +35,7 @@ pub(crate) struct MembershipPlan {
     /// Of 1000 changes, how many wipe a disk first.
     wipe_permille: u64,
     /// Maximum number of missing entries of a new voter.
-    lag_entries: u64,
+    pub(super) lag_entries: u64,
 }
 
 impl MembershipPlan {

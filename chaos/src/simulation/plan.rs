@@ -130,6 +130,10 @@ impl Plan {
             // With membership changes disks are lost as well; both could lose a quorum.
             plan.faults.corruption = None;
         }
+        if plan.regions.is_enabled() {
+            // A distant replica always lacks the entries of one round trip.
+            plan.membership.lag_entries = 500;
+        }
         plan
     }
 

@@ -71,6 +71,15 @@ impl RegionPlan {
 }
 
 impl Simulation {
+    /// A preferred voter with a permanent fault could otherwise be tried again and again.
+    pub(crate) fn remove_leader_preference(&mut self) {
+        let Some(node) = self.quorum.first().copied() else { return };
+        if self.record_of(node).is_some_and(|record| !record.leader_preference.regions.is_empty()) {
+            let command = MembershipCommand::SetLeaderPreference(LeaderPreference::default());
+            self.propose_membership_command(node, command);
+        }
+    }
+
     /// An operator prefers other regions, or changes the timeouts.
     pub(super) fn configure_regions(&mut self) {
         if self.faults_ended {

@@ -143,6 +143,7 @@ pub struct Core {
     ticks: u64,
     /// Number of campaigns, so that consecutive election timeouts differ.
     campaigns: u64,
+    campaigns_at_last_leader: u64,
     writes: PendingWrites,
     proposals: ProposalQueue,
     reads: ReadQueue,
@@ -194,6 +195,7 @@ impl Core {
             unpersisted_conf: unwritten,
             ticks: 0,
             campaigns: 0,
+            campaigns_at_last_leader: 0,
             writes: PendingWrites::new(
                 node.raft.term,
                 node.raft.vote,

@@ -22,8 +22,8 @@ pub(super) struct PlacementController {
     in_contact: (BTreeSet<ReplicaId>, u64),
     /// Since when each voter has been able to take over.
     eligible_since: BTreeMap<ReplicaId, u64>,
-    /// The time of the last transfer before the one that this leader has proposed.
-    proposed_after: Option<Timestamp>,
+    /// The index of the entry that records the next transfer, until it is applied.
+    proposed_move: Option<u64>,
     next_proposal_tick: u64,
 }
 
@@ -55,8 +55,10 @@ impl Core {
     /// Follows the health of the voters; called at each tick of a leader.
     pub(super) fn observe_voters(&mut self, now: Timestamp) {
         let voters = &self.membership.conf.voters;
-        let in_contact: BTreeSet<_> =
-            voters.iter().copied().filter(|id| self.is_in_contact(*id)).collect();
+        // A voter that receives nothing still sends vote requests from time to time.
+        let responds =
+            |id: &ReplicaId| self.is_in_contact(*id) && self.round_trips.to(*id).is_some();
+        let in_contact: BTreeSet<_> = voters.iter().copied().filter(responds).collect();
         let eligible: Vec<_> =
             voters.iter().copied().filter(|id| self.can_lead(*id, now)).collect();
         let state = &mut self.controller.placement;
@@ -106,9 +108,9 @@ impl Core {
                 self.propose_command(MembershipCommand::SetPlacement { id, placement }, now);
             }
         }
-        let last_move = self.membership.record.last_leader_move;
-        let proposed = &mut self.controller.placement.proposed_after;
-        let is_recorded = proposed.take_if(|before| *before != last_move).is_some();
+        let revision = self.membership.record.revision;
+        let proposed = &mut self.controller.placement.proposed_move;
+        let is_recorded = proposed.take_if(|index| *index <= revision).is_some();
         let preferred = self.preferred_leader();
         if let Some(to) = preferred.filter(|_| is_recorded) {
             self.node.transfer_leader(to.0);
@@ -118,9 +120,10 @@ impl Core {
             return false;
         }
         let is_due = self.membership.record.may_move_leader(now) || mutant!(MoveIntervalIgnored);
-        if preferred.is_some() && is_due && self.controller.placement.proposed_after.is_none() {
+        if preferred.is_some() && is_due && self.controller.placement.proposed_move.is_none() {
             let is_appended = self.propose_command(MembershipCommand::MoveLeader, now);
-            self.controller.placement.proposed_after = is_appended.then_some(last_move);
+            let index = self.node.raft.raft_log.last_index();
+            self.controller.placement.proposed_move = is_appended.then_some(index);
         } else if let Some(command) = self.round_trip_update() {
             self.controller.placement.next_proposal_tick = self.ticks + 2 * self.election_ticks();
             self.propose_command(command, now);

@@ -80,16 +80,26 @@ impl Core {
         // A later time is that of a previous process.
         let Some(sample) = self.now.monotonic.checked_sub(pong.sent_us) else { return };
         let peer = self.round_trips.peers.entry(from).or_default();
+        // After a pause, a peer responds to several pings at once: that is one sample.
+        let is_burst = self.ticks - peer.last_tick < u64::from(self.config.probe_ticks / 2);
+        let earlier = if is_burst { peer.samples.pop_back() } else { None };
         if peer.samples.len() == SAMPLES {
             peer.samples.pop_front();
         }
-        peer.samples.push_back(sample);
+        peer.samples.push_back(earlier.map_or(sample, |earlier| earlier.min(sample)));
         (peer.last_tick, peer.applied) = (self.ticks, pong.applied);
     }
 
     /// The longest round-trip time to the voters that respond; `None` if there are none.
     pub(super) fn longest_round_trip(&self) -> Option<u64> {
         self.membership.conf.voters.iter().filter_map(|id| self.round_trips.stable(*id)).max()
+    }
+
+    /// The round trip between voters, or to the leader if that is longer; 0 in a local network.
+    pub(super) fn write_round_trip(&self) -> u64 {
+        let to_leader = self.leadership.leader.and_then(|leader| self.round_trips.stable(leader));
+        let to_leader = to_leader.filter(|micros| *micros >= LOCAL_ROUND_TRIP_US);
+        self.membership.record.round_trip_us.max(to_leader.unwrap_or(0))
     }
 
     pub(super) fn reaches_quorum(&self) -> bool {

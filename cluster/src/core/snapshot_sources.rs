@@ -34,6 +34,8 @@ pub(super) struct SnapshotSources {
     /// Requests that this replica has not served yet: the least index, and the tick of the request.
     requests: BTreeMap<ReplicaId, (u64, u64)>,
     fetch: Option<NearbyFetch>,
+    /// A follower has failed as the source: the leader sends the next snapshot.
+    has_failed: bool,
 }
 
 struct NearbyFetch {
@@ -64,7 +66,7 @@ impl Core {
 
     /// A member that keeps up and is at most half as far away as the leader.
     fn nearer_source(&self, offer: &Offer) -> Option<ReplicaId> {
-        if self.transfers.can_resume(&offer.meta) {
+        if self.sources.has_failed || self.transfers.can_resume(&offer.meta) {
             return None;
         }
         let to_leader = self.round_trips.to(offer.from).filter(|it| *it >= LOCAL_ROUND_TRIP_US)?;
@@ -91,10 +93,12 @@ impl Core {
 
     /// A transfer has ended: tells the leader, or fetches the snapshot from it after a failure.
     pub(super) fn finish_fetch(&mut self, from: ReplicaId, ok: bool, out: &mut Vec<Output>) {
+        self.sources.has_failed &= !ok;
         let Some(fetch) = self.sources.fetch.take_if(|fetch| fetch.source == from) else { return };
         if ok {
             out.push(result_message(fetch.leader.from, fetch.leader.transfer, true));
         } else {
+            self.sources.has_failed = true;
             self.transfers.receive(fetch.leader, self.ticks, out);
         }
     }

@@ -37,6 +37,9 @@ pub struct CoreStatus {
     pub missing_entries: u64,
     pub formats: Formats,
     pub timeouts: TimeoutTicks,
+    /// The longest round trip that a write of this replica waits for, in microseconds; 0 in a local
+    /// network.
+    pub write_round_trip_us: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,6 +101,7 @@ impl Core {
             missing_entries: if leads { 0 } else { self.missing_entries },
             formats: self.membership.record.formats,
             timeouts: self.timeouts(),
+            write_round_trip_us: self.write_round_trip(),
         }
     }
 }

@@ -13,6 +13,8 @@ use crate::{members::Timeouts, types::ReplicaId};
 pub(super) const RAFT_ELECTION_UNITS: usize = 1 << 28;
 /// Limits fixed timeouts with a very short tick.
 const TICKS_MAX: u32 = 1 << 12;
+/// After this many campaigns without a leader, fixed timeouts are ignored until there is one.
+const FIXED_CAMPAIGNS_MAX: u64 = 3;
 
 /// The timeouts in use, in ticks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,10 +27,13 @@ impl Core {
     /// The fixed timeouts of the group, or the longer of the configured and the derived ones.
     pub(super) fn timeouts(&self) -> TimeoutTicks {
         let record = &self.membership.record;
+        // Fixed timeouts may be too short for any election, and only a leader can change them.
+        let is_failing = self.campaigns - self.campaigns_at_last_leader >= FIXED_CAMPAIGNS_MAX;
         let (timeouts, election, heartbeat) = match record.fixed_timeouts {
-            // With less, no election could succeed, and the timeouts could not be changed again.
-            Some(fixed) => (fixed, self.to_ticks(record.round_trip_us.saturating_mul(4)), 1),
-            None => (
+            Some(fixed) if !is_failing => {
+                (fixed, self.to_ticks(record.round_trip_us.saturating_mul(4)), 1)
+            }
+            Some(_) | None => (
                 Timeouts::for_round_trip(record.round_trip_us),
                 self.config.election_ticks,
                 self.config.heartbeat_ticks,
@@ -57,6 +62,9 @@ impl Core {
     }
 
     pub(super) fn tick_raft(&mut self) {
+        if self.node.raft.leader_id != 0 {
+            self.campaigns_at_last_leader = self.campaigns;
+        }
         let units = self.units_per_tick();
         if self.node.raft.state != StateRole::Leader {
             if self.cannot_campaign() {

@@ -21,8 +21,15 @@ use crate::{
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) enum WriteJob {
-    Write { number: u64, batch: LogBatch },
-    Compact { through: EntryId },
+    Write {
+        number: u64,
+        batch: LogBatch,
+    },
+    Compact {
+        through: EntryId,
+    },
+    /// The group uses newer formats than the first ones.
+    RaiseFormat,
 }
 
 pub(crate) struct LogWriter<M: StateMachine> {
@@ -69,6 +76,12 @@ impl<M: StateMachine> LogWriter<M> {
                         newest = Some(number);
                     }
                     WriteJob::Compact { through } => compact = Some(through),
+                    WriteJob::RaiseFormat => {
+                        // An older release then stops at the first entry that it does not know.
+                        if let Err(error) = self.folder.raise_format() {
+                            tracing::warn!(%error, "cannot record the format of the data folder");
+                        }
+                    }
                 }
             }
             if let Some(number) = newest {

@@ -21,7 +21,7 @@ use crate::{
     core::{Core, Input, Leadership, Output, RaftRole, TimeoutTicks},
     disk::DiskHealth,
     group::{Applied, Clock, MayBeDone, NotDone, ProposeError, StartError},
-    members::MembershipOutcome,
+    members::{Formats, MembershipOutcome},
     net::{Lane, Peers, SendError},
     stall::{StallAction, StallMonitor},
     state_machine::StateMachine,
@@ -155,6 +155,9 @@ impl<M: StateMachine> Runner<M> {
                 Some(())
             }
             Output::MembershipChanged { record, .. } => {
+                if record.formats != Formats::default() {
+                    self.writer.send(WriteJob::RaiseFormat).ok()?;
+                }
                 // Flush first: removed members must still receive the reason for their
                 // disconnection.
                 self.peers.flush(mem::take(&mut self.unflushed_lanes));

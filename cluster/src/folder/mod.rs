@@ -37,7 +37,12 @@ const OWN_FILES: [&str; 9] = [
     "snapshots",
 ];
 
-pub const FORMAT: u32 = 1;
+/// The format of the records.
+const RECORD_FORMAT: u32 = 1;
+/// The newest format of a folder. In format 2, the log may have entries that the first release does
+/// not know. Only the incarnation record says so, which every release reads before it changes
+/// anything.
+pub const FORMAT: u32 = 2;
 
 /// The identity of a data folder. Written once, before all other data, and never changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -84,7 +89,7 @@ pub enum FolderError {
         what: String,
     },
     #[error(
-        "the data folder {} has format {found}, but this release supports only {FORMAT}; use the release that created it",
+        "the data folder {} has format {found}, but this release supports only up to {FORMAT}; use the release that created it",
         path.display()
     )]
     Format { path: PathBuf, found: u32 },
@@ -129,6 +134,7 @@ pub struct DataFolder {
     bootstrap_record: Option<BootstrapRecord>,
     join_info: Option<JoinInfo>,
     incarnation: u64,
+    format: u32,
 }
 
 /// Creates a data folder and its missing parent folders, accessible only to the owner.
@@ -195,6 +201,7 @@ impl DataFolder {
             bootstrap_record: promise,
             join_info: admission,
             incarnation: 0,
+            format: RECORD_FORMAT,
         };
         folder.check_complete()?;
         Ok(folder)
@@ -335,7 +342,8 @@ impl DataFolder {
         mark: DiskId,
         promise: Option<BootstrapRecord>,
     ) -> Result<(), FolderError> {
-        let record = BootstrapFile { format: FORMAT, disk: format!("{:032x}", mark.0), promise };
+        let record =
+            BootstrapFile { format: RECORD_FORMAT, disk: format!("{:032x}", mark.0), promise };
         write(&self.path.join(BOOTSTRAP), &record)
     }
 
@@ -390,14 +398,25 @@ impl DataFolder {
         }
     }
 
+    /// Keeps the first release from opening this folder.
+    pub(crate) fn raise_format(&mut self) -> Result<(), FolderError> {
+        if self.format < FORMAT {
+            let record = IncarnationRecord { format: FORMAT, incarnation: self.incarnation };
+            write(&self.path.join(INCARNATION), &record)?;
+            self.format = FORMAT;
+        }
+        Ok(())
+    }
+
     fn increment_incarnation(&mut self) -> Result<(), FolderError> {
         let path = self.path.join(INCARNATION);
-        let last =
-            read::<IncarnationRecord>(&path, &self.path)?.map_or(0, |record| record.incarnation);
+        let record = read::<IncarnationRecord>(&path, &self.path)?;
+        let last = record.as_ref().map_or(0, |record| record.incarnation);
+        self.format = record.map_or(RECORD_FORMAT, |record| record.format);
         self.incarnation = last
             .checked_add(1)
             .ok_or_else(|| corrupt(&path, "the incarnation is at its maximum".to_owned()))?;
-        write(&path, &IncarnationRecord { format: FORMAT, incarnation: self.incarnation })
+        write(&path, &IncarnationRecord { format: self.format, incarnation: self.incarnation })
     }
 }
 
@@ -435,7 +454,7 @@ impl From<&JoinInfo> for JoinInfoRecord {
         for byte in admission.encode() {
             let _written = write!(text, "{byte:02x}");
         }
-        JoinInfoRecord { format: FORMAT, admission: text }
+        JoinInfoRecord { format: RECORD_FORMAT, admission: text }
     }
 }
 
@@ -472,7 +491,7 @@ struct FormatRecord {
 impl From<&Identity> for IdentityRecord {
     fn from(identity: &Identity) -> IdentityRecord {
         IdentityRecord {
-            format: FORMAT,
+            format: RECORD_FORMAT,
             group: identity.group.to_string(),
             replica: identity.replica.to_string(),
             name: identity.name.clone(),
@@ -560,7 +579,7 @@ fn read<T: DeserializeOwned>(path: &Path, folder: &Path) -> Result<Option<T>, Fo
     };
     let invalid = |error: serde_json::Error| corrupt(path, error.to_string());
     let found = serde_json::from_str::<FormatRecord>(&text).map_err(invalid)?.format;
-    if found != FORMAT {
+    if !(RECORD_FORMAT..=FORMAT).contains(&found) {
         return Err(FolderError::Format { path: folder.to_owned(), found });
     }
     serde_json::from_str(&text).map(Some).map_err(invalid)

@@ -419,9 +419,9 @@ impl<M: StateMachine> Group<M> {
         }
     }
 
-    /// The longest round-trip time between voters; zero within a local network.
+    /// The longest round trip that a write of this replica waits for; zero within a local network.
     pub fn round_trip(&self) -> Duration {
-        Duration::from_micros(self.inner.shared.record.borrow().round_trip_us)
+        Duration::from_micros(self.inner.shared.status.load().core.write_round_trip_us)
     }
 
     /// Whether this replica has the role observer, and is one.

@@ -48,7 +48,7 @@ pub(super) fn fleet_cluster(
         created_at: cluster.created_at.to_proto(),
         last_heartbeat: cluster.last_heartbeat.to_proto(),
         state: state_message(cluster.health.status).into(),
-        state_since: cluster.health.since.to_proto(),
+        state_since: cluster.health.since.max(cluster.created_at).to_proto(),
         missed,
         next_state: next.map_or(ClusterState::Unspecified, |(next, _)| state_message(next)).into(),
         next_state_at: next.and_then(|(_, at)| at.to_proto()),

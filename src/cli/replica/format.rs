@@ -315,11 +315,11 @@ mod tests {
     #[test]
     fn unreachable_replicas_are_listed() {
         expect![[r#"
-            NAME  ROLE      STATE   ID  TERM  APPLIED  LAG  CONTACT  DISK   VERSION  ZONE  PEER ADDRESS
-            a     leader    ok      a   3     20000    -    -        sound  0.1.0    -     a:31659
-            b     follower  ok      b   3     20000    11   32ms     sound  0.1.0    -     b:31659
-            c     voter     SILENT  c   -     -        -    -        -      -        -     c:31659
-            d     observer  ok      d   3     20000    11   32ms     low    0.1.0    -     d:31659
+            NAME  ROLE      STATE   ID  TERM  APPLIED  LAG  CONTACT  DISK   VERSION  ZONE  PEER ADDRESS  REGION  RTT
+            a     leader    ok      a   3     20000    -    -        sound  0.1.0    -     a:31659       -       -
+            b     follower  ok      b   3     20000    11   32ms     sound  0.1.0    -     b:31659       -       -
+            c     voter     SILENT  c   -     -        -    -        -      -        -     c:31659       -       -
+            d     observer  ok      d   3     20000    11   32ms     low    0.1.0    -     d:31659       -       -
             2 of 3 voters respond, quorum 2, can lose 0: degraded
               c does not respond: no connection
               the disk of d is low on free space: free some space
@@ -333,6 +333,8 @@ mod tests {
         expect![[r#"
             group:            abababababababababababababababab
             leader:           a
+            leader regions:   none
+            timeouts:         unknown
             removed for ever: 0
             dead voters:      are not replaced automatically
 
@@ -343,6 +345,7 @@ mod tests {
             peer address:  a:31659
             leader:        a
             leader seen:   4s ago
+            round trips:   -
             term:          3
             last index:    20001
             commit index:  20000
@@ -361,6 +364,7 @@ mod tests {
             peer address:  b:31659
             leader:        a
             leader seen:   4s ago
+            round trips:   -
             term:          3
             last index:    20001
             commit index:  20000
@@ -387,6 +391,7 @@ mod tests {
             no vote yet:   its disk is low on free space: free some space
             leader:        a
             leader seen:   4s ago
+            round trips:   -
             term:          3
             last index:    20001
             commit index:  20000

@@ -93,8 +93,7 @@ impl Check<'_> {
         let auto_join_token = self.auto_join_token();
         let auto_join = self.at_first_start(|check| check.auto_join(auto_join_token.as_ref()));
         let joins = self.text("join").is_some() || self.text("auto-join").is_some();
-        let is_listed = !initial_cluster.is_empty() || joins;
-        let alone = !is_listed && self.text("peer-ca").is_none();
+        let alone = initial_cluster.is_empty() && !joins && self.text("peer-ca").is_none();
         let peer_default = if alone { "127.0.0.1:31659" } else { "0.0.0.0:31659" };
         let data = self.required("data");
         let grpc_listen = self.read("grpc-listen", values::socket);

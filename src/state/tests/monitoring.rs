@@ -258,7 +258,23 @@ fn clusters_of_a_disconnected_region_are_excused_until_it_returns() {
          400 evaluate members=eu/a+,eu/b+,us/c+,us/d+!,ap/e+ as=internal",
         480,
     );
-    check_events(&replica, &expect![[""]]);
+    check_events(
+        &replica,
+        &expect![[r#"
+        0    LicenseChanged: license changed
+        1    ClusterRegistered: cluster near registered
+        1    ClusterRegistered: cluster far registered
+        2    ClusterFirstHeartbeat: cluster near sent the first heartbeat
+        2    ClusterFirstHeartbeat: cluster far sent the first heartbeat
+        30   RegionDisconnected: no replica in region us responds to the leader: heartbeats of its clusters are excused [critical]
+        77   ClusterLate: cluster near is LATE: one heartbeat is missing
+        137  ClusterMissing: cluster near is MISSING: two heartbeats are missing [warning]
+        197  ClusterLost: cluster near is LOST: three heartbeats are missing [warning]
+        400  RegionReconnected: region us is connected again after 6h10m [info]
+        400  MemberUnreachable: replica d does not respond to the leader [warning]
+        475  ClusterLate: cluster far is LATE: one heartbeat is missing
+    "#]],
+    );
 }
 
 #[test]
@@ -397,8 +413,8 @@ fn changes_of_replicas_and_the_end_of_the_license_are_events() {
         assert!(!replica.run_line(line).starts_with("rejected"), "{line}");
     }
     expect![[r#"
-        the license ends in less than 30 days: renew it
         replica c joined the group
+        the license ends in less than 30 days: renew it
         replica b does not respond to the leader
         replica c votes
         replica b responds to the leader again
@@ -408,13 +424,21 @@ fn changes_of_replicas_and_the_end_of_the_license_are_events() {
     .assert_eq(&events_after(&replica, 0).join("\n"));
 }
 
+/// Without the check of the invariants, which reads all clusters.
+fn run_unchecked(replica: &mut ScriptReplica, line: &str) {
+    replica.index += 1;
+    let time = super::LogTime(replica.now * 1_000_000);
+    replica.state.apply(&ScriptLine::parse(line).command(), replica.index, time);
+}
+
 #[test]
 fn a_restore_and_reconnecting_clusters_cause_one_event() {
     let mut replica = ScriptReplica::default();
     replica.run_line("at=1 activate code=a expires=10000000");
-    for number in 0..500 {
-        replica.run_line(&format!("add c{number} x secret=s"));
-        replica.run_line(&format!("at={} heartbeat c{number}/s", 10 + number * 7));
+    for number in 0..10_000 {
+        run_unchecked(&mut replica, &format!("add c{number} x secret=s"));
+        replica.now = 10 + number * 7 / 20;
+        run_unchecked(&mut replica, &format!("heartbeat c{number}/s"));
     }
     evaluate(&mut replica, 1);
     let before = replica.state.fleet().monitoring().events().last();
@@ -424,17 +448,22 @@ fn a_restore_and_reconnecting_clusters_cause_one_event() {
     replica.state = State::from_records(records).unwrap();
     for second in (90_000..96_000).step_by(15) {
         replica.now = second;
-        evaluate(&mut replica, 2);
-        if second == 93_000 {
-            for number in 0..500 {
-                replica.run_line(&format!("heartbeat c{number}/s"));
+        // They reconnect within a minute.
+        if let Some(quarter) = second.checked_sub(93_000).map(|it| it / 15).filter(|it| *it < 4) {
+            for number in quarter * 2500..(quarter + 1) * 2500 {
+                run_unchecked(&mut replica, &format!("heartbeat c{number}/s"));
             }
+        }
+        if second % 300 == 0 {
+            evaluate(&mut replica, 2);
+        } else {
+            run_unchecked(&mut replica, "evaluate term=2 as=internal");
         }
     }
     expect![[r#"
         Muster was unavailable for 24h01m: heartbeats in this time are excused
-        50 more clusters registered
-        50 more clusters sent the first heartbeat
+        1433 more clusters registered
+        1408 more clusters sent the first heartbeat
         the group was restored: check muster restore status, then run muster restore confirm"#]]
     .assert_eq(&events_after(&replica, before).join("\n"));
 }

@@ -2,7 +2,10 @@
 
 use super::{NO_SNAPSHOTS, test_group::TestGroup};
 use crate::{
-    core::{Input, SnapshotPolicy, TimeoutTicks},
+    core::{
+        Input, SnapshotPolicy, TimeoutTicks,
+        message::{Kind, PeerMessage, Pong},
+    },
     members::{
         LeaderPreference, MembershipCommand, MembershipOutcome, MembershipRejection, Placement,
         Timeouts,
@@ -71,6 +74,36 @@ fn timeouts_follow_the_round_trip_time_unless_they_are_fixed() {
     run(&mut group, 4);
     group.remote_delay = 0;
     group.until("the settings", |it| timeouts(it) == TimeoutTicks { election: 10, heartbeat: 2 });
+}
+
+#[test]
+fn fixed_timeouts_that_are_too_short_for_an_election_are_ignored() {
+    let mut group = group(&["eu", "us", "ap"], NO_SNAPSHOTS);
+    group.remote_delay = 0;
+    group.until("a local network", |group| group.record(ReplicaId(1)).round_trip_us == 0);
+    let fixed = Timeouts { election_us: 150_000, heartbeat_us: 50_000 };
+    group.execute_membership(ReplicaId(1), MembershipCommand::SetTimeouts(Some(fixed)));
+    run(&mut group, 2);
+    let leader = group.elect();
+    group.crash(leader);
+    group.remote_delay = 200_000;
+    group.elect();
+}
+
+#[test]
+fn responses_after_a_pause_do_not_change_the_timeouts() {
+    let mut group = group(&["eu", "us", "ap"], NO_SNAPSHOTS);
+    let (leader, follower) = (group.elect(), group.follower());
+    group.step(leader, vec![Input::PeerDown(follower)]);
+    let pongs = (1..=5).map(|seconds| {
+        let pong = Pong { sent_us: group.now - seconds * 500_000, applied: 0 };
+        Input::Received { from: follower, payload: PeerMessage::payload(Kind::Pong(pong)) }
+    });
+    group.step(leader, pongs.collect());
+    for _ in 0..60 {
+        group.tick();
+        assert_eq!(group.record(leader).round_trip_us, 100_000);
+    }
 }
 
 #[test]
