@@ -1,0 +1,37 @@
+"""Prepares the source of the previous release so that its build reuses the compiled dependencies of this one.
+
+Usage: share_dependencies.py SOURCE
+
+Cargo compiles a dependency again if its features differ, and unifies the features of all members of a workspace. So
+this adds an empty member that has the dependencies of the current workspace. The released code does not use it.
+"""
+
+import json
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+source = Path(sys.argv[1])
+metadata = json.loads(subprocess.check_output(["cargo", "metadata", "--no-deps", "--format-version=1"]))
+tables: dict[str, dict[str, tuple[str, bool, set[str]]]] = {"dependencies": {}, "build-dependencies": {}}
+for package in metadata["packages"]:
+    for used in (used for used in package["dependencies"] if used["source"]):
+        table = tables["build-dependencies" if used["kind"] == "build" else "dependencies"]
+        _, defaults, features = table.get(used["name"], ("", False, set()))
+        table[used["name"]] = (used["req"], defaults or used["uses_default_features"], features | set(used["features"]))
+
+lines = ["[package]", 'name = "features"', 'edition = "2024"', "[lib]", 'path = "lib.rs"']
+for title, table in tables.items():
+    lines.append(f"[{title}]")
+    for name, (version, defaults, features) in table.items():
+        settings = f"default-features = {json.dumps(defaults)}, features = {json.dumps(sorted(features))}"
+        lines.append(f'{name} = {{ version = "{version}", {settings} }}')
+
+member = source / "features"
+member.mkdir(exist_ok=True)
+(member / "Cargo.toml").write_text("\n".join(lines) + "\n")
+(member / "lib.rs").touch()
+manifest = source / "Cargo.toml"
+manifest.write_text(manifest.read_text().replace("members = [", 'members = ["features", ', 1))
+shutil.copy("Cargo.lock", source)
