@@ -13,6 +13,9 @@ use super::remote::{Connection, request_failure};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A replica waits a few seconds for peers that do not respond.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// A load balancer passes some connections to a replica that hangs or has exited, until its probes
+/// have failed. These attempts take longer than that.
+const ATTEMPTS: u32 = 12;
 
 /// Returns the first status that `accept` accepts, or the last one after `limit`.
 ///
@@ -22,17 +25,46 @@ pub(super) async fn wait_for_group(
     connection: &Connection,
     invocation: &Invocation,
     limit: Duration,
-    mut accept: impl FnMut(&GroupStatus) -> bool,
+    accept: impl FnMut(&GroupStatus) -> bool,
 ) -> Result<(Server, GroupStatus), Failure> {
+    poll(|| observe_group(connection, invocation), limit, 1, invocation.deadline, accept).await
+}
+
+/// Like [`wait_for_group`], but also after `limit` it takes many failed attempts in a row to
+/// conclude that no replica responds.
+pub(super) async fn wait_for_any_replica(
+    connection: &Connection,
+    invocation: &Invocation,
+    limit: Duration,
+    accept: impl FnMut(&GroupStatus) -> bool,
+) -> Result<(Server, GroupStatus), Failure> {
+    let observe = || observe_group(connection, invocation);
+    poll(observe, limit, ATTEMPTS, invocation.deadline, accept).await
+}
+
+async fn poll<S, F: Future<Output = Result<(S, GroupStatus), Failure>>>(
+    mut observe: impl FnMut() -> F,
+    limit: Duration,
+    attempts: u32,
+    deadline: Option<Instant>,
+    mut accept: impl FnMut(&GroupStatus) -> bool,
+) -> Result<(S, GroupStatus), Failure> {
     let started = Instant::now();
+    let mut failures = 0;
     loop {
-        let observed = observe_group(connection, invocation).await;
+        let observed = observe().await;
+        let is_over = started.elapsed() >= limit;
         let is_final = match &observed {
-            Ok((_, group)) => accept(group),
-            Err(failure) => !failure.is_no_response(),
+            Ok((_, group)) => {
+                failures = 0;
+                accept(group) || is_over
+            }
+            Err(failure) => {
+                failures += 1;
+                !failure.is_no_response() || (is_over && failures >= attempts)
+            }
         };
-        let is_cancelled = invocation.deadline.is_some_and(|deadline| deadline <= Instant::now());
-        if is_final || is_cancelled || started.elapsed() >= limit {
+        if is_final || deadline.is_some_and(|deadline| deadline <= Instant::now()) {
             return observed;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -41,7 +73,7 @@ pub(super) async fn wait_for_group(
 
 /// Requests the status over a new connection, which a load balancer may pass to another replica.
 /// Failures for which no replica responded are marked as such.
-pub(super) async fn observe_group(
+async fn observe_group(
     connection: &Connection,
     invocation: &Invocation,
 ) -> Result<(Server, GroupStatus), Failure> {
@@ -56,5 +88,31 @@ pub(super) async fn observe_group(
                 matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied);
             Err(if is_refused { failure } else { failure.no_response() })
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The first `silent` attempts get no response. Returns whether a status arrived.
+    async fn gets_status(mut silent: u32, attempts: u32) -> bool {
+        let observe = || {
+            let is_silent = silent > 0;
+            silent = silent.saturating_sub(1);
+            std::future::ready(if is_silent {
+                Err(Failure::new("timeout").no_response())
+            } else {
+                Ok(((), GroupStatus::default()))
+            })
+        };
+        poll(observe, Duration::ZERO, attempts, None, |_| false).await.is_ok()
+    }
+
+    #[tokio::test]
+    async fn one_replica_that_hangs_does_not_hide_the_others() {
+        assert!(gets_status(1, 2).await);
+        assert!(!gets_status(2, 2).await);
+        assert!(!gets_status(1, 1).await, "the time limit is strict");
     }
 }

@@ -7,7 +7,7 @@ use clap::Args;
 use muster_proto::muster::v1::{GroupStatus, TransferLeaderRequest};
 
 use super::{not_healthy, obstacles};
-use crate::cli::group_wait::{observe_group, wait_for_group};
+use crate::cli::group_wait::wait_for_any_replica;
 use crate::cli::output::{self, Exit, Failure};
 use crate::cli::pachctl::connect::{Invocation, Server};
 use crate::cli::remote::{Connection, request_failure};
@@ -39,7 +39,8 @@ impl Prepare {
     pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
         // The update may be the one that creates their Secrets.
         self.connection.ignore_missing_files();
-        let group = match observe_group(&self.connection, invocation).await {
+        let first = wait_for_any_replica(&self.connection, invocation, Duration::ZERO, |_| true);
+        let group = match first.await {
             Ok((_, group)) => group,
             // The update cannot cause an outage then, and may end one.
             Err(failure) if failure.is_no_response() => {
@@ -52,7 +53,7 @@ impl Prepare {
         self.check_scale_down(&group)?;
         let accept = |group: &GroupStatus| self.obstacles(group).is_empty();
         let (server, group) =
-            wait_for_group(&self.connection, invocation, self.timeout, accept).await?;
+            wait_for_any_replica(&self.connection, invocation, self.timeout, accept).await?;
         let found = self.obstacles(&group);
         if !found.is_empty() {
             return Err(not_healthy(found).hint("repair it first, or use helm upgrade --no-hooks"));
