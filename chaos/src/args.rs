@@ -6,6 +6,7 @@ use muster_hooks::Mutant;
 use crate::fleet::FleetArgs;
 use crate::real::{DelayArgs, RealArgs};
 use crate::runner::mutants;
+use crate::simulation::plan::PlanOverrides;
 
 /// Runs Muster's consensus core and state in deterministic simulations with injected faults, and
 /// checks the invariants in chaos/README.md.
@@ -53,9 +54,8 @@ pub(crate) struct Args {
     /// Start no further seed after this many seconds of real time.
     #[arg(long, value_name = "SECONDS")]
     pub(crate) budget: Option<u64>,
-    /// Inject faults for this many simulated seconds, instead of the duration in the plan.
-    #[arg(long, value_name = "SECONDS")]
-    pub(crate) seconds: Option<u64>,
+    #[command(flatten)]
+    pub(crate) overrides: PlanOverrides,
     /// Seeds to run in parallel (default: number of cores)
     #[arg(long, value_name = "COUNT")]
     pub(crate) threads: Option<usize>,

@@ -32,7 +32,6 @@ use crate::args::{Args, Command};
 use crate::history::TestResult;
 use crate::runner::seeds::{RunOptions, Summary};
 use crate::runner::{mutants, pinned, seeds, shrink};
-use crate::simulation::plan::Plan;
 
 // Simulations allocate many small objects.
 #[global_allocator]
@@ -74,7 +73,7 @@ fn main() -> ExitCode {
 fn run_options(args: &Args) -> RunOptions {
     let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);
     RunOptions {
-        seconds: args.seconds,
+        overrides: args.overrides,
         check_determinism: false,
         quiet: false,
         stop_at_failure: !args.keep_going,
@@ -90,7 +89,7 @@ fn seed_range(from: u64, count: u64) -> Vec<u64> {
 
 fn run_single_seed(seed: u64, args: &Args) -> bool {
     muster_hooks::activate_mutant(args.mutant);
-    let plan = Plan::from_seed(seed, args.seconds);
+    let plan = args.overrides.plan(seed);
     report::print_line(&plan);
     let verdict = if let Some(path) = &args.export {
         let (verdict, records) = seeds::run_with_history(plan.clone(), args.trace);
@@ -111,7 +110,7 @@ fn run_single_seed(seed: u64, args: &Args) -> bool {
     };
     report::print_line(format_args!("{:#?}", verdict.statistics));
     report::print_line(format_args!("seed={seed} hash={:016x}", verdict.hash));
-    report::print_failure(&verdict);
+    report::print_failure(&verdict, args.overrides);
     if args.shrink && verdict.violation.is_some() {
         report::print_shrink_result(shrink::shrink(plan, Duration::MAX).as_ref());
     }
@@ -123,7 +122,7 @@ fn run_seeds(what: &str, seeds: &[u64], effort: RunOptions) -> bool {
     report::print_summary(what, &summary);
     if let Some(first) = summary.failures.first() {
         muster_hooks::activate_mutant(effort.mutant);
-        let plan = Plan::from_seed(first.seed, effort.seconds);
+        let plan = effort.overrides.plan(first.seed);
         report::print_line(format_args!("first failure:\n{plan}"));
         report::print_shrink_result(shrink::shrink(plan, SHRINK_TIMEOUT).as_ref());
     }

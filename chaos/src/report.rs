@@ -3,7 +3,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use crate::runner::seeds::{SimulationResult, Statistics, Summary};
-use crate::simulation::plan::Plan;
+use crate::simulation::plan::{Plan, PlanOverrides};
 
 pub(crate) fn print_line(line: impl fmt::Display) {
     // A closed pipe is no error: the exit code still reports the result.
@@ -11,12 +11,13 @@ pub(crate) fn print_line(line: impl fmt::Display) {
 }
 
 /// Prints the violation of a failed seed and the command that reproduces it.
-pub(crate) fn print_failure(verdict: &SimulationResult) {
+pub(crate) fn print_failure(verdict: &SimulationResult, overrides: PlanOverrides) {
     if let Some(violation) = &verdict.violation {
         print_line(format_args!("FAILED seed={} {violation}", verdict.seed));
         print_line(format_args!(
-            "  reproduce: cargo run -p muster-chaos -- --seed {} --trace",
-            verdict.seed
+            "  reproduce: cargo run -p muster-chaos -- --seed {}{} --trace",
+            verdict.seed,
+            overrides.arguments()
         ));
     }
 }

@@ -13,6 +13,8 @@ pub(crate) struct Agreement {
     written: BTreeMap<(u64, u64), (u64, Option<u64>)>,
     /// Applied entries, starting with index 1.
     applied: Vec<EntryDigest>,
+    /// For each of them, a term in which it was committed already. It may be later than its own.
+    commit_terms: Vec<u64>,
 }
 
 impl Agreement {
@@ -38,11 +40,12 @@ impl Agreement {
         })
     }
 
-    /// `node` applies the entry at `index` after the one at `before`. Returns whether it is the
-    /// first replica to do so.
+    /// `node` applies the entry at `index` after the one at `before`, while it is in `term`. Returns
+    /// whether it is the first replica to do so.
     pub(crate) fn check_apply(
         &mut self,
         node: NodeIndex,
+        term: u64,
         before: u64,
         index: u64,
         sketch: EntryDigest,
@@ -60,6 +63,7 @@ impl Agreement {
             format!("replica {node} applies entry {index}, which was not committed")
         })?;
         self.applied.push(sketch);
+        self.commit_terms.push(self.commit_terms.last().map_or(term, |last| term.max(*last)));
         Ok(true)
     }
 
@@ -71,8 +75,9 @@ impl Agreement {
         self.applied.len() as u64
     }
 
+    /// The last entry that was committed before `term`.
     pub(super) fn last_before_term(&self, term: u64) -> Option<(u64, EntryDigest)> {
-        let count = self.applied.partition_point(|sketch| sketch.term < term);
+        let count = self.commit_terms.partition_point(|committed| *committed < term);
         Some((count as u64, *self.applied.get(count.checked_sub(1)?)?))
     }
 }

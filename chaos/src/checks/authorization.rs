@@ -59,13 +59,14 @@ impl AuthModel {
             self.check_revoked_rejection(kind, no.kind())?;
             return self.check_rejection(command, kind, now, no.kind());
         }
-        self.check_authorization(command, kind, now)?;
         let brings_token = matches!(
             kind,
             Kind::ActivateAuth(_) | Kind::IssueRobotToken(_) | Kind::RotateRootToken(_)
         );
         let named = !command.request_id.is_empty() && !brings_token;
-        if named && !self.applied_requests.insert(command.request_id.clone()) {
+        let is_repeated = named && !self.applied_requests.insert(command.request_id.clone());
+        self.check_authorization(command, kind, now, is_repeated)?;
+        if is_repeated {
             return Ok(true);
         }
         self.apply(kind, now, answer)?;
@@ -134,6 +135,7 @@ impl AuthModel {
         command: &Command,
         kind: &Kind,
         now: u64,
+        is_repeated: bool,
     ) -> Result<(), Violation> {
         match kind {
             Kind::RecordHeartbeats(_) | Kind::ActivateAuth(_) => return Ok(()),
@@ -152,6 +154,10 @@ impl AuthModel {
         require(caller.is_some_and(|(_, token)| !is_expired(token.1, now)), "AUT-1", || {
             format!("{command:?} was applied at {now} for {caller:?}")
         })?;
+        // The first request may have removed the caller's own role. Its retry changes nothing.
+        if is_repeated && matches!(kind, Kind::ModifyRoleBinding(_)) {
+            return Ok(());
+        }
         let enough = required_roles(kind);
         let permitted = caller.is_some_and(|(_, token)| self.has_one_of(&token.0, enough));
         require(enough.is_empty() || permitted, "AUT-2", || {

@@ -36,7 +36,10 @@ impl Simulation {
         } else {
             self.break_minority();
         }
+        // With few operations, chance would decide whether each replica gets one.
+        let limit = std::mem::take(&mut self.plan.clients.limited_pause_max);
         self.check_service()?;
+        self.plan.clients.limited_pause_max = limit;
         self.await_preferred_leader(self.election_time(1))?;
         self.remove_leader_preference();
         self.check_stable_term()?;
@@ -193,11 +196,17 @@ impl Simulation {
     fn check_stable_term(&mut self) -> Result<(), Violation> {
         // The term may still change until a broken leader is replaced.
         self.run_until(self.now() + self.election_time(3))?;
-        let before = self.highest_term();
-        self.run_until(self.now() + self.election_time(5))?;
-        let after = self.highest_term();
-        require(after <= before + 1, "LIV-2", || {
-            format!("the term increased from {before} to {after} without a fault")
+        let first = self.highest_term();
+        // A replica with a slow disk may still be in an election that started during the faults.
+        for _ in 0..3 {
+            let before = self.highest_term();
+            self.run_until(self.now() + self.election_time(5))?;
+            if self.highest_term() <= before + 1 {
+                return Ok(());
+            }
+        }
+        require(false, "LIV-2", || {
+            format!("the term increased from {first} to {} without a fault", self.highest_term())
         })
     }
 
@@ -206,6 +215,16 @@ impl Simulation {
         self.clients_stopped = true;
         let slack = self.election_time(4) + 2 * self.plan.clients.timeout + 5 * SECONDS;
         self.run_until(self.now() + slack)?;
+        // The leader may just have appended an entry of its own.
+        for _ in 0..3 {
+            let last = self.checks.agreement.last_index();
+            let mut processes =
+                self.quorum.iter().filter_map(|it| self.replicas.get(*it)?.process.as_ref());
+            if processes.all(|process| process.applied == last) {
+                break;
+            }
+            self.run_until(self.now() + SECONDS)?;
+        }
         let last = self.checks.agreement.last_index();
         for node in self.quorum.clone() {
             let Some(replica) = self.replicas.get(node) else { continue };

@@ -66,6 +66,14 @@ impl MembershipChecks {
         self.changes.last_key_value().map_or(&self.initial_conf, |(_, seen)| &seen.conf)
     }
 
+    /// The index of the entry that made the newest configuration; 0 for the initial one.
+    pub(crate) fn newest_conf_index(&self) -> u64 {
+        let newest = self.newest_conf();
+        let same = self.changes.iter().rev().take_while(|(_, seen)| seen.conf == *newest);
+        let is_initial = same.clone().count() == self.changes.len() && *newest == self.initial_conf;
+        same.last().filter(|_| !is_initial).map_or(0, |(index, _)| *index)
+    }
+
     /// `node` became the leader of `term`.
     pub(crate) fn check_leader(
         node: NodeIndex,

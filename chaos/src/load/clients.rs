@@ -62,7 +62,7 @@ impl Simulation {
             return;
         }
         let Some(node) = self.choose_node(client) else { return };
-        let kind = self.choose_operation(client);
+        let kind = self.choose_operation(client, node);
         let Some(replica) = self.replicas.get(node) else { return };
         let alive = replica.process.is_some();
         let operation = Operation {
@@ -94,7 +94,7 @@ impl Simulation {
             return true;
         }
         if self.faults_ended && self.quorum.is_empty() {
-            self.events.schedule_after(MILLIS, Event::NextOperation(client));
+            self.events.schedule_after(self.plan.tick, Event::NextOperation(client));
             return true;
         }
         false
@@ -109,7 +109,11 @@ impl Simulation {
         Some(self.rng.workload.index(self.replicas.len()))
     }
 
-    fn choose_operation(&mut self, client: usize) -> OperationKind {
+    fn choose_operation(&mut self, client: usize, node: NodeIndex) -> OperationKind {
+        // LIV-1 must not depend on whether a client happens to read there.
+        if self.served.get(node).is_some_and(|(writes, reads)| *writes > 2 && *reads == 0) {
+            return OperationKind::Read;
+        }
         let plan = &self.plan.clients;
         let again = self.clients.get_mut(client).and_then(|client| client.retry.take());
         if let Some(command) = again {
@@ -282,7 +286,7 @@ impl Simulation {
         self.recorder.record_end(now, id, outcome, operation.request);
         self.trace.add_event(now, &[200, id, outcome as u64]);
         self.print_trace(|| format!("client {} operation {id}: {outcome:?}", operation.client));
-        let think = self.plan.clients.pause_max;
+        let think = self.plan.clients.pause_max.max(self.plan.clients.limited_pause_max);
         let pause = self.rng.workload.between(MILLIS, think);
         let retried = self.rng.workload.permille(self.plan.clients.retry_permille);
         let Some(client) = self.clients.get_mut(operation.client) else { return };

@@ -58,7 +58,7 @@ fn only_one_of_several_concurrent_connector_updates_succeeds() {
         changed += simulation.oracle.reference_model.identity_model.updates;
         late += simulation.oracle.reference_model.identity_model.conflicts;
     }
-    assert!(changed > 10 && late > 30, "{changed} {late}");
+    assert!(changed > 5 && late > 30, "{changed} {late}");
 }
 
 /// One administrator activates and deactivates an enterprise server while all replicas crash

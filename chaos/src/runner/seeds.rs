@@ -13,7 +13,7 @@ use crate::checks::Violation;
 use crate::corpus::samples::Samples;
 use crate::history::Record;
 use crate::report;
-use crate::simulation::plan::Plan;
+use crate::simulation::plan::{Plan, PlanOverrides};
 use crate::simulation::simulator::{Counters, Simulation};
 
 #[derive(Clone, Debug)]
@@ -129,8 +129,7 @@ pub(crate) struct Summary {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RunOptions {
-    /// Overrides the duration of the fault phase, seconds.
-    pub(crate) seconds: Option<u64>,
+    pub(crate) overrides: PlanOverrides,
     /// Run each seed twice and compare the hashes.
     pub(crate) check_determinism: bool,
     /// Do not print failures.
@@ -162,7 +161,7 @@ pub(crate) fn run_in_parallel(seeds: &[u64], effort: RunOptions) -> Summary {
                     summary.1.add(&verdict.statistics);
                     if verdict.violation.is_some() {
                         if !effort.quiet {
-                            report::print_failure(&verdict);
+                            report::print_failure(&verdict, effort.overrides);
                         }
                         summary.0.push(verdict);
                         stop.fetch_or(effort.stop_at_failure, Ordering::Relaxed);
@@ -185,9 +184,9 @@ fn thread_cpu_nanos() -> Option<u64> {
 }
 
 fn run_seed(seed: u64, effort: RunOptions) -> SimulationResult {
-    let mut verdict = run_plan(Plan::from_seed(seed, effort.seconds), false);
+    let mut verdict = run_plan(effort.overrides.plan(seed), false);
     if effort.check_determinism && verdict.violation.is_none() {
-        let again = run_plan(Plan::from_seed(seed, effort.seconds), false);
+        let again = run_plan(effort.overrides.plan(seed), false);
         if again.hash != verdict.hash {
             verdict.violation = Some(Violation {
                 id: "DET-1",
@@ -205,7 +204,7 @@ mod tests {
     #[test]
     fn simulations_are_deterministic() {
         let effort = RunOptions {
-            seconds: Some(2),
+            overrides: PlanOverrides { seconds: Some(2), max_rate: None },
             check_determinism: true,
             quiet: false,
             stop_at_failure: false,

@@ -92,7 +92,8 @@ impl Simulation {
         let Some(replica) = self.replicas.get(node) else { return Ok(None) };
         let Some(process) = &replica.process else { return Ok(None) };
         let incarnation = replica.incarnation;
-        if self.checks.agreement.check_apply(node, process.applied, index, sketch)? {
+        let term = process.leadership.term.max(entry.term);
+        if self.checks.agreement.check_apply(node, term, process.applied, index, sketch)? {
             let disks = self.replicas.iter().map(|replica| replica.log_model.durable());
             let confs = self.checks.members.confs_at(index);
             durability::check_quorum(index, sketch, &confs, disks)?;

@@ -59,6 +59,7 @@ struct DiskContent {
     is_full: bool,
     /// Sectors of the last writes.
     recent_writes: VecDeque<Range<usize>>,
+    writes_since_misdirected: Option<usize>,
 }
 
 impl Disk {
@@ -104,6 +105,12 @@ impl Disk {
     /// Injects a fault into the next matching operation.
     pub(crate) fn inject(&self, trouble: DiskFault, rng: SeededRng) {
         self.lock().fault = Some((trouble, rng));
+    }
+
+    /// Whether one of the last writes was misdirected. After a power cut, that cannot be distinguished
+    /// from a write that was never completed.
+    pub(super) fn has_recent_misdirected_write(&self) -> bool {
+        self.lock().writes_since_misdirected.is_some_and(|count| count < RECENT_WRITES)
     }
 
     pub(crate) fn end_faults(&self) {
@@ -232,6 +239,11 @@ impl DiskContent {
             let (mut rng, sectors) = (rng, (self.bytes.len() / SECTOR).max(1));
             start = rng.index(sectors) * SECTOR;
             end = start + data.len();
+        }
+        if matches!(trouble, Some((DiskFault::MisdirectedWrite, _))) {
+            self.writes_since_misdirected = Some(0);
+        } else if let Some(count) = &mut self.writes_since_misdirected {
+            *count += 1;
         }
         self.recent_writes.push_back(start / SECTOR..end.div_ceil(SECTOR));
         if self.recent_writes.len() > RECENT_WRITES {

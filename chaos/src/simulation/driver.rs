@@ -131,7 +131,7 @@ impl Simulation {
         let Some(replica) = self.replicas.get_mut(node) else { return Ok(()) };
         let Some(process) = &replica.process else { return Ok(()) };
         bounds::check_queues(node, process)?;
-        replica.highest_values.check_commit(node, process.core.status().commit)
+        replica.highest_values.check_commit(node, process.core.commit_index())
     }
 
     fn execute_output(&mut self, node: NodeIndex, output: Output) -> Result<(), Violation> {
@@ -189,6 +189,8 @@ impl Simulation {
                 self.oracle.remove_replicas(at, &replicas);
                 self.queue_apply(node, ApplierJob::CloseSessions(at, replicas));
             }
+            // Peers ask the core when they connect.
+            Output::RemovalsPersisted => {}
             Output::Removed => self.handle_removal(node),
         }
         Ok(())

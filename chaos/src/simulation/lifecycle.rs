@@ -63,6 +63,7 @@ impl Simulation {
             snapshot: policy,
             membership_policy: self.plan.membership.policy(self.plan.tick),
         };
+        let may_lack_writes = replica.disk.has_recent_misdirected_write();
         let opened = replica
             .disk
             .open_log(&replica.watermark)
@@ -72,6 +73,10 @@ impl Simulation {
             Err(error) => return self.handle_start_error(node, &start_error(&error)),
         };
         let found = LogModel::of(&loaded);
+        if may_lack_writes && !replica.log_model.allows(&found) {
+            self.mark_corrupt(node, "one of the last writes was misdirected");
+            return Ok(());
+        }
         durability::check_recovery(node, &replica.log_model, &found)?;
         replica.log_model.restart_from(found);
         let mut process = match create_process(replica, config, loaded, store) {
@@ -219,6 +224,7 @@ impl Simulation {
         let loaded = copy.open_log(&fence).and_then(|mut store| store.load());
         match loaded {
             Err(LogError::Corrupt { .. }) if replica.may_be_corrupt => Ok(()),
+            Ok(_) if replica.disk.has_recent_misdirected_write() => Ok(()),
             Ok(loaded) => {
                 durability::check_recovery(node, &replica.log_model, &LogModel::of(&loaded))
             }

@@ -12,7 +12,8 @@ use muster_cluster::client_sessions::Envelope;
 use muster_cluster::core::{MembershipPolicy, Proposal};
 use muster_cluster::group::{MayBeDone, ProposeError};
 use muster_cluster::members::{
-    Conf, GroupRecord, MembershipCommand, MembershipOutcome, MembershipRejection, MembershipRequest,
+    Conf, GroupRecord, MemberRecord, MembershipCommand, MembershipOutcome, MembershipRejection,
+    MembershipRequest,
 };
 use muster_cluster::pending::AdmittedProposal;
 use muster_cluster::types::{GroupMember, ReplicaId, RequestId};
@@ -78,12 +79,23 @@ pub(crate) struct Machines {
     wiped: BTreeSet<NodeIndex>,
     /// Removed machines that are not started again.
     retired: BTreeSet<NodeIndex>,
+    /// Requests that may leave too few voters to tolerate a wiped disk, whenever they are applied.
+    risky_requests: Vec<RequestId>,
+    /// Requests whose results have not arrived at the process that proposed them.
+    pending_requests: Vec<RequestId>,
 }
 
 impl Machines {
     pub(crate) fn new(founders: usize) -> Self {
         let (wiped, retired) = (BTreeSet::new(), BTreeSet::new());
-        Self { founders, joined: (0..founders).collect(), wiped, retired }
+        Self {
+            founders,
+            joined: (0..founders).collect(),
+            wiped,
+            retired,
+            risky_requests: Vec::new(),
+            pending_requests: Vec::new(),
+        }
     }
 
     pub(super) fn may_start(&self, node: NodeIndex) -> bool {
@@ -183,16 +195,30 @@ impl Simulation {
     fn wipe_disk(&mut self) {
         let conf = self.checks.members.newest_conf().clone();
         let node = self.rng.members.index(self.replicas.len());
+        let record = self.checks.members.newest_record();
+        self.machines.risky_requests.retain(|id| record.and_then(|it| it.outcome(*id)).is_none());
         let bearable = conf.voters.len() >= 3
+            && self.machines.risky_requests.is_empty()
+            && self.is_conf_known_without(node)
             && !conf.is_joint()
             && self.machines.wiped.iter().all(|node| !conf.contains(replica_id(*node)))
             && conf.voters.contains(&replica_id(node))
-            && self.checks.members.newest_record().is_none_or(|record| record.change.is_none());
+            && record.is_none_or(|record| record.change.is_none());
         if bearable {
             self.print_trace(|| format!("the disk of {node} is wiped"));
             self.crash(node);
             self.machines.wiped.insert(node);
         }
+    }
+
+    /// Whether another voter has stored that the newest configuration is committed. Until then, the
+    /// others need a quorum of the previous one, in which a voter may be lost already.
+    fn is_conf_known_without(&self, node: NodeIndex) -> bool {
+        let members = &self.checks.members;
+        let others = members.newest_conf().voters.iter().map(|id| node_of(*id));
+        let mut disks =
+            others.filter(|other| *other != node).filter_map(|it| self.replicas.get(it));
+        disks.any(|it| it.log_model.durable().hard_state.commit >= members.newest_conf_index())
     }
 
     pub(super) fn propose_membership_command(
@@ -206,6 +232,12 @@ impl Simulation {
         let record = process.core.record();
         let founders =
             if record.revision == 0 { record.initial_voters.clone() } else { Vec::new() };
+        let is_risky = matches!(
+            command,
+            MembershipCommand::Remove { .. }
+                | MembershipCommand::Promote { force: true, .. }
+                | MembershipCommand::Replace { force: true, .. }
+        );
         let encoded = MembershipRequest { initial_voters: founders, command }.encode();
         let Ok(AdmittedProposal { sequence, lowest_pending: lowest_open, .. }) =
             process.proposals.admit(encoded.len())
@@ -215,6 +247,8 @@ impl Simulation {
         // No client waits: the membership shows the result.
         process.complete_write(sequence, Err(ProposeError::MayBeDone(MayBeDone::Timeout)));
         let request = RequestId { replica: replica_id(node), incarnation, sequence };
+        self.machines.risky_requests.extend(is_risky.then_some(request));
+        self.machines.pending_requests.push(request);
         let data = Envelope::with_membership_request(request, lowest_open, encoded).write();
         process.new_proposals.push(Proposal { sequence, data, grows_state: false });
         self.schedule_process_event(node, 0, ProcessEvent::Propose);
@@ -229,6 +263,9 @@ impl Simulation {
     ) {
         let now = self.now();
         self.trace.add_event(now, &[6, node as u64, sequence]);
+        self.machines
+            .pending_requests
+            .retain(|it| (it.replica, it.sequence) != (replica_id(node), sequence));
         self.counters.membership_changes +=
             u64::from(!matches!(outcome, MembershipOutcome::Rejected(_)));
         self.print_trace(|| format!("{node} applied a membership request: {outcome:?}"));
@@ -280,7 +317,8 @@ impl Simulation {
 
     /// Whether `to` reports to `from` in the handshake that it was removed.
     pub(super) fn reports_removal(&self, to: NodeIndex, from: NodeIndex) -> bool {
-        self.record_of(to).is_some_and(|record| record.tombstones.contains_key(&replica_id(from)))
+        let process = self.replicas.get(to).and_then(|replica| replica.process.as_ref());
+        process.is_some_and(|it| it.core.persisted_removals().contains(&replica_id(from)))
     }
 
     /// Whether `to` accepts a connection of `from`: a member, or a replica with a newer membership.
@@ -323,14 +361,26 @@ impl Simulation {
     fn is_membership_stable(&self) -> bool {
         let conf = self.checks.members.newest_conf();
         let leader = self.replicas.iter().filter_map(|replica| replica.process.as_ref());
+        let is_replacing = |new: &MemberRecord| {
+            // A machine with the role observer never replaces a voter.
+            !self.plan.regions.is_observer(node_of(new.member.id))
+                && new.replaces.is_some_and(|old| self.machines.wiped.contains(&node_of(old)))
+        };
         let is_stable = self.checks.members.newest_record().is_none_or(|record| {
             record.next_conf_change(conf).is_none()
                 && record.change.is_none()
-                && !record.members.values().any(|member| {
-                    member.replaces.is_some_and(|old| self.machines.wiped.contains(&node_of(old)))
-                })
+                && !record.members.values().any(is_replacing)
         });
+        let is_pending = |request: &RequestId| {
+            let replica = self.replicas.get(node_of(request.replica));
+            // A request may also be lost, and no simulated client cancels it.
+            self.now() < self.plan.fault_duration + 30 * SECONDS
+                && conf.contains(request.replica)
+                && replica
+                    .is_some_and(|it| it.process.is_some() && it.incarnation == request.incarnation)
+        };
         is_stable
+            && !self.machines.pending_requests.iter().any(is_pending)
             && leader.into_iter().any(|process| {
                 process.leadership.role == muster_cluster::core::RaftRole::Leader
                     && process.core.record().revision

@@ -1,6 +1,9 @@
 //! The plan of a simulation, drawn from its seed: sizes, rates, delays and enabled faults.
 
 use std::fmt;
+use std::num::NonZeroU64;
+
+use clap::Args;
 
 use crate::random::SeededRng;
 use crate::simulation::event_queue::{MILLIS, Micros, SECONDS};
@@ -26,6 +29,37 @@ pub(crate) struct Plan {
     pub(crate) clocks: ClockPlan,
     pub(crate) membership: MembershipPlan,
     pub(crate) regions: RegionPlan,
+}
+
+// Not a doc comment: clap would print it as the description of the command. What replaces parts of
+// a plan.
+#[derive(Clone, Copy, Debug, Default, Args)]
+pub(crate) struct PlanOverrides {
+    /// Inject faults for this many simulated seconds, instead of the duration in the plan.
+    #[arg(long, value_name = "SECONDS")]
+    pub(crate) seconds: Option<u64>,
+    /// Limit all clients together to this many operations per simulated second. The faults stay the
+    /// same, and more seeds run in the same time.
+    #[arg(long, value_name = "OPERATIONS")]
+    pub(crate) max_rate: Option<NonZeroU64>,
+}
+
+impl PlanOverrides {
+    pub(crate) fn plan(self, seed: u64) -> Plan {
+        let mut plan = Plan::from_seed(seed, self.seconds);
+        if let Some(rate) = self.max_rate {
+            // The mean pause is half of the maximum.
+            plan.clients.limited_pause_max = 2 * plan.clients.count as u64 * SECONDS / rate;
+        }
+        plan
+    }
+
+    /// As arguments of a command, each after a space.
+    pub(crate) fn arguments(self) -> String {
+        let seconds = self.seconds.map(|seconds| format!(" --seconds {seconds}"));
+        let rate = self.max_rate.map(|rate| format!(" --max-rate {rate}"));
+        seconds.into_iter().chain(rate).collect()
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -67,6 +101,8 @@ pub(crate) struct ClientPlan {
     pub(crate) count: usize,
     /// Maximum pause between two operations, microseconds.
     pub(crate) pause_max: Micros,
+    /// Replaces a shorter `pause_max`, to limit the rate of operations.
+    pub(crate) limited_pause_max: Micros,
     /// Timeout of an operation, microseconds.
     pub(crate) timeout: Micros,
     /// Of 1000 operations, how many are linearizable reads.
@@ -176,6 +212,7 @@ impl Plan {
             clients: ClientPlan {
                 count: rng.pick(&[1, 3, 8, 16]).unwrap_or(3),
                 pause_max: rng.pick(&[5, 50, 300]).unwrap_or(50) * MILLIS,
+                limited_pause_max: 0,
                 timeout: rng.pick(&[500, 2_000, 10_000]).unwrap_or(2_000) * MILLIS,
                 read_permille: rng.pick(&[100, 300, 700]).unwrap_or(300),
                 auth_permille: disks.pick(&[0, 0, 200, 500]).unwrap_or(0),

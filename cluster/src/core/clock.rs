@@ -174,10 +174,13 @@ impl GroupClock {
         clocks.get(clocks.len().saturating_sub(1) / 2).copied().filter(|_| is_majority)
     }
 
-    /// Whether this machine's clock is wrong: a majority of the voters agrees on another time.
+    /// Whether this machine's clock is wrong: a majority of the voters agrees on another time, and
+    /// none of them with this clock. Otherwise two voters could pass leadership back and forth.
     pub(super) fn is_own_clock_wrong(&self, facts: ClockContext<'_>, now: ClockReading) -> bool {
-        self.majority_time(facts, now)
-            .is_some_and(|agreed| agreed.abs_diff(now.wall.0) > MAX_CLOCK_OFFSET)
+        let is_near = |a: u64, b: u64| a.abs_diff(b) <= MAX_CLOCK_OFFSET;
+        self.majority_time(facts, now).is_some_and(|agreed| {
+            !self.other_clocks(facts, now).any(|it| is_near(it, agreed) && is_near(it, now.wall.0))
+        })
     }
 
     pub(super) fn is_clock_correct(
@@ -202,13 +205,18 @@ impl GroupClock {
         self.majority_time(facts, now).is_none() || self.is_clock_correct(member, facts, now)
     }
 
+    fn other_clocks(
+        &self,
+        facts: ClockContext<'_>,
+        now: ClockReading,
+    ) -> impl Iterator<Item = u64> {
+        let others = facts.voters.iter().filter(move |id| **id != facts.me);
+        others.filter_map(|id| self.peer_clocks.get(id)).map(move |it| it.now(now.monotonic))
+    }
+
     /// The time that a majority of the voters agrees on, not counting this replica.
     fn majority_time(&self, facts: ClockContext<'_>, now: ClockReading) -> Option<u64> {
-        let others = facts.voters.iter().filter(|id| **id != facts.me);
-        let mut clocks: Vec<u64> = others
-            .filter_map(|id| self.peer_clocks.get(id))
-            .map(|reading| reading.now(now.monotonic))
-            .collect();
+        let mut clocks: Vec<u64> = self.other_clocks(facts, now).collect();
         clocks.sort_unstable();
         let median = *clocks.get(clocks.len().saturating_sub(1) / 2)?;
         let agree =

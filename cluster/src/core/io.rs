@@ -202,6 +202,8 @@ pub enum Output {
         /// The removed replicas.
         replicas: Vec<ReplicaId>,
     },
+    /// [`super::Core::persisted_removals`] has changed.
+    RemovalsPersisted,
     /// The group removed this replica. The core ignores all further inputs; the data is kept.
     Removed,
 }

@@ -30,6 +30,7 @@ pub(super) struct MembershipState {
     /// The removal of this replica was committed while it led; it stays until the remaining members
     /// know.
     pub(super) own_removal: Option<OwnRemoval>,
+    persisted_removals: BTreeSet<ReplicaId>,
 }
 
 pub(super) struct OwnRemoval {
@@ -66,7 +67,9 @@ impl MembershipState {
             )
         });
         let time = snapshot.map_or(Timestamp(0), |meta| meta.time);
-        Ok(Self { record: Arc::new(group), conf, time, is_removed: false, own_removal: None })
+        let persisted_removals = group.tombstones.keys().copied().collect();
+        let record = Arc::new(group);
+        Ok(Self { record, conf, time, is_removed: false, own_removal: None, persisted_removals })
     }
 
     fn to_output(&self) -> Output {
@@ -124,6 +127,20 @@ impl Core {
 
     pub fn conf(&self) -> &Conf {
         &self.membership.conf
+    }
+
+    /// The replicas that may be told that they were removed. They stop for good then, so this replica
+    /// must not need their votes again after a crash.
+    pub fn persisted_removals(&self) -> &BTreeSet<ReplicaId> {
+        &self.membership.persisted_removals
+    }
+
+    pub(super) fn update_persisted_removals(&mut self, out: &mut Vec<Output>) {
+        let MembershipState { record, persisted_removals, .. } = &mut self.membership;
+        if record.tombstones.len() != persisted_removals.len() && !self.writes.commits_conf() {
+            *persisted_removals = record.tombstones.keys().copied().collect();
+            out.push(Output::RemovalsPersisted);
+        }
     }
 
     /// Applies membership requests and configuration changes before the entries are sent to the

@@ -269,6 +269,11 @@ impl Core {
                 self.ticks_until_replaceable(*old) == 0 && !self.is_in_contact(*old)
             };
             let old = record.replaces.filter(is_gone)?;
+            if record.role == MemberRole::Voter {
+                // The replacement was cancelled after the promotion. Without the silent member, the
+                // quorum is not larger, also if the number of voters becomes even.
+                return Some(MembershipCommand::Remove { ids: vec![old], force: true });
+            }
             let role =
                 members.get(&old).filter(|_| self.ready_observers().any(|fit| fit == new))?.role;
             match role {
@@ -317,7 +322,12 @@ impl Core {
         let silent =
             |id: &&ReplicaId| self.silent_ticks(**id).saturating_mul(policy.tick_us) > dead_after;
         let dead = voters.iter().find(silent).copied()?;
-        let may = |id: &ReplicaId| group.members.get(id).is_some_and(MemberRecord::is_promotable);
+        // One that has the name of another voter would be rejected.
+        let is_free = |it: &MemberRecord| {
+            it.is_promotable()
+                && it.replaces.is_none_or(|old| old == dead || !voters.contains(&old))
+        };
+        let may = |id: &ReplicaId| group.members.get(id).is_some_and(is_free);
         let closeness = |id| (group.region(id) == group.region(dead), group.is_same_zone(id, dead));
         let with = self.ready_observers().filter(may).max_by_key(|id| closeness(*id))?;
         Some(MembershipCommand::ReplaceDeadVoter { dead, with })

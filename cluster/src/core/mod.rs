@@ -254,6 +254,7 @@ impl Core {
         }
         self.complete_own_removal(out);
         if !self.membership.is_removed {
+            self.update_persisted_removals(out);
             self.start_due_snapshot(out);
         }
         Ok(())
@@ -483,12 +484,14 @@ impl Core {
     }
 
     /// The best voter among those that are active and accepted by `may`: one that keeps up in the
-    /// most preferred region, or else the one with the longest log.
+    /// most preferred region, or else one with a healthy disk and the longest log.
     fn successor(&self, may: impl Fn(ReplicaId) -> bool) -> Option<ReplicaId> {
         let raft = &self.node.raft;
         let others = self.membership.conf.voters.iter().copied().filter(|id| *id != self.config.me);
         let matched = |id: ReplicaId| raft.prs().get(id.0).map_or(0, |peer| peer.matched);
-        let active = |id: ReplicaId| raft.prs().get(id.0).is_some_and(|peer| peer.recent_active);
+        let has_healthy_disk = |id: ReplicaId| {
+            self.controller.health_report(id).is_none_or(|it| it.disk() == DiskHealth::Healthy)
+        };
         let record = &self.membership.record;
         let rank = |id: ReplicaId| {
             let keeps_up = self.readiness_problem(id, self.proposals.newest_timestamp()).is_none();
@@ -498,8 +501,15 @@ impl Core {
                 record.leader_preference.regions.len()
             }
         };
-        let candidates = others.filter(|id| active(*id) && may(*id));
-        candidates.max_by_key(|id| (Reverse(rank(*id)), matched(*id), id.0))
+        let candidates = others.filter(|id| self.is_active(*id) && may(*id));
+        candidates.max_by_key(|id| (Reverse(rank(*id)), has_healthy_disk(*id), matched(*id), id.0))
+    }
+
+    /// Whether a member responds to this leader. The flag of raft-rs is not sufficient: it is
+    /// cleared for all members once per election timeout, until their next response.
+    fn is_active(&self, id: ReplicaId) -> bool {
+        self.node.raft.prs().get(id.0).is_some_and(|peer| peer.recent_active)
+            || self.ticks_since_contact(id).is_some_and(|ticks| ticks <= 2 * self.heartbeat_ticks())
     }
 }
 

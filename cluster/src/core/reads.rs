@@ -1,11 +1,17 @@
-//! Linearizable reads with Raft's read index. One round confirms all reads queued before it. A lost
-//! round gets a new context, so that a late response cannot confirm a newer read.
+//! Linearizable reads with Raft's read index. One round confirms all reads queued before it. A round
+//! without a response is repeated with a new context, so that a late response confirms only the reads
+//! of its own round.
+
+use std::collections::VecDeque;
 
 use muster_hooks::mutant;
 use raft::{RawNode, StateRole};
 
 use super::{io::Output, raft_storage::RaftStorage};
 use crate::types::ReplicaId;
+
+/// The timeout doubles with each pending round. Beyond this number, the oldest one is given up.
+const ROUNDS_MAX: usize = 6;
 
 struct ReadRound {
     context: Vec<u8>,
@@ -21,13 +27,13 @@ pub(super) struct ReadQueue {
     rounds: u64,
     /// The highest ticket that is not in a round yet.
     waiting: Option<u64>,
-    round: Option<ReadRound>,
-    timeouts: u32,
+    /// The rounds without a response, oldest first. Each contains the reads of the previous ones.
+    pending: VecDeque<ReadRound>,
 }
 
 impl ReadQueue {
     pub(super) fn new(me: ReplicaId, incarnation: u64) -> Self {
-        Self { me, incarnation, rounds: 0, waiting: None, round: None, timeouts: 0 }
+        Self { me, incarnation, rounds: 0, waiting: None, pending: VecDeque::new() }
     }
 
     pub(super) fn add(&mut self, ticket: u64) {
@@ -42,27 +48,25 @@ impl ReadQueue {
         if epoch.1 == 0 || (leads && !node.raft.commit_to_current_term()) {
             return;
         }
-        let stale = match &self.round {
-            // The timeout doubles, as no response would arrive in time if it always took longer.
-            Some(round) => {
-                epoch != round.epoch || tick >= round.sent_at + (timeout << self.timeouts)
-            }
-            None => self.waiting.is_some(),
-        };
-        if !stale {
+        let newest = self.pending.back();
+        let is_due = newest.map_or(self.waiting.is_some(), |round| {
+            epoch != round.epoch || tick >= round.sent_at + (timeout << (self.pending.len() - 1))
+        });
+        if !is_due {
             return;
         }
-        let lost = self.round.take();
-        self.timeouts = match &lost {
-            Some(lost) if lost.epoch == epoch => (self.timeouts + 1).min(5),
-            _ => 0,
+        let Some(ticket) = self.waiting.take().max(newest.map(|round| round.ticket)) else {
+            return;
         };
-        let lost = lost.map(|round| round.ticket);
-        let Some(ticket) = self.waiting.take().max(lost) else { return };
+        // A response may only be late: from a distant leader, it takes longer than the first timeout.
+        self.pending.retain(|round| round.epoch == epoch);
+        if self.pending.len() == ROUNDS_MAX {
+            self.pending.pop_front();
+        }
         self.rounds += 1;
         let round = if mutant!(ReadNameReused) { 0 } else { self.rounds };
         let name = [self.me.0, self.incarnation, round].map(u64::to_be_bytes).concat();
-        self.round = Some(ReadRound { context: name.clone(), ticket, sent_at: tick, epoch });
+        self.pending.push_back(ReadRound { context: name.clone(), ticket, sent_at: tick, epoch });
         node.read_index(name);
     }
 
@@ -74,9 +78,9 @@ impl ReadQueue {
     }
 
     pub(super) fn complete_round(&mut self, name: &[u8], index: u64, out: &mut Vec<Output>) {
-        if let Some(round) = self.round.take_if(|round| round.context == name) {
-            let index = index - u64::from(mutant!(ReadBehind));
-            out.push(Output::ReadAt { ticket: round.ticket, index });
-        }
+        let round = self.pending.iter().find(|round| round.context == name);
+        let Some(ticket) = round.map(|round| round.ticket) else { return };
+        self.pending.retain(|round| round.ticket > ticket);
+        out.push(Output::ReadAt { ticket, index: index - u64::from(mutant!(ReadBehind)) });
     }
 }

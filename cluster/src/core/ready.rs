@@ -29,6 +29,8 @@ struct PendingWrite {
     has_vote: bool,
     /// It contains entries or a snapshot.
     has_data: bool,
+    /// It contains the commit index of a configuration change.
+    commits_conf: bool,
 }
 
 #[derive(Default)]
@@ -55,6 +57,10 @@ impl PendingWrites {
 
     pub(super) fn has_data(&self) -> bool {
         self.pending.iter().any(|write| write.has_data)
+    }
+
+    pub(super) fn commits_conf(&self) -> bool {
+        self.pending.iter().any(|write| write.commits_conf)
     }
 
     /// The write that a message must wait for: the last one, or the last one with a vote.
@@ -174,7 +180,9 @@ impl Core {
             batch.entries = entries.into_iter().map(raft_storage::to_log_entry).collect();
             batch.hard_state = Some(HardState { term: raft.term, vote: raft.vote, commit });
             batch.conf = self.unpersisted_conf.take();
-            self.writes.pending.push_back(PendingWrite { number, has_vote: votes, has_data: data });
+            let write =
+                PendingWrite { number, has_vote: votes, has_data: data, commits_conf: steps };
+            self.writes.pending.push_back(write);
             out.push(Output::Persist { number, batch });
         }
         installed

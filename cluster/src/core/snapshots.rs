@@ -169,7 +169,7 @@ impl Core {
         self.node.mut_store().set_newest_snapshot(meta, stored.conf);
         let raft = &self.node.raft;
         if raft.state == StateRole::Leader && self.node.store().bytes() < MAX_LAG_BYTES {
-            for (_, peer) in raft.prs().iter().filter(|(_, peer)| peer.recent_active) {
+            for (_, peer) in raft.prs().iter().filter(|(id, _)| self.is_active(ReplicaId(**id))) {
                 covered = covered.min(peer.matched);
             }
         }

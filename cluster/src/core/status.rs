@@ -57,6 +57,10 @@ pub struct MemberStatus {
 }
 
 impl Core {
+    pub fn commit_index(&self) -> u64 {
+        self.node.raft.raft_log.committed
+    }
+
     pub fn status(&self) -> CoreStatus {
         let raft = &self.node.raft;
         let leads = raft.state == StateRole::Leader;

@@ -21,7 +21,7 @@ use crate::{
     core::{Core, Input, Leadership, Output, RaftRole, TimeoutTicks},
     disk::DiskHealth,
     group::{Applied, Clock, MayBeDone, NotDone, ProposeError, StartError},
-    members::{Formats, MembershipOutcome},
+    members::{Formats, GroupRecord, MembershipOutcome},
     net::{Lane, Peers, SendError},
     stall::{StallAction, StallMonitor},
     state_machine::StateMachine,
@@ -161,7 +161,7 @@ impl<M: StateMachine> Runner<M> {
                 // Flush first: removed members must still receive the reason for their
                 // disconnection.
                 self.peers.flush(mem::take(&mut self.unflushed_lanes));
-                self.peers.set_members(self.shared.member_list(&record));
+                self.set_peers(&record);
                 self.gauges.set_members(&record);
                 self.shared.record.send_replace(record);
                 Some(())
@@ -169,12 +169,20 @@ impl<M: StateMachine> Runner<M> {
             Output::CloseSessions { at, replicas } => {
                 self.queue_apply_job(ApplyJob::Retire { at, replicas })
             }
+            Output::RemovalsPersisted => {
+                self.set_peers(self.core.record());
+                Some(())
+            }
             Output::Removed => {
                 let reason = StartError::Removed.to_string();
                 self.shared.stop(ReplicaExit { exit_code: EXIT_REMOVED, reason });
                 None
             }
         }
+    }
+
+    fn set_peers(&self, record: &GroupRecord) {
+        self.peers.set_members(self.shared.member_list(record, self.core.persisted_removals()));
     }
 
     /// The thread that executes the core executes the job after this step.

@@ -122,7 +122,11 @@ impl<M: StateMachine> ReplicaShared<M> {
 
     /// The members to connect to. Until the local log contains the entry that added this replica,
     /// this includes the members in its join info.
-    pub(crate) fn member_list(&self, record: &GroupRecord) -> MemberList {
+    pub(crate) fn member_list(
+        &self,
+        record: &GroupRecord,
+        removed: &BTreeSet<ReplicaId>,
+    ) -> MemberList {
         let mut members = record.member_addresses();
         if record.members.get(&self.me).is_none_or(|me| me.added_index == 0) {
             let configured = self.configured_members.iter().filter(|member| {
@@ -131,7 +135,7 @@ impl<M: StateMachine> ReplicaShared<M> {
             });
             members.extend(configured.cloned());
         }
-        let removed = record.tombstones.keys().copied().collect();
+        let removed = removed.clone();
         let regions = record.members.iter().map(|(id, it)| (*id, it.placement.region.clone()));
         MemberList { revision: record.revision, members, removed, regions: regions.collect() }
     }

@@ -122,7 +122,7 @@ pub(crate) async fn start<M: StateMachine>(
         record: watch::Sender::new(Arc::clone(opened.core.record())),
         configured_members: members,
     });
-    let roster = shared.member_list(opened.core.record());
+    let roster = shared.member_list(opened.core.record(), opened.core.persisted_removals());
     let peers = Peers::start(
         PeerOptions {
             group,

@@ -11,6 +11,7 @@ use crate::{
     },
     disk::DiskHealth,
     members::{JoinDigest, MemberRole, MembershipCommand, MembershipOutcome, MembershipRejection},
+    stall::StallAction,
     types::{ReplicaId, RequestId},
 };
 
@@ -634,4 +635,81 @@ fn a_removed_leader_that_steps_down_early_still_votes() {
     assert_eq!(group.elect(), stays);
     group.write(stays, "alone");
     assert_eq!(group.conf(stays), [stays.0]);
+}
+
+#[test]
+fn a_removal_is_reported_only_after_its_commit_is_persisted() {
+    let (stays, goes) = (ReplicaId(1), ReplicaId(2));
+    let mut group = TestGroup::new(1, NO_SNAPSHOTS);
+    group.elect();
+    group.join(stays, goes.0);
+    group.execute_change(stays, promote(&[goes.0], true)).unwrap();
+    until_voters_are(&mut group, &[1, 2]);
+    group.propose_membership(stays, remove(&[goes.0], false));
+    group.until_exactly("the removal", |group| group.conf(stays) == [1]);
+    group.stalled.insert(stays);
+    for _ in 0..40 {
+        group.tick();
+    }
+    assert!(group.removed.is_empty(), "after a crash, the other voter would need its vote");
+
+    group.crash(stays);
+    group.start(stays);
+    group.until("the removal", |group| group.removed.contains(&goes));
+    group.write(stays, "alone");
+}
+
+#[test]
+fn a_replacement_that_is_cancelled_after_the_promotion_is_completed() {
+    let mut group = group_of(3);
+    let (leader, lost) = (group.elect(), group.follower());
+    group.crash(lost);
+    join_with_name_of(&mut group, lost);
+    group.until("the observer catches up", |group| group.commands(ReplicaId(7)).len() == 1);
+    // The same configuration as after the first step of a replacement across zones.
+    group.execute_change(leader, promote(&[7], true)).unwrap();
+    group.until("the removal", |group| group.record(leader).tombstones.contains_key(&lost));
+    assert_eq!(group.conf(leader).len(), 3);
+}
+
+#[test]
+fn a_leader_finds_a_successor_with_a_healthy_disk_at_every_tick() {
+    // Longer than an election timeout, after which raft-rs considers all peers inactive.
+    for ticks in 4..16 {
+        let mut group = TestGroup::new(3, NO_SNAPSHOTS);
+        let leader = group.elect();
+        let others: Vec<_> = group.running().into_iter().filter(|id| *id != leader).collect();
+        group.health.extend([(leader, DiskHealth::Full), (others[1], DiskHealth::Low)]);
+        for _ in 0..ticks {
+            group.tick();
+        }
+        group.step(leader, StallAction::TransferLeadership.inputs(DiskHealth::Full));
+        group.run();
+        assert_eq!(group.leader(), Some(others[0]), "after {ticks} ticks");
+    }
+}
+
+#[test]
+fn a_leader_stays_if_its_clock_agrees_with_one_of_the_majority() {
+    let mut group = TestGroup::new(3, NO_SNAPSHOTS);
+    let leader = group.elect();
+    let others: Vec<_> = group.running().into_iter().filter(|id| *id != leader).collect();
+    // The first offset is also what the delay of messages looks like, from either side.
+    group.clock_offsets.extend([(others[0], -50_000), (others[1], -1_020_000)]);
+    for _ in 0..100 {
+        group.tick();
+        assert_eq!(group.leader(), Some(leader));
+    }
+}
+
+#[test]
+fn a_dead_voter_is_not_replaced_by_the_namesake_of_a_running_one() {
+    let (mut group, running) = group_with_replacement_for(TestGroup::follower);
+    let leader = group.elect();
+    let dead = (1..=3).map(ReplicaId).find(|id| ![leader, running].contains(id)).unwrap();
+    let enable = MembershipCommand::SetDeadAfter { dead_after_us: Some(1_000_000) };
+    assert_eq!(group.execute_membership(leader, enable), MembershipOutcome::Done);
+    group.crash(dead);
+    group.until("the replacement", |group| group.record(leader).tombstones.contains_key(&dead));
+    assert!(group.conf(leader).contains(&4) && !group.conf(leader).contains(&7));
 }

@@ -263,3 +263,16 @@ fn a_large_snapshot_is_saved_again_when_the_log_has_grown_by_half_of_its_size() 
     }
     assert_eq!(group.disks[&only].snapshots.len(), 1);
 }
+
+#[test]
+fn a_read_at_a_distant_follower_takes_two_round_trips() {
+    let mut group = group(&["eu", "us", "ap"], NO_SNAPSHOTS);
+    group.remote_delay = 100_000;
+    let follower = group.follower();
+    for ticket in 1..4 {
+        group.step(follower, vec![Input::Read { ticket }]);
+        // To the leader, to its quorum and back: longer than the timeout of a round.
+        run(&mut group, 8);
+        assert!(group.replicas[&follower].reads.contains_key(&ticket), "read {ticket}");
+    }
+}

@@ -434,7 +434,9 @@ impl TestGroup {
                 replica.inbox.push_back(input);
             }
             Output::Compact { through } => disk.compact(through),
-            Output::LeadershipChanged(_) | Output::MembershipChanged { .. } => {}
+            Output::LeadershipChanged(_)
+            | Output::MembershipChanged { .. }
+            | Output::RemovalsPersisted => {}
             Output::MembershipApplied { sequence, outcome } => {
                 replica.outcomes.insert(sequence, outcome);
             }
@@ -461,7 +463,7 @@ impl TestGroup {
         let is_rejected = self
             .replicas
             .get(&to)
-            .is_some_and(|replica| replica.core.record().tombstones.contains_key(&from));
+            .is_some_and(|replica| replica.core.persisted_removals().contains(&from));
         let region = |id| self.placements.get(&id).map(|placement| &placement.region);
         if self.remote_delay > 0 && region(from) != region(to) {
             let input = Input::Received { from, payload };
