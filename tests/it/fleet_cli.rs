@@ -42,7 +42,7 @@ fn state(cli: &Cli, id: &str) -> String {
 fn follow(replicas: &Replicas, name: &str, arguments: &[&str]) -> (Process, std::path::PathBuf) {
     let file = replicas.folder().join(name);
     let mut command = muster();
-    command.args(arguments).args(["--address", &replicas.pachd_address(0), "-o", "json"]);
+    command.args(arguments).args(["--address", &replicas.pachd_address(0)]);
     (Process::spawn(name, &mut command, &file), file)
 }
 
@@ -58,8 +58,10 @@ fn wait_printed(file: &std::path::Path, key: &str, wanted: &str) {
 #[tokio::test]
 async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
     let (mut replicas, cli, client, secret) = start().await;
-    let (mut watch, watched) = follow(&replicas, "watch", &["fleet", "list", "--watch"]);
-    let (mut events, followed) = follow(&replicas, "events", &["fleet", "events", "--follow"]);
+    let (mut watch, watched) =
+        follow(&replicas, "watch", &["fleet", "list", "--watch", "-o", "json"]);
+    let (mut events, followed) =
+        follow(&replicas, "events", &["fleet", "events", "--follow", "-o", "json"]);
     wait_printed(&watched, "state", "HEALTHY");
 
     let set = ["fleet", "set", "pach-1", "--interval", "1s", "--region", "eu"];
@@ -115,6 +117,43 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
 }
 
 #[tokio::test]
+async fn descriptions_events_and_changes_are_printed_in_each_format() {
+    let (replicas, cli, client, _) = start().await;
+    let watches =
+        [("yaml", "removed: true"), ("csv", "\"deleted, or"), ("name", "pach-2\npach-2\n")];
+    let watches = watches.map(|(format, removal)| {
+        let arguments = ["fleet", "list", "--prefix", "pach-2", "--watch", "-o", format];
+        (follow(&replicas, format, &arguments), removal)
+    });
+    let wait_text = |file: &std::path::Path, text: &str| {
+        wait::until(text, || fs::read_to_string(file).ok().filter(|it| it.contains(text)));
+    };
+    for ((_, file), _) in &watches {
+        wait_text(file, "pach-2");
+    }
+    client.delete("pach-2").await.unwrap();
+    for ((_, file), removal) in &watches {
+        wait_text(file, removal);
+    }
+
+    let describe = |format| cli.ok(&["fleet", "describe", "pach-1", "-o", format]);
+    let yaml: Value = serde_saphyr::from_str(&describe("yaml")).unwrap();
+    assert_eq!((&yaml["id"], yaml["heartbeats"].is_array()), (&"pach-1".into(), true));
+    assert_eq!(describe("name"), "pach-1\n");
+    assert!(describe("csv").lines().nth(1).unwrap().starts_with("pach-1,HEALTHY,"));
+
+    let deletions = ["fleet", "events", "--type", "ClusterDeleted"];
+    let events = |format| cli.ok(&[&deletions[..], &["-o", format]].concat());
+    let expected = json(&cli, &deletions);
+    assert_eq!(serde_saphyr::from_str::<Value>(&events("yaml")).unwrap(), expected);
+    let id = expected["events"][0]["id"].as_str().unwrap();
+    assert_eq!(events("name"), format!("{id}\n"));
+    for format in ["csv", "wide"] {
+        assert!(events(format).lines().nth(1).unwrap().contains(id), "{format}");
+    }
+}
+
+#[tokio::test]
 async fn several_clusters_are_changed_after_a_confirmation() {
     let (_replicas, cli, _client, _secret) = start().await;
     let set = ["fleet", "set", "--text", "PACH", "--mute"];
@@ -139,7 +178,6 @@ async fn invalid_arguments_of_fleet_commands_are_explained() {
         ("list --state sleepy", 2, "[possible values: lost, missing"),
         ("list -l team=a=b", 2, "invalid selector"),
         ("list --silent-for 2days", 2, "unknown unit"),
-        ("list --watch -o csv", 2, "--watch supports only"),
         ("describe pach", 1, "try:   muster fleet describe pach-1"),
         ("set pach-1", 2, "--region"),
         ("set --mute", 2, "no clusters are selected"),

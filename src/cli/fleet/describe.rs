@@ -11,12 +11,13 @@ use tonic::Code;
 use super::cluster::{cluster_json, flags, interval_text, labels_text, state_name, time_json};
 use super::event::{self, event_json};
 use super::fleet_failure;
+use super::format::{FleetFormat, format_csv, yaml};
 use super::list::fetch_page;
 use crate::cli::go_format;
 use crate::cli::output::{self, Failure};
 use crate::cli::pachctl::connect::{Invocation, Server};
 use crate::cli::relative_time::{ago, in_future, whole_seconds};
-use crate::cli::remote::{Format, Remote};
+use crate::cli::remote::Connection;
 use crate::cli::table::{or_dash, properties, table};
 
 #[derive(Debug, Args)]
@@ -24,12 +25,15 @@ pub(in crate::cli) struct Describe {
     /// ID of the cluster.
     id: String,
     #[command(flatten)]
-    remote: Remote,
+    connection: Connection,
+    /// Output format. `name` and `csv` have only the fields of `muster fleet list`.
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    output: FleetFormat,
 }
 
 impl Describe {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let server = self.remote.connect(invocation).await?;
+        let server = self.connection.connect(invocation).await?;
         let request = DescribeRequest { id: self.id.clone() };
         let response = match server.call(server.fleet().describe(request)).await {
             Ok(response) => response,
@@ -41,9 +45,12 @@ impl Describe {
             }
         };
         let cluster = response.cluster.clone().unwrap_or_default();
-        output::data(&match self.remote.output {
-            Format::Table => format_description(&cluster, &response),
-            Format::Json => format!("{:#}\n", description_json(&cluster, &response)),
+        output::data(&match self.output {
+            FleetFormat::Table | FleetFormat::Wide => format_description(&cluster, &response),
+            FleetFormat::Json => format!("{:#}\n", description_json(&cluster, &response)),
+            FleetFormat::Yaml => yaml(&description_json(&cluster, &response))?,
+            FleetFormat::Name => output::lines([&cluster.id]),
+            FleetFormat::Csv => format_csv(&[cluster], true),
         })
     }
 

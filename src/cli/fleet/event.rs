@@ -4,9 +4,29 @@ use muster_proto::muster::v1::FleetEvent;
 use serde_json::{Value, json};
 
 use super::cluster::time_json;
+use super::csv;
 use crate::cli::relative_time::whole_seconds;
+use crate::cli::table::or_dash;
 
 pub(super) const COLUMNS: [&str; 4] = ["TIME", "TYPE", "NOTIFICATION", "EVENT"];
+pub(super) const WIDE_COLUMNS: [&str; 8] =
+    ["TIME", "TYPE", "NOTIFICATION", "ID", "SUBJECT", "REGION", "PRINCIPAL", "EVENT"];
+/// Fields of [`event_json`].
+pub(super) const CSV_COLUMNS: [&str; 13] = [
+    "id",
+    "time",
+    "type",
+    "subject",
+    "region",
+    "tier",
+    "previous",
+    "current",
+    "principal",
+    "severity",
+    "suppressed",
+    "count",
+    "message",
+];
 
 pub(super) fn row(event: &FleetEvent) -> [String; 4] {
     let notification = match (event.severity.as_str(), event.suppressed.as_str()) {
@@ -15,6 +35,23 @@ pub(super) fn row(event: &FleetEvent) -> [String; 4] {
         (severity, _) => severity.to_owned(),
     };
     [whole_seconds(event.time.as_ref()), event.r#type.clone(), notification, event.message.clone()]
+}
+
+pub(super) fn wide_row(event: &FleetEvent) -> [String; 8] {
+    let [time, kind, notification, message] = row(event);
+    let [id, subject, region, principal] =
+        [&event.id, &event.subject, &event.region, &event.principal].map(|text| or_dash(text));
+    [time, kind, notification, id, subject, region, principal, message]
+}
+
+pub(super) fn csv_line(event: &FleetEvent) -> String {
+    let fields = event_json(event);
+    let cells = CSV_COLUMNS.map(|name| match fields.get(name) {
+        None | Some(Value::Null) => String::new(),
+        Some(Value::String(text)) => text.clone(),
+        Some(number) => number.to_string(),
+    });
+    csv::line(cells.iter().map(String::as_str))
 }
 
 pub(in crate::cli) fn event_json(event: &FleetEvent) -> Value {

@@ -9,13 +9,14 @@ use serde_json::{Value, json};
 use tonic::{Status, Streaming};
 
 use super::event::{self, event_json};
-use super::fleet_failure;
 use super::follow::{Subscription, follow};
+use super::format::{FleetFormat, yaml, yaml_documents};
+use super::{csv, fleet_failure};
 use crate::cli::output::{self, Failure};
 use crate::cli::pachctl::connect::{Invocation, Server};
 use crate::cli::past_time::PastTime;
-use crate::cli::remote::{Format, Remote};
-use crate::cli::table::{GrowingTable, table};
+use crate::cli::remote::Connection;
+use crate::cli::table::GrowingTable;
 use crate::state::monitoring::events::kind_name;
 
 /// The default of `--last`.
@@ -26,7 +27,7 @@ const FAILED: &str = "cannot list the events of";
 #[derive(Debug, Args)]
 pub(in crate::cli) struct Events {
     /// Continue with new events until interrupted. With `-o json`, each event is one line.
-    #[arg(short, long)]
+    #[arg(short, long, visible_alias = "watch", visible_short_alias = 'w')]
     follow: bool,
     /// Only events since this time: RFC 3339, or an age such as `24h`.
     #[arg(long, value_name = "TIME", value_parser = PastTime::parse)]
@@ -41,7 +42,10 @@ pub(in crate::cli) struct Events {
     #[arg(long, value_name = "COUNT")]
     last: Option<u32>,
     #[command(flatten)]
-    remote: Remote,
+    connection: Connection,
+    /// Output format.
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    output: FleetFormat,
 }
 
 /// The names of all types of events, such as `ClusterLost`.
@@ -60,12 +64,11 @@ fn parse_type(text: &str) -> Result<String, String> {
 impl Events {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         if self.follow {
-            let table = GrowingTable::new(event::COLUMNS);
-            let format = self.remote.output;
-            let mut followed = FollowedEvents { request: self.request(), table, format };
-            return follow(&self.remote.connection, invocation, FAILED, &mut followed).await;
+            let formatter = EventFormatter::new(self.output);
+            let mut followed = FollowedEvents { request: self.request(), formatter };
+            return follow(&self.connection, invocation, FAILED, &mut followed).await;
         }
-        let server = self.remote.connect(invocation).await?;
+        let server = self.connection.connect(invocation).await?;
         let failed = |status: Status| fleet_failure(&server, FAILED, &status);
         let mut stream =
             server.call(server.fleet().events(self.request())).await.map_err(failed)?;
@@ -73,7 +76,7 @@ impl Events {
         while let Some(response) = stream.message().await.map_err(failed)? {
             events.extend(response.events);
         }
-        output::data(&format_events(&events, self.remote.output))
+        output::data(&format_events(&events, self.output)?)
     }
 
     fn request(&self) -> EventsRequest {
@@ -88,24 +91,59 @@ impl Events {
     }
 }
 
-fn format_events(events: &[FleetEvent], format: Format) -> String {
+fn format_events(events: &[FleetEvent], format: FleetFormat) -> Result<String, Failure> {
+    let document = || json!({ "events": events.iter().map(event_json).collect::<Vec<Value>>() });
     match format {
-        Format::Table => {
-            let rows: Vec<_> = events.iter().map(event::row).collect();
-            table(event::COLUMNS, &rows)
+        FleetFormat::Json => Ok(format!("{:#}\n", document())),
+        FleetFormat::Yaml => yaml(&document()),
+        FleetFormat::Table | FleetFormat::Wide | FleetFormat::Name | FleetFormat::Csv => {
+            EventFormatter::new(format).append(events)
         }
-        Format::Json => {
-            let events: Vec<Value> = events.iter().map(event_json).collect();
-            format!("{:#}\n", json!({ "events": events }))
+    }
+}
+
+/// Formats events as they arrive.
+enum EventFormatter {
+    Table(GrowingTable<4>),
+    Wide(GrowingTable<8>),
+    Json,
+    Yaml,
+    Name,
+    Csv { needs_header: bool },
+}
+
+impl EventFormatter {
+    fn new(format: FleetFormat) -> EventFormatter {
+        match format {
+            FleetFormat::Table => Self::Table(GrowingTable::new(event::COLUMNS)),
+            FleetFormat::Wide => Self::Wide(GrowingTable::new(event::WIDE_COLUMNS)),
+            FleetFormat::Json => Self::Json,
+            FleetFormat::Yaml => Self::Yaml,
+            FleetFormat::Name => Self::Name,
+            FleetFormat::Csv => Self::Csv { needs_header: true },
         }
+    }
+
+    fn append(&mut self, events: &[FleetEvent]) -> Result<String, Failure> {
+        let events = events.iter();
+        Ok(match self {
+            Self::Table(table) => table.append(&events.map(event::row).collect::<Vec<_>>()),
+            Self::Wide(table) => table.append(&events.map(event::wide_row).collect::<Vec<_>>()),
+            Self::Json => output::lines(events.map(event_json)),
+            Self::Yaml => yaml_documents(events.map(event_json))?,
+            Self::Name => output::lines(events.map(|event| &event.id)),
+            Self::Csv { needs_header } => {
+                let header = std::mem::take(needs_header).then(|| csv::line(event::CSV_COLUMNS));
+                header.into_iter().chain(events.map(event::csv_line)).collect()
+            }
+        })
     }
 }
 
 struct FollowedEvents {
     /// For the events after those that were received.
     request: EventsRequest,
-    table: GrowingTable<4>,
-    format: Format,
+    formatter: EventFormatter,
 }
 
 impl Subscription for FollowedEvents {
@@ -120,13 +158,7 @@ impl Subscription for FollowedEvents {
             self.request.after_id = message.last_id;
             self.request.last = 0;
         }
-        output::stream(&match self.format {
-            Format::Table => {
-                let rows: Vec<_> = message.events.iter().map(event::row).collect();
-                self.table.append(&rows)
-            }
-            Format::Json => output::lines(message.events.iter().map(event_json)),
-        })
+        output::stream(&self.formatter.append(&message.events)?)
     }
 
     async fn tick(&mut self, _: &Server) -> Result<ControlFlow<()>, Failure> {
@@ -148,8 +180,31 @@ mod tests {
     #[test]
     fn a_list_of_events_is_one_json_document() {
         let event = event::tests::event("ClusterLate", "late");
-        let text = format_events(&[event], Format::Json);
+        let text = format_events(&[event], FleetFormat::Json).unwrap();
         let value: Value = serde_json::from_str(&text).unwrap();
         assert_eq!(value["events"][0]["type"], "ClusterLate");
+    }
+
+    #[test]
+    fn followed_events_have_one_header_and_no_formulas() {
+        let events = [event::tests::event("ClusterLate", "=1+1")];
+        let twice = |format| {
+            let mut formatter = EventFormatter::new(format);
+            formatter.append(&events).unwrap() + &formatter.append(&events).unwrap()
+        };
+        expect_test::expect![[r#"
+            id,time,type,subject,region,tier,previous,current,principal,severity,suppressed,count,message
+            01F66XKZ000000000000000007,2021-05-21T19:34:00Z,ClusterLate,payroll,,,,,,,,0,'=1+1
+            01F66XKZ000000000000000007,2021-05-21T19:34:00Z,ClusterLate,payroll,,,,,,,,0,'=1+1
+            TIME                  TYPE         NOTIFICATION  ID                          SUBJECT  REGION  PRINCIPAL  EVENT
+            2021-05-21T19:34:00Z  ClusterLate  -             01F66XKZ000000000000000007  payroll  -       -          =1+1
+            2021-05-21T19:34:00Z  ClusterLate  -             01F66XKZ000000000000000007  payroll  -       -          =1+1
+            01F66XKZ000000000000000007
+            01F66XKZ000000000000000007
+        "#]].assert_eq(
+            &[FleetFormat::Csv, FleetFormat::Wide, FleetFormat::Name].map(twice).concat(),
+        );
+        let documents: Vec<Value> = serde_saphyr::from_multiple(&twice(FleetFormat::Yaml)).unwrap();
+        assert_eq!(documents, [event_json(&events[0]), event_json(&events[0])]);
     }
 }

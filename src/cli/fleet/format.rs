@@ -1,4 +1,4 @@
-//! Output formats of `muster fleet list`.
+//! The output formats of `muster fleet`, and clusters in each of them.
 
 use clap::ValueEnum;
 use muster_proto::muster::v1::{FleetCluster, ListResponse};
@@ -15,7 +15,7 @@ use crate::cli::relative_time::{ago, in_future};
 use crate::cli::table::{GrowingTable, or_dash};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum ListFormat {
+pub(super) enum FleetFormat {
     /// Human-readable.
     Table,
     /// A table with more columns.
@@ -50,9 +50,30 @@ pub(super) const WIDE_COLUMNS: [&str; 14] = [
     "REASON",
 ];
 
+pub(super) const CSV_COLUMNS: [&str; 18] = [
+    "id",
+    "state",
+    "state_since",
+    "missed",
+    "last_heartbeat",
+    "next_state",
+    "next_state_at",
+    "region",
+    "tier",
+    "labels",
+    "version",
+    "auth_enabled",
+    "address",
+    "interval_ms",
+    "interval_source",
+    "maintenance_until",
+    "muted",
+    "reason",
+];
+
 /// Formats a list page by page, so that a large fleet is never in memory as a whole.
 pub(super) struct ListFormatter {
-    format: ListFormat,
+    format: FleetFormat,
     table: GrowingTable<8>,
     wide_table: GrowingTable<14>,
     is_first_page: bool,
@@ -61,7 +82,7 @@ pub(super) struct ListFormatter {
 }
 
 impl ListFormatter {
-    pub(super) fn new(format: ListFormat) -> ListFormatter {
+    pub(super) fn new(format: FleetFormat) -> ListFormatter {
         let (table, wide_table) = (GrowingTable::new(COLUMNS), GrowingTable::new(WIDE_COLUMNS));
         ListFormatter { format, table, wide_table, is_first_page: true, count: 0 }
     }
@@ -79,14 +100,14 @@ impl ListFormatter {
         let before = self.count;
         self.count += clusters.len();
         Ok(match self.format {
-            ListFormat::Table => {
+            FleetFormat::Table => {
                 self.table.append(&clusters.iter().map(|it| row(it, now)).collect::<Vec<_>>())
             }
-            ListFormat::Wide => {
+            FleetFormat::Wide => {
                 let rows: Vec<_> = clusters.iter().map(|it| wide_row(it, now)).collect();
                 self.wide_table.append(&rows)
             }
-            ListFormat::Json => {
+            FleetFormat::Json => {
                 let mut text = String::new();
                 for (position, cluster) in (before..).zip(clusters) {
                     let start = if position == 0 { "{\n  \"clusters\": [" } else { "," };
@@ -95,8 +116,8 @@ impl ListFormatter {
                 }
                 text
             }
-            ListFormat::Yaml if clusters.is_empty() => String::new(),
-            ListFormat::Yaml => {
+            FleetFormat::Yaml if clusters.is_empty() => String::new(),
+            FleetFormat::Yaml => {
                 let items: Vec<Value> = clusters.iter().map(cluster_json).collect();
                 let text = yaml(&json!({ "clusters": items }))?;
                 match text.split_once('\n') {
@@ -104,8 +125,8 @@ impl ListFormatter {
                     _ => text,
                 }
             }
-            ListFormat::Name => output::lines(clusters.iter().map(|cluster| &cluster.id)),
-            ListFormat::Csv => format_csv(clusters, is_first_page),
+            FleetFormat::Name => output::lines(clusters.iter().map(|cluster| &cluster.id)),
+            FleetFormat::Csv => format_csv(clusters, is_first_page),
         })
     }
 
@@ -122,21 +143,26 @@ impl ListFormatter {
             fields.insert("clusters".to_owned(), json!([]));
         }
         Ok(match self.format {
-            ListFormat::Table | ListFormat::Wide => {
+            FleetFormat::Table | FleetFormat::Wide => {
                 format!("{} of {} clusters\n", self.count, response.total)
             }
-            ListFormat::Json if self.count == 0 => format!("{fields:#}\n"),
-            ListFormat::Json => format!("{fields:#}\n").replacen('{', "\n  ],", 1),
-            ListFormat::Yaml => yaml(&fields)?,
-            ListFormat::Name | ListFormat::Csv => String::new(),
+            FleetFormat::Json if self.count == 0 => format!("{fields:#}\n"),
+            FleetFormat::Json => format!("{fields:#}\n").replacen('{', "\n  ],", 1),
+            FleetFormat::Yaml => yaml(&fields)?,
+            FleetFormat::Name | FleetFormat::Csv => String::new(),
         })
     }
 }
 
-fn yaml(value: &Value) -> Result<String, Failure> {
+pub(super) fn yaml(value: &Value) -> Result<String, Failure> {
     serde_saphyr::to_string(value).map_err(|error| {
-        Failure::new("cannot format the list as YAML").caused_by(&error).exit(Exit::Internal)
+        Failure::new("cannot format the output as YAML").caused_by(&error).exit(Exit::Internal)
     })
+}
+
+/// One YAML document per value, for output that does not end.
+pub(super) fn yaml_documents(values: impl Iterator<Item = Value>) -> Result<String, Failure> {
+    values.map(|value| Ok(format!("---\n{}", yaml(&value)?))).collect()
 }
 
 pub(super) fn row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [String; 8] {
@@ -176,28 +202,8 @@ pub(super) fn wide_row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [Stri
 }
 
 /// Times are in RFC 3339.
-fn format_csv(clusters: &[FleetCluster], with_header: bool) -> String {
-    let header = csv::line([
-        "id",
-        "state",
-        "state_since",
-        "missed",
-        "last_heartbeat",
-        "next_state",
-        "next_state_at",
-        "region",
-        "tier",
-        "labels",
-        "version",
-        "auth_enabled",
-        "address",
-        "interval_ms",
-        "interval_source",
-        "maintenance_until",
-        "muted",
-        "reason",
-    ]);
-    let mut text = if with_header { header } else { String::new() };
+pub(super) fn format_csv(clusters: &[FleetCluster], with_header: bool) -> String {
+    let mut text = if with_header { csv::line(CSV_COLUMNS) } else { String::new() };
     for cluster in clusters {
         let time = |time: &Option<Timestamp>| time_json(time.as_ref()).unwrap_or_default();
         let cells = [
@@ -238,12 +244,12 @@ mod tests {
     }
 
     #[expect(clippy::needless_pass_by_value, reason = "keeps the callers short")]
-    fn check(format: ListFormat, expected: Expect) {
+    fn check(format: FleetFormat, expected: Expect) {
         let response =
             ListResponse { total: 7, index: 9, time: Some(NOW), ..ListResponse::default() };
         let clusters = clusters();
         // The output of all clusters as JSON is long.
-        let shown = if format == ListFormat::Yaml || format == ListFormat::Json {
+        let shown = if format == FleetFormat::Yaml || format == FleetFormat::Json {
             &clusters[1..2]
         } else {
             &clusters
@@ -251,7 +257,7 @@ mod tests {
         expected.assert_eq(&format_pages(format, &[shown], &response));
     }
 
-    fn format_pages(format: ListFormat, pages: &[&[FleetCluster]], last: &ListResponse) -> String {
+    fn format_pages(format: FleetFormat, pages: &[&[FleetCluster]], last: &ListResponse) -> String {
         let mut formatter = ListFormatter::new(format);
         let pages = pages.iter().map(|page| formatter.page(page, last.time.as_ref()).unwrap());
         pages.collect::<String>() + &formatter.end(last).unwrap()
@@ -260,15 +266,15 @@ mod tests {
     #[test]
     fn pages_form_one_document() {
         let (all, last) = (clusters(), ListResponse::default());
-        for format in [ListFormat::Json, ListFormat::Yaml, ListFormat::Name, ListFormat::Csv] {
+        for format in [FleetFormat::Json, FleetFormat::Yaml, FleetFormat::Name, FleetFormat::Csv] {
             let in_pages = format_pages(format, &[&[], &all[..1], &[], &all[1..]], &last);
             assert_eq!(in_pages, format_pages(format, &[&all], &last));
         }
         for shown in [&all[..], &[]] {
             let json: Value =
-                serde_json::from_str(&format_pages(ListFormat::Json, &[shown], &last)).unwrap();
+                serde_json::from_str(&format_pages(FleetFormat::Json, &[shown], &last)).unwrap();
             assert_eq!(json["clusters"].as_array().unwrap().len(), shown.len());
-            let yaml = format_pages(ListFormat::Yaml, &[shown], &last);
+            let yaml = format_pages(FleetFormat::Yaml, &[shown], &last);
             assert_eq!(serde_saphyr::from_str::<Value>(&yaml).unwrap(), json);
         }
     }
@@ -276,7 +282,7 @@ mod tests {
     #[test]
     fn tables_have_ages_relative_to_the_servers_time() {
         check(
-            ListFormat::Table,
+            FleetFormat::Table,
             expect![[r#"
             ID       STATE    MISSED  LAST BEAT   DUE        REGION  VERSION  REASON
             lab      LOST     5       6h04m ago   -          -       2.11.6   5 heartbeats are missing
@@ -287,7 +293,7 @@ mod tests {
         "#]],
         );
         check(
-            ListFormat::Wide,
+            FleetFormat::Wide,
             expect![[r#"
             ID       STATE    MISSED  LAST BEAT   DUE        REGION  VERSION  TIER        LABELS              INTERVAL         MAINTENANCE    AUTH  ADDRESS               REASON
             lab      LOST     5       6h04m ago   -          -       2.11.6   -           -                   1h00m (default)  -              off   grpc://lab:30650      5 heartbeats are missing
@@ -302,7 +308,7 @@ mod tests {
     #[test]
     fn json_and_yaml_have_the_same_fields() {
         check(
-            ListFormat::Json,
+            FleetFormat::Json,
             expect![[r#"
             {
               "clusters": [
@@ -346,7 +352,7 @@ mod tests {
         "#]],
         );
         check(
-            ListFormat::Yaml,
+            FleetFormat::Yaml,
             expect![[r#"
             clusters:
             - address: grpc://payroll:30650
@@ -388,7 +394,7 @@ mod tests {
     #[test]
     fn names_and_csv_are_for_other_programs() {
         check(
-            ListFormat::Name,
+            FleetFormat::Name,
             expect![[r#"
             lab
             payroll
@@ -397,7 +403,7 @@ mod tests {
         "#]],
         );
         check(
-            ListFormat::Csv,
+            FleetFormat::Csv,
             expect![[r#"
             id,state,state_since,missed,last_heartbeat,next_state,next_state_at,region,tier,labels,version,auth_enabled,address,interval_ms,interval_source,maintenance_until,muted,reason
             lab,LOST,2021-05-21T16:51:00Z,5,2021-05-21T13:36:00Z,,,,,,2.11.6,false,grpc://lab:30650,3600000,default,,false,5 heartbeats are missing

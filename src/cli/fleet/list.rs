@@ -7,7 +7,7 @@ use muster_proto::muster::v1::{
 
 use super::filter::Filter;
 use super::fleet_failure;
-use super::format::{ListFormat, ListFormatter};
+use super::format::{FleetFormat, ListFormatter};
 use super::watch;
 use crate::cli::output::{self, Failure};
 use crate::cli::pachctl::connect::{Invocation, Server};
@@ -30,14 +30,14 @@ pub(in crate::cli) struct List {
     #[arg(long, value_name = "COUNT", conflicts_with = "watch")]
     limit: Option<usize>,
     /// Update the table on a terminal until interrupted; otherwise print each cluster that changes.
-    /// Only with the formats `table`, `wide` and `json` (one object per line).
+    /// With `-o json`, each cluster is one line.
     #[arg(short, long)]
     watch: bool,
     #[command(flatten)]
     pub(super) connection: Connection,
     /// Output format.
     #[arg(short, long, value_name = "FORMAT", default_value = "table")]
-    pub(super) output: ListFormat,
+    pub(super) output: FleetFormat,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -86,8 +86,10 @@ impl List {
 
     pub(super) fn order(&self) -> Order {
         self.sort.unwrap_or(match self.output {
-            ListFormat::Table | ListFormat::Wide => Order::Severity,
-            ListFormat::Json | ListFormat::Yaml | ListFormat::Name | ListFormat::Csv => Order::Id,
+            FleetFormat::Table | FleetFormat::Wide => Order::Severity,
+            FleetFormat::Json | FleetFormat::Yaml | FleetFormat::Name | FleetFormat::Csv => {
+                Order::Id
+            }
         })
     }
 

@@ -9,16 +9,19 @@ use muster_proto::muster::v1::{
     ClusterFilter, FleetCluster, ListRequest, WatchRequest, WatchResponse,
 };
 use prost_types::Timestamp;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 use tonic::{Status, Streaming};
 
 use super::cluster::{STATES, cluster_json};
+use super::csv;
 use super::follow::{Subscription, follow};
-use super::format::{COLUMNS, ListFormat, WIDE_COLUMNS, row, wide_row};
+use super::format::{
+    COLUMNS, CSV_COLUMNS, FleetFormat, WIDE_COLUMNS, format_csv, row, wide_row, yaml_documents,
+};
 use super::list::{List, Order, fetch_page};
 use super::screen::ScreenSize;
-use crate::cli::output::{self, Exit, Failure};
+use crate::cli::output::{self, Failure};
 use crate::cli::pachctl::connect::{Invocation, Server};
 use crate::cli::relative_time::whole_seconds;
 use crate::cli::table::{GrowingTable, table};
@@ -28,23 +31,22 @@ use crate::cli::table::{GrowingTable, table};
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// Lines of the screen around the clusters: the header, and the last line.
 const OTHER_LINES: usize = 2;
+const REMOVED: &str = "deleted, or does not match any more";
 
 pub(super) async fn run(list: &List, invocation: &Invocation) -> Result<(), Failure> {
     let output = match (list.output, ScreenSize::of_terminal()) {
-        (ListFormat::Table | ListFormat::Wide, Some(size)) => {
+        (FleetFormat::Table | FleetFormat::Wide, Some(size)) => {
             if output::stream(&size.scroll())?.is_break() {
                 return Ok(());
             }
             Output::Screen
         }
-        (ListFormat::Table, None) => Output::Rows(GrowingTable::new(COLUMNS)),
-        (ListFormat::Wide, None) => Output::WideRows(GrowingTable::new(WIDE_COLUMNS)),
-        (ListFormat::Json, _) => Output::Json,
-        (ListFormat::Yaml | ListFormat::Name | ListFormat::Csv, _) => {
-            return Err(Failure::new("--watch supports only the formats table, wide and json")
-                .hint("use -o json, which prints one object per line")
-                .exit(Exit::Usage));
-        }
+        (FleetFormat::Table, None) => Output::Rows(GrowingTable::new(COLUMNS)),
+        (FleetFormat::Wide, None) => Output::WideRows(GrowingTable::new(WIDE_COLUMNS)),
+        (FleetFormat::Json, _) => Output::Json,
+        (FleetFormat::Yaml, _) => Output::Yaml,
+        (FleetFormat::Name, _) => Output::Names,
+        (FleetFormat::Csv, _) => Output::Csv { needs_header: true },
     };
     let mut watch = Watch {
         list,
@@ -63,6 +65,9 @@ enum Output {
     Rows(GrowingTable<8>),
     WideRows(GrowingTable<14>),
     Json,
+    Yaml,
+    Names,
+    Csv { needs_header: bool },
 }
 
 struct Watch<'a> {
@@ -147,6 +152,23 @@ fn has_changed(previous: &FleetCluster, cluster: &FleetCluster) -> bool {
     stable(previous) != stable(cluster)
 }
 
+fn change_objects(
+    changed: Vec<&FleetCluster>,
+    removed: Vec<String>,
+) -> impl Iterator<Item = Value> {
+    let removed = removed.into_iter().map(|id| json!({ "id": id, "removed": true }));
+    changed.into_iter().map(cluster_json).chain(removed)
+}
+
+fn removed_csv_line(id: &str) -> String {
+    let cells = CSV_COLUMNS.map(|column| match column {
+        "id" => id,
+        "reason" => REMOVED,
+        _ => "",
+    });
+    csv::line(cells)
+}
+
 impl Watch<'_> {
     /// The server's time.
     fn now(&self) -> Timestamp {
@@ -181,10 +203,14 @@ impl Watch<'_> {
                 let rows = changed.into_iter().map(|cluster| wide_row(cluster, Some(&now)));
                 table.append(&rows.chain(removed.into_iter().map(removed_row)).collect::<Vec<_>>())
             }
-            Output::Json => {
-                let clusters = changed.into_iter().map(cluster_json);
-                let removed = removed.into_iter().map(|id| json!({ "id": id, "removed": true }));
-                output::lines(clusters.chain(removed))
+            Output::Json => output::lines(change_objects(changed, removed)),
+            Output::Yaml => yaml_documents(change_objects(changed, removed))?,
+            Output::Names => output::lines(changed.into_iter().map(|it| &it.id).chain(&removed)),
+            Output::Csv { needs_header } => {
+                let clusters: Vec<FleetCluster> = changed.into_iter().cloned().collect();
+                let mut text = format_csv(&clusters, std::mem::take(needs_header));
+                text.extend(removed.iter().map(|id| removed_csv_line(id)));
+                text
             }
         })
     }
@@ -193,7 +219,7 @@ impl Watch<'_> {
         let Some(size) = ScreenSize::of_terminal() else { return Ok(ControlFlow::Break(())) };
         let now = self.now();
         let shown = self.visible(size);
-        let mut text = if self.list.output == ListFormat::Wide {
+        let mut text = if self.list.output == FleetFormat::Wide {
             table(
                 WIDE_COLUMNS,
                 &shown.iter().map(|it| wide_row(it, Some(&now))).collect::<Vec<_>>(),
@@ -240,7 +266,7 @@ fn removed_row<const COLUMNS: usize>(id: String) -> [String; COLUMNS] {
     row.fill("-".to_owned());
     if let [first, .., last] = row.as_mut_slice() {
         *first = id;
-        "deleted, or does not match any more".clone_into(last);
+        REMOVED.clone_into(last);
     }
     row
 }
