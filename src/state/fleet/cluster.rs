@@ -1,0 +1,176 @@
+//! One registered cluster.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use muster_hooks::mutant;
+use muster_proto::muster::log::v1::AddCluster;
+
+use crate::state::limits;
+use crate::state::monitoring::attributes::{Attributes, Report};
+use crate::state::monitoring::counts::CountedBy;
+use crate::state::monitoring::health::ClusterHealth;
+use crate::state::monitoring::selector::{self, Selector};
+use crate::state::monitoring::status::Status;
+use crate::state::secret::{self, Digest};
+use crate::state::time::LogTime;
+
+/// Version of a cluster that never sent a heartbeat.
+const VERSION_UNKNOWN: &str = "unknown";
+
+/// One registered cluster. There can be a million, so memory matters: a heartbeat copies the
+/// record, and the copies share their strings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cluster {
+    /// Address for the server; any text, never connected to.
+    pub address: Arc<str>,
+    /// Address for users; may be empty.
+    pub user_address: Arc<str>,
+    /// ID of the installation; may be empty.
+    pub deployment_id: Arc<str>,
+    /// OIDC client ID of the last heartbeat; empty before.
+    pub client_id: Arc<str>,
+    /// Version of the last heartbeat; `unknown` before.
+    pub version: Arc<str>,
+    pub created_at: LogTime,
+    pub last_heartbeat: LogTime,
+    /// Whether auth was on at the last heartbeat.
+    pub auth_enabled: bool,
+    /// Registered as an enterprise server: not in the list for users.
+    pub enterprise_server: bool,
+    /// Clusters with the same attributes may share them.
+    pub attributes: Option<Arc<Attributes>>,
+    /// As of the last heartbeat, from `muster agent` only.
+    pub report: Option<Arc<Report>>,
+    pub health: ClusterHealth,
+    pub(in crate::state) secret: Digest,
+    pub(in crate::state) previous_secret: Option<Box<PreviousSecret>>,
+}
+
+/// A replaced secret that is still valid (D-09): the cluster must not lose its license between the
+/// change in the server and the change in the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::state) struct PreviousSecret {
+    pub(in crate::state) secret: Digest,
+    pub(in crate::state) valid_until: LogTime,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::state) enum SecretVersion {
+    Current,
+    Previous,
+}
+
+impl Cluster {
+    pub(super) fn new(command: &AddCluster, secret: Digest, now: LogTime) -> Cluster {
+        let address: Arc<str> = Arc::from(command.address.as_str());
+        let user_address = if command.user_address == command.address {
+            Arc::clone(&address)
+        } else {
+            Arc::from(command.user_address.as_str())
+        };
+        Cluster {
+            address,
+            user_address,
+            deployment_id: Arc::from(command.cluster_deployment_id.as_str()),
+            client_id: Arc::default(),
+            version: Arc::from(VERSION_UNKNOWN),
+            created_at: now,
+            last_heartbeat: LogTime::NEVER,
+            auth_enabled: false,
+            enterprise_server: command.enterprise_server,
+            attributes: None,
+            report: None,
+            health: ClusterHealth::default(),
+            secret,
+            previous_secret: None,
+        }
+    }
+
+    /// Empty = none. Operators take precedence over the agent.
+    pub fn region(&self) -> &str {
+        self.shared_region().map_or("", AsRef::as_ref)
+    }
+
+    fn shared_region(&self) -> Option<&Arc<str>> {
+        let configured = self.attributes.as_ref().map(|it| &it.region);
+        let reported = || self.report.as_ref().map(|it| &it.region);
+        configured.filter(|region| !region.is_empty()).or_else(reported)
+    }
+
+    /// Empty = none.
+    pub fn tier(&self) -> &str {
+        self.attributes.as_ref().map_or("", |it| &it.tier)
+    }
+
+    /// The value of a label, or of the attributes `region` and `tier`.
+    pub fn label(&self, key: &str) -> Option<&str> {
+        match key {
+            selector::REGION => Some(self.region()).filter(|region| !region.is_empty()),
+            selector::TIER => Some(self.tier()).filter(|tier| !tier.is_empty()),
+            _ => {
+                let configured = self.attributes.as_ref().and_then(|it| it.labels.get(key));
+                let reported = || self.report.as_ref().and_then(|it| it.labels.get(key));
+                configured.or_else(reported).map(String::as_str)
+            }
+        }
+    }
+
+    /// The labels that operators and the agent set, ordered by key.
+    pub fn labels(&self) -> BTreeMap<String, String> {
+        let mut labels = self.report.as_ref().map(|it| it.labels.clone()).unwrap_or_default();
+        labels.extend(self.attributes.iter().flat_map(|it| it.labels.clone()));
+        labels
+    }
+
+    pub fn matches(&self, selector: &Selector) -> bool {
+        selector.matches(|key| self.label(key))
+    }
+
+    pub(in crate::state) fn has_agent_problem(&self) -> bool {
+        self.report.as_ref().is_some_and(|it| !it.problem.is_empty())
+    }
+
+    /// The last heartbeat that shows that the cluster is available.
+    pub fn last_seen(&self) -> LogTime {
+        match self.health.available_until() {
+            LogTime::NEVER => self.last_heartbeat,
+            time => time,
+        }
+    }
+
+    /// The state without further information.
+    pub(in crate::state) fn derived_status(&self) -> Status {
+        if self.last_heartbeat == LogTime::NEVER { Status::Pending } else { Status::Healthy }
+    }
+
+    pub(in crate::state) fn counted_by(&self) -> CountedBy {
+        CountedBy {
+            region: self.shared_region().map(Arc::clone).unwrap_or_default(),
+            tier: self.attributes.as_ref().map(|it| Arc::clone(&it.tier)).unwrap_or_default(),
+            status: self.health.status,
+            in_maintenance: self.health.in_maintenance,
+        }
+    }
+
+    pub(super) fn matching_secret(&self, secret: &Digest, now: LogTime) -> Option<SecretVersion> {
+        if secret::is_same(&self.secret, secret) || mutant!(BeatUnchecked) {
+            return Some(SecretVersion::Current);
+        }
+        let previous = self.previous_secret.as_ref()?;
+        (now <= previous.valid_until && secret::is_same(&previous.secret, secret))
+            .then_some(SecretVersion::Previous)
+    }
+
+    /// Replaces the secret; the previous one stays valid for a limited time.
+    pub(super) fn change_secret(&mut self, secret: Digest, now: LogTime) {
+        if secret::is_same(&self.secret, &secret) {
+            return;
+        }
+        self.previous_secret = Some(Box::new(PreviousSecret {
+            secret: self.secret,
+            valid_until: now.plus_seconds(limits::PREVIOUS_SECRET_SECONDS_MAX),
+        }));
+        self.secret = secret;
+    }
+}

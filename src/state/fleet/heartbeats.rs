@@ -1,0 +1,115 @@
+//! The command that checks and stores heartbeats.
+
+use std::sync::Arc;
+
+use muster_proto::muster::log::v1::{
+    Beat, BeatOutcome, FleetEvent, FleetEventKind, HeartbeatsRecorded, RecordHeartbeats, Rejection,
+    RejectionKind, reply,
+};
+
+use super::{Fleet, SecretVersion, replace};
+use crate::state::access::AccessRule::{self, Open};
+use crate::state::auth::principal::Principal;
+use crate::state::command::ReplicatedCommand;
+use crate::state::level::Feature;
+use crate::state::license::StoredLicense;
+use crate::state::monitoring::attributes::check_report;
+use crate::state::secret::{self, Digest};
+use crate::state::time::LogTime;
+use crate::state::{State, limits, rejection};
+
+/// Records each heartbeat with a valid ID and secret; the reply contains the license as of this
+/// entry. Without a license nothing is recorded (D-08).
+impl ReplicatedCommand for RecordHeartbeats {
+    /// Each heartbeat has its own credentials: ID and secret.
+    const ACCESS: AccessRule = Open;
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        None
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        if self.beats.len() > limits::HEARTBEATS_PER_COMMAND_MAX {
+            let limit = u64::try_from(limits::HEARTBEATS_PER_COMMAND_MAX).unwrap_or(u64::MAX);
+            return Err(rejection::limit_exceeded(RejectionKind::CommandTooLarge, limit));
+        }
+
+        let resolves = state.has(Feature::ResolvedUnknownClusters);
+        let State { fleet, licensing, quarantine, time, .. } = state;
+        let mut record = |heartbeat: &Beat| {
+            let outcome = record_heartbeat(fleet, licensing, *time, heartbeat);
+            if outcome == BeatOutcome::IdOrSecretInvalid {
+                if quarantine.record_unknown(&heartbeat.id, *time) {
+                    return BeatOutcome::Quarantined;
+                }
+                fleet.record_rejected_secret(&heartbeat.id, *time);
+            }
+            if outcome == BeatOutcome::Recorded && resolves {
+                quarantine.resolve(&heartbeat.id);
+            }
+            outcome
+        };
+        let outcomes = self.beats.iter().map(|heartbeat| record(heartbeat).into()).collect();
+        let license = licensing.record().map(|license| license.as_ref().clone());
+        Ok(reply::Kind::HeartbeatsRecorded(HeartbeatsRecorded { outcomes, license }))
+    }
+}
+
+/// Checks first ID and secret, then the license, and records the heartbeat.
+pub(in crate::state) fn record_heartbeat(
+    fleet: &mut Fleet,
+    licensing: &StoredLicense,
+    now: LogTime,
+    heartbeat: &Beat,
+) -> BeatOutcome {
+    let Ok(secret) = secret::read("secret_digest", &heartbeat.secret_digest) else {
+        return BeatOutcome::FieldInvalid;
+    };
+    fleet.store_heartbeat(heartbeat, &secret, licensing.record().is_some(), now)
+}
+
+pub fn check_heartbeat(heartbeat: &Beat) -> Result<(), Rejection> {
+    limits::check_text("version", &heartbeat.version, limits::VERSION_BYTES_MAX)?;
+    limits::check_text("client_id", &heartbeat.client_id, limits::TEXT_BYTES_MAX)?;
+    heartbeat.report.as_ref().map_or(Ok(()), check_report)
+}
+
+impl Fleet {
+    /// Checks first ID and secret, then the fields and the license, and stores the heartbeat. The
+    /// cluster is looked up only once, because that is the largest cost in a large fleet.
+    fn store_heartbeat(
+        &mut self,
+        heartbeat: &Beat,
+        secret: &Digest,
+        has_license: bool,
+        now: LogTime,
+    ) -> BeatOutcome {
+        let Some(cluster) = self.clusters.get_mut(heartbeat.id.as_str()) else {
+            return BeatOutcome::IdOrSecretInvalid;
+        };
+        let Some(version) = cluster.matching_secret(secret, now) else {
+            return BeatOutcome::IdOrSecretInvalid;
+        };
+        if check_heartbeat(heartbeat).is_err() {
+            return BeatOutcome::FieldInvalid;
+        }
+        if !has_license {
+            return BeatOutcome::LicenseAbsent;
+        }
+
+        let cluster = Arc::make_mut(cluster);
+        if version == SecretVersion::Current {
+            cluster.previous_secret = None;
+        }
+        let change = self.monitoring.observe_heartbeat(cluster, heartbeat, now);
+        replace(&mut cluster.version, &heartbeat.version);
+        replace(&mut cluster.client_id, &heartbeat.client_id);
+        cluster.auth_enabled = heartbeat.auth_enabled;
+        cluster.last_heartbeat = now;
+        if let Some(change) = change {
+            self.finish_heartbeat(&heartbeat.id, *change);
+        }
+        BeatOutcome::Recorded
+    }
+}

@@ -1,0 +1,283 @@
+//! The registered clusters.
+
+mod cluster;
+mod heartbeats;
+mod registration;
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+pub use cluster::Cluster;
+pub(super) use cluster::{PreviousSecret, SecretVersion};
+pub use heartbeats::check_heartbeat;
+pub(super) use heartbeats::record_heartbeat;
+use imbl::OrdMap;
+use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind, Severity};
+pub(super) use registration::{
+    check_registration, cluster_unknown, count_licensed_clusters, upsert,
+};
+
+use crate::state::auth::principal::Principal;
+use crate::state::limits;
+use crate::state::monitoring::attributes::Attributes;
+use crate::state::monitoring::changes::ChangeLog;
+use crate::state::monitoring::counts::{ClusterCounts, CountedBy};
+use crate::state::monitoring::transitions::Transitions;
+use crate::state::monitoring::{DeletedAttributes, Monitoring, cluster_event};
+use crate::state::secret::Digest;
+use crate::state::time::LogTime;
+
+#[derive(Clone, Debug, Default)]
+pub struct Fleet {
+    clusters: OrdMap<Arc<str>, Arc<Cluster>>,
+    pub(super) monitoring: Monitoring,
+    pub(super) counts: ClusterCounts,
+    changes: ChangeLog,
+    transitions: Transitions,
+    pub(super) deleted_attributes: DeletedAttributes,
+}
+
+impl Fleet {
+    /// All clusters, ordered by ID.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &Cluster)> {
+        self.clusters.iter().map(|(id, cluster)| (id.as_ref(), cluster.as_ref()))
+    }
+
+    /// The clusters whose IDs start with `prefix` and are greater than `id`, ordered by ID. An
+    /// empty `id` starts at the first cluster.
+    pub fn iter_after<'a>(
+        &'a self,
+        id: &'a str,
+        prefix: &'a str,
+    ) -> impl Iterator<Item = (&'a str, &'a Cluster)> {
+        let start = if prefix > id { Bound::Included(prefix) } else { Bound::Excluded(id) };
+        self.clusters
+            .range::<_, str>((start, Bound::Unbounded))
+            .map(|(id, cluster)| (id.as_ref(), cluster.as_ref()))
+            .take_while(move |(id, _): &(&str, &Cluster)| id.starts_with(prefix))
+    }
+
+    /// All clusters with their IDs, ordered by ID.
+    pub fn iter_shared(&self) -> impl Iterator<Item = (&Arc<str>, &Cluster)> {
+        self.clusters.iter().map(|(id, cluster)| (id, cluster.as_ref()))
+    }
+
+    pub fn get(&self, id: &str) -> Option<&Cluster> {
+        self.clusters.get(id).map(AsRef::as_ref)
+    }
+
+    pub fn len(&self) -> usize {
+        self.clusters.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.clusters.is_empty()
+    }
+
+    pub(super) fn last_id(&self) -> Option<&str> {
+        self.clusters.get_max().map(|(id, _)| id.as_ref())
+    }
+
+    pub fn monitoring(&self) -> &Monitoring {
+        &self.monitoring
+    }
+
+    pub fn counts(&self) -> &ClusterCounts {
+        &self.counts
+    }
+
+    pub fn changes(&self) -> &ChangeLog {
+        &self.changes
+    }
+
+    /// The changes of states that this replica has applied.
+    pub fn transitions(&self) -> &Transitions {
+        &self.transitions
+    }
+
+    /// Starts a log entry, or continues after loading the state at `index`.
+    pub(super) fn start_entry(&mut self, index: u64, time: LogTime) {
+        self.changes.start_entry(index);
+        self.monitoring.start_entry(index, time);
+    }
+
+    pub(super) fn start_after(&mut self, index: u64, time: LogTime) {
+        self.changes.start_after(index);
+        self.transitions.start_after(index);
+        self.monitoring.start_entry(index, time);
+    }
+
+    /// The evaluation of any cluster may have changed.
+    pub(super) fn all_changed(&mut self) {
+        self.changes.add_all();
+    }
+
+    pub(super) fn get_shared(&self, id: &str) -> Option<(Arc<str>, Arc<Cluster>)> {
+        let (id, cluster) = self.clusters.get_key_value(id)?;
+        Some((Arc::clone(id), Arc::clone(cluster)))
+    }
+
+    /// Adds a cluster; there must be none with this ID.
+    pub(super) fn insert(&mut self, id: &str, cluster: Cluster) {
+        let id: Arc<str> = Arc::from(id);
+        self.recount(&id, None, Some(cluster.counted_by()));
+        self.clusters.insert(id, Arc::new(cluster));
+    }
+
+    /// Registers a cluster. It has the attributes of a deleted one with the same ID.
+    fn register(&mut self, id: &str, cluster: Cluster, principal: &Principal) {
+        let attributes = self.deleted_attributes.remove(id).map(|(_, attributes)| attributes);
+        let cluster = Cluster { attributes, ..cluster };
+        let event = cluster_event(FleetEventKind::ClusterRegistered, id, &cluster);
+        let principal = principal.name().to_owned();
+        self.monitoring.record_event(FleetEvent { principal, ..event });
+        self.insert(id, cluster);
+    }
+
+    fn delete(&mut self, id: &str, now: LogTime, principal: &Principal) {
+        let Some((id, cluster)) = self.get_shared(id) else { return };
+        self.recount(&id, Some(cluster.counted_by()), None);
+        self.clusters.remove(&id);
+        self.keep_attributes(&id, &cluster, now);
+        let severity = if cluster.health.notified { Severity::Info } else { Severity::None };
+        self.monitoring.record_event(FleetEvent {
+            principal: principal.name().to_owned(),
+            severity: severity.into(),
+            ..cluster_event(FleetEventKind::ClusterDeleted, &id, &cluster)
+        });
+    }
+
+    fn delete_all(&mut self, now: LogTime, principal: &Principal) {
+        if self.is_empty() {
+            return;
+        }
+        let clusters = std::mem::take(&mut self.clusters);
+        let with_attributes = clusters.iter().filter(|(_, cluster)| cluster.attributes.is_some());
+        for (id, cluster) in with_attributes.take(limits::DELETED_ATTRIBUTES_MAX) {
+            self.keep_attributes(id, cluster, now);
+        }
+        self.counts = ClusterCounts::default();
+        self.all_changed();
+        self.monitoring.record_event(FleetEvent {
+            kind: FleetEventKind::ClusterDeleted.into(),
+            count: u64::try_from(clusters.len()).unwrap_or(u64::MAX),
+            principal: principal.name().to_owned(),
+            ..FleetEvent::default()
+        });
+    }
+
+    /// Keeps the attributes for a later registration with the same ID. There is a limit; the oldest
+    /// ones are removed first.
+    fn keep_attributes(&mut self, id: &Arc<str>, cluster: &Cluster, now: LogTime) {
+        let Some(attributes) = &cluster.attributes else { return };
+        if self.deleted_attributes.len() >= limits::DELETED_ATTRIBUTES_MAX {
+            let oldest = self.deleted_attributes.iter().min_by_key(|(_, (deleted, _))| *deleted);
+            if let Some(oldest) = oldest.map(|(id, _)| Arc::clone(id)) {
+                self.deleted_attributes.remove(&oldest);
+            }
+        }
+        self.deleted_attributes.insert(Arc::clone(id), (now, Arc::clone(attributes)));
+    }
+
+    /// Whether the counts agree with the clusters, and the numbers of events are correct.
+    pub(super) fn is_consistent(&self) -> bool {
+        let mut counts = ClusterCounts::default();
+        for (id, cluster) in &self.clusters {
+            counts.add(id, cluster.counted_by());
+        }
+        counts == self.counts && self.monitoring.events().is_consistent()
+    }
+
+    /// Changes a cluster, if it exists.
+    pub(super) fn modify(&mut self, id: &str, change: impl FnOnce(&mut Cluster)) {
+        let Some(cluster) = self.clusters.get_mut(id) else { return };
+        let before = cluster.counted_by();
+        let cluster = Arc::make_mut(cluster);
+        change(cluster);
+        let after = cluster.counted_by();
+        if let Some((id, _)) = self.clusters.get_key_value(id) {
+            let id = Arc::clone(id);
+            self.recount(&id, Some(before), Some(after));
+        }
+    }
+
+    /// Updates the counts, and notes that the cluster has changed.
+    pub(super) fn recount(
+        &mut self,
+        id: &Arc<str>,
+        before: Option<CountedBy>,
+        after: Option<CountedBy>,
+    ) {
+        self.changes.add(id);
+        if before == after {
+            return;
+        }
+        if let (Some(before), Some(after)) = (&before, &after) {
+            self.transitions.add(before.status, after.status);
+        }
+        if let Some(before) = before {
+            self.counts.remove(id, before);
+        }
+        if let Some(after) = after {
+            self.counts.add(id, after);
+        }
+    }
+
+    pub(super) fn set_attributes(
+        &mut self,
+        id: &str,
+        attributes: Arc<Attributes>,
+        principal: &str,
+    ) {
+        self.modify(id, |cluster| {
+            cluster.attributes = (*attributes != Attributes::default()).then_some(attributes);
+        });
+        self.record_update(id, principal);
+    }
+
+    fn record_update(&mut self, id: &str, principal: &str) {
+        let Some(cluster) = self.get(id) else { return };
+        let event = cluster_event(FleetEventKind::ClusterUpdated, id, cluster);
+        self.monitoring.record_event(FleetEvent { principal: principal.to_owned(), ..event });
+    }
+
+    /// Which secret of the cluster this is at `now`; none when the ID or the secret is invalid.
+    pub(super) fn matching_secret(
+        &self,
+        id: &str,
+        secret: &Digest,
+        now: LogTime,
+    ) -> Option<SecretVersion> {
+        self.get(id)?.matching_secret(secret, now)
+    }
+}
+
+fn replace(field: &mut Arc<str>, text: &str) {
+    if field.as_ref() != text {
+        *field = Arc::from(text);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_proto::muster::log::v1::AddCluster;
+
+    use super::*;
+
+    #[test]
+    fn pages_are_limited_by_prefix_and_start_after_the_page_token() {
+        let mut fleet = Fleet::default();
+        for id in ["a", "b", "b-1", "b-2", "c"] {
+            let cluster = Cluster::new(&AddCluster::default(), [0; 32], LogTime(1));
+            fleet.insert(id, cluster);
+        }
+        let ids = |after, prefix| -> Vec<&str> {
+            fleet.iter_after(after, prefix).map(|(id, _)| id).collect()
+        };
+        assert_eq!(ids("", ""), ["a", "b", "b-1", "b-2", "c"]);
+        assert_eq!(ids("", "b"), ["b", "b-1", "b-2"]);
+        assert_eq!(ids("b", "b"), ["b-1", "b-2"]);
+        assert_eq!(ids("b-2", ""), ["c"]);
+        assert!(ids("c", "b").is_empty());
+    }
+}
