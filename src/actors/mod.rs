@@ -37,6 +37,7 @@ mod reader;
 mod replica;
 mod retry;
 mod secret_counts;
+mod server_events;
 mod thread;
 
 pub use activation_code_cipher::ActivationCodeCipher;
@@ -61,4 +62,5 @@ pub use proposer::{CommittedReply, Proposer};
 pub use reader::{Reader, StateRead};
 pub use replica::{DiskHealth, Expiry, Replica, ReplicaInfo};
 pub use retry::{ATTEMPT_TIMEOUT, RETRY_DELAY};
+pub use server_events::{ServerEventProposer, ServerEvents};
 pub use thread::ActorThread;

@@ -24,9 +24,10 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use muster_cluster::folder::sync_parent;
+use muster_proto::muster::log::v1::FleetEventKind;
 
 use super::line::AuditLine;
-use crate::actors::Reader;
+use crate::actors::{Reader, ServerEvents};
 use crate::clock::Clock;
 use crate::state::audit::AuditLog;
 use crate::state::audit::chain::ChainLink;
@@ -116,11 +117,20 @@ impl Sink {
         Ok(Sink { options, file, kind, length, last, ahead_since: None, failing: false })
     }
 
-    pub fn start(mut self, reader: Reader, clock: Arc<dyn Clock>) -> io::Result<SinkThread> {
+    pub fn start(
+        mut self,
+        reader: Reader,
+        clock: Arc<dyn Clock>,
+        events: ServerEvents,
+    ) -> io::Result<SinkThread> {
         let (stop, stopped) = mpsc::channel();
         let thread = thread::Builder::new().name("audit file".to_owned()).spawn(move || {
             loop {
+                let was_failing = self.failing;
                 let wait = self.poll(&reader, clock.as_ref());
+                if self.failing && !was_failing {
+                    events.record(FleetEventKind::AuditSinkFailed, "");
+                }
                 if stopped.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
                     break;
                 }

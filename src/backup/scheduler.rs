@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_cluster::types::GroupId;
+use muster_proto::muster::log::v1::FleetEventKind;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::destination::Destination;
@@ -12,7 +13,7 @@ use super::name::{BackupKind, BackupName, whole_seconds};
 use super::retention::Retention;
 use super::schedule::Schedule;
 use super::store::{BackupError, BackupStore, StoredBackup};
-use crate::actors::{Reader, Replica};
+use crate::actors::{Reader, Replica, ServerEvents};
 use crate::clock::Clock;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -40,6 +41,7 @@ pub struct BackupScheduler {
     pub reader: Reader,
     pub replica: Replica,
     pub clock: Arc<dyn Clock>,
+    pub events: ServerEvents,
 }
 
 impl BackupScheduler {
@@ -66,6 +68,9 @@ impl BackupScheduler {
             metrics::counter!("muster_backup_failures_total", "operation" => "backup").increment(1);
             let destination = &self.options.destination;
             tracing::error!(%destination, %error, "backup failed, will retry");
+            if retry_delay == RETRY_DELAY_FIRST {
+                self.events.record(FleetEventKind::BackupFailed, "");
+            }
             sleep(retry_delay).await;
             retry_delay = (retry_delay * 2).min(RETRY_DELAY_MAX);
         }
@@ -134,6 +139,7 @@ impl BackupScheduler {
             metrics::gauge!("muster_backup_duration_seconds").set(started.elapsed());
             let destination = &self.options.destination;
             tracing::info!(%name, %destination, bytes, "backup written and verified");
+            self.events.record(FleetEventKind::BackupSucceeded, &name.to_string());
         }
         Ok(backup)
     }

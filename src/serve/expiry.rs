@@ -1,16 +1,17 @@
-//! Reports certificates and licenses that expire soon, in the log and in the replica's status.
+//! Reports certificates and licenses that expire soon, in the log, the replica's status and events.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use muster_proto::muster::log::v1::FleetEventKind;
 use muster_text::pem;
 use rustls::pki_types::CertificateDer;
 use tokio::time::Instant;
 use x509_parser::parse_x509_certificate;
 
-use crate::actors::{Expiry, Reader, Replica};
+use crate::actors::{Expiry, Reader, Replica, ServerEvents};
 use crate::clock::{Clock, to_message};
 use crate::config::Config;
 use crate::state::license;
@@ -25,6 +26,8 @@ const WARNING_SECONDS: i64 = 30 * 24 * 60 * 60;
 pub(super) struct ExpiryMonitor {
     certificates: Vec<(&'static str, PathBuf)>,
     logged: BTreeMap<&'static str, (bool, Instant)>,
+    /// Certificates that were logged, but have no event yet. The group has its own for the license.
+    unreported: Vec<&'static str>,
 }
 
 impl ExpiryMonitor {
@@ -35,6 +38,7 @@ impl ExpiryMonitor {
         ExpiryMonitor {
             certificates: api.into_iter().chain(peer).collect(),
             logged: BTreeMap::new(),
+            unreported: Vec::new(),
         }
     }
 
@@ -44,6 +48,7 @@ impl ExpiryMonitor {
         reader: Reader,
         replica: Replica,
         clock: Arc<dyn Clock>,
+        events: ServerEvents,
     ) -> ! {
         let mut every = tokio::time::interval(CHECK_INTERVAL);
         loop {
@@ -57,6 +62,9 @@ impl ExpiryMonitor {
                 end.map(|end| Expiry { name: "the license", seconds_left: end.seconds - now }),
             );
             self.log(&expiries);
+            for name in self.unreported.drain(..) {
+                events.record(FleetEventKind::CertificateExpiring, name);
+            }
             replica.set_expiries(expiries);
         }
     }
@@ -91,6 +99,9 @@ impl ExpiryMonitor {
                 continue;
             }
             self.logged.insert(name, (has_ended, Instant::now()));
+            if self.certificates.iter().any(|(certificate, _)| certificate == name) {
+                self.unreported.push(name);
+            }
             if has_ended {
                 tracing::error!("{name} has expired: renew it");
             } else {

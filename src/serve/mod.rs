@@ -31,7 +31,7 @@ use crate::actors::{
     ActivationCodeCipher, ActorThread, Auditor, AuditorOptions, AuthCommands, AuthOptions,
     FleetCommands, FleetMonitor, FleetOptions, GrantCommands, GroupClock, Heartbeats,
     LicenseServerLink, LicenseServerLinkOptions, Machine, NotificationSender, Notifier, Proposer,
-    Reader, Replica,
+    Reader, Replica, ServerEvents,
 };
 use crate::api::{
     self, ApiHandles, ApiOptions, ConcurrencyLimits, IdentityFromEnvironment, OwnAddresses,
@@ -213,9 +213,10 @@ async fn serve(
     let (mut actors, handles) = start_actors(&config, &started, &clock, &entropy).await?;
     let ActorHandles { fleet, auth, auditor, heartbeats, grants } = handles;
 
+    let (events, event_proposer) = ServerEvents::new(started.replica.info().name);
     let audit_sink = started
         .audit_sink
-        .map(|sink| sink.start(started.reader.clone(), Arc::clone(&clock)))
+        .map(|sink| sink.start(started.reader.clone(), Arc::clone(&clock), events.clone()))
         .transpose()?;
     let sign_in_parts = SignInParts {
         auth: auth.clone(),
@@ -291,6 +292,7 @@ async fn serve(
         grace: started.live.heartbeat_grace.subscribe(),
     };
     watches.spawn(monitor.run());
+    watches.spawn(event_proposer.run(proposer.clone(), started.reader.clone()));
     let notifier = Notifier {
         proposer: proposer.clone(),
         reader: started.reader.clone(),
@@ -306,6 +308,7 @@ async fn serve(
             reader: started.reader.clone(),
             replica: started.replica.clone(),
             clock: Arc::clone(&api.clock),
+            events: events.clone(),
         };
         watches.spawn(backups.run());
     }
@@ -315,6 +318,7 @@ async fn serve(
         started.reader.clone(),
         started.replica.clone(),
         Arc::clone(&api.clock),
+        events,
     ));
     tracing::info!(grpc = %config.grpc_listen, ops = %config.ops_listen, "serving");
     let serving = api::serve(started.api_listener, api, options, stop.clone());

@@ -194,6 +194,7 @@ commands![
     DeclareOutage,
     StartMaintenance,
     EndMaintenance,
+    RecordServerEvent,
     SetReceiver,
     RemoveReceiver,
     RetryDeliveries,

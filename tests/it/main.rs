@@ -58,6 +58,7 @@ mod reload;
 mod requirements;
 mod restart_settings;
 mod secrets;
+mod server_events;
 mod stale_reads;
 mod support;
 mod systemd;

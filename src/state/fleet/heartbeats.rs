@@ -40,7 +40,15 @@ impl ReplicatedCommand for RecordHeartbeats {
         let mut record = |heartbeat: &Beat| {
             let outcome = record_heartbeat(fleet, licensing, *time, heartbeat);
             if outcome == BeatOutcome::IdOrSecretInvalid {
+                let known = quarantine.len();
                 if quarantine.record_unknown(&heartbeat.id, *time) {
+                    if quarantine.len() > known {
+                        fleet.monitoring.record_event(FleetEvent {
+                            kind: FleetEventKind::UnknownClusterHeartbeat.into(),
+                            subject: heartbeat.id.clone(),
+                            ..FleetEvent::default()
+                        });
+                    }
                     return BeatOutcome::Quarantined;
                 }
                 fleet.record_rejected_secret(&heartbeat.id, *time);

@@ -13,9 +13,7 @@ pub use heartbeats::check_heartbeat;
 pub(super) use heartbeats::record_heartbeat;
 use imbl::OrdMap;
 use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind, Severity};
-pub(super) use registration::{
-    check_registration, cluster_unknown, count_licensed_clusters, upsert,
-};
+pub(super) use registration::{check_registration, cluster_unknown, upsert};
 
 use crate::state::auth::principal::Principal;
 use crate::state::limits;

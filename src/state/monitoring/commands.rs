@@ -111,6 +111,11 @@ impl Fleet {
                 ..cluster_event(kind, &id, &cluster)
             });
         }
+        if old.in_maintenance && !evaluation.in_maintenance && evaluation.status >= Status::Late {
+            // The notification is that of its state.
+            let overrun = cluster_event(FleetEventKind::MaintenanceOverrun, &id, &cluster);
+            self.monitoring.record_event(overrun);
+        }
         let is_newly_alerted = evaluation.alerted && !old.alerted;
         let is_new_state =
             evaluation.status != old.status && evaluation.status != Status::Recovering;

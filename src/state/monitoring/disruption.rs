@@ -10,6 +10,7 @@ use muster_proto::muster::log::v1::{
 
 use crate::state::monitoring::Monitoring;
 use crate::state::monitoring::counts::ClusterCounts;
+use crate::state::monitoring::status::Status;
 use crate::state::time::LogTime;
 
 /// Smaller regions are never disrupted.
@@ -76,7 +77,9 @@ impl Monitoring {
         let mut regions: BTreeMap<&str, RegionCounts> = BTreeMap::new();
         for (region, _, group) in counts.groups() {
             let region = regions.entry(region).or_default();
-            region.clusters += group.total();
+            // Those that are silent during their maintenance show nothing about the network.
+            let working = group.by_status().filter(|(status, _)| *status < Status::Late);
+            region.clusters += working.map(|(_, count)| count).sum::<u64>() + group.problems;
             region.problems += group.problems;
         }
         let mut events = Vec::new();

@@ -1,13 +1,18 @@
-//! Events about the replicas and the license of the group, which the leader reports.
+//! Events about the replicas and the license of the group.
 
 use muster_proto::muster::log::v1::{
-    FleetEvent, FleetEventKind, GroupMemberState, License, Severity,
+    FleetEvent, FleetEventKind, GroupMemberState, License, RecordServerEvent, Rejection,
+    RejectionKind, Severity, reply,
 };
 
+use crate::state::access::AccessRule;
+use crate::state::auth::principal::Principal;
+use crate::state::command::{DONE, ReplicatedCommand};
 use crate::state::fleet::Fleet;
 use crate::state::license::effective_expiry;
 use crate::state::monitoring::{Monitoring, disconnection};
 use crate::state::time::LogTime;
+use crate::state::{State, limits, rejection};
 
 const DAY: u64 = 24 * 60 * 60;
 /// Days before the end of the license at which there is an event, and how urgent it is.
@@ -17,6 +22,39 @@ const LICENSE_NOTICES: [(u64, Severity); 4] = [
     (3, Severity::Critical),
     (0, Severity::Critical),
 ];
+
+/// The events of [`RecordServerEvent`].
+const SERVER_EVENTS: [(FleetEventKind, Severity); 4] = [
+    (FleetEventKind::BackupSucceeded, Severity::None),
+    (FleetEventKind::BackupFailed, Severity::Warning),
+    (FleetEventKind::CertificateExpiring, Severity::Warning),
+    (FleetEventKind::AuditSinkFailed, Severity::Critical),
+];
+
+impl ReplicatedCommand for RecordServerEvent {
+    const ACCESS: AccessRule = AccessRule::Internal;
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        None
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        let known = SERVER_EVENTS.iter().find(|(kind, _)| *kind == self.kind());
+        let unknown = || rejection::with_subject(RejectionKind::CommandIncomplete, "kind");
+        let (_, severity) = known.ok_or_else(unknown)?;
+        limits::check_text("replica", &self.replica, limits::TEXT_BYTES_MAX)?;
+        limits::check_text("name", &self.name, limits::TEXT_BYTES_MAX)?;
+        state.fleet.monitoring.record_event(FleetEvent {
+            kind: self.kind,
+            subject: self.replica.clone(),
+            current: self.name.clone(),
+            severity: (*severity).into(),
+            ..FleetEvent::default()
+        });
+        Ok(DONE)
+    }
+}
 
 impl Monitoring {
     /// The replicas as of the last report, ordered by ID.

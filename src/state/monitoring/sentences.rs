@@ -48,6 +48,15 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         }
         Kind::ClusterUpdated => format!("{clusters} updated"),
         Kind::ClusterDeleted => format!("{clusters} deleted"),
+        Kind::UnknownClusterHeartbeat => {
+            format!(
+                "{clusters} sent a heartbeat with an ID or secret that the restored group lacks"
+            )
+        }
+        Kind::MaintenanceOverrun => {
+            format!("{clusters} had a problem at the end of the maintenance")
+        }
+        Kind::QuotaNear => "80 % of the allowed number of clusters are registered".to_owned(),
         Kind::MaintenanceStarted => {
             format!(
                 "maintenance {subject} of {} started for {duration}{because}",
@@ -101,6 +110,12 @@ pub fn event_sentence(event: &FleetEvent) -> String {
                 .to_owned()
         }
         Kind::RestoreConfirmed => "restore confirmed".to_owned(),
+        Kind::BackupSucceeded => format!("replica {subject} wrote the backup {current}"),
+        Kind::BackupFailed => format!("replica {subject} cannot write a backup: see its log"),
+        Kind::CertificateExpiring => {
+            format!("{current} of replica {subject} expires soon or has expired: renew it")
+        }
+        Kind::AuditSinkFailed => format!("replica {subject} cannot write its audit file"),
     }
 }
 

@@ -203,8 +203,10 @@ fn problems_in_maintenance_are_notified_at_its_end() {
             137  ClusterMissing: cluster b is MISSING: two heartbeats are missing [maintenance]
             197  ClusterLost: cluster a is LOST: three heartbeats are missing [maintenance]
             197  ClusterLost: cluster b is LOST: three heartbeats are missing [maintenance]
+            250  MaintenanceOverrun: cluster b had a problem at the end of the maintenance
             250  ClusterLost: cluster b is LOST: three heartbeats are missing [warning]
             250  MaintenanceEnded: maintenance upgrade of region=eu ended
+            300  MaintenanceOverrun: cluster a had a problem at the end of the maintenance
             300  ClusterLost: cluster a is LOST: three heartbeats are missing [warning]
         "#]],
     );
@@ -466,4 +468,42 @@ fn a_restore_and_reconnecting_clusters_cause_one_event() {
         1408 more clusters sent the first heartbeat
         the group was restored: check muster restore status, then run muster restore confirm"#]]
     .assert_eq(&events_after(&replica, before).join("\n"));
+}
+
+#[test]
+fn unknown_clusters_after_a_restore_and_a_nearly_exhausted_license_are_events() {
+    let mut replica = ScriptReplica::default();
+    replica.run_line("at=1 activate code=a expires=10000000 max=5");
+    let before = replica.state.fleet().monitoring().events().last();
+    for number in 0..5 {
+        replica.run_line(&format!("add c{number} x secret=s"));
+    }
+    // Without a quarantine, anybody could cause events.
+    replica.run_line("heartbeat stranger/s");
+    replica.run_line("restore-state");
+    replica.run_line("heartbeat new/s");
+    replica.run_line("heartbeat new/s");
+    expect![[r#"
+        cluster c0 registered
+        cluster c1 registered
+        cluster c2 registered
+        cluster c3 registered
+        80 % of the allowed number of clusters are registered
+        cluster c4 registered
+        cluster new sent a heartbeat with an ID or secret that the restored group lacks"#]]
+    .assert_eq(&events_after(&replica, before).join("\n"));
+}
+
+#[test]
+fn silent_clusters_in_maintenance_do_not_hide_a_disruption() {
+    let mut script = String::new();
+    for number in 0..30 {
+        writeln!(script, "1 add c{number} x secret=s\n1 heartbeat c{number}/s").unwrap();
+        if number >= 10 {
+            writeln!(script, "1 attributes c{number} maintenance=18000").unwrap();
+        }
+    }
+    let events = events_after(&monitored(&script, 80), 0);
+    let disruption = "most clusters of the fleet have problems: 10; check the network to Muster";
+    assert!(events.iter().any(|event| event == disruption), "{events:#?}");
 }

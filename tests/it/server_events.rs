@@ -1,0 +1,61 @@
+//! Events that a single replica reports: backups, certificates and the audit file.
+
+use std::fs;
+
+use muster_proto::muster::v1::EventsRequest;
+use muster_proto::muster::v1::fleet_client::FleetClient;
+use rcgen::{CertificateParams, KeyPair};
+use time::{Duration, OffsetDateTime};
+use tonic::Status;
+
+use crate::support::authority::code;
+use crate::support::client::Client;
+use crate::support::replicas::{Replicas, Setup};
+use crate::support::wait;
+
+/// Waits for events of a type, and returns their severities and messages.
+async fn events(client: &Client, kind: &str) -> Vec<String> {
+    wait::until_ok(kind, || async {
+        let request = EventsRequest { types: vec![kind.to_owned()], ..EventsRequest::default() };
+        let mut stream = FleetClient::new(client.channel.clone()).events(request).await?;
+        let events = stream.get_mut().message().await?.unwrap_or_default().events;
+        let texts: Vec<_> =
+            events.iter().map(|it| format!("{}: {}", it.severity, it.message)).collect();
+        if texts.is_empty() { Err(Status::not_found("none yet")) } else { Ok(texts) }
+    })
+    .await
+}
+
+#[tokio::test]
+async fn problems_of_backups_certificates_and_the_audit_file_are_events() {
+    let folder = tempfile::tempdir().unwrap();
+    let backups = folder.path().join("backups");
+    fs::write(&backups, "not a folder").unwrap();
+    let to = format!("--backup-to={}", backups.display());
+    let flags = ["--backup-schedule=0 0 29 2 *", &to, "--audit-file=/dev/full"];
+    let replicas = Replicas::start_with(1, Setup { peer_tls: true, ..Setup::with_flags(&flags) });
+    let client = replicas.client(0);
+    client.activate(&code()).await.unwrap();
+    let mut certificate = CertificateParams::default();
+    certificate.not_after = OffsetDateTime::now_utc() + Duration::days(5);
+    let certificate = certificate.self_signed(&KeyPair::generate().unwrap()).unwrap();
+    fs::write(replicas.folder().join("tls/r0/peer.crt"), certificate.pem()).unwrap();
+
+    assert_eq!(
+        events(&client, "AuditSinkFailed").await,
+        ["critical: replica r0 cannot write its audit file"]
+    );
+    assert_eq!(
+        events(&client, "CertificateExpiring").await,
+        ["warning: the peer certificate of replica r0 expires soon or has expired: renew it"]
+    );
+    // One event for all retries.
+    assert_eq!(
+        events(&client, "BackupFailed").await,
+        ["warning: replica r0 cannot write a backup: see its log"]
+    );
+    fs::remove_file(&backups).unwrap();
+    let written = events(&client, "BackupSucceeded").await;
+    let name = fs::read_dir(&backups).unwrap().next().unwrap().unwrap().file_name();
+    assert_eq!(written, [format!(": replica r0 wrote the backup {}", name.display())]);
+}
