@@ -1,11 +1,15 @@
-//! Full and read-only disks, and a clock that is set back. The tests need root and Debian's
+//! Full and read-only disks, and clocks that change. The tests need root and Debian's
 //! libfaketime, and are skipped without them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use muster_proto::license_v2::ClusterStatus;
-use muster_proto::muster::v1::{Disk, Role};
+use muster_proto::muster::v1::fleet_client::FleetClient;
+use muster_proto::muster::v1::{
+    ClusterFilter, ClusterState, DescribeRequest, Disk, Role, SetAttributesRequest,
+};
 use tonic::{Code, Status};
 
 use crate::support::authority::code;
@@ -151,18 +155,87 @@ fn faketime() -> Option<PathBuf> {
     found
 }
 
+/// The process reads the offset of its clock from the file, in seconds.
+fn clock_environment(library: &Path, offset: &Path) -> Vec<(String, String)> {
+    let env = [
+        ("LD_PRELOAD", library.display().to_string()),
+        ("FAKETIME_TIMESTAMP_FILE", offset.display().to_string()),
+        ("FAKETIME_NO_CACHE", "1".to_owned()),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
+    ];
+    env.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
+#[tokio::test]
+async fn clock_changes_of_an_hour_make_no_cluster_late() {
+    let Some(library) = faketime() else { return };
+    let mut replicas = Replicas::prepare(3, Setup::default());
+    let files = [0, 1, 2].map(|at| replicas.folder().join(format!("offset-{at}")));
+    let set_clock = |at: usize, offset: &str| {
+        // The process must never read an empty file.
+        fs::write(files[at].with_extension("new"), offset).unwrap();
+        fs::rename(files[at].with_extension("new"), &files[at]).unwrap();
+    };
+    let start_all = |replicas: &mut Replicas, offset: &str| {
+        for (at, file) in files.iter().enumerate() {
+            set_clock(at, offset);
+            let mut command = replicas.command(at);
+            replicas.launch_command(at, command.envs(clock_environment(&library, file)));
+        }
+        (0..3).for_each(|at| replicas.wait_replica_started(at));
+    };
+    start_all(&mut replicas, "+0");
+    replicas.wait_ready();
+    let client = replicas.client(0);
+    client.activate(&code()).await.unwrap();
+    let secret = client.add("member", "grpc://member:1").await.unwrap();
+    // An hour is enough to be LOST.
+    let request = SetAttributesRequest {
+        filter: Some(ClusterFilter { ids: vec!["member".to_owned()], ..ClusterFilter::default() }),
+        interval: Some(prost_types::Duration { seconds: 600, nanos: 0 }),
+        ..SetAttributesRequest::default()
+    };
+    wait::until_ok("fleet monitoring", || async {
+        FleetClient::new(client.channel.clone()).set_attributes(request.clone()).await
+    })
+    .await;
+    client.heartbeat("member", &secret, "2.11.6").await.unwrap();
+
+    for offset in ["+3600", "-3600"] {
+        for at in 0..3 {
+            set_clock(at, offset);
+            assert_healthy_after_evaluations(&replicas).await;
+            set_clock(at, "+0");
+        }
+    }
+    // After a restart of all replicas, log time follows their clocks at once.
+    let before = applied_time(&client).await.0;
+    for offset in ["+3600", "+0"] {
+        (0..3).for_each(|at| replicas.kill(at));
+        start_all(&mut replicas, offset);
+        assert_healthy_after_evaluations(&replicas).await;
+        assert!(applied_time(&replicas.client(0)).await.0 >= before + 3600);
+    }
+}
+
+async fn assert_healthy_after_evaluations(replicas: &Replicas) {
+    let describe = || async {
+        let mut fleet = FleetClient::new(replicas.client(0).channel);
+        fleet.describe(DescribeRequest { id: "member".to_owned() }).await
+    };
+    wait::until_ok("a leader", describe).await;
+    // The leader evaluates the fleet twice per second.
+    tokio::time::sleep(Duration::from_millis(1600)).await;
+    let described = wait::until_ok("a leader", describe).await.into_inner();
+    assert_eq!(described.cluster.unwrap().state(), ClusterState::Healthy, "{:?}", described.events);
+}
+
 #[tokio::test]
 async fn clock_set_back_does_not_set_log_time_back() {
     let Some(library) = faketime() else { return };
     let offset = tempfile::NamedTempFile::new().unwrap();
     fs::write(offset.path(), "+0").unwrap();
-    let env = [
-        ("LD_PRELOAD", library.display().to_string()),
-        ("FAKETIME_TIMESTAMP_FILE", offset.path().display().to_string()),
-        ("FAKETIME_NO_CACHE", "1".to_owned()),
-        ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned()),
-    ];
-    let env = env.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
+    let env = clock_environment(&library, offset.path());
     let mut replicas = Replicas::start_with(3, Setup { env, ..Setup::default() });
     let client = replicas.client(0);
     client.activate(&code()).await.unwrap();

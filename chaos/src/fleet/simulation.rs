@@ -1,5 +1,6 @@
 use std::collections::BTreeSet;
 use std::fmt;
+use std::ops::Range;
 
 use muster::actors::EvaluationSchedule;
 use muster::state::monitoring::status::Status;
@@ -17,6 +18,9 @@ use crate::random::SeededRng;
 /// Seconds between two reports of the leader: the most that is no outage.
 const STEP: u64 = 15;
 const HOUR: u64 = 3600;
+const SLACK: u64 = HOUR / 4;
+/// When the clocks are set ahead, and back.
+const CLOCK_CHANGES: (u64, u64) = (12 * HOUR, 30 * HOUR);
 /// One of this many clusters stops at a random time.
 const STOPPING: usize = 100;
 /// In the step with an election, one of this many heartbeats is lost: those in about two seconds that
@@ -32,7 +36,7 @@ pub(super) struct Outcome {
     pub(super) above_late_at_once: usize,
     notifications: usize,
     stopped: usize,
-    /// Stopped clusters that were not LOST after their third missing heartbeat.
+    /// Stopped clusters that did not become LOST after their third missing heartbeat and the slack.
     pub(super) stopped_late: usize,
     /// The longest time until a stopped cluster was LOST, in minutes.
     slowest: u64,
@@ -69,12 +73,16 @@ struct Simulation<'a> {
     by_step: Vec<Vec<usize>>,
     /// Running clusters above LATE.
     above_late: BTreeSet<usize>,
+    /// The times without a report of a leader, in seconds.
+    gaps: Vec<Range<u64>>,
     outcome: Outcome,
 }
 
 pub(super) fn run(scenario: &Scenario, clusters: usize, hours: u64, seed: u64) -> Outcome {
     let mut simulation = Simulation::new(scenario, clusters, hours, seed);
     let mut next_failure = u64::MAX;
+    let outages = scenario.outages.iter();
+    simulation.gaps.extend(outages.map(|(start, length)| start * 60 - STEP..(start + length) * 60));
     for now in (0..hours * HOUR).step_by(usize::try_from(STEP).unwrap_or(1)) {
         let minute = now / 60;
         let is_down = scenario
@@ -91,6 +99,7 @@ pub(super) fn run(scenario: &Scenario, clusters: usize, hours: u64, seed: u64) -
         }
         simulation.send_heartbeats(now, has_election);
         simulation.term += u64::from(has_election);
+        simulation.gaps.extend(has_election.then_some(now.saturating_sub(STEP)..now));
         simulation.evaluate(now);
     }
     simulation.finish(hours * HOUR)
@@ -110,6 +119,7 @@ impl<'a> Simulation<'a> {
             clusters: Vec::new(),
             by_step: vec![Vec::new(); usize::try_from(HOUR / STEP).unwrap_or(1)],
             above_late: BTreeSet::new(),
+            gaps: Vec::new(),
             outcome: Outcome::default(),
         };
         let license = License {
@@ -150,7 +160,7 @@ impl<'a> Simulation<'a> {
     /// Log time of a second. The group's clock steps to clocks that are ahead, and runs at half speed
     /// while they are behind.
     fn log_time(&self, now: u64) -> LogTime {
-        let (ahead, back) = (12 * HOUR, 30 * HOUR);
+        let (ahead, back) = CLOCK_CHANGES;
         let offset = if self.scenario.clocks_change && now >= ahead {
             HOUR - (now.saturating_sub(back) / 2).min(HOUR)
         } else {
@@ -217,13 +227,38 @@ impl<'a> Simulation<'a> {
             self.outcome.above_late_at_once.max(self.above_late.len());
     }
 
+    /// When a stopped cluster must be LOST, by the rules in docs/fleet.md: after the third heartbeat
+    /// that it could have sent.
+    fn latest_lost(&self, cluster: &Cluster) -> u64 {
+        // For log time, the step of the clocks is an outage of an hour. Later it loses that hour again.
+        let (ahead, back) = CLOCK_CHANGES;
+        let step = self.scenario.clocks_change.then_some(ahead..ahead);
+        let long = self.gaps.iter().filter(|gap| gap.end - gap.start >= HOUR).cloned().chain(step);
+        let mut restarts = long.filter(|gap| gap.end >= cluster.last_heartbeat).peekable();
+        let (mut expected, mut missed) = (cluster.last_heartbeat, 0);
+        while missed < 3 {
+            expected += HOUR;
+            if let Some(gap) = restarts.next_if(|gap| gap.start <= expected + SLACK + STEP) {
+                (expected, missed) = (gap.end, 0);
+                continue;
+            }
+            let excuses = |gap: &Range<u64>| {
+                let margin = if gap.end - gap.start < 60 { 5 } else { HOUR / 50 };
+                gap.start <= expected + margin && expected <= gap.end + margin
+            };
+            missed += u64::from(!self.gaps.iter().any(excuses));
+        }
+        let is_slowed = self.scenario.clocks_change && expected + SLACK > back;
+        let deadline = expected + SLACK + if is_slowed { HOUR } else { 0 };
+        // Nothing is evaluated during an outage, nor in the first step of a leader.
+        let outage = self.gaps.iter().find(|gap| gap.contains(&deadline));
+        outage.map_or(deadline, |gap| gap.end) + 2 * STEP
+    }
+
     fn finish(mut self, end: u64) -> Outcome {
         let events = self.state.fleet().monitoring().events().after(0);
         let notified = events.filter(|event| event.severity() >= Severity::Warning);
         self.outcome.notifications = notified.count();
-        let can_be_excused = self.scenario.leader_failures
-            || self.scenario.clocks_change
-            || !self.scenario.outages.is_empty();
         for cluster in &self.clusters {
             let ever = |status: Status| usize::from(cluster.worst >= status);
             self.outcome.late += ever(Status::Late);
@@ -234,11 +269,10 @@ impl<'a> Simulation<'a> {
             }
             self.outcome.stopped += 1;
             let silent = cluster.lost_at.unwrap_or(end).saturating_sub(cluster.last_heartbeat);
-            // Three intervals and the slack. An excused heartbeat takes another interval, and a long
-            // outage starts them again.
-            let most = if can_be_excused { 10 * HOUR } else { 3 * HOUR + HOUR / 4 + 2 * STEP };
+            let expected = cluster.last_heartbeat + 3 * HOUR + SLACK..=self.latest_lost(cluster);
             self.outcome.slowest = self.outcome.slowest.max(silent / 60);
-            self.outcome.stopped_late += usize::from(cluster.lost_at.is_none() || silent > most);
+            self.outcome.stopped_late +=
+                usize::from(!cluster.lost_at.is_some_and(|at| expected.contains(&at)));
         }
         self.outcome
     }
