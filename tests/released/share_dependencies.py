@@ -4,9 +4,11 @@ Usage: share_dependencies.py SOURCE
 
 Cargo compiles a dependency again if its features differ, and unifies the features of all members of a workspace. So
 this adds an empty member that has the dependencies of the current workspace. The released code does not use it.
+It also adds the current optimization levels of dependencies.
 """
 
 import json
+import re
 import shutil
 import subprocess
 import sys
@@ -33,5 +35,7 @@ member.mkdir(exist_ok=True)
 (member / "Cargo.toml").write_text("\n".join(lines) + "\n")
 (member / "lib.rs").touch()
 manifest = source / "Cargo.toml"
-manifest.write_text(manifest.read_text().replace("members = [", 'members = ["features", ', 1))
+text = manifest.read_text().replace("members = [", 'members = ["features", ', 1)
+profiles = re.findall(r"^(\[profile\.dev\.package\..*\])\n((?:.+\n)*)", Path("Cargo.toml").read_text(), re.MULTILINE)
+manifest.write_text(text + "".join(f"\n{title}\n{body}" for title, body in profiles if title not in text))
 shutil.copy("Cargo.lock", source)
