@@ -362,8 +362,12 @@ impl Simulation {
         let conf = self.checks.members.newest_conf();
         let leader = self.replicas.iter().filter_map(|replica| replica.process.as_ref());
         let is_replacing = |new: &MemberRecord| {
-            // A machine with the role observer never replaces a voter.
+            // A machine with the role observer never replaces a voter, and only an operator makes the
+            // number of voters even.
+            let would_be_even =
+                conf.voters.contains(&new.member.id) && !conf.voters.len().is_multiple_of(2);
             !self.plan.regions.is_observer(node_of(new.member.id))
+                && !would_be_even
                 && new.replaces.is_some_and(|old| self.machines.wiped.contains(&node_of(old)))
         };
         let is_stable = self.checks.members.newest_record().is_none_or(|record| {

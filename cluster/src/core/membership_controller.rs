@@ -270,9 +270,10 @@ impl Core {
             };
             let old = record.replaces.filter(is_gone)?;
             if record.role == MemberRole::Voter {
-                // The replacement was cancelled after the promotion. Without the silent member, the
-                // quorum is not larger, also if the number of voters becomes even.
-                return Some(MembershipCommand::Remove { ids: vec![old], force: true });
+                // The replacement was cancelled after the promotion.
+                let is_even = self.membership.conf.voters.len().is_multiple_of(2);
+                return (is_even && self.is_in_contact(new))
+                    .then(|| MembershipCommand::Remove { ids: vec![old], force: false });
             }
             let role =
                 members.get(&old).filter(|_| self.ready_observers().any(|fit| fit == new))?.role;

@@ -108,9 +108,9 @@ impl ReplicatedCommand for AddCluster {
         if fleet.get(&self.id).is_some() {
             return Err(rejection::with_subject(RejectionKind::ClusterIdTaken, &self.id));
         }
-        let clusters_max = u64::try_from(limits::CLUSTERS_MAX).unwrap_or(u64::MAX);
         if fleet.len() >= limits::CLUSTERS_MAX {
-            return Err(rejection::limit_exceeded(RejectionKind::TooManyClusters, clusters_max));
+            let limit = u64::try_from(limits::CLUSTERS_MAX).unwrap_or(u64::MAX);
+            return Err(rejection::limit_exceeded(RejectionKind::TooManyClusters, limit));
         }
         if let Some(max) = license.max_clusters
             && count_licensed_clusters(fleet, enterprise) >= max
@@ -119,15 +119,6 @@ impl ReplicatedCommand for AddCluster {
         }
 
         fleet.register(&self.id, Cluster::new(self, secret, *time), caller);
-        let limit = license.max_clusters.unwrap_or(u64::MAX).min(clusters_max);
-        if count_licensed_clusters(fleet, enterprise) == (limit * 4).div_ceil(5) {
-            fleet.monitoring.record_event(FleetEvent {
-                kind: FleetEventKind::QuotaNear.into(),
-                current: limit.to_string(),
-                severity: Severity::Warning.into(),
-                ..FleetEvent::default()
-            });
-        }
         Ok(DONE)
     }
 
