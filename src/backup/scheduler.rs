@@ -57,6 +57,7 @@ impl BackupScheduler {
         loop {
             sleep(CHECK_INTERVAL).await;
             if !self.replica.is_leader() || self.is_current(verified) {
+                retry_delay = RETRY_DELAY_FIRST;
                 continue;
             }
             let attempt = timeout(ATTEMPT_TIMEOUT, Box::pin(self.back_up(&mut verified))).await;

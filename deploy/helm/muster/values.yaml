@@ -182,7 +182,7 @@ persistence:
 upgrade:
   # Before an upgrade or rollback, check that the group is healthy, and make pod 0 the leader.
   check: true
-  # Time limit of that check.
+  # How long that check waits for a healthy group. Replicas that do not respond can add a few minutes.
   timeout: 1m
   # Only pods with this ordinal or a higher one are updated.
   partition: 0

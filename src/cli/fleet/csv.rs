@@ -1,5 +1,7 @@
 //! Comma-separated values (RFC 4180) for spreadsheets.
 
+use crate::escape::escape;
+
 /// Characters with which a spreadsheet starts a formula, which could send data to others.
 const FORMULA_STARTS: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
 
@@ -9,11 +11,13 @@ pub(super) fn line<'a>(cells: impl IntoIterator<Item = &'a str>) -> String {
 }
 
 fn cell(text: &str) -> String {
-    let escape = if text.starts_with(FORMULA_STARTS) { "'" } else { "" };
+    // The output may be a terminal.
+    let text = escape(text);
+    let prefix = if text.starts_with(FORMULA_STARTS) { "'" } else { "" };
     if text.contains([',', '"', '\n', '\r']) {
-        format!("\"{escape}{}\"", text.replace('"', "\"\""))
+        format!("\"{prefix}{}\"", text.replace('"', "\"\""))
     } else {
-        format!("{escape}{text}")
+        format!("{prefix}{text}")
     }
 }
 
@@ -26,6 +30,7 @@ mod tests {
         assert_eq!(line(["a", "", "b c"]), "a,,b c\n");
         assert_eq!(line(["a,b", "say \"x\"", "1\n2"]), "\"a,b\",\"say \"\"x\"\"\",\"1\n2\"\n");
         assert_eq!(line(["=1+1", "+1", "-1", "@a", "\ta"]), "'=1+1,'+1,'-1,'@a,'\ta\n");
+        assert_eq!(line(["\u{1b}]0;title"]), "\\u{1b}]0;title\n");
         assert_eq!(line(["=A(1,\"x\")"]), "\"'=A(1,\"\"x\"\")\"\n");
     }
 }

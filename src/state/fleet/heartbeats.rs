@@ -14,6 +14,7 @@ use crate::state::command::ReplicatedCommand;
 use crate::state::level::Feature;
 use crate::state::license::StoredLicense;
 use crate::state::monitoring::attributes::check_report;
+use crate::state::names::check_visible;
 use crate::state::secret::{self, Digest};
 use crate::state::time::LogTime;
 use crate::state::{State, limits, rejection};
@@ -42,7 +43,8 @@ impl ReplicatedCommand for RecordHeartbeats {
             if outcome == BeatOutcome::IdOrSecretInvalid {
                 let known = quarantine.len();
                 if quarantine.record_unknown(&heartbeat.id, *time) {
-                    if quarantine.len() > known {
+                    // The sender is not authenticated.
+                    if quarantine.len() > known && check_visible("id", &heartbeat.id).is_ok() {
                         fleet.monitoring.record_event(FleetEvent {
                             kind: FleetEventKind::UnknownClusterHeartbeat.into(),
                             subject: heartbeat.id.clone(),

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use muster_proto::auth_v2::Permission;
 use muster_proto::muster::log::v1::{
-    AddCluster, DeleteCluster, FleetEvent, FleetEventKind, Rejection, RejectionKind,
-    RemoveLicenseAndClusters, Severity, UpdateCluster, reply,
+    AddCluster, DeleteCluster, Rejection, RejectionKind, RemoveLicenseAndClusters, UpdateCluster,
+    reply,
 };
 
 use super::{Cluster, Fleet, replace};

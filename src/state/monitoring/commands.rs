@@ -7,7 +7,7 @@ use muster_proto::muster::log::v1::{
 use crate::state::access::AccessRule;
 use crate::state::auth::principal::Principal;
 use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::fleet::Fleet;
+use crate::state::fleet::{Fleet, count_licensed_clusters};
 use crate::state::level::Feature;
 use crate::state::monitoring::attributes::invalid;
 use crate::state::monitoring::cluster_event;
@@ -52,6 +52,8 @@ impl ReplicatedCommand for EvaluateFleet {
         state.fleet.evaluate_regions(now);
         state.fleet.report_restore(state.quarantine.is_active());
         state.fleet.report_license(state.licensing.record().map(AsRef::as_ref), now);
+        let clusters = count_licensed_clusters(&state.fleet, &state.enterprise);
+        state.fleet.report_quota(state.licensing.record().map(AsRef::as_ref), clusters);
         Ok(DONE)
     }
 }

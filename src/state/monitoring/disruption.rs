@@ -28,17 +28,20 @@ pub struct Disruptions {
 #[derive(Clone, Copy, Debug, Default)]
 struct RegionCounts {
     clusters: u64,
+    /// Without those that are silent during their maintenance: they show nothing about the network.
+    expected: u64,
     problems: u64,
 }
 
 impl RegionCounts {
     fn is_disrupted(self) -> bool {
-        self.clusters >= CLUSTERS_MIN && self.problems > self.clusters / 2
+        self.expected >= CLUSTERS_MIN && self.problems > self.expected / 2
     }
 
     fn is_recovered(self) -> bool {
         self.clusters < CLUSTERS_MIN
-            || self.problems.saturating_mul(10) < self.clusters.saturating_mul(3)
+            || self.problems == 0
+            || self.problems.saturating_mul(10) < self.expected.saturating_mul(3)
     }
 }
 
@@ -77,9 +80,9 @@ impl Monitoring {
         let mut regions: BTreeMap<&str, RegionCounts> = BTreeMap::new();
         for (region, _, group) in counts.groups() {
             let region = regions.entry(region).or_default();
-            // Those that are silent during their maintenance show nothing about the network.
+            region.clusters += group.total();
             let working = group.by_status().filter(|(status, _)| *status < Status::Late);
-            region.clusters += working.map(|(_, count)| count).sum::<u64>() + group.problems;
+            region.expected += working.map(|(_, count)| count).sum::<u64>() + group.problems;
             region.problems += group.problems;
         }
         let mut events = Vec::new();

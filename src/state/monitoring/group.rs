@@ -121,6 +121,22 @@ impl Fleet {
         });
     }
 
+    /// Records when 80 % of the allowed clusters are registered; again only after less than 70 %.
+    pub(super) fn report_quota(&mut self, license: Option<&License>, clusters: u64) {
+        let most = u64::try_from(limits::CLUSTERS_MAX).unwrap_or(u64::MAX);
+        let limit = license.and_then(|it| it.max_clusters).map_or(most, |max| max.min(most));
+        let percent = if self.monitoring.quota_near { 70 } else { 80 };
+        let is_near = clusters > 0 && clusters * 100 >= limit * percent;
+        if !std::mem::replace(&mut self.monitoring.quota_near, is_near) && is_near {
+            self.monitoring.record_event(FleetEvent {
+                kind: FleetEventKind::QuotaNear.into(),
+                current: limit.to_string(),
+                severity: Severity::Warning.into(),
+                ..FleetEvent::default()
+            });
+        }
+    }
+
     /// Records once for each license that it expires soon, and that it has expired.
     pub(super) fn report_license(&mut self, license: Option<&License>, now: LogTime) {
         let end = license.and_then(effective_expiry);

@@ -63,6 +63,7 @@ pub struct Monitoring {
     disconnected_regions: Vec<log::Disruption>,
     /// Number of events about the end of the current license.
     license_notices: u32,
+    quota_near: bool,
     /// Index and time of the current entry; not stored.
     entry: (u64, LogTime),
 }
@@ -126,6 +127,7 @@ impl Monitoring {
             members: self.members.clone(),
             disconnected_regions: self.disconnected_regions.clone(),
             license_notices: self.license_notices,
+            quota_near: self.quota_near,
         };
         let record = (record != MonitoringRecord::default()).then_some(record);
         let events = self.events.after(0).map(|event| event.as_ref().clone());
@@ -149,6 +151,7 @@ impl Monitoring {
             members: record.members,
             disconnected_regions: record.disconnected_regions,
             license_notices: record.license_notices,
+            quota_near: record.quota_near,
             entry: self.entry,
         };
         Ok(())

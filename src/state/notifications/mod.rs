@@ -127,6 +127,12 @@ fn concerns_whole_fleet(kind: FleetEventKind) -> bool {
             | FleetEventKind::LeaderChanged
             | FleetEventKind::ServerUnavailable
             | FleetEventKind::LicenseChanged
+            | FleetEventKind::LicenseExpiring
+            | FleetEventKind::LicenseExpired
+            | FleetEventKind::QuotaNear
+            | FleetEventKind::BackupFailed
+            | FleetEventKind::CertificateExpiring
+            | FleetEventKind::AuditSinkFailed
             | FleetEventKind::RestoreQuarantined
             | FleetEventKind::RestoreConfirmed
     )

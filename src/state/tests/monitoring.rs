@@ -477,12 +477,14 @@ fn unknown_clusters_after_a_restore_and_a_nearly_exhausted_license_are_events() 
     let before = replica.state.fleet().monitoring().events().last();
     for number in 0..5 {
         replica.run_line(&format!("add c{number} x secret=s"));
+        evaluate(&mut replica, 1);
     }
     // Without a quarantine, anybody could cause events.
     replica.run_line("heartbeat stranger/s");
     replica.run_line("restore-state");
-    replica.run_line("heartbeat new/s");
-    replica.run_line("heartbeat new/s");
+    for id in ["new", "new", "\u{1b}]0;title"] {
+        replica.run_line(&format!("heartbeat {id}/s"));
+    }
     expect![[r#"
         cluster c0 registered
         cluster c1 registered
@@ -506,4 +508,16 @@ fn silent_clusters_in_maintenance_do_not_hide_a_disruption() {
     let events = events_after(&monitored(&script, 80), 0);
     let disruption = "most clusters of the fleet have problems: 10; check the network to Muster";
     assert!(events.iter().any(|event| event == disruption), "{events:#?}");
+}
+
+#[test]
+fn a_maintenance_of_some_clusters_does_not_end_a_disruption() {
+    let mut script = String::new();
+    for number in 0..12 {
+        writeln!(script, "1 add c{number} x secret=s\n1 heartbeat c{number}/s").unwrap();
+    }
+    script.push_str("80 attributes c0 c1 c2 maintenance=18000");
+    let events = events_after(&monitored(&script, 100), 0);
+    let count = |start: &str| events.iter().filter(|event| event.starts_with(start)).count();
+    assert_eq!((count("most clusters"), count("few clusters")), (1, 0), "{events:#?}");
 }
