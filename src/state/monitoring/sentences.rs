@@ -6,6 +6,7 @@ use crate::state::fleet::Cluster;
 use crate::state::monitoring::status::Status;
 
 /// Describes an event, such as `cluster pach-1 is LOST: 3 heartbeats are missing`.
+#[expect(clippy::too_many_lines, reason = "one sentence for each kind of event")]
 pub fn event_sentence(event: &FleetEvent) -> String {
     let FleetEvent { subject, previous, current, reason, count, .. } = event;
     let clusters = match (count, event.region.as_str()) {
