@@ -50,7 +50,8 @@ fn revoked_tokens_stay_invalid_during_partitions_and_leader_changes() {
 #[test]
 fn only_one_of_several_concurrent_connector_updates_succeeds() {
     let (mut changed, mut late) = (0, 0);
-    for seed in 1..=3 {
+    // The seeds 4 to 7 update no connector.
+    for seed in [1, 2, 3, 8] {
         let mut plan = plan_with_partitions(seed);
         plan.clients.identity_permille = 600;
         let mut simulation = Simulation::new(plan, false);
@@ -58,7 +59,7 @@ fn only_one_of_several_concurrent_connector_updates_succeeds() {
         changed += simulation.oracle.reference_model.identity_model.updates;
         late += simulation.oracle.reference_model.identity_model.conflicts;
     }
-    assert!(changed > 5 && late > 30, "{changed} {late}");
+    assert!(changed > 10 && late > 30, "{changed} {late}");
 }
 
 /// One administrator activates and deactivates an enterprise server while all replicas crash
