@@ -239,8 +239,6 @@ impl DiskContent {
             let (mut rng, sectors) = (rng, (self.bytes.len() / SECTOR).max(1));
             start = rng.index(sectors) * SECTOR;
             end = start + data.len();
-        }
-        if matches!(trouble, Some((DiskFault::MisdirectedWrite, _))) {
             self.writes_since_misdirected = Some(0);
         } else if let Some(count) = &mut self.writes_since_misdirected {
             *count += 1;

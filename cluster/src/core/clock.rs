@@ -177,7 +177,6 @@ impl GroupClock {
     /// Whether this machine's clock is wrong: a majority of the voters agrees on another time, and
     /// none of them with this clock. Otherwise two voters could pass leadership back and forth.
     pub(super) fn is_own_clock_wrong(&self, facts: ClockContext<'_>, now: ClockReading) -> bool {
-        let is_near = |a: u64, b: u64| a.abs_diff(b) <= MAX_CLOCK_OFFSET;
         self.majority_time(facts, now).is_some_and(|agreed| {
             !self.other_clocks(facts, now).any(|it| is_near(it, agreed) && is_near(it, now.wall.0))
         })
@@ -192,7 +191,7 @@ impl GroupClock {
         let shown = self.peer_clocks.get(&member).map(|reading| reading.now(now.monotonic));
         self.majority_time(facts, now)
             .zip(shown)
-            .is_some_and(|(agreed, shown)| agreed.abs_diff(shown) <= MAX_CLOCK_OFFSET)
+            .is_some_and(|(agreed, shown)| is_near(agreed, shown))
     }
 
     /// Whether a member's clock is correct, or no majority says otherwise.
@@ -219,10 +218,13 @@ impl GroupClock {
         let mut clocks: Vec<u64> = self.other_clocks(facts, now).collect();
         clocks.sort_unstable();
         let median = *clocks.get(clocks.len().saturating_sub(1) / 2)?;
-        let agree =
-            clocks.iter().filter(|clock| clock.abs_diff(median) <= MAX_CLOCK_OFFSET).count();
+        let agree = clocks.iter().filter(|clock| is_near(**clock, median)).count();
         (agree > facts.voters.len() / 2).then_some(median)
     }
+}
+
+fn is_near(a: u64, b: u64) -> bool {
+    a.abs_diff(b) <= MAX_CLOCK_OFFSET
 }
 
 /// Whether log time may step to `clock`. An empty log may step to any time.

@@ -167,6 +167,11 @@ impl Core {
         self.ticks_since_contact(id).is_some_and(|ticks| ticks <= self.election_ticks())
     }
 
+    /// Whether a message of the member arrived within two heartbeat intervals.
+    pub(super) fn has_just_responded(&self, id: ReplicaId) -> bool {
+        self.ticks_since_contact(id).is_some_and(|ticks| ticks <= 2 * self.heartbeat_ticks())
+    }
+
     fn update_observers(&mut self, now: Timestamp) {
         let observers: Vec<ReplicaId> = self.membership.conf.learners.iter().copied().collect();
         self.controller.ready_since.retain(|id, _| observers.contains(id));

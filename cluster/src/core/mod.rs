@@ -509,7 +509,7 @@ impl Core {
     /// cleared for all members once per election timeout, until their next response.
     fn is_active(&self, id: ReplicaId) -> bool {
         self.node.raft.prs().get(id.0).is_some_and(|peer| peer.recent_active)
-            || self.ticks_since_contact(id).is_some_and(|ticks| ticks <= 2 * self.heartbeat_ticks())
+            || self.has_just_responded(id)
     }
 }
 

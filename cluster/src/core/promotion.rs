@@ -166,10 +166,8 @@ impl Core {
     pub(super) fn replication_problem(&self, id: ReplicaId, now: Timestamp) -> Option<NotReady> {
         let raft = &self.node.raft;
         let policy = self.config.membership_policy;
-        let heartbeats = self.heartbeat_ticks() * 2;
-        let peer = raft.prs().get(id.0);
-        let heard = self.ticks_since_contact(id).is_some_and(|ticks| ticks <= heartbeats);
-        let Some(peer) = peer.filter(|_| heard) else { return Some(NotReady::NoContact) };
+        let peer = raft.prs().get(id.0).filter(|_| self.has_just_responded(id));
+        let Some(peer) = peer else { return Some(NotReady::NoContact) };
         if peer.state == ProgressState::Snapshot {
             return Some(NotReady::ReceivingSnapshot);
         }

@@ -573,15 +573,21 @@ fn pitfall05_a_new_leader_that_is_already_being_removed_stops() {
     group.until_equal();
 }
 
-/// Two voters. The second one leads and is being removed: both have persisted the entry, but it was
-/// not committed before the previous leader crashed.
-fn two_voters_with_leader_removal_pending() -> (TestGroup, ReplicaId, ReplicaId) {
+/// The group, its leader and the other voter.
+fn two_voters() -> (TestGroup, ReplicaId, ReplicaId) {
     let (stays, goes) = (ReplicaId(1), ReplicaId(2));
     let mut group = TestGroup::new(1, NO_SNAPSHOTS);
     group.elect();
     group.join(stays, goes.0);
     group.execute_change(stays, promote(&[goes.0], true)).unwrap();
     until_voters_are(&mut group, &[1, 2]);
+    (group, stays, goes)
+}
+
+/// Two voters. The second one leads and is being removed: both have persisted the entry, but it was
+/// not committed before the previous leader crashed.
+fn two_voters_with_leader_removal_pending() -> (TestGroup, ReplicaId, ReplicaId) {
+    let (mut group, stays, goes) = two_voters();
     let sequence = group.propose_membership(stays, remove(&[goes.0], false));
     group.run();
     assert!(group.replicas[&stays].outcomes.contains_key(&sequence), "the change started");
@@ -639,12 +645,7 @@ fn a_removed_leader_that_steps_down_early_still_votes() {
 
 #[test]
 fn a_removal_is_reported_only_after_its_commit_is_persisted() {
-    let (stays, goes) = (ReplicaId(1), ReplicaId(2));
-    let mut group = TestGroup::new(1, NO_SNAPSHOTS);
-    group.elect();
-    group.join(stays, goes.0);
-    group.execute_change(stays, promote(&[goes.0], true)).unwrap();
-    until_voters_are(&mut group, &[1, 2]);
+    let (mut group, stays, goes) = two_voters();
     group.propose_membership(stays, remove(&[goes.0], false));
     group.until_exactly("the removal", |group| group.conf(stays) == [1]);
     group.stalled.insert(stays);
