@@ -30,7 +30,7 @@ impl Simulation {
     pub(crate) fn read_clocks(&self, node: NodeIndex) -> ClockReading {
         let rate = self.replicas.get(node).map_or(0, |replica| replica.clock_drift);
         let now = to_signed(self.now());
-        let monotonic = u64::try_from(now + now / 1_000_000 * rate).unwrap_or(0);
+        let monotonic = u64::try_from(now + now * rate / 1_000_000).unwrap_or(0);
         ClockReading { wall: self.wall_clock(node), monotonic }
     }
 

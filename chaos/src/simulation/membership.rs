@@ -338,9 +338,15 @@ impl Simulation {
     /// serve.
     pub(crate) fn await_membership_changes(&mut self) -> Result<(), Violation> {
         let by = self.now() + 60 * SECONDS + 2_000 * self.plan.tick;
+        // Two checks in a row: at the first, a new leader may have requests in its log that are not
+        // committed yet.
+        let mut stable_conf = None;
         loop {
             self.run_until(self.now() + 100 * self.plan.tick)?;
-            if self.is_membership_stable() {
+            let previous = stable_conf;
+            stable_conf =
+                self.is_membership_stable().then(|| self.checks.members.newest_conf_index());
+            if stable_conf.is_some() && stable_conf == previous {
                 break;
             }
             require(self.now() < by, "LIV-4", || {
@@ -383,7 +389,13 @@ impl Simulation {
                 && replica
                     .is_some_and(|it| it.process.is_some() && it.incarnation == request.incarnation)
         };
+        // Until all voters know the configuration, the group tolerates fewer failures.
+        let knows_conf = |id: &ReplicaId| {
+            let process = self.replicas.get(node_of(*id)).and_then(|it| it.process.as_ref());
+            process.is_none_or(|process| process.core.conf() == conf)
+        };
         is_stable
+            && conf.voters.iter().all(knows_conf)
             && !self.machines.pending_requests.iter().any(is_pending)
             && leader.into_iter().any(|process| {
                 process.leadership.role == muster_cluster::core::RaftRole::Leader
