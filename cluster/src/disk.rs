@@ -128,8 +128,9 @@ pub struct DiskSpace {
 const MIN_FREE_BYTES: u64 = 64 * MIB;
 
 impl DiskSpace {
-    pub fn is_full(self) -> bool {
-        self.available < MIN_FREE_BYTES
+    /// Free space without the margin: a state ends only if this is above its threshold.
+    fn available_without_margin(self) -> u64 {
+        self.available - self.available / 11
     }
 }
 
@@ -140,11 +141,13 @@ pub struct DiskSpaceMonitor {
     folder: PathBuf,
     limits: DiskThresholds,
     state: DiskSpaceState,
+    is_full: bool,
 }
 
 impl DiskSpaceMonitor {
     pub fn new(folder: &Path, limits: DiskThresholds) -> DiskSpaceMonitor {
-        DiskSpaceMonitor { folder: folder.to_owned(), limits, state: DiskSpaceState::Sufficient }
+        let state = DiskSpaceState::Sufficient;
+        DiskSpaceMonitor { folder: folder.to_owned(), limits, state, is_full: false }
     }
 
     /// Reads the free space. This is a system call: an interval of some seconds suffices.
@@ -158,10 +161,14 @@ impl DiskSpaceMonitor {
         self.state
     }
 
+    pub fn is_full(&self) -> bool {
+        self.is_full
+    }
+
     pub fn update(&mut self, space: DiskSpace) -> DiskSpaceState {
         let entered = self.limits.state_for(space.available, space.total);
-        // Free space without the margin: the state improves only if this is above the threshold.
-        let margin = space.available - space.available / 11;
+        let margin = space.available_without_margin();
+        self.is_full = (if self.is_full { margin } else { space.available }) < MIN_FREE_BYTES;
         let with_margin = self.limits.state_for(margin, space.total).min(self.state);
         self.state = entered.max(with_margin);
         self.state
@@ -231,6 +238,16 @@ mod tests {
         assert_eq!(judge(1200), DiskSpaceState::Sufficient);
         assert_eq!(judge(520), DiskSpaceState::Warning, "no margin in this direction");
         assert_eq!(judge(8000), DiskSpaceState::Sufficient);
+    }
+
+    #[test]
+    fn a_disk_stays_full_within_the_margin() {
+        let mut watch = watch();
+        for (available, is_full) in [(65, false), (63, true), (69, true), (71, false), (65, false)]
+        {
+            watch.update(DiskSpace { available: available * MIB, total: 8 * GIB });
+            assert_eq!(watch.is_full(), is_full, "{available} MiB");
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Reactions to a stalled or full disk. Pure, so that the simulator uses the same code.
+//! Reactions to a stalled disk. Pure, so that the simulator uses the same code.
 
 use std::time::Duration;
 
@@ -13,16 +13,12 @@ pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 pub const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A replica whose disk stalls for this long exits.
 pub const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// A leader with a full disk leads for this long before it transfers leadership: if all disks are
-/// full, leadership must not move constantly.
-pub const FULL_DISK_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Monitors the writes of one replica. All times are durations of a monotonic clock since the same
 /// instant.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StallMonitor {
     last_transfer: Option<Duration>,
-    leader_since: Option<Duration>,
     last_check: Duration,
     /// Since when there was no long gap between two checks.
     running_since: Duration,
@@ -49,13 +45,7 @@ impl StallMonitor {
     }
 
     /// Call it at every tick. `stalled` is the result of [`StallMonitor::stall_duration`].
-    pub fn check(
-        &mut self,
-        now: Duration,
-        stalled: Duration,
-        full: bool,
-        leads: bool,
-    ) -> StallAction {
+    pub fn check(&mut self, now: Duration, stalled: Duration, leads: bool) -> StallAction {
         if mutant!(HangUnnoticed) {
             return StallAction::Continue;
         }
@@ -63,18 +53,14 @@ impl StallMonitor {
             return StallAction::Exit;
         }
         if !leads {
-            self.leader_since = None;
             return StallAction::Continue;
         }
-        let since = *self.leader_since.get_or_insert(now);
         if stalled > STEP_DOWN_TIMEOUT {
             return StallAction::StopTicks;
         }
-        let full_for_long = full && now.saturating_sub(since) > FULL_DISK_TIMEOUT;
-        let interval =
-            if stalled > TRANSFER_TIMEOUT { TRANSFER_TIMEOUT } else { FULL_DISK_TIMEOUT };
-        let may_transfer = self.last_transfer.is_none_or(|at| now.saturating_sub(at) > interval);
-        if !((stalled > TRANSFER_TIMEOUT || full_for_long) && may_transfer) {
+        let may_transfer =
+            self.last_transfer.is_none_or(|at| now.saturating_sub(at) > TRANSFER_TIMEOUT);
+        if stalled <= TRANSFER_TIMEOUT || !may_transfer {
             return StallAction::Continue;
         }
         self.last_transfer = Some(now);
@@ -109,21 +95,17 @@ mod tests {
     #[test]
     fn a_stalled_disk_transfers_leadership_and_finally_exits_the_process() {
         let mut watch = StallMonitor::default();
-        assert_eq!(watch.check(at(1), at(1), false, true), StallAction::Continue);
-        assert_eq!(watch.check(at(3), at(2), false, true), StallAction::TransferLeadership);
+        assert_eq!(watch.check(at(1), at(1), true), StallAction::Continue);
+        assert_eq!(watch.check(at(3), at(2), true), StallAction::TransferLeadership);
         assert_eq!(
-            watch.check(at(4), at(3), false, true),
+            watch.check(at(4), at(3), true),
             StallAction::Continue,
             "the transfer was just requested"
         );
-        assert_eq!(watch.check(at(5), at(4), false, true), StallAction::TransferLeadership);
-        assert_eq!(
-            watch.check(at(7), at(6), false, true),
-            StallAction::StopTicks,
-            "the transfer failed"
-        );
-        assert_eq!(watch.check(at(8), at(7), false, false), StallAction::Continue);
-        assert_eq!(watch.check(at(33), at(31), false, false), StallAction::Exit);
+        assert_eq!(watch.check(at(5), at(4), true), StallAction::TransferLeadership);
+        assert_eq!(watch.check(at(7), at(6), true), StallAction::StopTicks, "the transfer failed");
+        assert_eq!(watch.check(at(8), at(7), false), StallAction::Continue);
+        assert_eq!(watch.check(at(33), at(31), false), StallAction::Exit);
     }
 
     #[test]
@@ -133,20 +115,5 @@ mod tests {
         assert_eq!(watch.stall_duration(at(2), at(1)), at(1));
         assert_eq!(watch.stall_duration(at(61), at(60)), NONE);
         assert_eq!(watch.stall_duration(at(63), at(62)), at(2), "the disk still stalls");
-    }
-
-    #[test]
-    fn a_full_disk_transfers_leadership_once_a_minute() {
-        let mut watch = StallMonitor::default();
-        assert_eq!(watch.check(at(1), NONE, true, true), StallAction::Continue);
-        assert_eq!(watch.check(at(62), NONE, true, true), StallAction::TransferLeadership);
-        assert_eq!(watch.check(at(90), NONE, true, true), StallAction::Continue);
-        assert_eq!(watch.check(at(123), NONE, true, true), StallAction::TransferLeadership);
-        watch.check(at(124), NONE, true, false);
-        assert_eq!(
-            watch.check(at(190), NONE, true, true),
-            StallAction::Continue,
-            "it has just become leader again"
-        );
     }
 }

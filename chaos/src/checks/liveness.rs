@@ -4,7 +4,6 @@
 //! snapshot restores the same state.
 
 use muster_cluster::core::Input;
-use muster_cluster::stall::FULL_DISK_TIMEOUT;
 
 use crate::checks::{Violation, require};
 use crate::simulation::event_queue::{MILLIS, Micros, SECONDS};
@@ -158,9 +157,7 @@ impl Simulation {
     }
 
     fn check_service(&mut self) -> Result<(), Violation> {
-        // A leader with a full disk transfers its leadership only after this time.
-        let full = u64::try_from(FULL_DISK_TIMEOUT.as_micros()).unwrap_or(Micros::MAX);
-        let slack = 2 * self.plan.clients.timeout + self.plan.disk.stall_max + full + 10 * SECONDS;
+        let slack = 2 * self.plan.clients.timeout + self.plan.disk.stall_max + 10 * SECONDS;
         let by = self.now() + self.election_time(20) + slack;
         let step = self.election_time(1);
         while self.now() < by {

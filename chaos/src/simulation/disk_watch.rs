@@ -27,10 +27,11 @@ impl Simulation {
         let Some(process) = self.process(node) else { return Ok(Vec::new()) };
         let began = process.write_times.front().map_or(now, |(_, began)| *began);
         let hangs = Duration::from_micros(now - began);
-        let stalled = process.stall.stall_duration(Duration::from_micros(now), hangs);
+        let uptime = Duration::from_micros(now - process.started_at);
+        let stalled = process.stall.stall_duration(uptime, hangs);
         let leads = process.leadership.role == RaftRole::Leader;
         let (low, full) = (process.is_disk_low, process.is_disk_full);
-        let advice = process.stall.check(Duration::from_micros(now), stalled, full, leads);
+        let advice = process.stall.check(uptime, stalled, leads);
         let is_tolerated = hangs.min(Duration::from_micros(awake)) <= EXIT_TIMEOUT;
         require(is_tolerated || advice == StallAction::Exit, "WAT-1", || {
             format!("replica {node} runs although a write has been hanging for {hangs:?}")

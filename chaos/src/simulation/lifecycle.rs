@@ -15,7 +15,7 @@ use muster_cluster::types::GroupId;
 use crate::checks::log_model::LogModel;
 use crate::checks::{Violation, durability, require};
 use crate::simulation::applier::{StartError, load_snapshot};
-use crate::simulation::event_queue::{MILLIS, SECONDS};
+use crate::simulation::event_queue::{MILLIS, Micros, SECONDS};
 use crate::simulation::log_writer::write_log;
 use crate::simulation::network::NodeIndex;
 use crate::simulation::replica::{Process, Replica, replica_id};
@@ -79,7 +79,7 @@ impl Simulation {
         }
         durability::check_recovery(node, &replica.log_model, &found)?;
         replica.log_model.restart_from(found);
-        let mut process = match create_process(replica, config, loaded, store) {
+        let mut process = match create_process(replica, config, loaded, store, now) {
             Ok(process) => process,
             Err(StartError::Removed) => {
                 self.print_trace(|| format!("{node} does not start: removed from the group"));
@@ -257,6 +257,7 @@ fn create_process(
     config: CoreConfig,
     loaded: LoadedLog,
     mut store: FileLog,
+    now: Micros,
 ) -> Result<Process, StartError> {
     let snapshots = replica.folder.open_snapshots()?;
     let latest = snapshots.latest()?;
@@ -282,6 +283,7 @@ fn create_process(
         is_disk_low: false,
         is_disk_full: false,
         stall: StallMonitor::default(),
+        started_at: now,
         write_times: VecDeque::new(),
         machine,
         applied,

@@ -121,6 +121,7 @@ pub(crate) struct Process {
     pub(crate) is_disk_low: bool,
     pub(crate) is_disk_full: bool,
     pub(crate) stall: StallMonitor,
+    pub(crate) started_at: Micros,
     /// Submitted writes and their start times.
     pub(super) write_times: VecDeque<(u64, Micros)>,
     pub(crate) machine: ReplicatedState<Machine>,
@@ -190,7 +191,7 @@ impl Replica {
 impl Process {
     pub(crate) fn check_disk_space(&mut self, space: DiskSpace) {
         self.is_disk_low = self.watch.update(space) == muster_cluster::disk::DiskSpaceState::Low;
-        self.is_disk_full = space.is_full();
+        self.is_disk_full = self.watch.is_full();
     }
 
     /// Queues a client's command as a proposal; `None` if too many requests are pending.

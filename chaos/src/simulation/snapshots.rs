@@ -137,10 +137,13 @@ impl Simulation {
         let chunks = if let Some((_, chunks)) = open {
             Arc::clone(chunks)
         } else {
-            let Ok(reader) = process.snapshots.open(index) else { return Ok(()) };
+            let unreadable = Input::SnapshotUnreadable { to, transfer };
+            let Ok(reader) = process.snapshots.open(index) else {
+                return self.send_input(node, unreadable);
+            };
             let chunks: Result<Vec<Bytes>, _> = reader.collect();
             if replica.may_be_corrupt && chunks.is_err() {
-                return Ok(());
+                return self.send_input(node, unreadable);
             }
             Arc::new(chunks.map_err(|error| Violation {
                 id: "SAM-3",

@@ -72,6 +72,12 @@ pub enum Input {
     SnapshotFailed,
     /// The size of the newest snapshot in bytes.
     SnapshotSize(u64),
+    /// The snapshot of an [`Output::SendChunks`] was deleted after newer ones, or is damaged.
+    SnapshotUnreadable {
+        /// The receiver of the snapshot.
+        to: ReplicaId,
+        transfer: u64,
+    },
     /// A chunk was stored: request the next one.
     ChunkStored {
         /// The sender of the snapshot.

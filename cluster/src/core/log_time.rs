@@ -5,7 +5,7 @@ use raft::StateRole;
 use super::{
     Core, Output,
     clock::ClockContext,
-    message::{Kind, LogTimeUpdate, MemberHealthReport},
+    message::{Kind, LogTimeUpdate},
 };
 use crate::{
     disk::DiskHealth,
@@ -75,26 +75,17 @@ impl Core {
         self.clock.may_clock_be_correct(id, self.clock_context(&voters), self.now)
     }
 
-    /// Transfers leadership if this machine's clock is wrong and another voter's is correct.
-    pub(super) fn transfer_from_wrong_clock(&mut self) -> bool {
+    /// `None` unless this machine's clock is wrong.
+    pub(super) fn successor_with_correct_clock(&self) -> Option<ReplicaId> {
         let voters: Vec<ReplicaId> = self.membership.conf.voters.iter().copied().collect();
         let facts = self.clock_context(&voters);
-        let is_stable = self.ticks_as_leader() > self.election_ticks();
-        if !is_stable
-            || self.node.raft.lead_transferee.is_some()
-            || !self.clock.is_own_clock_wrong(facts, self.now)
-        {
-            return false;
+        if !self.clock.is_known() || !self.clock.is_own_clock_wrong(facts, self.now) {
+            return None;
         }
-        let is_sound = |id| {
-            let disk = self.controller.health_report(id).map(MemberHealthReport::disk);
-            disk == Some(DiskHealth::Healthy)
-        };
-        let to =
-            self.successor(|id| is_sound(id) && self.clock.is_clock_correct(id, facts, self.now));
-        if let Some(to) = to {
-            self.node.transfer_leader(to.0);
-        }
-        to.is_some()
+        self.successor(|id| {
+            self.reported_disk(id) == Some(DiskHealth::Healthy)
+                && self.clock.is_clock_correct(id, facts, self.now)
+                && self.can_take_over(id)
+        })
     }
 }

@@ -46,6 +46,7 @@ pub(super) struct MembershipController {
     next_proposal_tick: u64,
     /// The last upgrade may still be pending before this tick.
     next_upgrade_tick: u64,
+    pub(super) next_transfer_tick: u64,
     reconnected_at: BTreeMap<ReplicaId, u64>,
     pub(super) placement: PlacementController,
 }
@@ -90,7 +91,7 @@ impl Core {
         }
         self.update_observers(now);
         self.observe_voters(now);
-        if !self.clock.is_known() || self.transfer_from_wrong_clock() {
+        if self.transfer_from_faulty_leader() || !self.clock.is_known() {
             return;
         }
         let raft = &self.node.raft;

@@ -20,6 +20,7 @@ mod clock;
 mod config;
 mod formats;
 mod io;
+mod leadership_transfer;
 mod log_time;
 mod logger;
 mod membership;
@@ -43,7 +44,7 @@ mod status;
 mod tests;
 mod timers;
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use muster_hooks::{buggify, mutant};
@@ -303,6 +304,7 @@ impl Core {
             Input::SnapshotSaved(meta) => self.snapshot_saved(meta, out),
             Input::SnapshotFailed => self.snapshots.save_failed(self.ticks),
             Input::SnapshotSize(bytes) => self.snapshots.set_size(bytes),
+            Input::SnapshotUnreadable { to, transfer } => self.snapshot_unreadable(to, transfer),
             Input::ChunkStored { from, transfer } => {
                 self.transfers.request_next_chunk(from, transfer, self.ticks, out);
             }
@@ -430,13 +432,7 @@ impl Core {
             Kind::SnapshotOffer(head) => self.handle_snapshot_offer(from, &head, out)?,
             Kind::ChunkRequest(want) => self.transfers.send_chunks(from, want, self.ticks, out),
             Kind::SnapshotChunk(chunk) => self.transfers.store_chunk(from, chunk, self.ticks, out),
-            Kind::SnapshotResult(verdict) => {
-                if self.transfers.finish_sending(from, verdict.transfer) {
-                    let status =
-                        if verdict.ok { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
-                    self.node.report_snapshot(from.0, status);
-                }
-            }
+            Kind::SnapshotResult(result) => self.finish_sending(from, result.transfer, result.ok),
             Kind::TransferLeader(request) => {
                 if self.node.raft.state == StateRole::Leader {
                     self.transfer_leadership(request.target(), out);
@@ -465,51 +461,6 @@ impl Core {
             FilterResult::Stop(error) => return Err(error),
         }
         Ok(())
-    }
-
-    fn transfer_leadership(&mut self, to: Option<ReplicaId>, out: &mut Vec<Output>) {
-        let raft = &self.node.raft;
-        if raft.state != StateRole::Leader {
-            if let Some(leader) = self.leadership.leader {
-                let request = message::TransferLeaderRequest::new(to);
-                out.push(Output::control(leader, Kind::TransferLeader(request)));
-            }
-            return;
-        }
-        let to = to.or_else(|| self.successor(|_| true));
-        let voters = &self.membership.conf.voters;
-        if let Some(to) = to.filter(|to| *to != self.config.me && voters.contains(to)) {
-            self.node.transfer_leader(to.0);
-        }
-    }
-
-    /// The best voter among those that are active and accepted by `may`: one that keeps up in the
-    /// most preferred region, or else one with a healthy disk and the longest log.
-    fn successor(&self, may: impl Fn(ReplicaId) -> bool) -> Option<ReplicaId> {
-        let raft = &self.node.raft;
-        let others = self.membership.conf.voters.iter().copied().filter(|id| *id != self.config.me);
-        let matched = |id: ReplicaId| raft.prs().get(id.0).map_or(0, |peer| peer.matched);
-        let has_healthy_disk = |id: ReplicaId| {
-            self.controller.health_report(id).is_none_or(|it| it.disk() == DiskHealth::Healthy)
-        };
-        let record = &self.membership.record;
-        let rank = |id: ReplicaId| {
-            let keeps_up = self.readiness_problem(id, self.proposals.newest_timestamp()).is_none();
-            if keeps_up {
-                record.preference_rank(id)
-            } else {
-                record.leader_preference.regions.len()
-            }
-        };
-        let candidates = others.filter(|id| self.is_active(*id) && may(*id));
-        candidates.max_by_key(|id| (Reverse(rank(*id)), has_healthy_disk(*id), matched(*id), id.0))
-    }
-
-    /// Whether a member responds to this leader. The flag of raft-rs is not sufficient: it is
-    /// cleared for all members once per election timeout, until their next response.
-    fn is_active(&self, id: ReplicaId) -> bool {
-        self.node.raft.prs().get(id.0).is_some_and(|peer| peer.recent_active)
-            || self.has_just_responded(id)
     }
 }
 

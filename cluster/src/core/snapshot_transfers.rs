@@ -115,9 +115,14 @@ impl SnapshotTransfers {
         });
     }
 
+    /// The index of the snapshot, if this is the current transfer to the peer.
+    pub(super) fn sending_index(&self, to: ReplicaId, transfer: u64) -> Option<u64> {
+        self.sending.get(&to).filter(|it| it.transfer == transfer).map(|it| it.index)
+    }
+
     /// Ends a transfer; returns whether it was the current one.
     pub(super) fn finish_sending(&mut self, from: ReplicaId, transfer: u64) -> bool {
-        let ours = self.sending.get(&from).is_some_and(|sending| sending.transfer == transfer);
+        let ours = self.sending_index(from, transfer).is_some();
         if ours {
             self.sending.remove(&from);
         }

@@ -197,6 +197,25 @@ impl Core {
         }
     }
 
+    /// Ends the transfer to a peer. After a failure, raft requests the newest snapshot for it.
+    pub(super) fn finish_sending(&mut self, to: ReplicaId, transfer: u64, ok: bool) {
+        if self.transfers.finish_sending(to, transfer) {
+            let status = if ok { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
+            self.node.report_snapshot(to.0, status);
+        }
+    }
+
+    /// Ends the transfer if there is a newer snapshot, or else saves one: raft would offer the
+    /// unreadable one again at once. The receiver repeats its request in the meantime.
+    pub(super) fn snapshot_unreadable(&mut self, to: ReplicaId, transfer: u64) {
+        let Some(index) = self.transfers.sending_index(to, transfer) else { return };
+        if self.node.store().newest_snapshot().is_some_and(|newest| newest.index > index) {
+            self.finish_sending(to, transfer, false);
+        } else {
+            self.snapshots.requested_ticket(0);
+        }
+    }
+
     /// Requests an offered snapshot only if raft would install it.
     pub(super) fn handle_snapshot_offer(
         &mut self,

@@ -126,7 +126,7 @@ impl<M: StateMachine> LogWriter<M> {
         }
         let low = state == DiskSpaceState::Low;
         self.shared.disk_low.store(low, Ordering::Relaxed);
-        let full = space.is_full();
+        let full = self.disk.is_full();
         if self.shared.disk_full.swap(full, Ordering::Relaxed) != full {
             tracing::warn!(free, full, "disk full state changed");
         }

@@ -204,21 +204,17 @@ impl<M: StateMachine> Runner<M> {
     fn tick_inputs(&mut self, now: Instant) -> Result<Vec<Input>, StartError> {
         let since = self.writes.front().map_or(Duration::ZERO, |(_, began)| now - *began);
         let stalled = self.stall.stall_duration(now - self.start, since);
-        let full = self.shared.disk_full.load(Ordering::Relaxed);
         let leads = self.shared.leadership.borrow().role == RaftRole::Leader;
-        let advice = self.stall.check(now - self.start, stalled, full, leads);
+        let advice = self.stall.check(now - self.start, stalled, leads);
         if advice != self.stall_action && advice != StallAction::Continue {
-            tracing::warn!(
-                full,
-                ?advice,
-                "slow or full disk: write-ahead log sync took {stalled:?}"
-            );
+            tracing::warn!(?advice, "slow disk: write-ahead log sync took {stalled:?}");
         }
         self.stall_action = advice;
         if advice == StallAction::Exit {
             return Err(StartError::DiskHangs(stalled));
         }
         let low = self.shared.disk_low.load(Ordering::Relaxed);
+        let full = self.shared.disk_full.load(Ordering::Relaxed);
         Ok(advice.inputs(DiskHealth::new(stalled, low, full)))
     }
 

@@ -68,9 +68,9 @@ impl<M: StateMachine> SnapshotWorker<M> {
                 }
                 SnapshotJob::Send { to, transfer, index, first, count } => {
                     if let Err(error) = self.send(to, transfer, index, first, count) {
-                        // The receiver times out and requests a newer snapshot.
                         tracing::warn!(peer = %to, %error, "snapshot transfer to peer failed");
                         self.outgoing.remove(&to);
+                        self.shared.inbox.push(Input::SnapshotUnreadable { to, transfer });
                     }
                 }
                 SnapshotJob::Receive { from, transfer, meta } => {

@@ -680,11 +680,11 @@ fn a_leader_finds_a_successor_with_a_healthy_disk_at_every_tick() {
         let mut group = TestGroup::new(3, NO_SNAPSHOTS);
         let leader = group.elect();
         let others: Vec<_> = group.running().into_iter().filter(|id| *id != leader).collect();
-        group.health.extend([(leader, DiskHealth::Full), (others[1], DiskHealth::Low)]);
+        group.health.extend([(leader, DiskHealth::Stalled), (others[1], DiskHealth::Low)]);
         for _ in 0..ticks {
             group.tick();
         }
-        group.step(leader, StallAction::TransferLeadership.inputs(DiskHealth::Full));
+        group.step(leader, StallAction::TransferLeadership.inputs(DiskHealth::Stalled));
         group.run();
         assert_eq!(group.leader(), Some(others[0]), "after {ticks} ticks");
     }
@@ -713,4 +713,19 @@ fn a_dead_voter_is_not_replaced_by_the_namesake_of_a_running_one() {
     group.crash(dead);
     group.until("the replacement", |group| group.record(leader).tombstones.contains_key(&dead));
     assert!(group.conf(leader).contains(&4) && !group.conf(leader).contains(&7));
+}
+
+#[test]
+fn a_leader_with_a_full_disk_does_not_return_leadership_to_a_voter_that_is_removed() {
+    let mut group = TestGroup::new(3, NO_SNAPSHOTS);
+    let old = group.elect();
+    let others: Vec<_> = group.running().into_iter().filter(|id| *id != old).collect();
+    let new = ReplicaId(4);
+    group.join(old, new.0);
+    group.until_equal();
+    group.health.insert(others[0], DiskHealth::Full);
+    group.crash(others[1]);
+    group.crash(new);
+    let result = group.execute_change(old, MembershipCommand::Replace { old, new, force: false });
+    assert_eq!(result, Err(MembershipRejection::BelowQuorum { healthy: 1, needed: 2 }));
 }

@@ -246,6 +246,37 @@ fn pitfall10_an_aborted_snapshot_transfer_is_restarted() {
 }
 
 #[test]
+fn an_offered_snapshot_that_was_deleted_is_replaced_at_once() {
+    let (mut group, leader, behind) = group_with_lagging_follower();
+    group.disconnected.clear();
+    group.until_exactly("an offer", |group| group.snapshots_sent > 0);
+    group.disconnected.insert(behind);
+    let offered = *group.disks[&leader].snapshots.keys().last().unwrap();
+    for number in 0..50 {
+        group.write(leader, &number.to_string());
+    }
+    group.disks.get_mut(&leader).unwrap().snapshots.remove(&offered);
+    group.disconnected.clear();
+    // The receiver repeats its request after 30 ticks; the sender's timeout is 300.
+    for _ in 0..50 {
+        group.tick();
+    }
+    assert_eq!(group.commands(behind).len(), 150);
+}
+
+#[test]
+fn an_unreadable_newest_snapshot_is_not_offered_again_but_replaced() {
+    let (mut group, leader, behind) = group_with_lagging_follower();
+    group.disks.get_mut(&leader).unwrap().snapshots.pop_last();
+    group.write(leader, "after the snapshot");
+    group.disconnected.clear();
+    for _ in 0..50 {
+        group.tick();
+    }
+    assert_eq!((group.commands(behind).len(), group.snapshots_sent), (101, 2));
+}
+
+#[test]
 fn a_snapshot_that_is_synced_slowly_is_offered_once() {
     let (mut group, ..) = group_with_lagging_follower();
     group.slow_snapshots = true;
@@ -286,6 +317,37 @@ fn a_leader_with_a_stalled_disk_transfers_leadership() {
     group.until("the response", |group| group.has_response(leader, sequence));
     group.until_equal();
     assert_eq!(group.commands(leader).len(), 3);
+}
+
+#[test]
+fn a_leader_with_a_full_disk_leads_only_until_another_voter_has_space() {
+    let mut group = TestGroup::new(3, NO_SNAPSHOTS);
+    group.health.extend((1..=3).map(|id| (ReplicaId(id), DiskHealth::Full)));
+    let leader = group.elect();
+    for _ in 0..100 {
+        group.tick();
+        assert_eq!(group.leader(), Some(leader));
+    }
+    let follower = group.follower();
+    group.health.insert(follower, DiskHealth::Low);
+    for _ in 0..5 {
+        group.tick();
+    }
+    assert_eq!(group.leader(), Some(follower));
+}
+
+#[test]
+fn a_leader_with_a_full_disk_skips_a_voter_that_lags() {
+    let (mut group, leader, behind) = group_with_lagging_follower();
+    let current = group.follower();
+    group.chunks_max = 0;
+    group.disconnected.clear();
+    group.until("an offer", |group| group.snapshots_sent > 0);
+    group.health.extend([(leader, DiskHealth::Full), (current, DiskHealth::Low)]);
+    for _ in 0..15 {
+        group.tick();
+    }
+    assert_eq!(group.leader(), Some(current), "{behind} has no snapshot yet");
 }
 
 #[test]

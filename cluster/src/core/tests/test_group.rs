@@ -399,7 +399,9 @@ impl TestGroup {
                 replica.inbox.push_back(Input::SnapshotSaved(meta));
             }
             Output::SendChunks { to, transfer, index, first, count } => {
-                let chunks = disk.snapshots[&index].1.clone();
+                let Some((_, chunks)) = disk.snapshots.get(&index).cloned() else {
+                    return replica.inbox.push_back(Input::SnapshotUnreadable { to, transfer });
+                };
                 for number in first..first + count {
                     let place = usize::try_from(number).unwrap();
                     let Some(data) = chunks.get(place).cloned() else { break };
