@@ -342,11 +342,12 @@ fn a_leader_with_a_full_disk_skips_a_voter_that_lags() {
     let current = group.follower();
     group.chunks_max = 0;
     group.disconnected.clear();
-    group.until("an offer", |group| group.snapshots_sent > 0);
-    group.health.extend([(leader, DiskHealth::Full), (current, DiskHealth::Low)]);
-    for _ in 0..15 {
+    group.health.insert(current, DiskHealth::Low);
+    for _ in 0..20 {
         group.tick();
     }
+    group.health.insert(leader, DiskHealth::Full);
+    group.tick();
     assert_eq!(group.leader(), Some(current), "{behind} has no snapshot yet");
 }
 
