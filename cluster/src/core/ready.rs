@@ -59,6 +59,10 @@ impl PendingWrites {
         self.pending.iter().any(|write| write.has_data)
     }
 
+    pub(super) fn has_vote(&self) -> bool {
+        self.pending.iter().any(|write| write.has_vote)
+    }
+
     pub(super) fn commits_conf(&self) -> bool {
         self.pending.iter().any(|write| write.commits_conf)
     }

@@ -74,6 +74,11 @@ impl Core {
                 *elapsed = (*elapsed + units).min(RAFT_ELECTION_UNITS);
                 return;
             }
+            if self.node.raft.state == StateRole::Candidate && self.writes.has_vote() {
+                // Its vote requests are not sent yet. With a slow disk it would give up each election
+                // before the votes arrive, and its new terms would restart the timers of the others.
+                return;
+            }
             if self.is_only_voter() {
                 // No other replica can win, so there is no need to wait for a timeout.
                 let _won = self.node.campaign();

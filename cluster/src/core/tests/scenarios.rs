@@ -320,6 +320,25 @@ fn a_leader_with_a_stalled_disk_transfers_leadership() {
 }
 
 #[test]
+fn a_candidate_whose_sync_takes_longer_than_its_election_timeout_is_elected() {
+    let mut group = TestGroup::new(3, NO_SNAPSHOTS);
+    let leader = group.elect();
+    group.disconnected.insert(group.follower());
+    let slow = group.follower();
+    group.write(leader, "the other follower cannot win without this entry");
+    group.crash(leader);
+    group.disconnected.clear();
+    group.stalled.insert(slow);
+    for _ in 0..3 {
+        for _ in 0..50 {
+            group.tick();
+        }
+        group.flush(slow);
+    }
+    assert_eq!(group.leader(), Some(slow));
+}
+
+#[test]
 fn a_leader_with_a_full_disk_leads_only_until_another_voter_has_space() {
     let mut group = TestGroup::new(3, NO_SNAPSHOTS);
     group.health.extend((1..=3).map(|id| (ReplicaId(id), DiskHealth::Full)));
