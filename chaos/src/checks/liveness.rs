@@ -9,7 +9,7 @@ use crate::checks::{Violation, require};
 use crate::simulation::event_queue::{MILLIS, Micros, SECONDS};
 use crate::simulation::lifecycle::ELECTION_TICKS;
 use crate::simulation::network::{NetworkPlan, NodeIndex};
-use crate::simulation::replica::{hash_chunks, node_of};
+use crate::simulation::replica::{Process, hash_chunks, node_of};
 use crate::simulation::simulator::Simulation;
 
 /// The permanent fault of a replica outside of the quorum.
@@ -182,12 +182,12 @@ impl Simulation {
         })
     }
 
+    fn quorum_processes(&self) -> impl Iterator<Item = &Process> {
+        self.quorum.iter().filter_map(|node| self.replicas.get(*node)?.process.as_ref())
+    }
+
     fn highest_term(&self) -> u64 {
-        let terms = self
-            .quorum
-            .iter()
-            .filter_map(|node| Some(self.replicas.get(*node)?.process.as_ref()?.leadership.term));
-        terms.max().unwrap_or(0)
+        self.quorum_processes().map(|process| process.leadership.term).max().unwrap_or(0)
     }
 
     fn check_stable_term(&mut self) -> Result<(), Violation> {
@@ -215,9 +215,7 @@ impl Simulation {
         // The leader may just have appended an entry of its own.
         for _ in 0..3 {
             let last = self.checks.agreement.last_index();
-            let mut processes =
-                self.quorum.iter().filter_map(|it| self.replicas.get(*it)?.process.as_ref());
-            if processes.all(|process| process.applied == last) {
+            if self.quorum_processes().all(|process| process.applied == last) {
                 break;
             }
             self.run_until(self.now() + SECONDS)?;
@@ -239,14 +237,18 @@ impl Simulation {
     /// OPS-1: a snapshot requested by an operator restores the same state.
     fn check_snapshots(&mut self) -> Result<(), Violation> {
         let takes = self.plan.snapshots.write_max + self.plan.applier.batch_max * 2 + SECONDS;
-        // The leader may append entries of its own after the snapshot: then repeat it.
+        // The leader may append entries of its own after the snapshot, and a request may wait for an
+        // earlier snapshot: then repeat it.
         for _ in 0..4 {
             let last = self.checks.agreement.last_index();
             for node in self.quorum.clone() {
                 self.send_input(node, Input::SaveSnapshot { ticket: 1 })?;
             }
             self.run_until(self.now() + takes)?;
-            if self.checks.agreement.last_index() == last {
+            let is_saved = |process: &Process| {
+                process.newest_snapshot.as_ref().is_some_and(|it| it.index == process.applied)
+            };
+            if self.checks.agreement.last_index() == last && self.quorum_processes().all(is_saved) {
                 break;
             }
         }
