@@ -35,8 +35,10 @@ async fn start_with_snapshot() -> (Replicas, String, String) {
     client.activate(&code()).await.unwrap();
     let secret = client.add("kept", "grpc://member:1").await.unwrap();
     client.heartbeat("kept", &secret, "2.11.6").await.unwrap();
-    let path = client.save_snapshot().await.unwrap().path;
-    (replicas, path, secret)
+    // The replica deletes its own file after two newer snapshots.
+    let copy = replicas.folder().join("saved.snap");
+    fs::copy(client.save_snapshot().await.unwrap().path, &copy).unwrap();
+    (replicas, copy.display().to_string(), secret)
 }
 
 /// Restores a snapshot into a new folder and restarts the replica with it.
