@@ -3,7 +3,7 @@ const SUPPORTED: &str = "ldap, oidc, mockCallback, mockPassword";
 /// Errors of a connector's configuration. The texts up to the first colon are Pachyderm's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectorConfigError {
-    #[error("unknown connector type \"{}\"", hide_names_with_spaces(.0))]
+    #[error("unknown connector type \"{}\"", hide_names_with_spaces(.0).escape_debug())]
     UnknownType(String),
     /// Pachyderm supports the type, this server does not.
     #[error("connectors of type \"{0}\" are not supported: use one of {SUPPORTED}")]

@@ -22,6 +22,7 @@ fn invalid_configs_are_rejected_with_pachyderms_texts() {
     let refused = |kind, config| config_error(kind, &config);
     assert_eq!(refused("weirdType", json!({})), "unknown connector type \"weirdType\"");
     assert_eq!(refused("Ldap", json!({})), "unknown connector type \"Ldap\"");
+    assert_eq!(refused("\u{1b}[2J", json!({})), r#"unknown connector type "\u{1b}[2J""#);
     let no_username = "unable to open connector: no username supplied";
     assert_eq!(refused("mockPassword", json!({})), no_username);
     assert_eq!(refused("mockPassword", json!({"useless": "key"})), no_username);
