@@ -13,6 +13,8 @@ use super::secret_counts::SecretCounts;
 const LEADERLESS_READY_MAX: Duration = Duration::from_secs(15);
 /// How long a replica stays ready while the leader receives no messages from it.
 const LEADER_CONTACT_MAX: Duration = Duration::from_secs(3);
+/// How long a replica stays ready while the API's runtime runs nothing.
+const API_TICK_AGE_MAX: Duration = Duration::from_secs(5);
 /// A replica stays ready up to this many entries behind the leader.
 const LAG_READY_MAX: u64 = 10_000;
 /// The maximum difference between this machine's clock and the group's time, in milliseconds.
@@ -27,6 +29,8 @@ pub enum Problem {
     /// Peers reject this process, because another one was started later from a copy of the same
     /// data folder.
     Superseded,
+    /// The runtime that serves the API has run nothing for this time.
+    ApiBlocked(Duration),
     NoLeader,
     /// The leader has received no message from this replica for this time.
     NoMessagesAtLeader(Duration),
@@ -52,6 +56,7 @@ impl Problem {
             Self::Draining
             | Self::Starting
             | Self::Superseded
+            | Self::ApiBlocked(_)
             | Self::NoLeader
             | Self::NoMessagesAtLeader(_)
             | Self::Lagging(_)
@@ -74,6 +79,7 @@ impl Problem {
             Self::Draining => "draining",
             Self::Starting => "starting",
             Self::Superseded => "superseded",
+            Self::ApiBlocked(_) => "api_blocked",
             Self::NoLeader => "no_leader",
             Self::NoMessagesAtLeader(_) => "unheard",
             Self::Lagging(_) => "lagging",
@@ -91,6 +97,7 @@ impl Problem {
         "draining",
         "starting",
         "superseded",
+        "api_blocked",
         "no_leader",
         "unheard",
         "lagging",
@@ -112,6 +119,11 @@ impl fmt::Display for Problem {
             Self::Superseded => f.write_str(
                 "superseded: a copy of the data folder was started later, so peers reject this \
                  process; stop the copy and restart this replica",
+            ),
+            Self::ApiBlocked(time) => write!(
+                f,
+                "the API has been blocked for {} s: check the CPU load, or restart this replica",
+                time.as_secs()
             ),
             Self::NoLeader => f.write_str("no leader"),
             Self::NoMessagesAtLeader(silence) => write!(
@@ -154,6 +166,8 @@ impl fmt::Display for Problem {
 pub(super) struct LocalHealth {
     pub(super) is_draining: bool,
     pub(super) is_ready: bool,
+    /// The time since the API's runtime last ran its watchdog.
+    pub(super) api_tick_age: Duration,
     pub(super) license_undecryptable: bool,
     pub(super) secrets: SecretCounts,
     /// Milliseconds by which this machine's clock is ahead of the group's time.
@@ -176,6 +190,7 @@ pub(super) fn evaluate(status: &GroupStatus, own: LocalHealth) -> Vec<Problem> {
         own.is_draining.then_some(Problem::Draining),
         (!own.is_ready).then_some(Problem::Starting),
         status.superseded.then_some(Problem::Superseded),
+        (own.api_tick_age > API_TICK_AGE_MAX).then_some(Problem::ApiBlocked(own.api_tick_age)),
         (!has_leader).then_some(Problem::NoLeader),
         (has_leader && status.time_since_leader_contact > LEADER_CONTACT_MAX)
             .then_some(Problem::NoMessagesAtLeader(status.time_since_leader_contact)),
@@ -188,4 +203,77 @@ pub(super) fn evaluate(status: &GroupStatus, own: LocalHealth) -> Vec<Problem> {
             .then_some(Problem::ClockSkew(own.clock_ahead_ms)),
     ];
     problems.into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_cluster::group::RaftRole;
+    use muster_cluster::members::Formats;
+    use muster_cluster::types::ReplicaId;
+
+    use super::*;
+
+    fn healthy_follower() -> (GroupStatus, LocalHealth) {
+        let status = GroupStatus {
+            me: ReplicaId(1),
+            role: RaftRole::Follower,
+            leader: Some(ReplicaId(2)),
+            term: 3,
+            commit: 9,
+            applied: 9,
+            last_index: 9,
+            log_bytes: 0,
+            disk_free: u64::MAX,
+            disk: DiskHealth::Healthy,
+            tick_age: Duration::ZERO,
+            leader_age: Some(Duration::ZERO),
+            members: Vec::new(),
+            change: None,
+            is_joint: false,
+            is_partly_applied: false,
+            time: None,
+            unaccepted_clock: None,
+            time_since_leader_contact: Duration::ZERO,
+            missing_entries: 0,
+            superseded: false,
+            formats: Formats::default(),
+            election_timeout: Duration::from_secs(1),
+            heartbeat_interval: Duration::from_millis(100),
+        };
+        let own = LocalHealth {
+            is_draining: false,
+            is_ready: true,
+            api_tick_age: Duration::from_secs(1),
+            license_undecryptable: false,
+            secrets: SecretCounts::default(),
+            clock_ahead_ms: 0,
+        };
+        (status, own)
+    }
+
+    #[test]
+    fn each_fault_is_reported_with_its_label_and_readiness() {
+        type Fault = fn(&mut GroupStatus, &mut LocalHealth);
+        const LONG: Duration = Duration::from_secs(16);
+        let faults: [(Fault, &str, bool); 9] = [
+            (|status, _| status.superseded = true, "superseded", true),
+            (|_, own| own.api_tick_age = LONG, "api_blocked", true),
+            (|status, _| status.leader_age = Some(LONG), "no_leader", true),
+            (|status, _| status.time_since_leader_contact = LONG, "unheard", true),
+            (|status, _| status.missing_entries = 10_001, "lagging", true),
+            (|_, own| own.license_undecryptable = true, "secrets_closed", true),
+            (|status, _| status.disk = DiskHealth::Stalled, "disk_hangs", true),
+            (|status, _| status.disk = DiskHealth::Full, "disk_full", false),
+            (|_, own| own.clock_ahead_ms = -1_001, "clock_off", false),
+        ];
+        for (fault, label, is_unready) in faults {
+            let (mut status, mut own) = healthy_follower();
+            assert_eq!(evaluate(&status, own), []);
+            fault(&mut status, &mut own);
+            let problems = evaluate(&status, own);
+            let found: Vec<_> = problems.iter().map(|it| (it.label(), it.is_unready())).collect();
+            assert_eq!(found, [(label, is_unready)]);
+            assert!(Problem::LABELS.contains(&label), "{label}");
+        }
+    }
 }

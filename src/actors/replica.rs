@@ -1,7 +1,7 @@
 //! The status of this replica, and operations on it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 pub use muster_cluster::disk::DiskHealth;
@@ -16,6 +16,7 @@ use super::activation_code_cipher::ActivationCodeCipher;
 use super::health::{self, LocalHealth, Problem};
 use super::machine::Machine;
 use super::proposer::Proposer;
+use super::runtime_watchdog::RuntimeWatchdog;
 use super::secret_counts::SecretCounts;
 use crate::clock::{self, Clock as _, SystemClock};
 use crate::state::restore::TIME_MARGIN_SECONDS;
@@ -43,6 +44,7 @@ struct ReplicaFlags {
     is_ready: AtomicBool,
     is_draining: AtomicBool,
     expiries: Mutex<Vec<Expiry>>,
+    api_watchdog: OnceLock<RuntimeWatchdog>,
 }
 
 /// The expiry of a certificate or the license.
@@ -155,13 +157,21 @@ impl Replica {
         }
     }
 
+    /// Includes the API's runtime in the problems. Only the first call has an effect.
+    pub fn set_api_watchdog(&self, watchdog: RuntimeWatchdog) {
+        self.flags.api_watchdog.get_or_init(|| watchdog);
+    }
+
     /// All problems of this replica, the most important first.
     pub fn problems(&self) -> Vec<Problem> {
         self.evaluate_health(self.group.with_local(|view| self.code_cipher.count_secrets(view)))
     }
 
     fn evaluate_health(&self, secrets: SecretCounts) -> Vec<Problem> {
+        let api_tick_age =
+            self.flags.api_watchdog.get().map(|it| it.tick_age(std::time::Instant::now()));
         let own = LocalHealth {
+            api_tick_age: api_tick_age.unwrap_or_default(),
             is_draining: self.is_draining(),
             is_ready: self.flags.is_ready.load(Ordering::Relaxed),
             license_undecryptable: self

@@ -32,6 +32,7 @@ pub(crate) fn run(command: Serve) -> Result<(), Failure> {
     let mut files = serve::check_files(&config);
     if flags.check_config {
         files.extend(serve::check_peer_certificate(&config));
+        files.extend(serve::check_api_certificate(&config));
     }
     if !files.is_empty() {
         return Err(files.iter().fold(invalid(), |failure, error| failure.caused_by(error)));

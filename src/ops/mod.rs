@@ -5,7 +5,6 @@ mod fleet_gauges;
 mod fleet_scan;
 mod gauges;
 mod group_labels;
-mod runtime_watchdog;
 mod server;
 mod version_counts;
 

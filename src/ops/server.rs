@@ -9,8 +9,7 @@ use actix_web::{App, HttpRequest, HttpResponse, HttpServer, Route, guard, web};
 use super::fleet_gauges::FleetGauges;
 use super::fleet_scan;
 use super::gauges;
-use super::runtime_watchdog::RuntimeWatchdog;
-use crate::actors::{Reader, Replica};
+use crate::actors::{Reader, Replica, RuntimeWatchdog};
 use crate::clock::Clock;
 use crate::connection_limits::Connections;
 
@@ -36,6 +35,7 @@ impl Ops {
     /// Sets the replica when it has joined its group, and computes metrics on the current runtime.
     /// Only the first call has an effect.
     pub fn joined_group(&self, replica: Replica, reader: Reader) {
+        replica.set_api_watchdog(self.watchdog.clone());
         if self.joined_group.set((replica, reader.clone())).is_ok() {
             tokio::spawn(fleet_scan::scan_regularly(reader, Arc::clone(&self.clock)));
         }

@@ -44,6 +44,8 @@ pub enum ServeError {
     PeerTls(#[from] PeerTlsError),
     #[error("other replicas will reject the peer certificate: {0}")]
     PeerCertificate(String),
+    #[error("a certificate in {} (tls-cert) has expired: renew it", .0.display())]
+    ApiCertificateExpired(PathBuf),
     /// The setting `initial-cluster`.
     #[error(transparent)]
     BootstrapSettings(#[from] BootstrapSettingsError),
@@ -92,6 +94,7 @@ impl ServeError {
             | ServeError::RelyingParty(_)
             | ServeError::PeerTls(_)
             | ServeError::PeerCertificate(_)
+            | ServeError::ApiCertificateExpired(_)
             | ServeError::BootstrapSettings(_)
             | ServeError::JoinRejected(_)
             | ServeError::Bootstrap(

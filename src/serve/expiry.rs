@@ -11,8 +11,9 @@ use rustls::pki_types::CertificateDer;
 use tokio::time::Instant;
 use x509_parser::parse_x509_certificate;
 
+use super::ServeError;
 use crate::actors::{Expiry, Reader, Replica, ServerEvents};
-use crate::clock::{Clock, to_message};
+use crate::clock::{Clock, SystemClock, to_message};
 use crate::config::Config;
 use crate::state::license;
 
@@ -110,6 +111,15 @@ impl ExpiryMonitor {
             }
         }
     }
+}
+
+/// Whether the API certificate or one of its chain has expired. Does not prevent a start, as the
+/// certificate can be renewed while the replica runs.
+pub fn check_api_certificate(config: &Config) -> Option<ServeError> {
+    let path = &config.api_tls.as_ref()?.cert;
+    let end = earliest_expiry(&std::fs::read(path).ok()?)?;
+    let has_expired = end <= to_message(SystemClock.now()).seconds;
+    has_expired.then(|| ServeError::ApiCertificateExpired(path.clone()))
 }
 
 /// The earliest expiry in a certificate chain, in seconds since the Unix epoch.

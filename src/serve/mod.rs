@@ -53,6 +53,7 @@ use crate::{telemetry, web};
 use certificates::CertificateReloader;
 pub use error::ServeError;
 use expiry::ExpiryMonitor;
+pub use expiry::check_api_certificate;
 use reload::LiveSettings;
 pub use reload::SettingsReader;
 pub use startup::{check_files, check_peer_certificate};

@@ -55,6 +55,7 @@ mod provider;
 mod rate_limits;
 mod regions;
 mod reload;
+mod replica_problems;
 mod requirements;
 mod restart_settings;
 mod secrets;

@@ -489,6 +489,7 @@ fn connect_failure(error: &DialError) -> Failure {
     match error {
         DialError::TimedOut { .. } => failure.hint("use another replica with --address"),
         DialError::Untrusted { reason, .. } if is_plaintext(reason) => failure.hint(PLAINTEXT_HINT),
+        DialError::Untrusted { reason, .. } if has_expired(reason) => failure.hint(EXPIRED_HINT),
         DialError::Untrusted { .. } => failure.hint("set --ca-cert to the server's CA certificate"),
         DialError::InvalidOptions { .. } => failure,
     }
@@ -499,6 +500,13 @@ const PLAINTEXT_HINT: &str = "the server does not seem to use TLS: use grpc:// i
 /// Whether the response was not TLS, by the text of rustls.
 fn is_plaintext(reason: &str) -> bool {
     reason.contains("InvalidContentType")
+}
+
+const EXPIRED_HINT: &str = "renew the server's certificate, or correct this machine's clock";
+
+/// Whether the server's certificate has expired, by the text of rustls.
+fn has_expired(reason: &str) -> bool {
+    reason.contains("certificate expired") || reason.contains("certificate: Expired")
 }
 
 /// Prints once, and only to a terminal, why the connection takes long.
@@ -522,6 +530,10 @@ fn pachctl_connect_failure(error: &DialError, address: &Address) -> Failure {
         DialError::Untrusted { reason, .. } if is_plaintext(reason) => {
             Failure::pachctl(format!("could not connect to pachd at {address:?}: {last}"))
                 .hint(PLAINTEXT_HINT)
+        }
+        DialError::Untrusted { reason, .. } if has_expired(reason) => {
+            Failure::pachctl(format!("could not connect to pachd at {address:?}: {last}"))
+                .hint(EXPIRED_HINT)
         }
         DialError::Untrusted { .. } => {
             Failure::pachctl(format!("could not connect to pachd at {address:?}: {last}")).hint(

@@ -47,6 +47,8 @@ pub(in crate::cli) struct HealthReport {
     pub(in crate::cli) leader: Option<String>,
     pub(in crate::cli) voters: usize,
     pub(in crate::cli) responding: usize,
+    /// The responding voters whose messages reach the leader.
+    in_contact: usize,
 }
 
 impl HealthReport {
@@ -56,7 +58,7 @@ impl HealthReport {
 
     /// How many more voters may fail.
     pub(in crate::cli) fn tolerated_failures(&self) -> usize {
-        self.responding.saturating_sub(self.quorum())
+        self.in_contact.saturating_sub(self.quorum())
     }
 }
 
@@ -115,7 +117,22 @@ pub(in crate::cli) fn evaluate(group: &GroupStatus) -> HealthReport {
         (Some(_), true) => Health::Healthy,
     };
     let leader = agreed.map(|leader| leader.id.clone());
-    HealthReport { level: health, problems, notices, leader, voters, responding: answering }
+    let in_contact = statuses.iter().filter(|status| !is_cut_off(status)).count();
+    HealthReport {
+        level: health,
+        problems,
+        notices,
+        leader,
+        voters,
+        responding: answering,
+        in_contact,
+    }
+}
+
+/// Whether a replica responds to clients, but cannot acknowledge entries.
+fn is_cut_off(status: &ReplicaStatus) -> bool {
+    let causes = ["superseded", "the leader has received nothing"];
+    status.problems.iter().any(|problem| causes.iter().any(|cause| problem.starts_with(cause)))
 }
 
 fn replica_problem(report: &Report, leader: Option<&ReplicaStatus>) -> Option<String> {
@@ -220,7 +237,10 @@ fn license_key_problems(group: &GroupStatus) -> Vec<String> {
 
 #[cfg(test)]
 pub(in crate::cli) mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::actors::Problem;
 
     /// A replica that follows `leader` in term 3, or does not respond.
     pub(in crate::cli) fn report(name: &str, leader: Option<&str>) -> Report {
@@ -285,6 +305,18 @@ pub(in crate::cli) mod tests {
         let mut ending = report("c", Some("a"));
         ending.status.as_mut().unwrap().draining = true;
         assert_eq!(with(ending).0, Health::Degraded);
+    }
+
+    #[test]
+    fn a_voter_that_the_leader_does_not_hear_is_no_reserve() {
+        for problem in [Problem::Superseded, Problem::NoMessagesAtLeader(Duration::from_secs(4))] {
+            let mut third = report("c", Some("a"));
+            third.status.as_mut().unwrap().problems = vec![problem.to_string()];
+            let health =
+                evaluate(&group(vec![report("a", Some("a")), report("b", Some("a")), third]));
+            assert_eq!(health.level, Health::Degraded);
+            assert_eq!((health.responding, health.tolerated_failures()), (3, 0), "{problem}");
+        }
     }
 
     #[test]

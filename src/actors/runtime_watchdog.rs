@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The runtime counts as blocked after this time without a tick.
+/// After this time without a tick, only a restart helps.
 const TICK_AGE_MAX: Duration = Duration::from_secs(30);
 
 /// The time of the last tick. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(super) struct RuntimeWatchdog(Arc<Mutex<Instant>>);
+pub struct RuntimeWatchdog(Arc<Mutex<Instant>>);
 
 impl Default for RuntimeWatchdog {
     fn default() -> RuntimeWatchdog {
@@ -20,7 +20,7 @@ impl Default for RuntimeWatchdog {
 
 impl RuntimeWatchdog {
     /// Ticks on the current runtime; never returns.
-    pub(super) async fn run(self) -> ! {
+    pub async fn run(self) -> ! {
         let mut interval = tokio::time::interval(TICK_INTERVAL);
         loop {
             interval.tick().await;
@@ -28,13 +28,16 @@ impl RuntimeWatchdog {
         }
     }
 
-    pub(super) fn is_live(&self) -> bool {
+    pub fn is_live(&self) -> bool {
         self.is_live_at(Instant::now())
     }
 
     fn is_live_at(&self, now: Instant) -> bool {
-        let last = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        now.saturating_duration_since(last) <= TICK_AGE_MAX
+        self.tick_age(now) <= TICK_AGE_MAX
+    }
+
+    pub(super) fn tick_age(&self, now: Instant) -> Duration {
+        now.saturating_duration_since(*self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
