@@ -241,6 +241,7 @@ fn replica_status(info: ReplicaInfo) -> ReplicaStatus {
         api_port: info.api_port.into(),
         unready: info.problems.iter().any(|problem| problem.is_unready()),
         problems: info.problems.iter().map(ToString::to_string).collect(),
+        problem_labels: info.problems.iter().map(|problem| problem.label().to_owned()).collect(),
         feature_level: info.feature_level,
         timeouts: Some(RaftTimeouts {
             election_ms: millis(info.election_timeout),

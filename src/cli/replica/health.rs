@@ -131,8 +131,7 @@ pub(in crate::cli) fn evaluate(group: &GroupStatus) -> HealthReport {
 
 /// Whether a replica responds to clients, but cannot acknowledge entries.
 fn is_cut_off(status: &ReplicaStatus) -> bool {
-    let causes = ["superseded", "the leader has received nothing"];
-    status.problems.iter().any(|problem| causes.iter().any(|cause| problem.starts_with(cause)))
+    status.problem_labels.iter().any(|label| matches!(label.as_str(), "superseded" | "unheard"))
 }
 
 fn replica_problem(report: &Report, leader: Option<&ReplicaStatus>) -> Option<String> {
@@ -156,20 +155,19 @@ fn replica_problem(report: &Report, leader: Option<&ReplicaStatus>) -> Option<St
 
 /// The problems that a replica reports, except those that are evaluated here for the whole group.
 fn reported_problems(report: &Report) -> Vec<String> {
-    let evaluated_here = [
+    const EVALUATED_HERE: [&str; 7] = [
         "draining",
-        "no leader",
+        "no_leader",
         "lagging",
-        // Problems with the license; see `license_key_problems`.
-        "stored secrets cannot be decrypted: give",
-        "disk",
-        "little free",
-        "the disk",
+        "secrets_closed",
+        "disk_full",
+        "disk_low",
+        "disk_hangs",
     ];
-    let problems = report.status.iter().flat_map(|status| &status.problems);
+    let problems = report.status.iter().flat_map(|it| it.problem_labels.iter().zip(&it.problems));
     problems
-        .filter(|problem| !evaluated_here.iter().any(|prefix| problem.starts_with(prefix)))
-        .map(|problem| format!("{}: {problem}", report.name))
+        .filter(|(label, _)| !EVALUATED_HERE.contains(&label.as_str()))
+        .map(|(_, problem)| format!("{}: {problem}", report.name))
         .collect()
 }
 
@@ -270,6 +268,15 @@ pub(in crate::cli) mod tests {
         }
     }
 
+    /// A follower of `a` with a problem.
+    fn report_with(name: &str, problem: Problem) -> Report {
+        let mut report = report(name, Some("a"));
+        let status = report.status.as_mut().unwrap();
+        status.problems = vec![problem.to_string()];
+        status.problem_labels = vec![problem.label().to_owned()];
+        report
+    }
+
     pub(in crate::cli) fn group(replicas: Vec<Report>) -> GroupStatus {
         GroupStatus { group: "ab".repeat(16), replicas, ..GroupStatus::default() }
     }
@@ -310,12 +317,29 @@ pub(in crate::cli) mod tests {
     #[test]
     fn a_voter_that_the_leader_does_not_hear_is_no_reserve() {
         for problem in [Problem::Superseded, Problem::NoMessagesAtLeader(Duration::from_secs(4))] {
-            let mut third = report("c", Some("a"));
-            third.status.as_mut().unwrap().problems = vec![problem.to_string()];
+            let third = report_with("c", problem);
             let health =
                 evaluate(&group(vec![report("a", Some("a")), report("b", Some("a")), third]));
             assert_eq!(health.level, Health::Degraded);
             assert_eq!((health.responding, health.tolerated_failures()), (3, 0), "{problem}");
+        }
+    }
+
+    #[test]
+    fn problems_that_are_evaluated_for_the_group_are_not_repeated() {
+        for (problem, is_repeated) in [
+            (Problem::Draining, false),
+            (Problem::NoLeader, false),
+            (Problem::Lagging(20_000), false),
+            (Problem::LicenseUndecryptable, false),
+            (Problem::DiskFull, false),
+            (Problem::DiskLow, false),
+            (Problem::DiskStalled, false),
+            (Problem::SecretsUndecryptable(2), true),
+            (Problem::ClockSkew(5_000), true),
+        ] {
+            let expected = Vec::from_iter(is_repeated.then(|| format!("b: {problem}")));
+            assert_eq!(reported_problems(&report_with("b", problem)), expected);
         }
     }
 
