@@ -15,6 +15,7 @@ use super::other_replicas;
 use super::output::Failure;
 use super::pachctl::connect::{Invocation, Server, with_timeout};
 use super::pachctl::context::Context;
+use super::pachctl::failures::is_auth_inactive;
 use super::pachctl::target::Target;
 use crate::dial::TrustedCertificates;
 
@@ -171,6 +172,9 @@ pub(super) fn request_failure(server: &Server, what: &str, status: &Status) -> F
         Failure::new(format!("{what} {}", server.address)).cause(go_format::rpc_error(status));
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other codes need no hint")]
     match status.code() {
+        Code::Unimplemented if is_auth_inactive(status) => {
+            failure.hint("run muster auth activate --enterprise")
+        }
         Code::Unimplemented => {
             failure.hint("this may be a Pachyderm server: name a Muster replica with --address")
         }

@@ -19,10 +19,9 @@ use tonic::{Code, Status};
 use crate::cli::go_format;
 use crate::cli::output::Failure;
 use crate::cli::pachctl::connect::Server;
+use crate::cli::pachctl::failures::is_auth_inactive;
 use crate::migration::{OWN_ID, ServerData};
 use crate::state::auth::principal::USER_PREFIX;
-
-const AUTH_OFF: &str = "the auth service is not activated";
 
 /// Everything except the secrets of clusters, the tokens of root and of users, and the groups of
 /// users. `token_hint` says which token is needed.
@@ -31,7 +30,7 @@ pub(super) async fn read(server: &Server, token_hint: &str) -> Result<ServerData
     let read = async {
         read_licensing(server, &mut data).await?;
         match read_auth(server, &mut data).await {
-            Err(status) if status.message().contains(AUTH_OFF) => Ok(()),
+            Err(status) if is_auth_inactive(&status) => Ok(()),
             Err(status) => Err(status),
             Ok(()) => read_identity_provider(server, &mut data).await,
         }

@@ -34,6 +34,7 @@ use tonic_prost::ProstCodec;
 
 use super::config::{ConfigError, ConfigFile, ContextKind, NamedContext};
 use super::context::Context;
+use super::failures::is_auth_inactive;
 use super::target::{Target, target};
 use super::version::compatible_version;
 use crate::address::Address;
@@ -346,7 +347,7 @@ impl Server {
                     context.session_token = response.pach_token;
                 })
             }
-            Err(status) if status.message().contains("the auth service is not activated") => Ok(()),
+            Err(status) if is_auth_inactive(&status) => Ok(()),
             Err(status) => {
                 output::write_stderr_line(&format!(
                     "cannot log in with DEX_TOKEN: {}",
@@ -488,25 +489,22 @@ fn connect_failure(error: &DialError) -> Failure {
     let failure = Failure::new("cannot reach the replica").caused_by(error).no_response();
     match error {
         DialError::TimedOut { .. } => failure.hint("use another replica with --address"),
-        DialError::Untrusted { reason, .. } if is_plaintext(reason) => failure.hint(PLAINTEXT_HINT),
-        DialError::Untrusted { reason, .. } if has_expired(reason) => failure.hint(EXPIRED_HINT),
-        DialError::Untrusted { .. } => failure.hint("set --ca-cert to the server's CA certificate"),
+        DialError::Untrusted { reason, .. } => {
+            failure.hint(tls_hint(reason).unwrap_or("set --ca-cert to the server's CA certificate"))
+        }
         DialError::InvalidOptions { .. } => failure,
     }
 }
 
-const PLAINTEXT_HINT: &str = "the server does not seem to use TLS: use grpc:// in the address";
-
-/// Whether the response was not TLS, by the text of rustls.
-fn is_plaintext(reason: &str) -> bool {
-    reason.contains("InvalidContentType")
-}
-
-const EXPIRED_HINT: &str = "renew the server's certificate, or correct this machine's clock";
-
-/// Whether the server's certificate has expired, by the text of rustls.
-fn has_expired(reason: &str) -> bool {
-    reason.contains("certificate expired") || reason.contains("certificate: Expired")
+/// The remedy for a failed handshake whose cause is not an unknown CA, by the text of rustls.
+fn tls_hint(reason: &str) -> Option<&'static str> {
+    if reason.contains("InvalidContentType") {
+        Some("the server does not seem to use TLS: use grpc:// in the address")
+    } else if reason.contains("certificate expired") || reason.contains("certificate: Expired") {
+        Some("renew the server's certificate, or correct this machine's clock")
+    } else {
+        None
+    }
 }
 
 /// Prints once, and only to a terminal, why the connection takes long.
@@ -520,30 +518,19 @@ fn retry_printer() -> impl Fn(&str) {
 }
 
 fn pachctl_connect_failure(error: &DialError, address: &Address) -> Failure {
-    let address = address.to_string();
-    let last = error.reason();
+    const ADD_CA: &str = "muster config update context NAME --server-cas \
+                          \"$(base64 -w0 ca.pem)\" adds the CA certificate";
+    let (address, last) = (address.to_string(), error.reason());
+    let failure = |cause: &str| {
+        Failure::pachctl(format!("could not connect to pachd at {address:?}: {cause}"))
+    };
     match error {
-        DialError::TimedOut { .. } => Failure::pachctl(format!(
-            "could not connect to pachd at {address:?}: context deadline exceeded"
-        ))
-        .hint(format!("check the address and that the server is running; last error: {last}")),
-        DialError::Untrusted { reason, .. } if is_plaintext(reason) => {
-            Failure::pachctl(format!("could not connect to pachd at {address:?}: {last}"))
-                .hint(PLAINTEXT_HINT)
+        DialError::TimedOut { .. } => failure("context deadline exceeded")
+            .hint(format!("check the address and that the server is running; last error: {last}")),
+        DialError::Untrusted { reason, .. } => {
+            failure(last).hint(tls_hint(reason).unwrap_or(ADD_CA))
         }
-        DialError::Untrusted { reason, .. } if has_expired(reason) => {
-            Failure::pachctl(format!("could not connect to pachd at {address:?}: {last}"))
-                .hint(EXPIRED_HINT)
-        }
-        DialError::Untrusted { .. } => {
-            Failure::pachctl(format!("could not connect to pachd at {address:?}: {last}")).hint(
-                "muster config update context NAME --server-cas \
-                 \"$(base64 -w0 ca.pem)\" adds the CA certificate",
-            )
-        }
-        DialError::InvalidOptions { .. } => {
-            Failure::pachctl(format!("could not connect to pachd at {address:?}: {last}"))
-        }
+        DialError::InvalidOptions { .. } => failure(last),
     }
 }
 

@@ -15,6 +15,12 @@ pub(crate) fn failure_without_code(status: &Status) -> Failure {
     with_hint(Failure::pachctl(status.message()), status)
 }
 
+/// Whether a request failed because auth is not active. Only the text tells this from an unknown
+/// method.
+pub(crate) fn is_auth_inactive(status: &Status) -> bool {
+    status.message().contains("the auth service is not activated")
+}
+
 fn with_hint(failure: Failure, status: &Status) -> Failure {
     match hint(status) {
         Some(hint) => failure.hint(hint),
