@@ -61,7 +61,7 @@ impl SnapshotFolder for OsFolder {
     fn create(&self, name: &str) -> io::Result<Box<dyn DraftFile>> {
         let mut options = durable::private_options();
         let file = options.write(true).create(true).truncate(true).open(self.0.join(name))?;
-        Ok(Box::new(OsDraft { file, unsynced_bytes: 0 }))
+        Ok(Box::new(SyncedInParts { file, unsynced_bytes: 0 }))
     }
 
     fn open(&self, name: &str) -> io::Result<Box<dyn Read + Send>> {
@@ -87,15 +87,15 @@ impl SnapshotFolder for OsFolder {
 
 /// A file that is synced in parts while it is written. One sync of a large file at its end would
 /// delay the syncs of the log, and so all writes of clients.
-struct OsDraft {
-    file: File,
+struct SyncedInParts<F> {
+    file: F,
     unsynced_bytes: usize,
 }
 
-impl Write for OsDraft {
+impl<F: DraftFile> Write for SyncedInParts<F> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.unsynced_bytes >= SYNC_BYTES {
-            self.file.sync_data()?;
+            self.file.sync()?;
             self.unsynced_bytes = 0;
         }
         let written = self.file.write(bytes)?;
@@ -108,8 +108,55 @@ impl Write for OsDraft {
     }
 }
 
-impl DraftFile for OsDraft {
+impl<F: DraftFile> DraftFile for SyncedInParts<F> {
     fn sync(&mut self) -> io::Result<()> {
-        self.file.sync_all()
+        self.file.sync()
+    }
+}
+
+impl DraftFile for File {
+    fn sync(&mut self) -> io::Result<()> {
+        self.sync_all()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Records its length at each sync.
+    #[derive(Default)]
+    struct RecordingFile {
+        length: usize,
+        synced_at: Vec<usize>,
+    }
+
+    impl Write for RecordingFile {
+        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+            self.length += bytes.len();
+            Ok(bytes.len())
+        }
+
+        fn flush(&mut self) -> io::Result<()> {
+            Ok(())
+        }
+    }
+
+    impl DraftFile for RecordingFile {
+        fn sync(&mut self) -> io::Result<()> {
+            self.synced_at.push(self.length);
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_snapshot_is_synced_after_every_four_mebibytes() {
+        let mut draft = SyncedInParts { file: RecordingFile::default(), unsynced_bytes: 0 };
+        let mebibyte = vec![0; 1 << 20];
+        for _ in 0..10 {
+            draft.write_all(&mebibyte).unwrap();
+        }
+        draft.sync().unwrap();
+        assert_eq!(draft.file.synced_at, [4 << 20, 8 << 20, 10 << 20]);
     }
 }
