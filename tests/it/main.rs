@@ -17,6 +17,8 @@ mod auth;
 mod auth_access;
 mod auto_join;
 mod backups;
+#[cfg(target_os = "linux")]
+mod blocked_api;
 mod command_line;
 mod connections;
 mod contexts;
