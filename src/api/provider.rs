@@ -1,20 +1,34 @@
 //! `muster.v1.Provider`: operator requests about the identity provider.
 
 use muster_proto::muster::v1::provider_server;
-use muster_proto::muster::v1::{RotateSigningKeyRequest, RotateSigningKeyResponse};
+use muster_proto::muster::v1::{
+    CheckConnectorRequest, CheckConnectorResponse, RotateSigningKeyRequest,
+    RotateSigningKeyResponse,
+};
 use tonic::{Request, Response, Status};
 
 use super::admission::RequestAdmission;
+use super::identity::IdentityService;
 use crate::actors::GrantCommands;
 
 #[derive(Clone)]
 pub(super) struct ProviderService {
     pub(super) grants: GrantCommands,
     pub(super) admission: RequestAdmission,
+    pub(super) identity: IdentityService,
 }
 
 #[tonic::async_trait]
 impl provider_server::Provider for ProviderService {
+    async fn check_connector(
+        &self,
+        request: Request<CheckConnectorRequest>,
+    ) -> Result<Response<CheckConnectorResponse>, Status> {
+        // A check may wait for a timeout, so it must not take one of the operators' few permits.
+        let (_permit, call) = self.identity.admission.admit(&request)?;
+        self.identity.check_connector(call, request.into_inner()).await
+    }
+
     async fn rotate_signing_key(
         &self,
         request: Request<RotateSigningKeyRequest>,

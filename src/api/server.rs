@@ -185,14 +185,7 @@ fn routes(api: &ApiHandles, options: &ApiOptions) -> Routes {
         data_key: options.data_key.clone(),
         root_token_from_environment: options.root_token_from_environment,
     };
-    let identity = IdentityService {
-        proposer: api.proposer.clone(),
-        admission: requests.clone(),
-        entropy: Arc::clone(&api.entropy),
-        data_key: options.data_key.clone(),
-        connectors: options.connectors.clone(),
-        from_environment: options.identity_from_environment,
-    };
+    let identity = identity_service(api, options, requests.clone());
     let enterprise = EnterpriseService {
         fleet: api.fleet.clone(),
         license_server_link: api.license_server_link.clone(),
@@ -221,7 +214,11 @@ fn routes(api: &ApiHandles, options: &ApiOptions) -> Routes {
         auto_join_key: options.auto_join_key.clone(),
     };
     let restore = RestoreService { fleet: api.fleet.clone(), admission: operators.clone() };
-    let provider = ProviderService { grants: api.grants.clone(), admission: operators.clone() };
+    let provider = ProviderService {
+        grants: api.grants.clone(),
+        admission: operators.clone(),
+        identity: identity.clone(),
+    };
     let version = VersionService(options.version.clone());
     let audit = AuditService(operators.clone());
     let notification = notification_service(api, options, operators.clone());
@@ -254,6 +251,21 @@ fn routes(api: &ApiHandles, options: &ApiOptions) -> Routes {
         .add_service(tuned!(NotificationServer::new(notification)))
         .add_service(tuned!(FleetServer::new(fleet)));
     with_reflection(routes)
+}
+
+fn identity_service(
+    api: &ApiHandles,
+    options: &ApiOptions,
+    admission: RequestAdmission,
+) -> IdentityService {
+    IdentityService {
+        proposer: api.proposer.clone(),
+        admission,
+        entropy: Arc::clone(&api.entropy),
+        data_key: options.data_key.clone(),
+        connectors: options.connectors.clone(),
+        from_environment: options.identity_from_environment,
+    }
 }
 
 fn notification_service(

@@ -6,13 +6,15 @@ pub enum OidcError {
     RequestFailed(HttpError),
     #[error("request to the issuer timed out")]
     Timeout,
-    /// The discovery document or the keys are missing or invalid.
+    /// The discovery document, the keys or an endpoint are missing or invalid.
     #[error("{0}")]
     Discovery(&'static str),
     #[error("{0} is not a valid URL")]
     InvalidUrl(&'static str),
     #[error("the provider rejected the authorization code")]
     CodeRejected,
+    #[error("the provider rejected the client ID or the client secret")]
+    ClientRejected,
     /// The `iss` parameter of the authorization response is wrong (RFC 9207).
     #[error("the authorization response is from another issuer")]
     IssuerMismatch,
@@ -34,6 +36,7 @@ impl OidcError {
             OidcError::Discovery(_)
             | OidcError::InvalidUrl(_)
             | OidcError::CodeRejected
+            | OidcError::ClientRejected
             | OidcError::IssuerMismatch
             | OidcError::InvalidToken(_)
             | OidcError::InvalidClaims(_)

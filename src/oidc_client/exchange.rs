@@ -24,15 +24,21 @@ use crate::state::secret::{Digest, is_same, nonce_digest};
 /// Allowed clock skew, in seconds.
 const CLOCK_SKEW_SECONDS_MAX: u64 = 60;
 
+/// Errors of the token endpoint for wrong client credentials (RFC 6749, section 5.2). Keycloak
+/// returns the second one for a wrong secret.
+const CLIENT_ERRORS: [&str; 2] = ["invalid_client", "unauthorized_client"];
+
+pub(super) const NO_TOKEN_ENDPOINT: OidcError =
+    OidcError::Discovery("the issuer has no token endpoint");
+
 pub(super) async fn request_tokens(
     client: &OauthClient,
     provider: &RemoteProvider,
     code: String,
     verifier: Option<String>,
 ) -> Result<TokenEndpointResponse, OidcError> {
-    let mut request = client
-        .exchange_code(AuthorizationCode::new(code))
-        .map_err(|_| OidcError::Discovery("the issuer has no token endpoint"))?;
+    let mut request =
+        client.exchange_code(AuthorizationCode::new(code)).map_err(|_| NO_TOKEN_ENDPOINT)?;
     if let Some(verifier) = verifier {
         request = request.set_pkce_verifier(PkceCodeVerifier::new(verifier));
     }
@@ -45,9 +51,7 @@ pub(super) async fn refresh_tokens(
     provider: &RemoteProvider,
     old: &RefreshToken,
 ) -> Result<Option<TokenEndpointResponse>, OidcError> {
-    let request = client
-        .exchange_refresh_token(old)
-        .map_err(|_| OidcError::Discovery("the issuer has no token endpoint"))?;
+    let request = client.exchange_refresh_token(old).map_err(|_| NO_TOKEN_ENDPOINT)?;
     match request.request_async(&provider.http).await {
         Ok(tokens) => Ok(Some(tokens)),
         Err(RequestTokenError::ServerResponse(response)) if response.error == "invalid_grant" => {
@@ -57,12 +61,15 @@ pub(super) async fn refresh_tokens(
     }
 }
 
-fn token_error(error: RequestTokenError<HttpError, TokenErrorResponse>) -> OidcError {
+pub(super) fn token_error(error: RequestTokenError<HttpError, TokenErrorResponse>) -> OidcError {
     match error {
         RequestTokenError::Request(error) => return OidcError::RequestFailed(error),
         RequestTokenError::ServerResponse(response) => {
             let TokenErrorResponse { error, error_description } = response;
             tracing::warn!(error, %error_description, "token request rejected by the provider");
+            if CLIENT_ERRORS.contains(&error.as_str()) {
+                return OidcError::ClientRejected;
+            }
         }
         // The response may contain tokens, so it is not logged.
         RequestTokenError::Parse(error, _) => {

@@ -5,6 +5,7 @@
 //! certain substrings. Such details go into this replica's log.
 
 mod account;
+mod check;
 mod claims;
 mod discovery;
 mod error;

@@ -65,7 +65,7 @@ fn is_issuer(text: &str) -> bool {
 #[derive(Clone, Debug)]
 pub struct CheckedConnector {
     pub record: log::Connector,
-    connector: Connector,
+    pub connector: Connector,
 }
 
 impl CheckedConnector {
@@ -73,8 +73,8 @@ impl CheckedConnector {
     /// or empty. `has_others` is whether there are other connectors.
     pub fn warnings(&self, issuer: &str, has_others: bool) -> Vec<String> {
         let mut warnings = self.connector.warnings().to_vec();
-        let callback = Issuer::new(issuer).map(|issuer| issuer.endpoint_url("/callback"));
-        if let (Some(redirect), Some(callback)) = (self.connector.required_redirect_uri(), callback)
+        if let Some(redirect) = self.connector.required_redirect_uri()
+            && let Some(callback) = callback_url(issuer)
             && redirect != callback
         {
             warnings
@@ -90,6 +90,11 @@ impl CheckedConnector {
         }
         warnings
     }
+}
+
+/// The redirect URI of the server with this issuer; none if the issuer is empty.
+pub fn callback_url(issuer: &str) -> Option<String> {
+    Issuer::new(issuer).map(|issuer| issuer.endpoint_url("/callback"))
 }
 
 /// Validates a connector and encrypts its configuration.

@@ -44,7 +44,7 @@ pub fn rpc_rule(path: &str) -> Option<AccessRule> {
 }
 
 /// All RPCs, ordered by path.
-pub static RPC_RULES: [(&str, AccessRule); 91] = [
+pub static RPC_RULES: [(&str, AccessRule); 92] = [
     ("/admin_v2.API/InspectCluster", Open),
     ("/auth_v2.API/Activate", ActivateAuth::ACCESS),
     ("/auth_v2.API/Authenticate", Open),
@@ -129,6 +129,7 @@ pub static RPC_RULES: [(&str, AccessRule); 91] = [
     ("/muster.v1.Notification/Retry", RetryDeliveries::ACCESS),
     ("/muster.v1.Notification/Set", SetReceiver::ACCESS),
     ("/muster.v1.Notification/Test", OPERATOR_CHANGE),
+    ("/muster.v1.Provider/CheckConnector", CreateConnector::ACCESS),
     ("/muster.v1.Provider/RotateSigningKey", Permission(P::ClusterIdentitySetConfig)),
     ("/muster.v1.Replica/Diagnostics", OPERATOR_READ),
     ("/muster.v1.Replica/FetchSnapshot", OPERATOR_CHANGE),

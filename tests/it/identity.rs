@@ -11,7 +11,7 @@ use tonic::transport::Endpoint;
 use tonic::{Code, Status};
 
 use crate::support::auth::{
-    ROOT_TOKEN, environment, owned, start_setup_with_auth, start_with_auth, with_token,
+    ROOT_TOKEN, environment, owned, root_cli, start_setup_with_auth, start_with_auth, with_token,
 };
 use crate::support::client::Client;
 use crate::support::identity_admin::{IdentityAdmin, setup_with_data_key};
@@ -280,6 +280,11 @@ async fn environment_configures_the_provider_at_every_start() {
                 environment.";
     let result = root.set_config(IdentityServerConfig::default()).await;
     assert_rejected(result, Code::FailedPrecondition, text);
+    let cli = root_cli(&replicas, 1);
+    cli.ok(&["idp", "check-connector", "test"]);
+    let other = "{id: x, name: X, type: mockCallback, config: {a: b}}";
+    let refused = cli.run_with(&["idp", "check-connector", "--config", "-"], other).err;
+    assert!(refused.contains("only stored ones can be checked"), "{refused}");
 
     replicas.restart(0);
     wait_configured(&replicas, 0, 2);

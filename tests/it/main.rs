@@ -21,6 +21,7 @@ mod backups;
 mod blocked_api;
 mod command_line;
 mod connections;
+mod connector_check;
 mod contexts;
 mod data_folder;
 mod data_key;

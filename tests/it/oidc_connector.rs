@@ -211,6 +211,16 @@ async fn invalid_tokens_and_callbacks_are_rejected() {
 }
 
 #[tokio::test]
+async fn a_wrong_client_secret_is_named_at_login_and_refresh() {
+    let provider = MockOidcProvider::start();
+    let ann = sign_in(&connector(&provider, &json!({})), &provider).await.unwrap();
+    let wrong = connector(&provider, &json!({"clientSecret": "wrong"}));
+    let expected = ConnectorError::InvalidConfig("clientID or clientSecret is wrong".to_owned());
+    assert_eq!(sign_in(&wrong, &provider).await, Err(expected.clone()));
+    assert_eq!(wrong.refresh(ann, ALL_REQUIREMENTS).await, Err(expected));
+}
+
+#[tokio::test]
 async fn other_redirect_uris_need_an_option() {
     let provider = MockOidcProvider::start();
     let elsewhere = json!({"redirectURI": "http://localhost:30658/callback"});

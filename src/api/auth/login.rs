@@ -81,6 +81,7 @@ impl From<SignInError> for Status {
                 OidcError::RequestFailed(_) | OidcError::Timeout => Code::Unavailable,
                 OidcError::Discovery(_) | OidcError::InvalidUrl(_) => Code::FailedPrecondition,
                 OidcError::CodeRejected
+                | OidcError::ClientRejected
                 | OidcError::IssuerMismatch
                 | OidcError::InvalidToken(_)
                 | OidcError::InvalidClaims(_)

@@ -118,13 +118,17 @@ impl IdentityService {
         )))
     }
 
-    fn validate(&self, given: IdpConnector) -> Result<CheckedConnector, Status> {
+    pub(super) fn validate(&self, given: IdpConnector) -> Result<CheckedConnector, Status> {
         validation::check_connector(given, &self.connectors, self.data_key.as_ref())
             .map_err(|error| setup_error(&error))
     }
 
     /// The request with its missing fields taken from the current connector.
-    fn merge(&self, given: IdpConnector, current: &Connector) -> Result<IdpConnector, Status> {
+    pub(super) fn merge(
+        &self,
+        given: IdpConnector,
+        current: &Connector,
+    ) -> Result<IdpConnector, Status> {
         let or = |given: String, current: &str| {
             if given.is_empty() { current.to_owned() } else { given }
         };
@@ -163,13 +167,16 @@ impl IdentityService {
 }
 
 /// Warnings for the administrator about a connector and its combination with others.
-fn warnings(view: &State, checked: &CheckedConnector) -> Vec<String> {
-    let identity = view.identity();
-    let issuer = identity.config().map_or("", |config| config.issuer.as_str());
+pub(super) fn warnings(view: &State, checked: &CheckedConnector) -> Vec<String> {
     let id = &checked.record.id;
-    let has_others = identity.connectors().iter().any(|other| other.id != *id);
-    let warnings = checked.warnings(issuer, has_others).into_iter();
+    let has_others = view.identity().connectors().iter().any(|other| other.id != *id);
+    let warnings = checked.warnings(issuer(view), has_others).into_iter();
     warnings.map(|warning| format!("connector {id}: {warning}")).collect()
+}
+
+/// This server's issuer; empty if none is set.
+pub(super) fn issuer(view: &State) -> &str {
+    view.identity().config().map_or("", |config| config.issuer.as_str())
 }
 
 fn decrypt_config(connector: &Connector, key: &DataKey) -> Result<String, Status> {

@@ -1,6 +1,7 @@
 //! `identity_v2.API`: configuration of the identity provider. This file maps the RPCs to their
 //! handlers.
 
+mod check;
 mod clients;
 mod connectors;
 mod settings;

@@ -82,7 +82,7 @@ fn config_of(found: &IdpConnector) -> Result<Value, Failure> {
 }
 
 /// Reads a connector as pachctl does: five keys, case-insensitive, all others are ignored.
-fn read(given: Value) -> Result<IdpConnector, String> {
+pub(super) fn read(given: Value) -> Result<IdpConnector, String> {
     let Value::Object(mut given) = given else {
         return Err("a connector must be an object with id, name, type and config".to_owned());
     };

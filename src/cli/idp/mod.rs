@@ -1,6 +1,7 @@
 //! `muster idp …`: the settings of the enterprise server's identity provider, with pachctl's
-//! commands and output, and Muster's own command for signing keys.
+//! commands and output, and Muster's own commands for checks and signing keys.
 
+mod check;
 mod clients;
 mod connectors;
 
@@ -32,6 +33,8 @@ pub(crate) enum Idp {
     CreateConnector(DocumentArgs),
     /// Update a connector. `version` must be the stored version plus one.
     UpdateConnector(DocumentArgs),
+    /// Check a connector against its identity provider or directory, without a login.
+    CheckConnector(check::Check),
     /// Print a connector, including its secrets.
     GetConnector {
         /// ID of the connector.
@@ -101,6 +104,7 @@ pub(crate) async fn run(command: Idp, invocation: &Invocation) -> Result<(), Fai
         }
         Idp::CreateConnector(document) => connectors::create(&server, &document).await,
         Idp::UpdateConnector(document) => connectors::update(&server, &document).await,
+        Idp::CheckConnector(command) => command.run(&server).await,
         Idp::GetConnector { id } => connectors::get(&server, id).await,
         Idp::DeleteConnector { id } => connectors::delete(&server, id).await,
         Idp::ListConnector => connectors::list(&server).await,

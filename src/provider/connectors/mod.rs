@@ -4,6 +4,7 @@
 //! A password connector checks a user name and a password. A redirect connector sends the browser
 //! to the identity provider, which redirects it back to the callback.
 
+mod check;
 mod config_object;
 mod error;
 mod ldap;
@@ -17,6 +18,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+pub use self::check::{CheckReport, CheckStep};
 use self::config_object::ConfigObject;
 use self::error::invalid_setting;
 pub use self::error::{ConnectorConfigError, ConnectorError};
@@ -264,6 +266,27 @@ impl Connector {
             }
             ConnectorBackend::Oidc(_) | ConnectorBackend::MockCallback => LoginMethod::Redirect,
         }
+    }
+
+    /// Tries the requests of a login that need no user's credentials. `callback` is this server's
+    /// redirect URI, if it has an issuer. An LDAP connector also searches the login name `user`.
+    pub async fn check(&self, callback: Option<&str>, user: Option<&str>) -> CheckReport {
+        let mut report = match &self.0.backend {
+            ConnectorBackend::Ldap(ldap) => ldap.check(user).await,
+            ConnectorBackend::Oidc(oidc) => oidc.check(callback).await,
+            ConnectorBackend::MockPassword(_) | ConnectorBackend::MockCallback => {
+                CheckReport::default()
+            }
+        };
+        if let Some(found) = report.user.take() {
+            report.user = report.record("apply the restrictions", self.0.restrictions.apply(found));
+        }
+        report
+    }
+
+    /// Whether [`Connector::check`] can search a user.
+    pub fn can_search_users(&self) -> bool {
+        matches!(self.0.backend, ConnectorBackend::Ldap(_))
     }
 
     /// Checks user name and password. None if one of them is wrong.

@@ -152,6 +152,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Notification/Retry: (off) clusterAdmin root
         /muster.v1.Notification/Set: (off) clusterAdmin root
         /muster.v1.Notification/Test: (off) clusterAdmin root
+        /muster.v1.Provider/CheckConnector: clusterAdmin idpAdmin root
         /muster.v1.Provider/RotateSigningKey: clusterAdmin identityAdmin root
         /muster.v1.Replica/Diagnostics: (off) clusterAdmin debugger root
         /muster.v1.Replica/FetchSnapshot: (off) clusterAdmin root

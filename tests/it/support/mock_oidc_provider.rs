@@ -114,18 +114,22 @@ impl MockOidcProvider {
         reader.read_exact(&mut body).unwrap();
         let path = lines.first().and_then(|line| line.split(' ').nth(1)).unwrap_or_default();
         let response = match path {
-            "/.well-known/openid-configuration" => Some(self.discovery_document()),
-            "/keys" => Some(json!({"keys": [self.public_key()]})),
-            "/info" => Some(self.state.lock().unwrap().userinfo.clone()),
+            "/.well-known/openid-configuration" => Ok(self.discovery_document()),
+            "/keys" => Ok(json!({"keys": [self.public_key()]})),
+            "/info" => Ok(self.state.lock().unwrap().userinfo.clone()),
             "/token" => {
                 let form = form_urlencoded::parse(&body).into_owned().collect();
-                self.token_response(&form, header("authorization"))
+                if self.is_client(&form, header("authorization")) {
+                    self.token_response(&form).ok_or("invalid_grant")
+                } else {
+                    Err("invalid_client")
+                }
             }
-            _ => None,
+            _ => Err("invalid_request"),
         };
         let (status, body) = match response {
-            Some(response) => ("200 OK", response),
-            None => ("400 Bad Request", json!({"error": "invalid_grant"})),
+            Ok(response) => ("200 OK", response),
+            Err(error) => ("400 Bad Request", json!({"error": error})),
         };
         let body = body.to_string();
         let head = format!(
@@ -162,21 +166,23 @@ impl MockOidcProvider {
         json!({"kty": "EC", "crv": "P-256", "use": "sig", "alg": "ES256", "kid": "1", "x": x, "y": y})
     }
 
-    /// Response to a token request; none if it is invalid.
-    fn token_response(&self, form: &Parameters, authorization: Option<String>) -> Option<Value> {
-        let mut state = self.state.lock().unwrap();
+    /// Whether a token request has the right client ID and secret.
+    fn is_client(&self, form: &Parameters, authorization: Option<String>) -> bool {
         let basic = authorization.map(|header| {
             let pair = BASE64_STANDARD.decode(header.strip_prefix("Basic ").unwrap()).unwrap();
             // ID and secret are form-encoded (RFC 6749, section 2.3.1).
             let pair = String::from_utf8(pair).unwrap().replacen(':', "=", 1);
             form_urlencoded::parse(pair.as_bytes()).into_owned().next().unwrap()
         });
-        state.secret_in_body = basic.is_none();
+        self.state.lock().unwrap().secret_in_body = basic.is_none();
         let in_body = || Some((form.get("client_id")?.clone(), form.get("client_secret")?.clone()));
-        let (id, secret) = basic.or_else(in_body)?;
-        if (id.as_str(), secret.as_str()) != CLIENT_CREDENTIALS {
-            return None;
-        }
+        let credentials = basic.or_else(in_body);
+        credentials.is_some_and(|(id, secret)| (id.as_str(), secret.as_str()) == CLIENT_CREDENTIALS)
+    }
+
+    /// Response to a token request; none if its code or refresh token is invalid.
+    fn token_response(&self, form: &Parameters) -> Option<Value> {
+        let mut state = self.state.lock().unwrap();
         let mut claims = json!({"iss": self.issuer, "sub": "ann-1", "aud": CLIENT_CREDENTIALS.0});
         let now = SystemClock.now().0 / 1_000_000;
         (claims["iat"], claims["exp"]) = (json!(now), json!(now + 600));

@@ -19,16 +19,18 @@ const SEARCH_SECONDS_MAX: i32 = 10;
 const PAGE_SIZE: i32 = 100;
 
 /// Result codes, RFC 4511, section 4.1.9.
+const SIZE_LIMIT_EXCEEDED: u32 = 4;
 const NO_SUCH_OBJECT: u32 = 32;
 const CONSTRAINT_VIOLATION: u32 = 19;
 const INVALID_CREDENTIALS: u32 = 49;
+const INSUFFICIENT_ACCESS: u32 = 50;
 const BUSY: u32 = 51;
 const UNAVAILABLE: u32 = 52;
 /// Result codes of a user's bind with a wrong password or a locked account: 389 DS returns
 /// `unwillingToPerform` (53) for disabled accounts.
 const REJECTED_PASSWORD_CODES: [u32; 3] = [INVALID_CREDENTIALS, CONSTRAINT_VIOLATION, 53];
 /// `timeLimitExceeded`, `sizeLimitExceeded` and `adminLimitExceeded`.
-const LIMIT_EXCEEDED_CODES: [u32; 3] = [3, 4, 11];
+const LIMIT_EXCEEDED_CODES: [u32; 3] = [3, SIZE_LIMIT_EXCEEDED, 11];
 
 pub(super) struct LdapConnection {
     ldap: Ldap,
@@ -96,6 +98,36 @@ impl LdapConnection {
         attributes: &[String],
         max: usize,
     ) -> Result<Vec<LdapEntry>, ConnectorError> {
+        let (entries, result) = self.first_entries(place, filter, attributes, max + 1).await?;
+        let result = result.ok_or(ConnectorError::InvalidResponse("too many entries found"))?;
+        check_result(&result).map(|()| entries)
+    }
+
+    /// Searches up to `count` of the matching entries; fewer if the LDAP server has a lower limit.
+    pub(super) async fn sample(
+        &mut self,
+        place: &LdapSearch,
+        filter: &str,
+        attributes: &[String],
+        count: usize,
+    ) -> Result<Vec<LdapEntry>, ConnectorError> {
+        let (entries, result) = self.first_entries(place, filter, attributes, count).await?;
+        match result {
+            Some(result) if result.rc != SIZE_LIMIT_EXCEEDED => {
+                check_result(&result).map(|()| entries)
+            }
+            _ => Ok(entries),
+        }
+    }
+
+    /// Reads up to `count` entries, and the result of the search if there are fewer.
+    async fn first_entries(
+        &mut self,
+        place: &LdapSearch,
+        filter: &str,
+        attributes: &[String],
+        count: usize,
+    ) -> Result<(Vec<LdapEntry>, Option<LdapResult>), ConnectorError> {
         let pages: Vec<Box<dyn Adapter<'_, String, Vec<String>>>> =
             vec![Box::new(EntriesOnly::new()), Box::new(PagedResults::new(PAGE_SIZE))];
         let options = SearchOptions::new().timelimit(SEARCH_SECONDS_MAX);
@@ -109,17 +141,17 @@ impl LdapConnection {
             .map_err(|error| ldap_error(cut, error))?;
         let mut entries = Vec::new();
         while let Some(entry) = found.next().await.map_err(|error| ldap_error(cut, error))? {
-            if entries.len() == max {
-                return Err(ConnectorError::InvalidResponse("too many entries found"));
-            }
             let entry = LdapEntry::new(entry.0);
             entries.push(entry.ok_or(ConnectorError::InvalidResponse("invalid LDAP entry"))?);
+            if entries.len() == count {
+                return Ok((entries, None));
+            }
         }
         let result = found.finish().await;
         if !result.refs.is_empty() {
             tracing::info!("LDAP referrals are not followed");
         }
-        check_result(&result).map(|()| entries)
+        Ok((entries, Some(result)))
     }
 
     /// Sends an unbind request.
@@ -138,6 +170,9 @@ fn check_result(result: &LdapResult) -> Result<(), ConnectorError> {
     Err(match result.rc {
         BUSY | UNAVAILABLE => ConnectorError::Unavailable("the LDAP server is busy"),
         NO_SUCH_OBJECT => ConnectorError::InvalidConfig("unknown baseDN".to_owned()),
+        INSUFFICIENT_ACCESS => {
+            ConnectorError::InvalidConfig("access denied: set a bindDN that may search".to_owned())
+        }
         code if LIMIT_EXCEEDED_CODES.contains(&code) => {
             ConnectorError::InvalidResponse("a limit of the LDAP server was exceeded")
         }

@@ -1,6 +1,7 @@
 //! LDAP connector: a user search finds the entry of the login name, and a bind with its DN checks
 //! the password. Each login uses its own connection.
 
+mod check;
 mod connection;
 mod entry;
 mod groups;

@@ -43,7 +43,7 @@ pub(super) struct LdapSearch {
 pub(super) struct UserSearch {
     pub(super) search: LdapSearch,
     /// Attributes that may contain the login name.
-    login_attributes: Vec<String>,
+    pub(super) login_attributes: Vec<String>,
     pub(super) id_attribute: String,
     pub(super) name_attribute: String,
     pub(super) preferred_name_attribute: String,

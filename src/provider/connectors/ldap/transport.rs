@@ -65,7 +65,16 @@ async fn connect_tls(
 ) -> Result<impl AsyncRead + AsyncWrite + Send + 'static, ConnectorError> {
     let name = ServerName::try_from(settings.host.clone())
         .map_err(|_| ConnectorError::InvalidConfig("host is invalid for TLS".into()))?;
-    TlsConnector::from(Arc::clone(tls)).connect(name, tcp).await.map_err(connection_error)
+    let connected = TlsConnector::from(Arc::clone(tls)).connect(name, tcp).await;
+    connected.map_err(|error| {
+        let error = connection_error(error);
+        if matches!(error, ConnectorError::Unavailable(_)) {
+            return ConnectorError::Unavailable(
+                "the TLS handshake failed: check port and startTLS",
+            );
+        }
+        error
+    })
 }
 
 /// Sends `StartTLS`. Data after the response is rejected: it was sent in plain text and would be

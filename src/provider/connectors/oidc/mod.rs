@@ -1,5 +1,6 @@
 //! Connector to another OpenID Connect provider, based on the relying party in `oidc_client`.
 
+mod check;
 mod claims;
 
 use std::sync::Arc;
@@ -266,7 +267,7 @@ fn url_setting(form: &mut ConfigObject<'_>, key: &str) -> Result<String, Connect
 }
 
 fn connector_error(error: OidcError) -> ConnectorError {
-    tracing::warn!(%error, "login or refresh at the identity provider failed");
+    tracing::warn!(%error, "request to the identity provider failed");
     match error {
         OidcError::RequestFailed(error @ HttpError::UntrustedCertificate(_)) => {
             ConnectorError::InvalidConfig(format!("{error}: set rootCAs"))
@@ -280,6 +281,9 @@ fn connector_error(error: OidcError) -> ConnectorError {
             ConnectorError::InvalidResponse(reason)
         }
         OidcError::CodeRejected => ConnectorError::CodeRejected,
+        OidcError::ClientRejected => {
+            ConnectorError::InvalidConfig("clientID or clientSecret is wrong".to_owned())
+        }
         OidcError::IssuerMismatch => ConnectorError::InvalidResponse("wrong issuer"),
         OidcError::EmailUnverified => ConnectorError::Denied("the e-mail address is not verified"),
     }

@@ -1,0 +1,52 @@
+//! Checks of an issuer and of the client credentials that need no user.
+
+use muster_proto::auth_v2::OidcConfig;
+use openidconnect::{AuthorizationCode, PkceCodeVerifier, RequestTokenError};
+
+use super::error::OidcError;
+use super::exchange::{NO_TOKEN_ENDPOINT, token_error};
+use super::relying_party::{RelyingParty, supports_pkce};
+
+/// Long enough to be a valid PKCE verifier as well.
+const UNKNOWN_CODE: &str = "muster-checks-its-client-credentials-with-this-code";
+/// Errors of the token endpoint for an unknown code. Only the first one follows RFC 6749.
+const CODE_ERRORS: [&str; 2] = ["invalid_grant", "invalid_request"];
+
+impl RelyingParty {
+    /// Checks the discovery document, and that the issuer has a key for ID tokens.
+    pub(crate) async fn check_keys(&self, configuration: &OidcConfig) -> Result<(), OidcError> {
+        if self.providers.get(configuration).await?.keys.keys().is_empty() {
+            return Err(OidcError::Discovery("the issuer publishes no supported signing key"));
+        }
+        Ok(())
+    }
+
+    /// Sends a token request with a code that does not exist, and expects an error about the code.
+    /// Providers that check the code first do not reveal wrong client credentials.
+    pub(crate) async fn check_client(&self, configuration: &OidcConfig) -> Result<(), OidcError> {
+        let provider = self.providers.get(configuration).await?;
+        let client = self.client(configuration, &provider)?;
+        let code = AuthorizationCode::new(UNKNOWN_CODE.to_owned());
+        let mut request = client.exchange_code(code).map_err(|_| NO_TOKEN_ENDPOINT)?;
+        if supports_pkce(&provider) {
+            request = request.set_pkce_verifier(PkceCodeVerifier::new(UNKNOWN_CODE.to_owned()));
+        }
+        let error = match request.request_async(&provider.http).await {
+            Err(RequestTokenError::ServerResponse(it))
+                if CODE_ERRORS.contains(&it.error.as_str()) =>
+            {
+                return Ok(());
+            }
+            Err(error) => token_error(error),
+            Ok(_) => {
+                return Err(OidcError::Discovery("the token endpoint accepts an unknown code"));
+            }
+        };
+        if matches!(error, OidcError::CodeRejected) {
+            return Err(OidcError::Discovery(
+                "unexpected response of the token endpoint: check the client's settings at the provider",
+            ));
+        }
+        Err(error)
+    }
+}

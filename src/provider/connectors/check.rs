@@ -1,0 +1,30 @@
+//! The result of checking a connector against its identity provider, without a login.
+
+use super::{ConnectorError, ConnectorIdentity};
+
+/// The steps up to and including the first one that failed.
+#[derive(Debug, Default)]
+pub struct CheckReport {
+    pub steps: Vec<CheckStep>,
+    /// The user that the check was asked to find, as a login would return it.
+    pub user: Option<ConnectorIdentity>,
+}
+
+#[derive(Debug)]
+pub struct CheckStep {
+    /// What was tried. Contains no secrets.
+    pub action: String,
+    pub error: Option<ConnectorError>,
+}
+
+impl CheckReport {
+    /// Adds a step. None if it failed.
+    pub(super) fn record<T>(
+        &mut self,
+        action: impl Into<String>,
+        result: Result<T, ConnectorError>,
+    ) -> Option<T> {
+        self.steps.push(CheckStep { action: action.into(), error: result.as_ref().err().cloned() });
+        result.ok()
+    }
+}

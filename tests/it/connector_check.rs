@@ -1,0 +1,181 @@
+//! `muster idp check-connector`, with OpenLDAP and with Muster itself as the other provider.
+
+use expect_test::expect;
+use serde_json::{Value, json};
+
+use crate::support::auth::{root_cli, start_setup_with_auth, wait_audit_line};
+use crate::support::cli::{Cli, CommandOutput};
+use crate::support::identity_admin::setup_with_data_key;
+use crate::support::ldap_server::LdapServer;
+use crate::support::mock_oidc_provider::{CLIENT_CREDENTIALS, MockOidcProvider};
+use crate::support::ports;
+use crate::support::replicas::Replicas;
+
+fn document(kind: &str, config: &Value) -> String {
+    json!({"id": "corp", "name": "Company", "type": kind, "config": config}).to_string()
+}
+
+fn check(cli: &Cli, kind: &str, config: &Value) -> CommandOutput {
+    cli.run_with(&["idp", "check-connector", "--config", "-"], &document(kind, config))
+}
+
+#[track_caller]
+fn assert_fails(output: &CommandOutput, step: &str, cause: &str) {
+    let text = format!("{}{}", output.out, output.err);
+    assert_eq!(output.code, 1, "{text}");
+    let last = output.out.lines().last().unwrap_or_default();
+    assert!(last.starts_with(&format!("failed  {step}")), "{text}");
+    assert!(output.err.contains(cause), "{text}");
+    assert!(!text.contains("reader's secret"), "{text}");
+}
+
+#[tokio::test]
+async fn each_mistake_of_an_ldap_connector_is_named() {
+    let Some(directory) = LdapServer::start() else { return };
+    let (_folder, setup) = setup_with_data_key();
+    let replicas = start_setup_with_auth(1, setup).await;
+    let cli = root_cli(&replicas, 0);
+    let users = |more: Value| json!({"userSearch": more});
+    let groups = |more: Value| json!({"groupSearch": more});
+    let matcher = |user: &str, group: &str| {
+        groups(json!({"userMatchers": [{"userAttr": user, "groupAttr": group}]}))
+    };
+    for (mistake, step, cause) in [
+        (json!({"host": format!("127.0.0.1:{}", ports::free())}), "connect", "connection failed"),
+        (directory.without_tls(), "connect", "the TLS handshake failed"),
+        (json!({"rootCAData": ""}), "connect", "set rootCAData"),
+        (json!({"bindPW": "wrong"}), "bind", "bindDN or bindPW is wrong"),
+        (users(json!({"baseDN": "ou=none,dc=example"})), "search users", "unknown baseDN"),
+        (users(json!({"filter": "(cn=none)"})), "search users", "matches (&(cn=none)(|(uid=*)))"),
+        (users(json!({"username": ["uid", "title"]})), "search users", "(title=*)"),
+        (users(json!({"emailAttr": "email"})), "search users", "attribute email (emailAttr)"),
+        (users(json!({"idAttr": "objectGUID"})), "search users", "objectGUID (idAttr)"),
+        (matcher("title", "member"), "search users", "title (userAttr)"),
+        (groups(json!({"baseDN": "ou=none,dc=example"})), "search groups", "unknown baseDN"),
+        (matcher("DN", "uniqueMember"), "search groups", "no readable entry"),
+        (groups(json!({"nameAttr": "title"})), "search groups", "title (nameAttr)"),
+    ] {
+        assert_fails(&check(&cli, "ldap", &directory.connector_config(&mistake)), step, cause);
+    }
+    let mut start_tls = directory.without_tls();
+    start_tls["startTLS"] = json!(true);
+    for correct in [start_tls, users(json!({"emailAttr": "none", "emailSuffix": "example.org"}))] {
+        let output = check(&cli, "ldap", &directory.connector_config(&correct));
+        assert_eq!(output.code, 0, "{}", output.err);
+    }
+    let no_match = document("ldap", &directory.connector_config(&matcher("uid", "member")));
+    let found = cli.ok_with(&["idp", "check-connector", "--config=-", "--user=ann"], &no_match);
+    assert!(found.ends_with("groups  none\n"), "{found}");
+    assert_eq!(cli.ok(&["idp", "list-connector"]), "", "nothing is stored");
+}
+
+#[tokio::test]
+async fn a_user_is_shown_as_a_login_would_find_it() {
+    let Some(directory) = LdapServer::start() else { return };
+    let (_folder, setup) = setup_with_data_key();
+    let replicas = start_setup_with_auth(1, setup).await;
+    let cli = root_cli(&replicas, 0);
+    let config =
+        directory.connector_config(&json!({"groupPrefix": "corp:", "allowedGroups": ["inner"]}));
+    cli.ok_with(&["idp", "create-connector"], &document("ldap", &config));
+    let find = |user: &str| cli.run(&["idp", "check-connector", "corp", "--user", user]);
+
+    let ann = find("ann");
+    assert_eq!(ann.code, 0, "{}", ann.err);
+    expect![[r"
+        ok      connect to HOST
+        ok      bind as cn=reader,dc=example
+        ok      find the user ann in ou=people,dc=example
+        ok      apply the restrictions
+        email   ann@example.com
+        group   corp:inner
+    "]]
+    .assert_eq(&ann.out.replace(config["host"].as_str().unwrap(), "HOST"));
+    assert_fails(&find("busy"), "apply the restrictions", "none of the allowedGroups");
+    assert_fails(&find("silent"), "find the user", "the user's entry has no mail");
+    for unknown in ["nobody", "*", "x)(uid=ann", "x\nok\u{1b}[2J"] {
+        let output = find(unknown);
+        assert_fails(&output, "find the user", "no entry has this login name");
+        assert!(!output.out.contains('\u{1b}'), "{}", output.out);
+    }
+    assert!(cli.fails(&["idp", "check-connector", "other"]).contains("ID does not exist"));
+    assert!(find("").err.contains("a value is required"), "{}", find("").err);
+    let misspelled = "{id: corp, confg: {bindPW: wrong}}";
+    let output = cli.run_with(&["idp", "check-connector", "--config=-"], misspelled);
+    assert!(output.err.contains("config is missing or empty"), "{}", output.err);
+    wait_audit_line(&replicas, &["CheckConnector", "connector:corp user:ann"]);
+}
+
+#[tokio::test]
+async fn each_mistake_of_an_oidc_connector_is_named() {
+    let (_folder, setup) = setup_with_data_key();
+    let replicas = start_setup_with_auth(1, setup).await;
+    let cli = root_cli(&replicas, 0);
+    let issuer = format!("http://127.0.0.1:{}/dex", replicas.replica(0).identity);
+    let with = |more: Value| {
+        let mut config = json!({"issuer": issuer, "clientID": "app", "clientSecret": "right"});
+        config.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        check(&cli, "oidc", &config)
+    };
+    assert_fails(&with(json!({})), "determine", "run muster idp set-config");
+    cli.ok_with(&["idp", "set-config"], &format!("issuer: {issuer}"));
+    let client = json!({"id": "app", "name": "App", "secret": "right", "redirect_uris": [format!("{issuer}/callback")]});
+    cli.ok_with(&["idp", "create-client"], &client.to_string());
+
+    let correct = with(json!({}));
+    assert_eq!(correct.code, 0, "{}", correct.err);
+    expect![[r"
+        ok      use the redirect URI ISSUER/callback
+        ok      read the discovery document and the keys of the issuer
+        ok      send a token request as app
+    "]]
+    .assert_eq(&correct.out.replace(&issuer, "ISSUER"));
+    let unreachable = format!("http://127.0.0.1:{}", ports::free());
+    for (mistake, step, cause) in [
+        (json!({"redirectURI": format!("{issuer}/other")}), "determine", "but must be"),
+        (json!({"issuer": format!("{issuer}/")}), "read", "names another issuer"),
+        (json!({"issuer": unreachable}), "read", "request failed"),
+        (json!({"clientID": "other"}), "send", "clientID or clientSecret is wrong"),
+        (json!({"clientSecret": "wrong"}), "send", "clientID or clientSecret is wrong"),
+    ] {
+        assert_fails(&with(mistake), step, cause);
+    }
+    let config = document("oidc", &json!({"issuer": issuer, "clientID": "app"}));
+    let output = cli.run_with(&["idp", "check-connector", "--config=-", "--user=ann"], &config);
+    assert!(output.err.contains("only ldap connectors can search a user"), "{}", output.err);
+}
+
+#[tokio::test]
+async fn a_provider_without_usable_endpoints_fails_the_check() {
+    let (_folder, setup) = setup_with_data_key();
+    let replicas = start_setup_with_auth(1, setup).await;
+    let cli = root_cli(&replicas, 0);
+    cli.ok_with(&["idp", "set-config"], "issuer: https://muster.example/");
+    let provider = MockOidcProvider::start();
+    let (id, secret) = CLIENT_CREDENTIALS;
+    let config = json!({"issuer": provider.issuer, "clientID": id, "clientSecret": secret});
+    assert_eq!(check(&cli, "oidc", &config).code, 0);
+
+    // The mock's userinfo endpoint returns any document, with the status 200.
+    for (endpoint, response, step, cause) in [
+        ("jwks_uri", json!({"keys": []}), "read", "no supported signing key"),
+        ("token_endpoint", json!("<html>"), "send", "unexpected response of the token endpoint"),
+        ("token_endpoint", json!({"access_token": "a"}), "send", "accepts an unknown code"),
+    ] {
+        provider.update(|state| {
+            state.discovery_fields = json!({endpoint: format!("{}/info", provider.issuer)});
+            state.userinfo = response;
+        });
+        assert_fails(&check(&cli, "oidc", &config), step, cause);
+    }
+}
+
+#[test]
+fn before_auth_is_active_the_next_command_is_named() {
+    let replicas = Replicas::start(1);
+    let cli = Cli::connected(&replicas.pachd_address(0));
+    for command in [&["idp", "check-connector", "corp"][..], &["idp", "rotate-key"]] {
+        let error = cli.fails(command);
+        assert!(error.contains("run muster auth activate"), "{error}");
+    }
+}
