@@ -25,6 +25,17 @@ pub(crate) struct Client {
     pub(crate) acknowledged_writes: u64,
     /// Values of `acknowledged_writes` when the outcome of a write was unknown.
     pub(crate) unknown_after: Vec<u64>,
+    /// The number of operations since the end of the faults.
+    turn: usize,
+}
+
+impl Client {
+    /// The next of `nodes` for the client with this number. Each client has its own count: with a
+    /// shared one, clients whose operations alternate can all stay at the same replica.
+    fn next_in_turn(&mut self, number: usize, nodes: &[NodeIndex]) -> Option<NodeIndex> {
+        self.turn += 1;
+        nodes.get((self.turn + number).checked_rem(nodes.len())?).copied()
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -103,8 +114,7 @@ impl Simulation {
     fn choose_node(&mut self, client: usize) -> Option<NodeIndex> {
         if self.faults_ended {
             // All remaining replicas must serve, so clients visit them in turn.
-            let turn = usize::try_from(self.next_operation).unwrap_or(0).wrapping_add(client);
-            return self.quorum.get(turn % self.quorum.len().max(1)).copied();
+            return self.clients.get_mut(client)?.next_in_turn(client, &self.quorum);
         }
         Some(self.rng.workload.index(self.replicas.len()))
     }
@@ -314,5 +324,21 @@ impl Simulation {
         for id in orphans {
             self.finish_operation(id, OperationOutcome::Unknown);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_client_visits_every_replica_of_the_quorum() {
+        let quorum = [4, 0, 2];
+        let mut clients = vec![Client::default(); 3];
+        let mut visited = vec![Vec::new(); 3];
+        for number in [2, 1, 0].repeat(3) {
+            visited[number].extend(clients[number].next_in_turn(number, &quorum));
+        }
+        assert_eq!(visited, [[0, 2, 4], [2, 4, 0], [4, 0, 2]]);
     }
 }
