@@ -67,7 +67,8 @@ impl MembershipState {
             )
         });
         let time = snapshot.map_or(Timestamp(0), |meta| meta.time);
-        let persisted_removals = group.tombstones.keys().copied().collect();
+        let is_voter = conf.voters.contains(&config.me);
+        let persisted_removals = group.tombstones.keys().copied().filter(|_| is_voter).collect();
         let record = Arc::new(group);
         Ok(Self { record, conf, time, is_removed: false, own_removal: None, persisted_removals })
     }
@@ -130,14 +131,18 @@ impl Core {
     }
 
     /// The replicas that may be told that they were removed. They stop for good then, so this replica
-    /// must not need their votes again after a crash.
+    /// must not need their votes again after a crash. An observer tells none: it cannot inform the
+    /// remaining voters, which need these votes until they know of the removal.
     pub fn persisted_removals(&self) -> &BTreeSet<ReplicaId> {
         &self.membership.persisted_removals
     }
 
     pub(super) fn update_persisted_removals(&mut self, out: &mut Vec<Output>) {
-        let MembershipState { record, persisted_removals, .. } = &mut self.membership;
-        if record.tombstones.len() != persisted_removals.len() && !self.writes.commits_conf() {
+        let MembershipState { record, conf, persisted_removals, .. } = &mut self.membership;
+        if record.tombstones.len() != persisted_removals.len()
+            && conf.voters.contains(&self.config.me)
+            && !self.writes.commits_conf()
+        {
             *persisted_removals = record.tombstones.keys().copied().collect();
             out.push(Output::RemovalsPersisted);
         }

@@ -10,7 +10,10 @@ use crate::{
         message::{Forward, Kind, PeerMessage},
     },
     disk::DiskHealth,
-    members::{JoinDigest, MemberRole, MembershipCommand, MembershipOutcome, MembershipRejection},
+    members::{
+        JoinDigest, MemberRole, MembershipCommand, MembershipOutcome, MembershipRejection,
+        Placement,
+    },
     stall::StallAction,
     types::{ReplicaId, RequestId},
 };
@@ -588,6 +591,11 @@ fn two_voters() -> (TestGroup, ReplicaId, ReplicaId) {
 /// not committed before the previous leader crashed.
 fn two_voters_with_leader_removal_pending() -> (TestGroup, ReplicaId, ReplicaId) {
     let (mut group, stays, goes) = two_voters();
+    start_leader_removal(&mut group, stays, goes);
+    (group, stays, goes)
+}
+
+fn start_leader_removal(group: &mut TestGroup, stays: ReplicaId, goes: ReplicaId) {
     let sequence = group.propose_membership(stays, remove(&[goes.0], false));
     group.run();
     assert!(group.replicas[&stays].outcomes.contains_key(&sequence), "the change started");
@@ -596,7 +604,6 @@ fn two_voters_with_leader_removal_pending() -> (TestGroup, ReplicaId, ReplicaId)
     group.tick();
     group.crash(stays);
     group.start(stays);
-    (group, stays, goes)
 }
 
 #[test]
@@ -641,6 +648,31 @@ fn a_removed_leader_that_steps_down_early_still_votes() {
     assert_eq!(group.elect(), stays);
     group.write(stays, "alone");
     assert_eq!(group.conf(stays), [stays.0]);
+}
+
+#[test]
+fn an_observer_does_not_stop_a_removed_voter_whose_vote_is_needed() {
+    let (mut group, stays, goes) = two_voters();
+    let observer = ReplicaId(3);
+    group.placements.insert(observer, Placement { is_observer_only: true, ..Placement::default() });
+    group.join(stays, observer.0);
+    group.write(observer, "joined");
+    start_leader_removal(&mut group, stays, goes);
+    group.until_exactly("the commit", |group| {
+        group.replicas.get(&goes).is_some_and(|replica| replica.core.has_own_removal())
+    });
+    // The observer learns of the commit, the remaining voter does not.
+    group.crash(stays);
+    group.until("the observer's removal", |group| group.conf(observer) == [stays.0]);
+    for _ in 0..40 {
+        group.tick();
+    }
+    assert!(group.removed.is_empty(), "the remaining voter cannot be elected alone");
+
+    group.start(stays);
+    group.until("the removal", |group| group.removed.contains(&goes));
+    assert_eq!(group.elect(), stays);
+    group.write(stays, "alone");
 }
 
 #[test]
