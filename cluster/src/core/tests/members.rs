@@ -669,6 +669,14 @@ fn an_observer_does_not_stop_a_removed_voter_whose_vote_is_needed() {
     }
     assert!(group.removed.is_empty(), "the remaining voter cannot be elected alone");
 
+    // After a restart, the observer reads the removal from its snapshot.
+    group.step(observer, vec![Input::SaveSnapshot { ticket: 1 }]);
+    group.run();
+    group.crash(observer);
+    group.start(observer);
+    assert!(group.record(observer).tombstones.contains_key(&goes));
+    assert!(group.replicas[&observer].core.persisted_removals().is_empty());
+
     group.start(stays);
     group.until("the removal", |group| group.removed.contains(&goes));
     assert_eq!(group.elect(), stays);
