@@ -16,6 +16,7 @@
 //! leader sends appends immediately, unless its own term is not persisted yet: a single voter that
 //! crashed then would lead the same term twice.
 
+mod append_probes;
 mod clock;
 mod config;
 mod formats;

@@ -10,7 +10,7 @@ use raft::{
 };
 
 use super::{
-    Core, CoreError,
+    Core, CoreError, append_probes,
     io::{Leadership, Output, RaftRole},
     membership,
     message::{Kind, PeerMessage},
@@ -98,7 +98,8 @@ impl Core {
         if self.writes.is_empty() {
             self.node.on_persist_ready(number);
         }
-        for message in early {
+        for mut message in early {
+            append_probes::shorten(&self.node.raft, &mut message);
             // After a crash, another leader could replace appends of a term that was not persisted.
             let wait = self.writes.last(true);
             self.send_after_write(message, wait, out);

@@ -1,4 +1,4 @@
-//! Cases in which raft-rs, used as documented, loses data or panics.
+//! Cases in which raft-rs, used as documented, loses data, stalls or panics.
 
 use bytes::Bytes;
 use protobuf::Message as _;
@@ -7,7 +7,7 @@ use raft::{
     eraftpb::{Entry, Message, MessageType},
 };
 
-use super::{single_core, step};
+use super::{NO_SNAPSHOTS, single_core, step, test_group::TestGroup};
 use crate::{
     client_sessions::Envelope,
     core::{
@@ -91,6 +91,42 @@ fn the_last_voter_campaigns_only_after_its_log_is_persisted() {
     step(&mut core, Input::Persisted { number: number.unwrap() });
     step(&mut core, Input::Tick);
     assert_eq!(core.node.raft.state, StateRole::Leader);
+}
+
+/// raft-rs repeats a probe with all missing entries after every heartbeat response.
+#[test]
+fn repeated_probes_carry_one_entry_and_the_follower_catches_up() {
+    let mut group = TestGroup::new(3, NO_SNAPSHOTS);
+    let (leader, follower) = (group.elect(), group.follower());
+    group.until_equal();
+    group.crash(follower);
+    group.step(leader, vec![Input::PeerDown(follower)]);
+    for number in 0..50 {
+        group.write(leader, &number.to_string());
+    }
+    group.start(follower);
+
+    let mut response = Message::default();
+    response.set_msg_type(MessageType::MsgHeartbeatResponse);
+    (response.from, response.to) = (follower.0, leader.0);
+    response.term = group.replicas[&leader].core.node.raft.term;
+    let payload = PeerMessage::payload(Kind::Raft(response.write_to_bytes().unwrap().into()));
+    for _ in 0..20 {
+        group.step(leader, vec![Input::Received { from: follower, payload: payload.clone() }]);
+    }
+    let probes = group.replicas[&follower].inbox.iter().filter_map(raft_message);
+    assert_eq!(probes.map(|probe| probe.entries.len()).collect::<Vec<_>>(), [1; 20]);
+
+    group.run();
+    assert_eq!(group.commands(follower).len(), 50);
+}
+
+fn raft_message(input: &Input) -> Option<Message> {
+    let Input::Received { payload, .. } = input else { return None };
+    let Kind::Raft(bytes) = PeerMessage::from_payload(payload.clone()).unwrap().kind? else {
+        return None;
+    };
+    Some(Message::parse_from_carllerche_bytes(&bytes).unwrap())
 }
 
 #[test]
