@@ -1,10 +1,10 @@
 //! Checks of an issuer and of the client credentials that need no user.
 
 use muster_proto::auth_v2::OidcConfig;
-use openidconnect::{AuthorizationCode, PkceCodeVerifier, RequestTokenError};
+use openidconnect::RequestTokenError;
 
 use super::error::OidcError;
-use super::exchange::{NO_TOKEN_ENDPOINT, token_error};
+use super::exchange::{code_request, token_error};
 use super::relying_party::{RelyingParty, supports_pkce};
 
 /// Long enough to be a valid PKCE verifier as well.
@@ -26,11 +26,8 @@ impl RelyingParty {
     pub(crate) async fn check_client(&self, configuration: &OidcConfig) -> Result<(), OidcError> {
         let provider = self.providers.get(configuration).await?;
         let client = self.client(configuration, &provider)?;
-        let code = AuthorizationCode::new(UNKNOWN_CODE.to_owned());
-        let mut request = client.exchange_code(code).map_err(|_| NO_TOKEN_ENDPOINT)?;
-        if supports_pkce(&provider) {
-            request = request.set_pkce_verifier(PkceCodeVerifier::new(UNKNOWN_CODE.to_owned()));
-        }
+        let verifier = supports_pkce(&provider).then(|| UNKNOWN_CODE.to_owned());
+        let request = code_request(&client, UNKNOWN_CODE.to_owned(), verifier)?;
         let error = match request.request_async(&provider.http).await {
             Err(RequestTokenError::ServerResponse(it))
                 if CODE_ERRORS.contains(&it.error.as_str()) =>

@@ -8,8 +8,8 @@ use openidconnect::core::CoreJwsSigningAlgorithm;
 use openidconnect::http::Request;
 use openidconnect::http::header::{ACCEPT, AUTHORIZATION};
 use openidconnect::{
-    AccessToken, AsyncHttpClient as _, AuthorizationCode, PkceCodeVerifier, RefreshToken,
-    RequestTokenError,
+    AccessToken, AsyncHttpClient as _, AuthorizationCode, CodeTokenRequest, PkceCodeVerifier,
+    RefreshToken, RequestTokenError,
 };
 use serde_json::Value;
 
@@ -28,8 +28,7 @@ const CLOCK_SKEW_SECONDS_MAX: u64 = 60;
 /// returns the second one for a wrong secret.
 const CLIENT_ERRORS: [&str; 2] = ["invalid_client", "unauthorized_client"];
 
-pub(super) const NO_TOKEN_ENDPOINT: OidcError =
-    OidcError::Discovery("the issuer has no token endpoint");
+const NO_TOKEN_ENDPOINT: OidcError = OidcError::Discovery("the issuer has no token endpoint");
 
 pub(super) async fn request_tokens(
     client: &OauthClient,
@@ -37,12 +36,21 @@ pub(super) async fn request_tokens(
     code: String,
     verifier: Option<String>,
 ) -> Result<TokenEndpointResponse, OidcError> {
+    code_request(client, code, verifier)?.request_async(&provider.http).await.map_err(token_error)
+}
+
+/// Builds the request that exchanges an authorization code for tokens.
+pub(super) fn code_request(
+    client: &OauthClient,
+    code: String,
+    verifier: Option<String>,
+) -> Result<CodeTokenRequest<'_, TokenErrorResponse, TokenEndpointResponse>, OidcError> {
     let mut request =
         client.exchange_code(AuthorizationCode::new(code)).map_err(|_| NO_TOKEN_ENDPOINT)?;
     if let Some(verifier) = verifier {
         request = request.set_pkce_verifier(PkceCodeVerifier::new(verifier));
     }
-    request.request_async(&provider.http).await.map_err(token_error)
+    Ok(request)
 }
 
 /// Exchanges a refresh token for new tokens. None if the provider rejects it.
