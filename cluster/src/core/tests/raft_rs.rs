@@ -24,6 +24,19 @@ fn change(core: &mut Core, step: &ConfChange) {
     core.node.apply_conf_change(&raft_conf::to_conf_change(step)).unwrap();
 }
 
+fn received(message: &Message) -> Input {
+    let payload = PeerMessage::payload(Kind::Raft(message.write_to_bytes().unwrap().into()));
+    Input::Received { from: ReplicaId(message.from), payload }
+}
+
+fn raft_message(input: &Input) -> Option<Message> {
+    let Input::Received { payload, .. } = input else { return None };
+    let Kind::Raft(bytes) = PeerMessage::from_payload(payload.clone()).unwrap().kind? else {
+        return None;
+    };
+    Some(Message::parse_from_carllerche_bytes(&bytes).unwrap())
+}
+
 /// With the defaults of raft-rs, a rejoining replica could depose the leader, and reads would
 /// depend on clocks.
 #[test]
@@ -77,8 +90,7 @@ fn the_last_voter_campaigns_only_after_its_log_is_persisted() {
     let mut entry = Entry::default();
     (entry.index, entry.term) = (1, 3);
     append.set_entries(vec![entry].into());
-    let payload = PeerMessage::payload(Kind::Raft(append.write_to_bytes().unwrap().into()));
-    let out = step(&mut core, Input::Received { from: ReplicaId(2), payload });
+    let out = step(&mut core, received(&append));
     let number = out.iter().find_map(|output| match output {
         Output::Persist { number, .. } => Some(*number),
         _ => None,
@@ -110,9 +122,8 @@ fn repeated_probes_carry_one_entry_and_the_follower_catches_up() {
     response.set_msg_type(MessageType::MsgHeartbeatResponse);
     (response.from, response.to) = (follower.0, leader.0);
     response.term = group.replicas[&leader].core.node.raft.term;
-    let payload = PeerMessage::payload(Kind::Raft(response.write_to_bytes().unwrap().into()));
     for _ in 0..20 {
-        group.step(leader, vec![Input::Received { from: follower, payload: payload.clone() }]);
+        group.step(leader, vec![received(&response)]);
     }
     let probes = group.replicas[&follower].inbox.iter().filter_map(raft_message);
     assert_eq!(probes.map(|probe| probe.entries.len()).collect::<Vec<_>>(), [1; 20]);
@@ -121,22 +132,13 @@ fn repeated_probes_carry_one_entry_and_the_follower_catches_up() {
     assert_eq!(group.commands(follower).len(), 50);
 }
 
-fn raft_message(input: &Input) -> Option<Message> {
-    let Input::Received { payload, .. } = input else { return None };
-    let Kind::Raft(bytes) = PeerMessage::from_payload(payload.clone()).unwrap().kind? else {
-        return None;
-    };
-    Some(Message::parse_from_carllerche_bytes(&bytes).unwrap())
-}
-
 #[test]
 fn a_replica_that_lost_acknowledged_entries_stops() {
     let mut core = single_core(&[1, 2, 3]);
     let mut heartbeat = Message::default();
     heartbeat.set_msg_type(MessageType::MsgHeartbeat);
     (heartbeat.from, heartbeat.to, heartbeat.term, heartbeat.commit) = (2, 1, 3, 9);
-    let payload = PeerMessage::payload(Kind::Raft(heartbeat.write_to_bytes().unwrap().into()));
-    let input = Input::Received { from: ReplicaId(2), payload };
+    let input = received(&heartbeat);
     let error = core.step(ClockReading::default(), [input], &mut Vec::new()).unwrap_err();
     assert!(matches!(error, CoreError::LostLog { acknowledged: 9, last: 0 }));
 }
