@@ -8,7 +8,7 @@ use crate::state::State;
 /// The level of a group whose log has no entry that sets one.
 pub const OLDEST: u32 = 1;
 
-pub const NEWEST: u32 = 2;
+pub const NEWEST: u32 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
@@ -28,6 +28,16 @@ pub enum Feature {
     VisibleNames,
     /// The health of clusters is evaluated.
     FleetMonitoring,
+    /// Revoking the tokens of a user also ends their grants.
+    RevokedGrants,
+    /// Only an interrupted activation can be repeated; a completed one is never changed silently.
+    CompletedActivations,
+    /// An agent reports on a cluster that pachd has registered, without replacing its secret.
+    AgentBesidePachd,
+    /// The URLs of receivers are stored encrypted.
+    EncryptedReceiverUrls,
+    /// Audit records say what was changed, and repetition displaces only the caller's own records.
+    AttributedAudit,
 }
 
 impl Feature {
@@ -40,6 +50,11 @@ impl Feature {
             | Self::DetailedAudit
             | Self::VisibleNames
             | Self::FleetMonitoring => 2,
+            Self::RevokedGrants
+            | Self::CompletedActivations
+            | Self::AgentBesidePachd
+            | Self::EncryptedReceiverUrls
+            | Self::AttributedAudit => 3,
         }
     }
 }
