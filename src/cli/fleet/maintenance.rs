@@ -22,6 +22,7 @@ use crate::cli::relative_time::{in_future, whole_seconds};
 use crate::cli::remote::{Format, Remote};
 use crate::cli::table::{or_dash, table};
 use crate::go_duration;
+use crate::state::monitoring::selector::is_label_value;
 
 /// IDs of a plan that are requested from the server.
 const PLAN_IDS: u32 = 100;
@@ -61,9 +62,9 @@ pub(in crate::cli) struct Start {
     /// Labels of the clusters, in Kubernetes syntax, such as `team=data`; empty: all clusters.
     #[arg(short = 'l', long, required_unless_present_any = ["ids", "region"])]
     selector: Option<String>,
-    /// Region of the clusters.
-    #[arg(long)]
-    region: Option<String>,
+    /// Regions of the clusters, such as `eu,us`.
+    #[arg(long, value_delimiter = ',', value_parser = parse_region)]
+    region: Vec<String>,
     /// Reason for other operators.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     reason: String,
@@ -118,7 +119,7 @@ impl Start {
     }
 
     async fn start_window(&self, server: &Server) -> Result<(), Failure> {
-        let selector = selector(self.selector.as_deref(), self.region.as_deref());
+        let selector = selector(self.selector.as_deref(), &self.region);
         let filter = ClusterFilter { selector: selector.clone(), ..ClusterFilter::default() };
         let (first, now) = matching(server, filter).await?;
         let window = MaintenanceWindow {
@@ -157,9 +158,19 @@ impl Start {
     }
 }
 
+/// A region becomes a part of a selector, so it must not contain the syntax of one.
+fn parse_region(text: &str) -> Result<String, &'static str> {
+    let region = Some(text.trim()).filter(|it| !it.is_empty() && is_label_value(it));
+    region.map(ToOwned::to_owned).ok_or("must be the name of a region, such as eu-west")
+}
+
 /// The selector for both conditions.
-fn selector(selector: Option<&str>, region: Option<&str>) -> String {
-    let region = region.map(|region| format!("region={region}"));
+fn selector(selector: Option<&str>, regions: &[String]) -> String {
+    let region = match regions {
+        [] => None,
+        [region] => Some(format!("region={region}")),
+        regions => Some(format!("region in ({})", regions.join(","))),
+    };
     let parts = region.as_deref().into_iter().chain(selector).filter(|part| !part.is_empty());
     parts.collect::<Vec<_>>().join(",")
 }
@@ -263,9 +274,13 @@ mod tests {
 
     #[test]
     fn regions_are_part_of_the_selector() {
-        assert_eq!(selector(Some("a=b"), Some("eu")), "region=eu,a=b");
-        assert_eq!(selector(None, Some("eu")), "region=eu");
-        assert_eq!(selector(Some(""), None), "");
+        let [eu, us] = ["eu", " us"].map(|text| parse_region(text).unwrap());
+        assert_eq!(selector(Some("a=b"), std::slice::from_ref(&eu)), "region=eu,a=b");
+        assert_eq!(selector(None, &[eu, us]), "region in (eu,us)");
+        assert_eq!(selector(Some(""), &[]), "");
+        for text in ["", "eu)", "team=data", "!eu"] {
+            assert!(parse_region(text).is_err(), "{text}");
+        }
     }
 
     #[test]
