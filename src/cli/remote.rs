@@ -1,12 +1,15 @@
 //! Connections to Muster's own services on any replica: through the enterprise context of
 //! pachctl's config file, or at given addresses.
 
+use std::future::ready;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use futures::FutureExt as _;
+use futures::StreamExt as _;
 use futures::future::LocalBoxFuture;
+use futures::stream::FuturesUnordered;
 use muster_text::file_name;
 use tonic::{Code, Status};
 
@@ -17,6 +20,7 @@ use super::pachctl::connect::{Invocation, Server, with_timeout};
 use super::pachctl::context::Context;
 use super::pachctl::failures::is_auth_inactive;
 use super::pachctl::target::Target;
+use crate::address::Address;
 use crate::dial::TrustedCertificates;
 
 #[derive(Debug, Args)]
@@ -91,6 +95,25 @@ impl Connection {
         }
         let (server, _others) = futures::future::select_ok(self.dials(invocation)?).await?;
         Ok(server)
+    }
+
+    /// Like [`Connection::connect`], but prefers any replica to the one at `failed`.
+    pub(super) async fn connect_to_other(
+        &self,
+        invocation: &Invocation,
+        failed: &Address,
+    ) -> Result<Server, Failure> {
+        let is_other = |server: &Server| server.address != *failed;
+        let other = if self.address.is_empty() {
+            other_replicas::connect_to_cached(invocation).await.filter(is_other)
+        } else {
+            let dials: FuturesUnordered<_> = self.dials(invocation)?.into_iter().collect();
+            dials.filter_map(|dialed| ready(dialed.ok().filter(is_other))).next().await
+        };
+        match other {
+            Some(server) => Ok(server),
+            None => self.connect(invocation).await,
+        }
     }
 
     /// An attempt to connect for each address of `--address`.

@@ -7,10 +7,12 @@ use tokio::time::{sleep, sleep_until, timeout};
 use tonic::{Code, Status, Streaming};
 
 use super::fleet_failure;
+use crate::address::Address;
 use crate::cli::output::{self, Failure};
 use crate::cli::pachctl::connect::{Invocation, Server};
 use crate::cli::remote::Connection;
 use crate::entropy::{self, SystemEntropy};
+use crate::escape::escape;
 
 const TICK: Duration = Duration::from_secs(1);
 /// The limits of the time before the next attempt, which doubles with each one.
@@ -69,8 +71,12 @@ async fn receive_all(
         }
         if received {
             delay = RETRY_DELAY_MIN;
+            let (address, reason) = (&server.address, escape(status.message()));
+            output::write_stderr_line(&format!(
+                "warning: the stream of {address} has ended, reconnecting: {reason}"
+            ));
         }
-        server = reconnect(connection, invocation, &mut delay).await?;
+        server = reconnect(connection, invocation, &server.address, &mut delay).await?;
     }
 }
 
@@ -106,13 +112,14 @@ async fn receive_stream(
 async fn reconnect(
     connection: &Connection,
     invocation: &Invocation,
+    failed: &Address,
     delay: &mut Duration,
 ) -> Result<Server, Failure> {
     let mut is_reported = false;
     loop {
         sleep(random_part(*delay)).await;
         *delay = delay.saturating_mul(2).min(RETRY_DELAY_MAX);
-        match connection.connect(invocation).await {
+        match connection.connect_to_other(invocation, failed).await {
             Err(failure) if failure.is_no_response() => {
                 if !is_reported {
                     output::write_stderr_line(&format!("{}, retrying", failure.text()));
