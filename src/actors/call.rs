@@ -66,11 +66,13 @@ struct OriginState {
 }
 
 /// What an audit record by the middleware contains, for requests that write no log entry.
-#[derive(Debug, Default)]
-struct AuditedAccess {
-    /// Empty if not set.
-    resource: String,
-    is_action: bool,
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+enum AuditedAccess {
+    #[default]
+    Unknown,
+    Action(String),
+    SecretRead(String),
+    PlainRead,
 }
 
 impl CallOrigin {
@@ -98,12 +100,18 @@ impl CallOrigin {
     /// The request changes `resource` without a log entry, so the middleware must write the audit
     /// record. The last call counts.
     pub fn set_action(&self, resource: String) {
-        self.set_access(AuditedAccess { resource, is_action: true });
+        self.set_access(AuditedAccess::Action(resource));
     }
 
     /// The request reads secrets of `resource`.
     pub fn set_secret_read(&self, resource: impl Into<String>) {
-        self.set_access(AuditedAccess { resource: resource.into(), is_action: false });
+        self.set_access(AuditedAccess::SecretRead(resource.into()));
+    }
+
+    /// The request neither changes anything nor reads secrets, unlike others of its method: it is a
+    /// dry run, for example. Its success needs no record.
+    pub fn set_plain_read(&self) {
+        self.set_access(AuditedAccess::PlainRead);
     }
 
     fn set_access(&self, about: AuditedAccess) {
@@ -126,17 +134,24 @@ impl CallOrigin {
 
     /// The resource set by [`CallOrigin::set_action`].
     pub fn action(&self) -> Option<String> {
-        self.access(|about| about.is_action)
+        if let AuditedAccess::Action(resource) = self.access() { Some(resource) } else { None }
     }
 
     /// The resource set by [`CallOrigin::set_action`] or [`CallOrigin::set_secret_read`].
     pub fn resource(&self) -> Option<String> {
-        self.access(|_| true)
+        match self.access() {
+            AuditedAccess::Action(resource) | AuditedAccess::SecretRead(resource) => Some(resource),
+            AuditedAccess::Unknown | AuditedAccess::PlainRead => None,
+        }
     }
 
-    fn access(&self, is_meant: impl Fn(&AuditedAccess) -> bool) -> Option<String> {
-        let about = self.0.as_ref()?.audited.lock().unwrap_or_else(PoisonError::into_inner);
-        Some(about.resource.clone()).filter(|it| !it.is_empty() && is_meant(&about))
+    pub fn is_plain_read(&self) -> bool {
+        self.access() == AuditedAccess::PlainRead
+    }
+
+    fn access(&self) -> AuditedAccess {
+        let Some(entry) = &self.0 else { return AuditedAccess::Unknown };
+        entry.audited.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The request was proposed, so its log entry has the audit record.

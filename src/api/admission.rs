@@ -6,14 +6,15 @@ use tonic::{Request, Status};
 
 use super::caller::RequestTimeout;
 use super::concurrency::{ConcurrencyLimit, RequestPermit};
+use super::search::Search;
 use crate::actors::{Call, CallError, ReadConsistency, Reader, StateRead};
 use crate::clock::Clock;
-use crate::state::access::{self, AccessRule};
+use crate::state::access::AccessRule;
 use crate::state::auth::principal::Principal;
-use crate::state::{LogTime, State};
+use crate::state::{LogTime, State, rpcs};
 
 /// Admits the requests of one kind. The access rule of a request is that of its RPC, see
-/// [`access::RPC_RULES`]; commands are authorized when they are applied.
+/// [`rpcs::RPCS`]; commands are authorized when they are applied.
 #[derive(Clone, Debug)]
 pub(super) struct RequestAdmission {
     pub(super) concurrency: ConcurrencyLimit,
@@ -36,6 +37,15 @@ impl RequestAdmission {
         Ok((permit, Call { origin, response_index, ..call }))
     }
 
+    /// Runs work that grows with the state outside the API's threads, until the call's deadline.
+    pub(super) async fn search<T: Send + 'static>(
+        &self,
+        call: &Call,
+        work: impl FnOnce(&Search) -> T + Send + 'static,
+    ) -> Result<T, Status> {
+        self.concurrency.searches.run(call.deadline, work).await
+    }
+
     /// The time for authorizing reads.
     pub(super) fn now(&self) -> LogTime {
         LogTime(self.clock.now().0)
@@ -43,7 +53,7 @@ impl RequestAdmission {
 
     /// The caller's principal, if it may call the RPC in this state.
     pub(super) fn authorize(&self, state: &State, call: &Call) -> Result<Principal, Status> {
-        let rule = access::rpc_rule(call.origin.rpc()).unwrap_or(AccessRule::Internal);
+        let rule = rpcs::find(call.origin.rpc()).map_or(AccessRule::Internal, |rpc| rpc.access);
         let principal = state.authorize_caller(Some(&call.caller), rule, self.now());
         Ok(principal.map_err(CallError::Rejected)?)
     }

@@ -1,8 +1,5 @@
 //! `muster.v1.Audit`: reads the audit log. Requires the permission to read the server's logs.
 
-use std::pin::Pin;
-
-use futures::Stream;
 use muster_proto::muster::log::v1 as log;
 use muster_proto::muster::v1::audit_server;
 use muster_proto::muster::v1::{
@@ -12,6 +9,8 @@ use muster_proto::muster::v1::{
 use tonic::{Request, Response, Status};
 
 use super::admission::RequestAdmission;
+use super::search::Search;
+use super::stream::{ResponseStream, StreamAdmission};
 use crate::state::LogTime;
 use crate::state::audit::AuditLog;
 use crate::state::audit::chain::ChainLink;
@@ -22,7 +21,10 @@ const PAGE_MAX: usize = 1000;
 const MESSAGE_RECORDS: u64 = 500;
 
 #[derive(Clone)]
-pub(super) struct AuditService(pub(super) RequestAdmission);
+pub(super) struct AuditService {
+    pub(super) admission: RequestAdmission,
+    pub(super) watchers: StreamAdmission,
+}
 
 #[tonic::async_trait]
 impl audit_server::Audit for AuditService {
@@ -30,28 +32,29 @@ impl audit_server::Audit for AuditService {
         &self,
         request: Request<ListAuditRequest>,
     ) -> Result<Response<ListAuditResponse>, Status> {
-        let (_permit, call) = self.0.admit(&request)?;
-        let (view, _) = self.0.current_state(&call).await?;
-        Ok(Response::new(page(view.audit(), &request.into_inner())))
+        let (_permit, call) = self.admission.admit(&request)?;
+        let (state, _) = self.admission.current_state(&call).await?;
+        let request = request.into_inner();
+        let page =
+            self.admission.search(&call, move |search| page(search, state.audit(), &request));
+        Ok(Response::new(page.await?))
     }
 
-    type ExportStream =
-        Pin<Box<dyn Stream<Item = Result<ExportAuditResponse, Status>> + Send + 'static>>;
+    type ExportStream = ResponseStream<ExportAuditResponse>;
 
     async fn export(
         &self,
         request: Request<ExportAuditRequest>,
     ) -> Result<Response<Self::ExportStream>, Status> {
-        let (permit, call) = self.0.admit(&request)?;
-        let (view, _) = self.0.current_state(&call).await?;
-        let after = request.into_inner().after_sequence;
+        let (stream, state) = self.watchers.admit(&request).await?;
         // All messages come from one state: newer records are part of the next export.
-        let messages = messages(view.audit().clone(), after).map(move |message| {
-            // Held until the last message is sent.
-            let _permit = &permit;
-            Ok(message)
-        });
-        Ok(Response::new(Box::pin(futures::stream::iter(messages))))
+        let messages = messages(state.audit().clone(), request.into_inner().after_sequence);
+        Ok(stream.respond(|sender| async move {
+            for message in messages {
+                sender.send(message).await?;
+            }
+            Ok(())
+        }))
     }
 }
 
@@ -71,22 +74,17 @@ fn messages(audit: AuditLog, after: u64) -> impl Iterator<Item = ExportAuditResp
     })
 }
 
-fn page(audit: &AuditLog, request: &ListAuditRequest) -> ListAuditResponse {
+fn page(search: &Search, audit: &AuditLog, request: &ListAuditRequest) -> ListAuditResponse {
     let size = match usize::try_from(request.page_size) {
         Ok(0) | Err(_) => PAGE_MAX,
         Ok(size) => size.min(PAGE_MAX),
     };
-    let newest = audit.last().sequence;
-    let before =
-        if request.page_token == 0 { newest.saturating_add(1) } else { request.page_token };
-    let numbers =
-        (audit.anchor().sequence.saturating_add(1)..before.min(newest.saturating_add(1))).rev();
-    let mut matching = numbers
-        .filter_map(|number| audit.get(number))
+    let before = if request.page_token == 0 { u64::MAX } else { request.page_token };
+    let mut matching = search
+        .scan(audit.newest_before(before))
         .take_while(|record| is_recent_enough(record, request))
         .filter(|record| matches_filters(record, request));
-    let records: Vec<AuditRecord> =
-        matching.by_ref().take(size).map(|it| audit_record(it)).collect();
+    let records: Vec<AuditRecord> = matching.by_ref().take(size).map(audit_record).collect();
     let next_page_token = match (matching.next(), records.last()) {
         (Some(_), Some(last)) => last.sequence,
         _ => 0,
@@ -185,7 +183,7 @@ mod tests {
         let mut request = ListAuditRequest { page_size: 3, ..ListAuditRequest::default() };
         let mut seen = Vec::new();
         loop {
-            let response = page(state.audit(), &request);
+            let response = page(&Search::default(), state.audit(), &request);
             seen.extend(sequences(&response));
             assert_eq!(response.total, 7);
             request.page_token = response.next_page_token;
@@ -205,7 +203,7 @@ mod tests {
         let list = |change: fn(&mut ListAuditRequest)| {
             let mut request = ListAuditRequest::default();
             change(&mut request);
-            sequences(&page(state.audit(), &request))
+            sequences(&page(&Search::default(), state.audit(), &request))
         };
         assert_eq!(list(|it| it.rpc = "DeleteCluster".into()), [6, 4, 2]);
         assert_eq!(list(|it| it.resource = "c4".into()), [4]);

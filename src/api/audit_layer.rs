@@ -1,7 +1,6 @@
-//! Audit middleware around all methods. It sets the audit [`Context`] of each request, and records
-//! calls that did not write a log entry. Log entries carry the context themselves.
+//! Audit middleware around all methods. It adds the [`Rpc`] and the audit [`Context`] to each request,
+//! and records calls that did not write a log entry. Log entries carry the context themselves.
 
-use std::collections::BTreeSet;
 use std::error::Error as _;
 use std::sync::Arc;
 use std::task::{self, Poll};
@@ -20,7 +19,8 @@ use super::status::RejectionSource;
 use crate::actors::{Auditor, CallOrigin};
 use crate::entropy::{self, Entropy};
 use crate::rate_limits::{RateLimits, peer_name};
-use crate::state::audit::{rejection_name, rejections_only};
+use crate::state::audit::rejection_name;
+use crate::state::rpcs::{self, AuditPolicy, Rpc};
 use crate::state::{limits, secret};
 
 /// Cheap to clone, because it is cloned for each request.
@@ -28,8 +28,6 @@ use crate::state::{limits, secret};
 pub(super) struct AuditLayer(Arc<AuditLayerOptions>);
 
 pub(super) struct AuditLayerOptions {
-    /// The paths of all existing methods. Other paths are not audited.
-    pub(super) paths: BTreeSet<String>,
     pub(super) auditor: Auditor,
     pub(super) entropy: Arc<dyn Entropy>,
     /// Knows the trusted proxies.
@@ -65,18 +63,19 @@ where
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let Some(path) = self.layer.0.paths.get(request.uri().path()) else {
+        let Some(rpc) = rpcs::find(request.uri().path()) else {
             return Box::pin(self.inner.call(request));
         };
         let origin = CallOrigin::new(Context {
-            rpc: path.clone(),
+            rpc: rpc.path.to_owned(),
             peer: self.layer.0.peer(&request),
             request_id: self.layer.0.request_id(request.headers()),
         });
         let token = request.headers().get(TOKEN).cloned();
         request.extensions_mut().insert(origin.clone());
-        let mut audited =
-            AuditedRequest { layer: self.layer.clone(), origin, token, is_finished: false };
+        request.extensions_mut().insert(rpc);
+        let layer = self.layer.clone();
+        let mut audited = AuditedRequest { layer, rpc, origin, token, is_finished: false };
         let response = self.inner.call(request);
         Box::pin(async move {
             let response = response.await;
@@ -92,6 +91,7 @@ where
 /// A request that has no response yet.
 struct AuditedRequest {
     layer: AuditLayer,
+    rpc: &'static Rpc,
     origin: CallOrigin,
     token: Option<HeaderValue>,
     is_finished: bool,
@@ -108,7 +108,7 @@ impl AuditedRequest {
         if self.origin.is_logged() {
             return None;
         }
-        let noteworthy = needed_record(&self.origin, self.token.as_ref(), response);
+        let noteworthy = needed_record(self.rpc.audit, &self.origin, self.token.as_ref(), response);
         if noteworthy.is_none() && is_served(response) && self.uses_new_root_token() {
             return Some(call_record(
                 &self.origin,
@@ -140,11 +140,14 @@ impl AuditedRequest {
     fn is_recorded_before_response(&self, call: &ServedCall) -> bool {
         let knows = |caller: &Caller| self.auditor().is_token_known(caller);
         let is_unsure = TRANSIENT_CODES.iter().any(|code| call.refusal == code_name(*code));
-        !is_unsure
-            && self.origin.rpc() != SAVE_SNAPSHOT
-            && (call.refusal.is_empty()
-                || !rejections_only::records_rejections_only(self.origin.rpc()))
-            && (call.refusal.is_empty() || call.caller.as_ref().is_some_and(knows))
+        let is_served = call.refusal.is_empty();
+        match self.rpc.audit {
+            AuditPolicy::Deferred => false,
+            AuditPolicy::Denials => is_served,
+            AuditPolicy::Always => {
+                is_served || (!is_unsure && call.caller.as_ref().is_some_and(knows))
+            }
+        }
     }
 }
 
@@ -162,10 +165,6 @@ impl Drop for AuditedRequest {
         }
     }
 }
-
-/// Only writes a local file: it neither changes replicated state nor returns secrets, so it may be
-/// recorded after the response.
-const SAVE_SNAPSHOT: &str = "/muster.v1.Replica/SaveSnapshot";
 
 /// Codes of transient failures. The outcome of the request is unknown.
 const TRANSIENT_CODES: [Code; 3] = [Code::Unavailable, Code::DeadlineExceeded, Code::Cancelled];
@@ -204,16 +203,17 @@ fn is_served(response: &Response<Body>) -> bool {
     response.extensions().get::<Status>().is_none_or(|status| status.code() == Code::Ok)
 }
 
-/// The audit record of a call without a log entry: every denial, and every success of a method that
-/// is not quiet. Transient failures are recorded only for changes, which may have been made.
+/// The audit record of a call without a log entry: every denial, and every success that the
+/// policy requires. Transient failures are recorded only for changes, which may have been made.
 fn needed_record(
+    policy: AuditPolicy,
     origin: &CallOrigin,
     token: Option<&HeaderValue>,
     response: &Response<Body>,
 ) -> Option<ServedCall> {
     let status = response.extensions().get::<Status>();
     let (refusal, resource) = match status.map(Status::code) {
-        None | Some(Code::Ok) if rejections_only::records_rejections_only(origin.rpc()) => {
+        None | Some(Code::Ok) if policy == AuditPolicy::Denials || origin.is_plain_read() => {
             return None;
         }
         None | Some(Code::Ok) => (String::new(), String::new()),
@@ -293,7 +293,7 @@ mod tests {
             Some(status) => status.into_http(),
             None => Response::new(Body::empty()),
         };
-        needed_record(&origin, None, &response)
+        needed_record(rpcs::find(path).unwrap().audit, &origin, None, &response)
     }
 
     #[test]
@@ -324,7 +324,8 @@ mod tests {
     #[test]
     fn changes_are_recorded_with_their_resource_and_result() {
         let origin = CallOrigin::new(Context { rpc: "/x".to_owned(), ..Context::default() });
-        let about = |status: Status| needed_record(&origin, None, &status.into_http());
+        let about =
+            |status: Status| needed_record(AuditPolicy::Always, &origin, None, &status.into_http());
         assert_eq!(about(Status::deadline_exceeded("")), None);
         origin.set_action("replica a".to_owned());
         for (status, refusal) in [
@@ -335,7 +336,8 @@ mod tests {
             let call = about(status).unwrap();
             assert_eq!((call.refusal.as_str(), call.resource.as_str()), (refusal, "replica a"));
         }
-        let done = needed_record(&origin, None, &Response::new(Body::empty())).unwrap();
+        let done = needed_record(AuditPolicy::Always, &origin, None, &Response::new(Body::empty()))
+            .unwrap();
         assert_eq!((done.refusal.as_str(), done.resource.as_str()), ("", "replica a"));
     }
 
@@ -343,10 +345,13 @@ mod tests {
     fn reads_of_secrets_are_recorded_with_their_resource() {
         let origin = CallOrigin::new(Context { rpc: "/x".to_owned(), ..Context::default() });
         origin.set_secret_read("client:a");
-        let about = |status: Status| needed_record(&origin, None, &status.into_http());
+        let about =
+            |status: Status| needed_record(AuditPolicy::Always, &origin, None, &status.into_http());
         assert_eq!(about(Status::unavailable("")), None);
         assert_eq!(about(Status::permission_denied("")).unwrap().resource, "client:a");
-        let given = needed_record(&origin, None, &Response::new(Body::empty())).unwrap();
+        let given =
+            needed_record(AuditPolicy::Always, &origin, None, &Response::new(Body::empty()))
+                .unwrap();
         assert_eq!((given.refusal.as_str(), given.resource.as_str()), ("", "client:a"));
     }
 }

@@ -1,6 +1,6 @@
 //! Middleware that buffers each request body before its message is decoded. It enforces the request
-//! timeout, the size limit of the caller (see `size`), also after decompression, and a memory limit
-//! for all bodies together.
+//! timeout, the size limit of the caller (see `size`), also after decompression, the limits of the
+//! message's fields (see `field_limits`), and a memory limit for all bodies together.
 
 use std::io::{self, Read as _};
 use std::pin::Pin;
@@ -15,18 +15,19 @@ use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use tonic::Status;
 use tonic::body::Body;
-use tonic::codegen::http::{Request, Uri};
+use tonic::codegen::http::Request;
 use tower::{Layer, Service};
 
 use super::audit_layer;
-use super::size::{RequestTokens, SMALL_BYTES_MAX, SizeLimits, check_fields, too_large};
+use super::field_limits::FieldLimits;
+use super::size::{RequestTokens, SizeLimits, too_large};
 use crate::actors::CallOrigin;
 use crate::rate_limits::retry;
+use crate::state::limits::REQUEST_BYTES_MAX;
+use crate::state::rpcs::Rpc;
 
-/// Memory for all bodies that are being received, without the first [`SMALL_BYTES_MAX`] of each.
+/// Memory for all bodies that are being received, without the first [`REQUEST_BYTES_MAX`] of each.
 const BODIES_BYTES_MAX: usize = 512 << 20;
-/// Path prefix of the only methods with client streaming, which are not buffered.
-const REFLECTION_PREFIX: &str = "/grpc.reflection.";
 /// The gRPC message header: a compression flag and the length.
 const MESSAGE_HEADER_BYTES: usize = 5;
 
@@ -68,13 +69,15 @@ impl<S: Service<Request<Body>>> Service<Request<Body>> for BodyService<S> {
     }
 
     fn call(&mut self, request: Request<Body>) -> S::Future {
-        if request.uri().path().starts_with(REFLECTION_PREFIX) {
+        // Set by `audit_layer`, except for methods that do not exist, whose bodies are not read,
+        // and for reflection, whose requests are streams.
+        let Some(&rpc) = request.extensions().get::<&'static Rpc>() else {
             return self.inner.call(request);
-        }
+        };
         let (parts, body) = request.into_parts();
         let encoding = parts.headers.get("grpc-encoding");
         let sender = RequestInfo {
-            path: parts.uri.clone(),
+            rpc,
             tokens: RequestTokens::of(&parts.headers),
             is_gzip: encoding.is_some_and(|encoding| encoding == "gzip"),
             sizes: Arc::clone(&self.layer.sizes),
@@ -95,7 +98,7 @@ impl<S: Service<Request<Body>>> Service<Request<Body>> for BodyService<S> {
 
 /// What decides how a body is received.
 struct RequestInfo {
-    path: Uri,
+    rpc: &'static Rpc,
     tokens: RequestTokens,
     is_gzip: bool,
     sizes: Arc<SizeLimits>,
@@ -103,18 +106,23 @@ struct RequestInfo {
 }
 
 impl RequestInfo {
-    /// The size limit of a request with more than [`SMALL_BYTES_MAX`].
+    /// The size limit of a request with more than [`REQUEST_BYTES_MAX`].
     async fn size_limit(&self) -> Result<usize, Status> {
-        let large = self.sizes.limit_for_caller(self.path.path(), &self.tokens).await;
+        let large = self.sizes.limit_for_caller(self.rpc, &self.tokens).await;
         if let Some(rejection) = large.as_ref().err().and_then(audit_layer::rejection) {
             self.origin.set_rejection(rejection.clone());
         }
         large
     }
+
+    /// Checks the fields of a complete, uncompressed body.
+    fn check_fields(&self, body: &[u8]) -> Result<(), Status> {
+        let message = body.get(MESSAGE_HEADER_BYTES..).unwrap_or_default();
+        FieldLimits::of_api().check(self.rpc.path, message)
+    }
 }
 
-/// A body that returns its content content as one frame.
-#[expect(clippy::large_enum_variant, reason = "the body is boxed already")]
+/// A body that returns its content as one frame.
 enum BufferedBody {
     /// Not polled yet. `None` only during the transition to the next state.
     Unread(Option<UnreadBody>),
@@ -131,7 +139,7 @@ struct UnreadBody {
 }
 
 impl UnreadBody {
-    /// The content body; `first` is the part that was already read.
+    /// The whole body; `first` is the part that was already read.
     async fn read(self, first: Option<Bytes>) -> Result<Bytes, Status> {
         let UnreadBody { body, sender, memory: held, timeout } = self;
         tokio::time::timeout(timeout, receive(first, body, sender, held)).await.unwrap_or_else(
@@ -154,7 +162,7 @@ async fn receive(
     let mut content = BytesMut::from(first.unwrap_or_default());
     loop {
         held.reserve(content.len())?;
-        if content.len() > SMALL_BYTES_MAX + MESSAGE_HEADER_BYTES {
+        if content.len() > REQUEST_BYTES_MAX + MESSAGE_HEADER_BYTES {
             let limit = match limit {
                 Some(limit) => limit,
                 None => *limit.insert(sender.size_limit().await?),
@@ -180,9 +188,7 @@ async fn receive(
             return Err(Status::invalid_argument("the request has more than one message"));
         }
     };
-    if content.len() > SMALL_BYTES_MAX + MESSAGE_HEADER_BYTES {
-        check_fields(content.get(MESSAGE_HEADER_BYTES..).unwrap_or_default())?;
-    }
+    sender.check_fields(&content)?;
     Ok(content)
 }
 
@@ -215,7 +221,7 @@ async fn decompress(
     sender: &RequestInfo,
     limit: Option<usize>,
 ) -> Result<Bytes, Status> {
-    if let Some(plain) = decompress_within(compressed, limit.unwrap_or(SMALL_BYTES_MAX))? {
+    if let Some(plain) = decompress_within(compressed, limit.unwrap_or(REQUEST_BYTES_MAX))? {
         return Ok(plain);
     }
     let limit = match limit {
@@ -250,7 +256,7 @@ struct BodyMemory {
 impl BodyMemory {
     /// Reserves memory for a body that has grown to `length` bytes.
     fn reserve(&mut self, length: usize) -> Result<(), Status> {
-        let more = length.saturating_sub(SMALL_BYTES_MAX).saturating_sub(self.bytes);
+        let more = length.saturating_sub(REQUEST_BYTES_MAX).saturating_sub(self.bytes);
         if more == 0 {
             return Ok(());
         }
@@ -286,13 +292,14 @@ impl http_body::Body for BufferedBody {
                 Poll::Ready(Some(Ok(frame))) => {
                     let data = frame.into_data().unwrap_or_default();
                     // The common case: one small message that is already complete.
-                    let is_small = data.len() <= SMALL_BYTES_MAX + MESSAGE_HEADER_BYTES;
+                    let is_small = data.len() <= REQUEST_BYTES_MAX + MESSAGE_HEADER_BYTES;
                     if is_small
                         && expected.body.is_end_stream()
                         && matches!(body_content(&data), BodyContent::Plain)
                     {
                         *self = BufferedBody::Finished;
-                        return Poll::Ready(Some(Ok(Frame::data(data))));
+                        let checked = expected.sender.check_fields(&data);
+                        return Poll::Ready(Some(checked.map(|()| Frame::data(data))));
                     }
                     Some(data)
                 }
@@ -353,13 +360,13 @@ mod tests {
         let all = Arc::<AtomicUsize>::default();
         let held = || BodyMemory { bytes: 0, total: Arc::clone(&all) };
         let (mut small, mut large, mut late) = (held(), held(), held());
-        small.reserve(SMALL_BYTES_MAX).unwrap();
+        small.reserve(REQUEST_BYTES_MAX).unwrap();
         assert_eq!(all.load(Ordering::Relaxed), 0);
-        large.reserve(SMALL_BYTES_MAX + 3).unwrap();
-        large.reserve(SMALL_BYTES_MAX + 7).unwrap();
+        large.reserve(REQUEST_BYTES_MAX + 3).unwrap();
+        large.reserve(REQUEST_BYTES_MAX + 7).unwrap();
         assert_eq!(all.load(Ordering::Relaxed), 7);
         all.fetch_add(BODIES_BYTES_MAX - 7, Ordering::Relaxed);
-        let refused = late.reserve(SMALL_BYTES_MAX + 1).unwrap_err();
+        let refused = late.reserve(REQUEST_BYTES_MAX + 1).unwrap_err();
         assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
         drop((large, late));
         assert_eq!(all.load(Ordering::Relaxed), BODIES_BYTES_MAX - 7);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
+use super::search::Searches;
 use crate::rate_limits::retry;
 
 /// The concurrency limits of one server. Cheap to clone.
@@ -19,8 +20,10 @@ pub struct ConcurrencyLimits {
     pub(super) requests: ConcurrencyLimit,
     /// For operator requests, which must work when the other limits are reached.
     pub(super) operators: ConcurrencyLimit,
-    /// For `Watch` and `Events` of the fleet, which stay open.
+    /// For streams of clusters, events and audit records, which may stay open.
     pub(super) watchers: ConcurrencyLimit,
+    /// Limits `watchers` per principal, so that one cannot keep out all others.
+    pub(super) principal_watchers: CallerLimits<String>,
     /// For starting logins: each may wait for the identity provider.
     pub(super) login_starts: ConcurrencyLimit,
     /// For `Authenticate`, which waits for minutes until the user has finished the login.
@@ -33,6 +36,7 @@ pub struct ConcurrencyLimits {
 pub(super) struct ConcurrencyLimit {
     name: &'static str,
     permits: Arc<Semaphore>,
+    pub(super) searches: Searches,
 }
 
 /// Held while a request is in progress.
@@ -48,6 +52,7 @@ impl Default for ConcurrencyLimits {
             requests: ConcurrencyLimit::new("requests", 2048),
             operators: ConcurrencyLimit::new("operators", 64),
             watchers: ConcurrencyLimit::new("watchers", 256),
+            principal_watchers: CallerLimits::new("watchers-principal", 128),
             login_starts: ConcurrencyLimit::new("login-starts", 512),
             logins: ConcurrencyLimit::new("logins", 16_384),
             login_address_limits: AddressLimits::new("logins-address", 128),
@@ -57,7 +62,8 @@ impl Default for ConcurrencyLimits {
 
 impl ConcurrencyLimit {
     fn new(name: &'static str, room: usize) -> ConcurrencyLimit {
-        ConcurrencyLimit { name, permits: Arc::new(Semaphore::new(room)) }
+        let permits = Arc::new(Semaphore::new(room));
+        ConcurrencyLimit { name, permits, searches: Searches::default() }
     }
 
     /// Acquires a permit without waiting.
@@ -74,57 +80,59 @@ impl ConcurrencyLimit {
 
 fn limit_reached(limit: &'static str) -> Status {
     metrics::counter!("muster_rate_limited_total", "lane" => limit).increment(1);
-    let text = "too many requests are in progress: retry later";
-    retry::resource_exhausted(text, Duration::from_secs(1))
+    let text = format!("too many requests are in progress (limit {limit}): retry later");
+    retry::resource_exhausted(&text, Duration::from_secs(1))
 }
 
-/// The same concurrency limit for each client address.
+/// The same concurrency limit for each caller.
 #[derive(Clone, Debug)]
-pub(super) struct AddressLimits {
+pub(super) struct CallerLimits<K> {
     name: &'static str,
-    max_per_address: u32,
-    /// Permits in use by address, without zeros.
-    in_use: Arc<Mutex<BTreeMap<u128, u32>>>,
+    max_per_caller: u32,
+    /// Permits in use by caller, without zeros.
+    in_use: Arc<Mutex<BTreeMap<K, u32>>>,
 }
 
-/// Held while a request from that address is in progress.
+pub(super) type AddressLimits = CallerLimits<u128>;
+
+/// Held while a request of that caller is in progress.
 #[derive(Debug)]
-pub(super) struct AddressPermit {
-    limits: AddressLimits,
-    address: u128,
+pub(super) struct CallerPermit<K: Clone + Ord> {
+    limits: CallerLimits<K>,
+    caller: K,
 }
 
-impl AddressLimits {
-    fn new(name: &'static str, max_per_address: u32) -> AddressLimits {
-        AddressLimits { name, max_per_address, in_use: Arc::default() }
+impl<K: Clone + Ord> CallerLimits<K> {
+    fn new(name: &'static str, max_per_caller: u32) -> CallerLimits<K> {
+        CallerLimits { name, max_per_caller, in_use: Arc::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u128, u32>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<K, u32>> {
         self.in_use.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Acquires a permit for an address without waiting.
+    /// Acquires a permit for a caller without waiting.
     ///
     /// # Errors
-    /// `RESOURCE_EXHAUSTED` if the address has reached its limit: nothing was done.
-    pub(super) fn acquire(&self, site: u128) -> Result<AddressPermit, Status> {
+    /// `RESOURCE_EXHAUSTED` if the caller has reached its limit: nothing was done.
+    pub(super) fn acquire(&self, caller: K) -> Result<CallerPermit<K>, Status> {
         let mut taken = self.lock();
-        let held = taken.entry(site).or_default();
-        if *held >= self.max_per_address {
+        let held = taken.entry(caller.clone()).or_default();
+        if *held >= self.max_per_caller {
             return Err(limit_reached(self.name));
         }
         *held += 1;
-        Ok(AddressPermit { limits: self.clone(), address: site })
+        Ok(CallerPermit { limits: self.clone(), caller })
     }
 }
 
-impl Drop for AddressPermit {
+impl<K: Clone + Ord> Drop for CallerPermit<K> {
     fn drop(&mut self) {
         let mut taken = self.limits.lock();
-        if let Some(held) = taken.get_mut(&self.address) {
+        if let Some(held) = taken.get_mut(&self.caller) {
             *held -= 1;
             if *held == 0 {
-                taken.remove(&self.address);
+                taken.remove(&self.caller);
             }
         }
     }

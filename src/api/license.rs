@@ -130,8 +130,11 @@ impl Api for LicenseService {
     ) -> Result<Response<ListClustersResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state: view, age } = self.admission.requested_state(&call).await?;
-        let clusters =
-            fit_into_message(view.fleet().iter().map(|(id, cluster)| cluster_status(id, cluster)))?;
+        let clusters = self.admission.search(&call, move |search| {
+            let clusters = search.scan(view.fleet().iter());
+            fit_into_message(clusters.map(|(id, cluster)| cluster_status(id, cluster)))
+        });
+        let clusters = clusters.await??;
         Ok(response_with_age(ListClustersResponse { clusters }, age))
     }
 
@@ -201,18 +204,11 @@ impl Api for LicenseService {
     ) -> Result<Response<ListUserClustersResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state: view, age } = self.admission.requested_state(&call).await?;
-        let clusters = view.fleet().iter().filter(|(_, cluster)| !cluster.enterprise_server);
-        let clusters = fit_into_message(clusters.map(|(id, cluster)| UserClusterInfo {
-            id: id.to_owned(),
-            cluster_deployment_id: cluster.deployment_id.to_string(),
-            // pachctl overwrites the address of an existing context with this one.
-            address: if cluster.user_address.is_empty() {
-                cluster.address.to_string()
-            } else {
-                cluster.user_address.to_string()
-            },
-            enterprise_server: cluster.enterprise_server,
-        }))?;
+        let clusters = self.admission.search(&call, move |search| {
+            let members = search.scan(view.fleet().iter()).filter(|(_, it)| !it.enterprise_server);
+            fit_into_message(members.map(|(id, cluster)| user_cluster(id, cluster)))
+        });
+        let clusters = clusters.await??;
         Ok(response_with_age(ListUserClustersResponse { clusters }, age))
     }
 }
@@ -246,11 +242,31 @@ fn cluster_status(id: &str, cluster: &Cluster) -> ClusterStatus {
     }
 }
 
-/// The outcome of a heartbeat for the rate limit on wrong secrets.
+fn user_cluster(id: &str, cluster: &Cluster) -> UserClusterInfo {
+    UserClusterInfo {
+        id: id.to_owned(),
+        cluster_deployment_id: cluster.deployment_id.to_string(),
+        // pachctl overwrites the address of an existing context with this one.
+        address: if cluster.user_address.is_empty() {
+            cluster.address.to_string()
+        } else {
+            cluster.user_address.to_string()
+        },
+        enterprise_server: cluster.enterprise_server,
+    }
+}
+
+/// The outcome of a heartbeat for the rate limit on wrong secrets. During a quarantine, a wrong
+/// secret gets another error, but it was checked all the same.
 fn attempt_outcome(error: Option<&CallError>) -> AttemptOutcome {
     match error {
         None => AttemptOutcome::Accepted,
-        Some(CallError::Rejected(no)) if no.kind() == RejectionKind::IdOrSecretInvalid => {
+        Some(CallError::Rejected(no))
+            if matches!(
+                no.kind(),
+                RejectionKind::IdOrSecretInvalid | RejectionKind::Quarantined
+            ) =>
+        {
             AttemptOutcome::Failed
         }
         Some(_) => AttemptOutcome::NotChecked,

@@ -4,21 +4,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_cluster::group::{MembershipError, ProposeError};
-use muster_cluster::members::{
-    JoinDigest, LeaderPreference, MembershipCommand, MembershipRejection, Timeouts,
-};
+use muster_cluster::members::{JoinDigest, MembershipCommand, MembershipRejection};
 use muster_cluster::types::ReplicaId;
 use muster_proto::muster::log::v1::ServedCall;
 use muster_proto::muster::v1::membership_server;
 use muster_proto::muster::v1::{
-    AbandonRequest, ConfigureMembershipRequest, JoinRequest, JoinResponse, MembershipResponse,
-    MintJoinTokenRequest, MintJoinTokenResponse, PromoteRequest, RemoveRequest, ReplaceRequest,
+    AbandonRequest, AcceptClockRequest, ConfigureMembershipRequest, JoinRequest, JoinResponse,
+    MembershipResponse, MintJoinTokenRequest, MintJoinTokenResponse, PromoteRequest,
+    ReencryptSecretsRequest, ReencryptedSecrets, RemoveRequest, ReplaceRequest,
+    SetLeaderPreferenceRequest, SetTimeoutsRequest,
 };
 use tonic::{Code, Request, Response, Status};
 
 use super::admission::RequestAdmission;
 use super::auto_join::{self, AutoJoinKey};
+use super::group_settings::{self, GroupChange};
 use super::replica::{ReplicaService, display_name, parse_id};
+use super::status::required;
 use crate::actors::{Auditor, Call, Replica};
 use crate::clock;
 use crate::entropy::{self, Entropy};
@@ -50,6 +52,22 @@ impl MembershipService {
         format!("replica {}{}", named.join(", "), if force { ", forced" } else { "" })
     }
 
+    /// Applies one change. The error is the request and its field that is missing.
+    async fn change(
+        &self,
+        call: &Call,
+        change: Result<GroupChange, (&str, &str)>,
+    ) -> Result<Response<MembershipResponse>, Status> {
+        match change {
+            Ok(change) => group_settings::apply(&self.replicas, call, &[change]).await?,
+            Err((request, field)) => {
+                self.admission.current_state(call).await?;
+                return Err(required(request, field));
+            }
+        };
+        Ok(Response::new(MembershipResponse::default()))
+    }
+
     /// Records the removal of this replica before it starts, because the replica may stop before it
     /// can record the result.
     async fn record_own_removal(&self, leaving: &[String], call: &Call) {
@@ -64,24 +82,6 @@ impl MembershipService {
         };
         self.auditor.record(begun).await;
     }
-}
-
-/// The resource of an audit record about changed settings.
-fn changed_settings(request: &ConfigureMembershipRequest) -> String {
-    let voters = request.voters.map(|voters| format!("target voters {voters}"));
-    let dead = request.dead_after_seconds.map(|seconds| format!("dead after {seconds} s"));
-    let clock = request.accept_clock.map(|until| format!("clocks accepted up to {until}"));
-    let secrets = request.reencrypt_secrets.then(|| "stored secrets re-encrypted".to_owned());
-    let preference = request.leader_preference.as_ref().map(|it| {
-        let regions: Vec<_> = it.regions.iter().take(REPLICA_NAMES_MAX).cloned().collect();
-        format!("preferred regions [{}] every {} s", regions.join(" "), it.interval_seconds)
-    });
-    let timeouts = request.timeouts.map(|it| {
-        format!("election timeout {} ms, heartbeat interval {} ms", it.election_ms, it.heartbeat_ms)
-    });
-    let changed = [voters, dead, clock, secrets, preference, timeouts];
-    let changed: Vec<String> = changed.into_iter().flatten().collect();
-    format!("group: {}", changed.join(", "))
 }
 
 #[tonic::async_trait]
@@ -199,46 +199,60 @@ impl membership_server::Membership for MembershipService {
         request: Request<ConfigureMembershipRequest>,
     ) -> Result<Response<MembershipResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        let request = request.into_inner();
-        call.origin.set_action(changed_settings(&request));
-        self.admission.current_state(&call).await?;
-        let group = self.replica.group();
-        // First, so that invalid timeouts change nothing else.
-        if let Some(timeouts) = request.timeouts {
-            let timeouts = Timeouts {
-                election_us: timeouts.election_ms.saturating_mul(1000),
-                heartbeat_us: timeouts.heartbeat_ms.saturating_mul(1000),
-            };
-            let fixed = Some(timeouts).filter(|it| *it != Timeouts::default());
-            group.set_timeouts(fixed, call.deadline).await.map_err(membership_error)?;
-        }
-        if let Some(preference) = request.leader_preference {
-            let interval_us = preference.interval_seconds.saturating_mul(1_000_000);
-            let preference = LeaderPreference { regions: preference.regions, interval_us };
-            let changed = group.set_leader_preference(preference, call.deadline).await;
-            changed.map_err(membership_error)?;
-        }
-        if let Some(voters) = request.voters {
-            let changed = group.set_target_voters(voters, call.deadline).await;
-            changed.map_err(membership_error)?;
-        }
-        if let Some(seconds) = request.dead_after_seconds {
-            let silence = Some(Duration::from_secs(seconds)).filter(|it| !it.is_zero());
-            let changed = group.set_dead_cleanup(silence, call.deadline).await;
-            changed.map_err(membership_error)?;
-        }
-        if let Some(until) = request.accept_clock {
-            let until = clock::from_message(&until).ok_or_else(|| {
-                Status::invalid_argument("accept_clock must be a time after 1970")
-            })?;
-            group.accept_clock(until, call.deadline).await.map_err(membership_error)?;
-        }
-        let secrets = if request.reencrypt_secrets {
-            Some(self.replicas.reencrypt(&call).await?)
-        } else {
-            None
-        };
+        let changes = GroupChange::all_of(request.into_inner());
+        let secrets = group_settings::apply(&self.replicas, &call, &changes).await?;
         Ok(Response::new(MembershipResponse { secrets }))
+    }
+
+    async fn reencrypt_secrets(
+        &self,
+        request: Request<ReencryptSecretsRequest>,
+    ) -> Result<Response<ReencryptedSecrets>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let changes = [GroupChange::ReencryptSecrets];
+        let secrets = group_settings::apply(&self.replicas, &call, &changes).await?;
+        Ok(Response::new(secrets.unwrap_or_default()))
+    }
+
+    async fn accept_clock(
+        &self,
+        request: Request<AcceptClockRequest>,
+    ) -> Result<Response<MembershipResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let until = request.into_inner().until;
+        self.change(
+            &call,
+            until.map(GroupChange::AcceptClock).ok_or(("AcceptClockRequest", "until")),
+        )
+        .await
+    }
+
+    async fn set_leader_preference(
+        &self,
+        request: Request<SetLeaderPreferenceRequest>,
+    ) -> Result<Response<MembershipResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let preference = request.into_inner().preference;
+        self.change(
+            &call,
+            preference
+                .map(GroupChange::LeaderPreference)
+                .ok_or(("SetLeaderPreferenceRequest", "preference")),
+        )
+        .await
+    }
+
+    async fn set_timeouts(
+        &self,
+        request: Request<SetTimeoutsRequest>,
+    ) -> Result<Response<MembershipResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let timeouts = request.into_inner().timeouts;
+        self.change(
+            &call,
+            timeouts.map(GroupChange::Timeouts).ok_or(("SetTimeoutsRequest", "timeouts")),
+        )
+        .await
     }
 }
 
@@ -248,7 +262,7 @@ fn parse_ids(ids: &[String]) -> Result<Vec<ReplicaId>, Status> {
 
 /// The status of a membership change that failed.
 #[expect(clippy::needless_pass_by_value, reason = "used with map_err")]
-fn membership_error(error: MembershipError) -> Status {
+pub(super) fn membership_error(error: MembershipError) -> Status {
     let code = match &error {
         MembershipError::Rejected(rejection) => rejection_code(rejection),
         MembershipError::Propose(ProposeError::NotDone(_)) => Code::Unavailable,

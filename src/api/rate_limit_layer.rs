@@ -15,14 +15,9 @@ use crate::actors::Reader;
 use crate::api::caller;
 use crate::rate_limits::{Limit, RateLimits, display_network};
 use crate::state::State;
-use crate::state::access::{self, AccessRule};
+use crate::state::access::AccessRule;
+use crate::state::rpcs::{RateClass, Rpc};
 use crate::state::secret::{self, Digest};
-
-const HEARTBEAT: &str = "/license_v2.API/Heartbeat";
-/// Path prefix of the health service.
-const HEALTH: &str = "/grpc.health.";
-const AUTHENTICATE: &str = "/auth_v2.API/Authenticate";
-const START_LOGIN: &str = "/auth_v2.API/GetOIDCLogin";
 
 /// The client address, as a request extension. `None` if the request did not come over a network.
 #[derive(Clone, Copy, Debug)]
@@ -75,12 +70,14 @@ impl RateLimitLayer {
         let LayerState { limits, reader } = &*self.0;
         let Some(site) = limits.address_key(from) else { return Ok(None) };
         let address = limits.key(site);
-        let path = request.uri().path();
-        let signs_in = path == AUTHENTICATE;
+        // Set by `audit_layer`, except for reflection and for methods that do not exist.
+        let rpc = request.extensions().get::<&Rpc>();
+        let class = rpc.map_or(RateClass::General, |rpc| rpc.rate);
+        let signs_in = class == RateClass::LoginFinish;
         if signs_in {
             limits.check(Limit::FailedLogin, address)?;
         }
-        if path == START_LOGIN {
+        if class == RateClass::LoginStart {
             limits.take(Limit::LoginStart, address)?;
             let network = display_network(from);
             let unfinished = reader.with_local(|view| view.auth().logins().unfinished(&network));
@@ -88,14 +85,14 @@ impl RateLimitLayer {
         }
         // Open methods do not check tokens: an expired token is harmless there, and a valid one
         // must not make the caller trusted.
-        let is_checked =
-            rejects_invalid_tokens(path) && reader.with_local(|view| view.auth().is_on());
+        let is_checked = rpc.is_some_and(|rpc| rpc.access != AccessRule::Open)
+            && reader.with_local(|view| view.auth().is_on());
         let token =
             caller::token(request.headers()).filter(|token| is_checked && !token.is_empty());
         let Some(token) = token else {
-            if path.starts_with(HEALTH) {
+            if class == RateClass::Health {
                 limits.take(Limit::Health, address)?;
-            } else if path != HEARTBEAT {
+            } else if class != RateClass::Heartbeat {
                 limits.take(Limit::Open, address)?;
             }
             return Ok(signs_in.then_some(PendingCharge {
@@ -141,11 +138,6 @@ impl RateLimitLayer {
             limits.charge(Limit::FailedLogin, pending.address);
         }
     }
-}
-
-/// Whether the method rejects invalid tokens.
-fn rejects_invalid_tokens(path: &str) -> bool {
-    !(path.starts_with("/grpc.") || access::rpc_rule(path) == Some(AccessRule::Open))
 }
 
 /// Whether a login was checked and rejected. A failed call has its code in the headers.
@@ -206,24 +198,5 @@ where
             response
         }
         .boxed()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_methods_that_reject_invalid_tokens_count_them() {
-        for path in ["/auth_v2.API/WhoAmI", "/license_v2.API/ListClusters", "/muster.v1.Fleet/List"]
-        {
-            assert!(rejects_invalid_tokens(path), "{path}");
-        }
-        for path in [HEARTBEAT, AUTHENTICATE, START_LOGIN, "/versionpb_v2.API/GetVersion"] {
-            assert!(!rejects_invalid_tokens(path), "{path}");
-        }
-        assert!(!rejects_invalid_tokens(
-            "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo"
-        ));
     }
 }

@@ -18,21 +18,17 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::fs::File;
 use tokio::io::AsyncReadExt as _;
-use tokio::sync::mpsc;
 use tokio::time::Instant;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::admission::RequestAdmission;
-use crate::actors::{self, Call, DiskHealth, Replica, ReplicaInfo};
+use super::stream::{ResponseStream, StreamAdmission, StreamSender};
+use crate::actors::{self, Call, CallOrigin, DiskHealth, Replica, ReplicaInfo};
 use crate::reencryption::Reencryption;
 use crate::state::LogTime;
 
 /// Size of a snapshot chunk.
 const CHUNK_BYTES: u32 = 256 * 1024;
-
-/// Chunks that are buffered for a slow client.
-const CHUNKS_BUFFERED: usize = 4;
 
 /// Maximum size of a report to a peer: a frame of an unauthenticated connection holds 16 KiB.
 const REPORT_BYTES_MAX: usize = 12 * 1024;
@@ -48,6 +44,7 @@ pub(super) struct ReplicaService {
     pub(super) diagnostics: DiagnosticsSource,
     pub(super) replica: Replica,
     pub(super) admission: RequestAdmission,
+    pub(super) snapshots: StreamAdmission,
     pub(super) reencryption: Reencryption,
 }
 
@@ -68,7 +65,6 @@ impl ReplicaService {
         }
         let done = self.reencryption.run(call.deadline).await?;
         let names: Vec<String> = done.reencrypted.into_iter().collect();
-        call.origin.set_action(format!("stored secrets ({}): {}", names.len(), names.join(", ")));
         let left = done.remaining.into_iter().map(|(secret, reason)| SecretLeft { secret, reason });
         Ok(ReencryptedSecrets { reencrypted: names, left: left.collect() })
     }
@@ -282,11 +278,14 @@ impl replica_server::Replica for ReplicaService {
         request: Request<DiagnosticsRequest>,
     ) -> Result<Response<DiagnosticsResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        call.origin.set_action(format!("diagnostics of {}", self.replica.info().name));
+        if request.get_ref().only_metrics {
+            call.origin.set_plain_read();
+        } else {
+            call.origin.set_action(format!("diagnostics of {}", self.replica.info().name));
+        }
         self.authorize_read(&call)?;
         let (collect, request) = (Arc::clone(&self.diagnostics), request.into_inner());
-        let collected = tokio::task::spawn_blocking(move || collect(request)).await;
-        collected.map(Response::new).map_err(|_| Status::internal("cannot collect the diagnostics"))
+        self.admission.search(&call, move |_| collect(request)).await.map(Response::new)
     }
 
     async fn transfer_leader(
@@ -306,23 +305,19 @@ impl replica_server::Replica for ReplicaService {
         Ok(Response::new(TransferLeaderResponse { leader }))
     }
 
-    type FetchSnapshotStream = ReceiverStream<Result<SnapshotChunk, Status>>;
+    type FetchSnapshotStream = ResponseStream<SnapshotChunk>;
 
     async fn fetch_snapshot(
         &self,
         request: Request<SaveSnapshotRequest>,
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
-        let (permit, call) = self.admission.admit(&request)?;
-        call.origin.set_action("snapshot".to_owned());
-        self.admission.current_state(&call).await?;
+        if let Some(origin) = request.extensions().get::<CallOrigin>() {
+            origin.set_action("snapshot".to_owned());
+        }
+        let (stream, _) = self.snapshots.admit(&request).await?;
         let (_, path) = self.save_snapshot_file().await?;
         let file = File::open(&path).await.map_err(|error| snapshot_read_error(&error))?;
-        let (chunks, stream) = mpsc::channel(CHUNKS_BUFFERED);
-        tokio::spawn(async move {
-            let _permit = permit;
-            send_file(file, chunks).await;
-        });
-        Ok(Response::new(ReceiverStream::new(stream)))
+        Ok(stream.respond(|sender| send_file(file, sender)))
     }
 
     async fn save_snapshot(
@@ -341,19 +336,14 @@ impl replica_server::Replica for ReplicaService {
 }
 
 /// Sends a file in chunks, with backpressure from the client.
-async fn send_file(mut file: File, chunks: mpsc::Sender<Result<SnapshotChunk, Status>>) {
+async fn send_file(mut file: File, sender: StreamSender<SnapshotChunk>) -> Result<(), Status> {
     loop {
         let mut content = Vec::new();
         let read = (&mut file).take(u64::from(CHUNK_BYTES)).read_to_end(&mut content).await;
-        let chunk = match read {
-            Ok(0) => return,
-            Ok(_) => Ok(SnapshotChunk { content }),
-            Err(error) => Err(snapshot_read_error(&error)),
-        };
-        let is_last = chunk.is_err();
-        if chunks.send(chunk).await.is_err() || is_last {
-            return;
+        if read.map_err(|error| snapshot_read_error(&error))? == 0 {
+            return Ok(());
         }
+        sender.send(SnapshotChunk { content }).await?;
     }
 }
 

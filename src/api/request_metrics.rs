@@ -1,7 +1,7 @@
 //! Middleware for all requests: records metrics, returns the log index of the response, converts
 //! panics to statuses, and names unknown methods in the response.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -106,10 +106,6 @@ impl MetricsLayer {
         }
         MetricsLayer { methods: Arc::new(Methods { known, other: Method::new("other", "other") }) }
     }
-
-    pub(super) fn paths(&self) -> BTreeSet<String> {
-        self.methods.known.keys().cloned().collect()
-    }
 }
 
 fn methods(descriptors: &[u8]) -> Vec<(String, Method)> {
@@ -197,16 +193,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_services_have_metrics() {
-        let known = &MetricsLayer::new().methods.known;
-        for path in [
-            "/license_v2.API/Heartbeat",
-            "/identity_v2.API/CreateIDPConnector",
-            "/muster.v1.Replica/Status",
-            "/grpc.health.v1.Health/Check",
-        ] {
-            assert!(known.contains_key(path), "{path}");
-        }
+    fn the_table_of_rpcs_has_exactly_the_methods_of_the_descriptors() {
+        let mut rows: Vec<&str> = crate::state::rpcs::RPCS.iter().map(|rpc| rpc.path).collect();
+        rows.sort_unstable();
+        assert_eq!(MetricsLayer::new().methods.known.keys().collect::<Vec<_>>(), rows);
     }
 
     #[test]

@@ -41,6 +41,7 @@ use super::replica::{DiagnosticsSource, ReplicaService};
 use super::request_metrics::MetricsLayer;
 use super::restore::RestoreService;
 use super::size::SizeLimits;
+use super::stream::StreamAdmission;
 use super::tls::ApiTls;
 use super::version::{CompatVersion, VersionService};
 use crate::actors::{
@@ -134,7 +135,6 @@ pub async fn serve(
     let receive = BodyLayer::new(options.request_timeout, sizes);
     let measure = MetricsLayer::new();
     let entrance = AuditLayer::new(AuditLayerOptions {
-        paths: measure.paths(),
         auditor: api.auditor,
         entropy: Arc::clone(&options.entropy),
         limits: options.limits.clone(),
@@ -163,6 +163,12 @@ fn routes(api: &ApiHandles, options: &ApiOptions) -> Routes {
     };
     let requests = admission(&options.concurrency.requests);
     let operators = admission(&options.concurrency.operators);
+    let streams = |admission: RequestAdmission| StreamAdmission {
+        admission,
+        principals: options.concurrency.principal_watchers.clone(),
+        replica: api.replica.clone(),
+    };
+    let watchers = streams(admission(&options.concurrency.watchers));
     let license = LicenseService {
         fleet: api.fleet.clone(),
         heartbeats: api.heartbeats.clone(),
@@ -203,6 +209,7 @@ fn routes(api: &ApiHandles, options: &ApiOptions) -> Routes {
         diagnostics: Arc::clone(&api.diagnostics),
         replica: api.replica.clone(),
         admission: operators.clone(),
+        snapshots: streams(operators.clone()),
         reencryption: reencryption(api, options),
     };
     let membership = MembershipService {
@@ -220,14 +227,9 @@ fn routes(api: &ApiHandles, options: &ApiOptions) -> Routes {
         identity: identity.clone(),
     };
     let version = VersionService(options.version.clone());
-    let audit = AuditService(operators.clone());
+    let audit = AuditService { admission: operators.clone(), watchers: watchers.clone() };
     let notification = notification_service(api, options, operators.clone());
-    let fleet = FleetService {
-        admission: operators,
-        watch_admission: admission(&options.concurrency.watchers),
-        proposer: api.proposer.clone(),
-        replica: api.replica.clone(),
-    };
+    let fleet = FleetService { admission: operators, watchers, proposer: api.proposer.clone() };
     /// Sets the message size limits and the compression of a service.
     macro_rules! tuned {
         ($service:expr) => {

@@ -41,6 +41,13 @@ const NOT_ENTERPRISE: &str = "cluster does not have enterprise features enabled"
 /// [M] A connector or a client with an existing ID.
 const IDENTITY_ID_TAKEN: &str = "ID already exists";
 
+/// The status of a request that failed after it had changed something. It is never `UNAVAILABLE`,
+/// which means that nothing was done.
+pub(super) fn partly_done(failure: &Status, text: String) -> Status {
+    let code = Some(failure.code()).filter(|code| *code != Code::Unavailable);
+    Status::new(code.unwrap_or(Code::DeadlineExceeded), text)
+}
+
 impl From<CallError> for Status {
     fn from(error: CallError) -> Status {
         match error {
@@ -343,7 +350,7 @@ fn state_name(state: LicenseState) -> &'static str {
 }
 
 /// An ID from a caller, unless it has spaces and could contain a text that clients match.
-fn id_without_spaces(id: &str) -> String {
+pub(super) fn id_without_spaces(id: &str) -> String {
     if id.is_empty() || id.contains(char::is_whitespace) {
         "this id".to_owned()
     } else {

@@ -1,9 +1,10 @@
 //! `muster data-key …`: the key that stored secrets are encrypted with.
 
 use clap::Subcommand;
-use muster_proto::muster::v1::{ConfigureMembershipRequest, ReencryptedSecrets};
+use muster_proto::muster::v1::ReencryptedSecrets;
 use serde_json::{Value, json};
 
+use super::group_settings;
 use super::output::{self, Failure};
 use super::pachctl::connect::Invocation;
 use super::remote::{Format, Remote, request_failure};
@@ -20,14 +21,10 @@ pub(super) enum DataKey {
 pub(super) async fn run(command: DataKey, invocation: &Invocation) -> Result<(), Failure> {
     let DataKey::Reencrypt(remote) = command;
     let server = remote.connect(invocation).await?;
-    let request = ConfigureMembershipRequest {
-        reencrypt_secrets: true,
-        ..ConfigureMembershipRequest::default()
-    };
-    let response = server.call(server.membership().configure(request)).await;
+    let response = group_settings::reencrypt_secrets(&server).await;
     let done = response
         .map_err(|status| request_failure(&server, "cannot re-encrypt the secrets of", &status))?;
-    let Some(done) = done.secrets else {
+    let Some(done) = done else {
         return Err(Failure::new(
             "the replica runs an older release that cannot re-encrypt: upgrade it",
         ));

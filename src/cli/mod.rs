@@ -14,6 +14,7 @@ mod demo;
 mod environment;
 mod fleet;
 mod go_format;
+mod group_settings;
 mod group_wait;
 mod health;
 mod idp;

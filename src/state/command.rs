@@ -8,6 +8,7 @@ use crate::state::State;
 use crate::state::access::AccessRule;
 use crate::state::audit::command_records::RecordPolicy;
 use crate::state::auth::principal::Principal;
+use crate::state::level::Feature;
 
 pub(super) const DONE: reply::Kind = reply::Kind::Done(Done {});
 
@@ -34,6 +35,12 @@ pub(super) trait ReplicatedCommand {
     /// before the execution.
     fn audited_resource(&self, state: &State) -> Option<String>;
 
+    /// What the command changes, if the resource alone does not say it; no secrets. `state` is the
+    /// state before the execution.
+    fn audited_change(&self, _state: &State) -> Option<String> {
+        None
+    }
+
     /// The user for whom the server sends the command; none for the caller.
     fn audited_user(&self, _state: &State) -> Option<String> {
         None
@@ -53,6 +60,13 @@ pub(super) trait ReplicatedCommand {
     }
 }
 
+/// For [`ReplicatedCommand::audited_change`]: the names of the fields that a command sets, without
+/// values, which may be secrets or contain passwords.
+pub(super) fn changed_fields(fields: &[(&str, bool)]) -> Option<String> {
+    let names: Vec<&str> = fields.iter().filter(|(_, is_set)| *is_set).map(|it| it.0).collect();
+    (!names.is_empty()).then(|| format!("sets {}", names.join(", ")))
+}
+
 pub(super) struct AuditedCommand {
     pub(super) name: &'static str,
     pub(super) resource: String,
@@ -68,7 +82,12 @@ fn audited<C: ReplicatedCommand>(
     if C::IS_PERIODIC && is_internal {
         return None;
     }
-    let resource = command.audited_resource(state)?;
+    let mut resource = command.audited_resource(state)?;
+    if state.has(Feature::AttributedAudit)
+        && let Some(change) = command.audited_change(state)
+    {
+        resource = format!("{resource}: {change}");
+    }
     Some(AuditedCommand { name, resource, user: command.audited_user(state) })
 }
 

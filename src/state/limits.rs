@@ -26,6 +26,9 @@ pub const ENCRYPTION_OVERHEAD_BYTES_MAX: usize = 64;
 /// Bytes of a claim of the activation code that is stored separately.
 pub const CLAIM_BYTES_MAX: usize = 4096;
 
+/// Bytes of a request from a caller that is not authenticated. Nearly all requests are smaller.
+pub const REQUEST_BYTES_MAX: usize = 64 << 10;
+
 /// Bytes of a request ID, the client's idempotency key.
 pub const REQUEST_ID_BYTES_MAX: usize = 128;
 
@@ -162,6 +165,10 @@ pub const AUDIT_RECORDS_MAX: u64 = 1_000_000;
 /// Default retention of audit records: about 20 MiB of memory and of each snapshot.
 pub const AUDIT_RECORDS_DEFAULT: u64 = 50_000;
 
+/// Records that are kept after those of other principals displaced them, or as many as the
+/// retention allows if that is less: about 20 MiB.
+pub const AUDIT_RESERVE_MAX: u64 = AUDIT_RECORDS_DEFAULT;
+
 /// Default retention time of audit records: 400 days, enough for a yearly review.
 pub const AUDIT_SECONDS_DEFAULT: u64 = 400 * 24 * 60 * 60;
 
@@ -184,7 +191,8 @@ pub const AUDIT_PRINCIPAL_KINDS_MAX: usize = 64;
 pub const AUDIT_AUTHENTICATED_KINDS_MAX: usize = 256;
 
 /// Records of one principal and method per window before further ones are aggregated, for commands
-/// that need no role: logging in and revoking own tokens.
+/// that need no role: logging in and revoking own tokens. The same for identical calls that are no
+/// commands, such as reads of one secret.
 pub const AUDIT_UNPRIVILEGED_MAX: usize = 8;
 
 /// Number of newest records that are searched for these.
@@ -204,6 +212,10 @@ pub const CLUSTERS_PER_COMMAND_MAX: usize = 1000;
 /// Labels of a cluster: they are part of each response with it.
 pub const LABELS_MAX: usize = 32;
 
+/// Bytes of the description of changed attributes: half of an audit record, which also names the
+/// clusters.
+pub const ATTRIBUTE_CHANGE_BYTES_MAX: usize = AUDIT_RESOURCE_BYTES_MAX / 2;
+
 /// Combinations of regions and tiers: each has its own metrics.
 pub const REGION_TIERS_MAX: usize = 500;
 
@@ -219,7 +231,7 @@ pub const AGENT_PROBLEM_BYTES_MAX: usize = 512;
 /// Bytes of a label selector.
 pub const SELECTOR_BYTES_MAX: usize = 2048;
 
-/// Maintenance windows: the evaluation of each cluster compares all of them.
+/// Maintenance windows: the index of their selectors has one bit for each.
 pub const MAINTENANCE_WINDOWS_MAX: usize = 100;
 
 pub const MAINTENANCE_NAME_BYTES_MAX: usize = 256;

@@ -24,6 +24,7 @@ pub mod notifications;
 pub mod quarantine;
 pub mod rejection;
 pub mod restore;
+pub mod rpcs;
 pub mod secret;
 pub mod server_info;
 pub mod snapshot;
@@ -191,7 +192,8 @@ impl State {
     }
 
     fn entry(&self) -> AppliedEntry {
-        AppliedEntry { index: self.index, time: self.time }
+        let has_reserve = self.has(Feature::AttributedAudit);
+        AppliedEntry { index: self.index, time: self.time, has_reserve }
     }
 
     pub fn index(&self) -> u64 {

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use muster::state::access::RPC_RULES;
+use muster::state::rpcs::RPCS;
 use muster_proto::auth_v2::{
     ExtractAuthTokensRequest, GetRobotTokenRequest, SetConfigurationRequest,
 };
@@ -231,7 +231,7 @@ async fn anonymous_rejections_are_aggregated_and_hide_no_other_records() {
     assert!(rejected.len() < 20, "{rejected:#?}");
     assert_eq!(list_records(&cli, &["--rpc", "GetRobotToken", "--outcome", "refused"]).len(), 1);
 
-    let paths = RPC_RULES.iter().map(|(path, _)| *path).filter(|path| path.contains("_v2.API/"));
+    let paths = RPCS.iter().map(|rpc| rpc.path).filter(|path| path.contains("_v2.API/"));
     for (n, path) in paths.enumerate() {
         let mut grpc = Grpc::new(client.channel.clone());
         grpc.ready().await.unwrap();

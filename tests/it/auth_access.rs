@@ -1,7 +1,8 @@
 //! Access of each kind of caller to each RPC, and rejected requests.
 
-use muster::state::access::{AccessRule, RPC_RULES};
+use muster::state::access::AccessRule;
 use muster::state::auth::roles::ROLES;
+use muster::state::rpcs::RPCS;
 use muster_proto::auth_v2::{
     AuthorizeRequest, ModifyRoleBindingRequest, Resource, RestoreAuthTokenRequest,
     RevokeAuthTokenRequest, TokenInfo, WhoAmIRequest,
@@ -35,7 +36,7 @@ pub(crate) const DESTRUCTIVE: [&str; 5] = [
 /// empty message first.
 fn rpcs() -> impl Iterator<Item = (&'static str, AccessRule)> {
     let is_included = |path: &str| path.contains("_v2.API/") && path != "/auth_v2.API/Authorize";
-    RPC_RULES.into_iter().filter(move |(path, _)| is_included(path))
+    RPCS.iter().map(|rpc| (rpc.path, rpc.access)).filter(move |(path, _)| is_included(path))
 }
 
 /// Sends an empty message, and waits for the first response of a stream.

@@ -27,11 +27,7 @@ async fn start_with_snapshot() -> (Replicas, String, String) {
     let replicas = Replicas::start(1);
     let client = replicas.client(0);
     // Raising the level appends an entry, which must not be between two equal snapshots.
-    wait::until_ok("the feature level of this release", || async {
-        let level = client.status().await.map_err(|error| error.to_string())?.feature_level;
-        if level == 2 { Ok(()) } else { Err(format!("level {level}")) }
-    })
-    .await;
+    client.wait_newest_level().await;
     client.activate(&code()).await.unwrap();
     let secret = client.add("kept", "grpc://member:1").await.unwrap();
     client.heartbeat("kept", &secret, "2.11.6").await.unwrap();
@@ -272,4 +268,25 @@ async fn surviving_replica_becomes_a_new_group() {
     .await;
     assert_eq!(client.clusters().await.unwrap().len(), 2);
     assert_eq!(client.cluster("kept").await.unwrap().unwrap().version, "2.11.7");
+}
+
+#[tokio::test]
+async fn wrong_secrets_are_rate_limited_during_the_quarantine() {
+    let (mut replicas, file, secret) = start_with_snapshot().await;
+    restore(&mut replicas, &Cli::new(), &file, &[]);
+    replicas.terminate(0);
+    let mut command = replicas.command(0);
+    command.args(["--limit-loopback", "--rate-limit=heartbeat-secret=3/10m"]);
+    replicas.launch_command(0, &mut command);
+    replicas.wait_replica_ready(0);
+    let client = replicas.client(0);
+    client.heartbeat("kept", &secret, "2.11.6").await.unwrap();
+    for id in ["kept", "unknown"] {
+        let mut codes = Vec::new();
+        for _ in 0..4 {
+            codes.push(client.heartbeat(id, "wrong", "2.11.6").await.unwrap_err().code());
+        }
+        let checked = Code::Unavailable;
+        assert_eq!(codes, [checked, checked, checked, Code::ResourceExhausted], "{id}");
+    }
 }

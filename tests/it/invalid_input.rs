@@ -188,7 +188,7 @@ async fn large_requests_are_authorized_before_they_are_decoded() {
     }
     let refused =
         send_with_token(&client, PATH, &empty_names(4 << 20), ROOT_TOKEN).await.unwrap_err();
-    assert_eq!(refused.message(), "a request may have at most 4096 items");
+    assert_eq!(refused.message(), "the maximum of 4096 members is reached");
     for open in ["/license_v2.API/Heartbeat", "/auth_v2.API/WhoAmI", "/muster.v1.Fleet/List"] {
         let refused = send_with_token(&client, open, &large, ROOT_TOKEN).await.unwrap_err();
         assert_eq!(refused.code(), Code::ResourceExhausted, "{open}: {refused:?}");

@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use http_body_util::StreamBody;
-use muster::state::access::{AccessRule, RPC_RULES, rpc_rule};
+use muster::state::access::AccessRule;
+use muster::state::rpcs::{RPCS, Rpc};
 use muster_proto::auth_v2::{
     AuthenticateRequest, GetOidcLoginRequest, OidcConfig, SetConfigurationRequest, WhoAmIRequest,
 };
@@ -414,11 +415,11 @@ async fn all_methods_are_limited_without_a_token() {
     let replicas = start_setup_with_auth(1, rate_limited(&flags)).await;
     let client = replicas.client(0);
     let mut paths = served_methods();
-    for (path, _) in RPC_RULES {
+    for &Rpc { path, .. } in RPCS {
         assert!(paths.contains(path), "{path} of the access rules is not served");
     }
     paths.insert("/no.such.Service/Method".to_owned());
-    let open = paths.iter().filter(|path| rpc_rule(path) == Some(AccessRule::Open)).count();
+    let open = RPCS.iter().filter(|rpc| rpc.access == AccessRule::Open).count();
     assert!(open > 5 && paths.len() > 70, "{open} of {}", paths.len());
     for (number, path) in paths.iter().enumerate() {
         // Each method has its own client address.

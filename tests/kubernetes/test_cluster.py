@@ -45,8 +45,8 @@ def upgrade_and_drain(node):
 
     if RELEASED:
         until(
-            "feature level 2",
-            lambda: {it["status"]["feature_level"] for it in release.wait_voters(3)["replicas"]} == {2},
+            "feature level 3",
+            lambda: {it["status"]["feature_level"] for it in release.wait_voters(3)["replicas"]} == {3},
         )
         release.refused_upgrade(image={"tag": "released"})
 

@@ -48,7 +48,7 @@ pub struct LeaderPreference {
 }
 
 impl LeaderPreference {
-    pub(super) fn check(&self) -> Result<(), MembershipRejection> {
+    pub fn check(&self) -> Result<(), MembershipRejection> {
         if self.regions.len() > MAX_MEMBERS {
             let (what, limit) = ("preferred regions".to_owned(), MAX_MEMBERS as u64);
             return Err(MembershipRejection::TooMany { what, limit });
@@ -74,7 +74,7 @@ impl Timeouts {
         Self { election_us: round_trip_us * ROUND_TRIPS_PER_ELECTION, heartbeat_us: round_trip_us }
     }
 
-    pub(super) fn check(self) -> Result<(), MembershipRejection> {
+    pub fn check(self) -> Result<(), MembershipRejection> {
         let is_within = |value, (least, most)| (least..=most).contains(&value);
         let is_valid = is_within(self.election_us, ELECTION_LIMITS_US)
             && is_within(self.heartbeat_us, HEARTBEAT_LIMITS_US)

@@ -9,6 +9,7 @@ use tonic::{Request, Status};
 
 use super::{AuthService, required};
 use crate::actors::Call;
+use crate::api::search::Search;
 use crate::state::auth::bindings::{Binding, Resource};
 
 /// The metadata key of requests that belong to a client's transaction.
@@ -49,8 +50,11 @@ impl AuthService {
         let resource = request.into_inner().resource;
         let resource = resource.ok_or_else(|| required("GetRoleBindingRequest", "Resource"))?;
         let resource = Resource::from_proto(&resource_record(&resource)).ok();
-        let found = resource.and_then(|resource| view.auth().bindings().get(&resource));
-        Ok(GetRoleBindingResponse { binding: Some(found.map(binding_message).unwrap_or_default()) })
+        let binding = self.admission.search(&call, move |search| {
+            let found = resource.and_then(|resource| view.auth().bindings().get(&resource));
+            found.map(|binding| binding_message(search, binding)).unwrap_or_default()
+        });
+        Ok(GetRoleBindingResponse { binding: Some(binding.await?) })
     }
 }
 
@@ -59,8 +63,8 @@ pub(super) fn resource_record(resource: &WireResource) -> log::Resource {
     log::Resource { r#type: resource.r#type, name: resource.name.clone() }
 }
 
-fn binding_message(binding: &Binding) -> RoleBinding {
-    let entries = binding.iter().map(|(principal, roles)| {
+fn binding_message(search: &Search, binding: &Binding) -> RoleBinding {
+    let entries = search.scan(binding.iter()).map(|(principal, roles)| {
         let roles = roles.iter().map(|role| (role.name.to_owned(), true)).collect();
         (principal.to_string(), Roles { roles })
     });

@@ -63,14 +63,16 @@ impl AuthService {
         request: Request<GetUsersRequest>,
     ) -> Result<GetUsersResponse, Status> {
         let (view, _) = self.admission.current_state(&call).await?;
-        let groups = view.auth().groups();
         let group = request.into_inner().group;
-        let usernames = if group.is_empty() {
-            names(groups.principals())
-        } else {
-            names(groups.members(&group))
-        };
-        Ok(GetUsersResponse { usernames })
+        let usernames = self.admission.search(&call, move |search| {
+            let groups = view.auth().groups();
+            if group.is_empty() {
+                names(search.scan(groups.principals()))
+            } else {
+                names(search.scan(groups.members(&group)))
+            }
+        });
+        Ok(GetUsersResponse { usernames: usernames.await? })
     }
 }
 

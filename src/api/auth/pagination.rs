@@ -7,6 +7,7 @@ use prost::Message as _;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
+use super::super::search::Search;
 use super::super::server::MESSAGE_BYTES_MAX;
 use crate::state::auth::principal;
 use crate::state::auth::tokens::{AuthToken, AuthTokens};
@@ -21,6 +22,7 @@ const NEXT_PAGE_TOKEN: &str = "muster-next-page-token";
 
 /// The tokens of robots: all, or one page.
 pub(super) fn extract(
+    search: &Search,
     tokens: &AuthTokens,
     metadata: &MetadataMap,
 ) -> Result<Response<ExtractAuthTokensResponse>, Status> {
@@ -28,7 +30,8 @@ pub(super) fn extract(
     let after = start_position(metadata)?;
     let after =
         after.as_ref().map(|(subject, issued, digest)| (subject.as_str(), *issued, *digest));
-    let (page, next) = page(tokens.by_subject_prefix_after(principal::ROBOT_PREFIX, after), size)?;
+    let robots = tokens.by_subject_prefix_after(principal::ROBOT_PREFIX, after);
+    let (page, next) = page(search.scan(robots), size)?;
     let mut response = Response::new(ExtractAuthTokensResponse { tokens: page });
     if let Some(next) = next.and_then(|next| next.parse().ok()) {
         response.metadata_mut().insert(NEXT_PAGE_TOKEN, next);

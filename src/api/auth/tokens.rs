@@ -112,7 +112,9 @@ impl AuthService {
     ) -> Result<Response<ExtractAuthTokensResponse>, Status> {
         call.origin.set_secret_read("auth tokens");
         let (view, _) = self.admission.current_state(&call).await?;
-        pagination::extract(view.auth().tokens(), request.metadata())
+        let extract =
+            move |search: &_| pagination::extract(search, view.auth().tokens(), request.metadata());
+        self.admission.search(&call, extract).await?
     }
 
     pub(super) async fn restore(

@@ -6,6 +6,7 @@ use muster_proto::muster::v1::{
 use tonic::Status;
 
 use super::events::event_message;
+use crate::api::search::Search;
 use crate::state::fleet::Cluster;
 use crate::state::monitoring::evaluation::{self, Suppression};
 use crate::state::monitoring::status::Status as Health;
@@ -67,12 +68,18 @@ pub(super) fn fleet_cluster(
     }
 }
 
-pub(super) fn describe(state: &State, id: &str, now: LogTime) -> Result<DescribeResponse, Status> {
+pub(super) fn describe(
+    search: &Search,
+    state: &State,
+    id: &str,
+    now: LogTime,
+) -> Result<DescribeResponse, Status> {
     let cluster = state.fleet().get(id);
     let cluster = cluster.ok_or_else(|| Status::not_found("no cluster has this ID"))?;
     let monitoring = state.fleet().monitoring();
     let heartbeats = monitoring.heartbeats(cluster, now).into_iter();
-    let events = monitoring.events().after(0).rev().filter(|event| event.subject == id);
+    let events =
+        search.scan(monitoring.events().after(0).rev()).filter(|event| event.subject == id);
     Ok(DescribeResponse {
         cluster: Some(fleet_cluster(state, id, cluster, now)),
         heartbeats: heartbeats

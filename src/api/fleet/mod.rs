@@ -14,27 +14,26 @@ use muster_proto::muster::v1::{
     StartMaintenanceResponse, SummaryRequest, SummaryResponse, WatchRequest, WatchResponse,
     fleet_server,
 };
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::admission::RequestAdmission;
 use super::staleness::response_with_age;
 use super::status::required;
-use super::times::check_time;
-use crate::actors::{Call, Proposer, Replica, StateRead};
+use super::stream::{ResponseStream, StreamAdmission};
+use crate::actors::{Call, CallError, Proposer, StateRead};
 use crate::state::level::Feature;
-use crate::state::monitoring::selector::Selector;
+use crate::state::monitoring::maintenance::check_window;
 use crate::state::{LogTime, State};
 
+use self::events::EventFilter;
 pub(super) use self::events::event_message;
 use self::query::Query;
 
 #[derive(Clone)]
 pub(super) struct FleetService {
     pub(super) admission: RequestAdmission,
-    pub(super) watch_admission: RequestAdmission,
+    pub(super) watchers: StreamAdmission,
     pub(super) proposer: Proposer,
-    pub(super) replica: Replica,
 }
 
 #[tonic::async_trait]
@@ -45,8 +44,8 @@ impl fleet_server::Fleet for FleetService {
         let now = self.admission.now();
         let request = request.into_inner();
         let query = Query::new(request.filter.as_ref(), &request.id_prefix)?;
-        let page = search(move || query::page(&state, now, &query, &request)).await??;
-        Ok(response_with_age(page, age))
+        let page = move |search: &_| query::page(search, &state, now, &query, &request);
+        Ok(response_with_age(self.admission.search(&call, page).await??, age))
     }
 
     async fn describe(
@@ -56,8 +55,9 @@ impl fleet_server::Fleet for FleetService {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
         let now = time(&state, self.admission.now());
-        let description = cluster::describe(&state, &request.into_inner().id, now)?;
-        Ok(response_with_age(description, age))
+        let id = request.into_inner().id;
+        let describe = move |search: &_| cluster::describe(search, &state, &id, now);
+        Ok(response_with_age(self.admission.search(&call, describe).await??, age))
     }
 
     async fn summary(
@@ -67,34 +67,32 @@ impl fleet_server::Fleet for FleetService {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
         let now = time(&state, self.admission.now());
-        let summary = search(move || query::summary(&state, now)).await?;
-        Ok(response_with_age(summary, age))
+        let summary = move |search: &_| query::summary(search, &state, now);
+        Ok(response_with_age(self.admission.search(&call, summary).await?, age))
     }
 
-    type WatchStream = ReceiverStream<Result<WatchResponse, Status>>;
+    type WatchStream = ResponseStream<WatchResponse>;
 
     async fn watch(
         &self,
         request: Request<WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let (permit, call) = self.watch_admission.admit(&request)?;
-        let (state, _) = self.watch_admission.current_state(&call).await?;
+        let (stream, state) = self.watchers.admit(&request).await?;
         let request = request.into_inner();
         let query = Query::new(request.filter.as_ref(), "")?;
-        Ok(Response::new(watch::start(self, permit, call, state, query, &request.resume_token)))
+        let index = request.resume_token.parse().ok();
+        Ok(stream.respond(|sender| watch::send(sender, state, query, index)))
     }
 
-    type EventsStream = ReceiverStream<Result<EventsResponse, Status>>;
+    type EventsStream = ResponseStream<EventsResponse>;
 
     async fn events(
         &self,
         request: Request<EventsRequest>,
     ) -> Result<Response<Self::EventsStream>, Status> {
-        let (permit, call) = self.watch_admission.admit(&request)?;
-        let (state, _) = self.watch_admission.current_state(&call).await?;
-        let request = request.into_inner();
-        check_time("since", request.since.as_ref())?;
-        Ok(Response::new(events::start(self, permit, call, state, request)?))
+        let (stream, state) = self.watchers.admit(&request).await?;
+        let filter = EventFilter::new(request.into_inner())?;
+        Ok(stream.respond(|sender| events::send(sender, state, filter)))
     }
 
     async fn set_attributes(
@@ -104,14 +102,18 @@ impl fleet_server::Fleet for FleetService {
         let (_permit, call) = self.admission.admit(&request)?;
         let state = self.monitored_state(&call).await?;
         let request = request.into_inner();
-        let command = attributes::command(&request)?;
+        let command = attributes::command(&request, &state)?;
         let query = Query::new(request.filter.as_ref(), "")?;
         if query.is_unrestricted() {
             return Err(required("SetAttributesRequest", "filter"));
         }
         let now = time(&state, self.admission.now());
-        let ids = search(move || query::ids(&state, now, &query)).await?;
-        if !request.dry_run {
+        let change = command.clone();
+        let select = move |search: &_| attributes::select(search, &state, now, &query, &change);
+        let ids = self.admission.search(&call, select).await??;
+        if request.dry_run {
+            call.origin.set_plain_read();
+        } else {
             attributes::apply(&self.proposer, &call, &command, &ids).await?;
         }
         Ok(Response::new(SetAttributesResponse {
@@ -130,21 +132,23 @@ impl fleet_server::Fleet for FleetService {
         let window = request.window.ok_or_else(|| required("StartMaintenanceRequest", "window"))?;
         let end = attributes::log_time("end", window.end.as_ref())?
             .ok_or_else(|| required("MaintenanceWindow", "end"))?;
-        let selector = Selector::parse(&window.selector);
-        let selector = selector.map_err(crate::actors::CallError::Rejected)?;
-        let matching = move || {
-            let clusters = state.fleet().iter();
-            clusters.filter(|(_, cluster)| cluster.matches(&selector)).count()
+        let window = log::MaintenanceWindow {
+            name: window.name,
+            selector: window.selector,
+            start_us: 0,
+            end_us: end.0,
+            reason: window.reason,
         };
-        let clusters = search(matching).await?;
-        if !request.dry_run {
-            let window = log::MaintenanceWindow {
-                name: window.name,
-                selector: window.selector,
-                start_us: 0,
-                end_us: end.0,
-                reason: window.reason,
-            };
+        let now = time(&state, self.admission.now());
+        let selector = check_window(&window, &state, now).map_err(CallError::Rejected)?;
+        let clusters = self.admission.search(&call, move |search| {
+            let clusters = search.scan(state.fleet().iter());
+            clusters.filter(|(_, cluster)| cluster.matches(&selector)).count()
+        });
+        let clusters = clusters.await?;
+        if request.dry_run {
+            call.origin.set_plain_read();
+        } else {
             let command = log::StartMaintenance { window: Some(window) };
             self.proposer.execute(call, log::command::Kind::StartMaintenance(command)).await?;
         }
@@ -208,12 +212,4 @@ pub(super) fn require_monitoring(state: &State) -> Result<(), Status> {
 /// The time of a response: log time does not advance without writes, but ages grow.
 fn time(state: &State, now: LogTime) -> LogTime {
     state.time().max(now)
-}
-
-/// Runs a search on a blocking thread, as it may read a million clusters.
-async fn search<T: Send + 'static>(
-    search: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, Status> {
-    let found = tokio::task::spawn_blocking(search).await;
-    found.map_err(|_| Status::internal("the search was aborted"))
 }

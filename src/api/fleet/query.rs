@@ -12,6 +12,7 @@ use tonic::Status;
 use super::attributes::milliseconds;
 use super::cluster::{fleet_cluster, state_message};
 use crate::actors::CallError;
+use crate::api::search::Search;
 use crate::state::fleet::Cluster;
 use crate::state::monitoring::selector::Selector;
 use crate::state::monitoring::status::Status as Health;
@@ -30,9 +31,9 @@ pub(super) struct Query {
     id_prefix: String,
     ids: BTreeSet<String>,
     /// Empty = all.
-    states: Vec<Health>,
-    regions: Vec<String>,
-    tiers: Vec<String>,
+    states: BTreeSet<Health>,
+    regions: BTreeSet<String>,
+    tiers: BTreeSet<String>,
     selector: Selector,
     version: String,
     /// In lower case.
@@ -54,8 +55,8 @@ impl Query {
             id_prefix: id_prefix.to_owned(),
             ids: filter.ids.iter().cloned().collect(),
             states: states.collect::<Result<_, _>>()?,
-            regions: filter.regions.clone(),
-            tiers: filter.tiers.clone(),
+            regions: filter.regions.iter().cloned().collect(),
+            tiers: filter.tiers.iter().cloned().collect(),
             selector: Selector::parse(&filter.selector).map_err(CallError::Rejected)?,
             version: filter.version.clone(),
             text: filter.text.to_lowercase(),
@@ -78,11 +79,9 @@ impl Query {
     }
 
     pub(super) fn matches(&self, id: &str, cluster: &Cluster, now: LogTime) -> bool {
-        let is_in = |list: &[String], value: &str| {
-            list.is_empty() || list.iter().any(|known| known == value)
-        };
+        let is_in = |set: &BTreeSet<String>, value: &str| set.is_empty() || set.contains(value);
         id.starts_with(&self.id_prefix)
-            && (self.ids.is_empty() || self.ids.contains(id))
+            && is_in(&self.ids, id)
             && (self.states.is_empty() || self.states.contains(&cluster.health.status))
             && is_in(&self.regions, cluster.region())
             && is_in(&self.tiers, cluster.tier())
@@ -110,13 +109,8 @@ impl Query {
     }
 }
 
-/// IDs of all clusters that match.
-pub(super) fn ids(state: &State, now: LogTime, query: &Query) -> Vec<String> {
-    let clusters = state.fleet().iter().filter(|(id, cluster)| query.matches(id, cluster, now));
-    clusters.map(|(id, _)| id.to_owned()).collect()
-}
-
 pub(super) fn page(
+    search: &Search,
     state: &State,
     now: LogTime,
     query: &Query,
@@ -128,10 +122,11 @@ pub(super) fn page(
         Ok(size) => size.min(PAGE_MAX),
     };
     let (clusters, next_page_token) = if request.order() == ListOrder::Severity {
-        page_by_severity(state, now, query, &request.page_token, size)?
+        page_by_severity(search, state, now, query, &request.page_token, size)?
     } else {
         let after = state.fleet().iter_after(&request.page_token, &request.id_prefix);
-        let mut matching = after.filter(|(id, cluster)| query.matches(id, cluster, now));
+        let mut matching =
+            search.scan(after).filter(|(id, cluster)| query.matches(id, cluster, now));
         let (clusters, _) = take_page(state, now, &mut matching, size);
         let token = match (matching.next(), clusters.last()) {
             (Some(_), Some(last)) => last.id.clone(),
@@ -151,6 +146,7 @@ pub(super) fn page(
 
 /// The page token is the name of the last state, `/`, and the last ID.
 fn page_by_severity(
+    search: &Search,
     state: &State,
     now: LogTime,
     query: &Query,
@@ -178,11 +174,12 @@ fn page_by_severity(
         let is_wanted = query.states.is_empty() || query.states.contains(&status);
         let after = after(status).filter(|_| exists && is_wanted);
         let clusters = after.into_iter().flat_map(|id| fleet.iter_after(id, &query.id_prefix));
-        clusters.filter(move |(_, cluster)| cluster.health.status == status)
+        search.scan(clusters).filter(move |(_, cluster)| cluster.health.status == status)
     };
     let is_listed = position.is_none_or(|(status, _)| status > Health::Healthy);
     let unhealthy = fleet.counts().unhealthy_after(position.filter(|_| is_listed));
-    let unhealthy = unhealthy
+    let unhealthy = search
+        .scan(unhealthy)
         .take_while(|_| is_listed)
         .filter_map(|(_, id)| Some((id.as_ref(), fleet.get(id)?)));
     let mut matching = unhealthy
@@ -231,11 +228,11 @@ fn counts(state: &State) -> Vec<ClusterCount> {
     by_status.collect()
 }
 
-pub(super) fn summary(state: &State, now: LogTime) -> SummaryResponse {
+pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryResponse {
     let fleet = state.fleet();
     let monitoring = fleet.monitoring();
     let count = |is_counted: &dyn Fn(&Cluster) -> bool| {
-        let clusters = fleet.iter().filter(|(_, cluster)| is_counted(cluster)).count();
+        let clusters = search.scan(fleet.iter()).filter(|(_, cluster)| is_counted(cluster)).count();
         u64::try_from(clusters).unwrap_or(u64::MAX)
     };
     let problems = fleet.counts().unhealthy_after(None);
@@ -300,7 +297,7 @@ mod tests {
         let mut state = State::default();
         let time = |state: &State, now| {
             let request = ListRequest::default();
-            page(state, LogTime(now), &Query::default(), &request).unwrap().time
+            page(&Search::default(), state, LogTime(now), &Query::default(), &request).unwrap().time
         };
         state.apply(&muster_proto::muster::log::v1::Command::default(), 1, LogTime(5_000_000));
         assert_eq!(time(&state, 9_000_000).unwrap().seconds, 9);

@@ -113,8 +113,12 @@ impl IdentityService {
     ) -> Result<ListOidcClientsResponse, Status> {
         call.origin.set_secret_read("clients");
         let (view, _) = self.admission.current_state(&call).await?;
-        let clients = view.identity().clients().iter().map(|it| self.with_secret(it));
-        Ok(ListOidcClientsResponse { clients: clients.collect::<Result<_, _>>()? })
+        let service = self.clone();
+        let clients = self.admission.search(&call, move |search| {
+            let clients = search.scan(view.identity().clients().iter());
+            clients.map(|it| service.with_secret(it)).collect::<Result<_, _>>()
+        });
+        Ok(ListOidcClientsResponse { clients: clients.await?? })
     }
 
     pub(super) async fn delete_client(

@@ -3,7 +3,6 @@
 use std::ops::ControlFlow;
 
 use clap::Args;
-use muster_proto::muster::log::v1::FleetEventKind;
 use muster_proto::muster::v1::{EventsRequest, EventsResponse, FleetEvent};
 use serde_json::{Value, json};
 use tonic::{Status, Streaming};
@@ -17,7 +16,7 @@ use crate::cli::pachctl::connect::{Invocation, Server};
 use crate::cli::past_time::PastTime;
 use crate::cli::remote::Connection;
 use crate::cli::table::GrowingTable;
-use crate::state::monitoring::events::kind_name;
+use crate::state::monitoring::events::{all_kinds, kind_name};
 
 /// The default of `--last`.
 const LAST: u32 = 100;
@@ -48,15 +47,8 @@ pub(in crate::cli) struct Events {
     output: FleetFormat,
 }
 
-/// The names of all types of events, such as `ClusterLost`.
-fn type_names() -> Vec<String> {
-    // Their numbers have gaps.
-    let kinds = (1..=i32::from(u8::MAX)).filter_map(|number| FleetEventKind::try_from(number).ok());
-    kinds.map(kind_name).collect()
-}
-
 fn parse_type(text: &str) -> Result<String, String> {
-    let names = type_names();
+    let names: Vec<String> = all_kinds().map(kind_name).collect();
     let found = names.iter().find(|name| name.eq_ignore_ascii_case(text));
     found.cloned().ok_or_else(|| format!("must be one of: {}", names.join(", ")))
 }

@@ -15,6 +15,7 @@ use tonic::{Code, Status};
 use super::{fetch_group, find_replica};
 use crate::cli::confirm;
 use crate::cli::go_format;
+use crate::cli::group_settings;
 use crate::cli::license_authority::{parse_time, to_message};
 use crate::cli::output::{self, Failure};
 use crate::cli::pachctl::connect::{Invocation, Server};
@@ -305,13 +306,18 @@ impl Abandon {
 impl Configure {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
-        let request = ConfigureMembershipRequest {
-            voters: self.voters,
-            dead_after_seconds: self.dead_after.map(|time| time.as_secs()),
-            accept_clock: self.accept_clock.map(to_message),
-            ..ConfigureMembershipRequest::default()
-        };
-        super::regions::configure(&server, request).await?;
+        let failed = |status| super::regions::configure_failure(&server, &status);
+        if let Some(until) = self.accept_clock {
+            group_settings::accept_clock(&server, to_message(until)).await.map_err(failed)?;
+        }
+        if self.voters.is_some() || self.dead_after.is_some() {
+            let request = ConfigureMembershipRequest {
+                voters: self.voters,
+                dead_after_seconds: self.dead_after.map(|time| time.as_secs()),
+                ..ConfigureMembershipRequest::default()
+            };
+            server.call(server.membership().configure(request)).await.map_err(failed)?;
+        }
         print_result(&self.remote, "configured", &[])
     }
 }

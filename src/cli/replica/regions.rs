@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use clap::Args;
-use muster_proto::muster::v1::{
-    ConfigureMembershipRequest, GroupStatus, LeaderPreference, RaftTimeouts, Report,
-};
+use muster_proto::muster::v1::{GroupStatus, LeaderPreference, RaftTimeouts, Report};
 use serde_json::json;
+use tonic::Status;
 
 use super::fetch_group;
+use crate::cli::group_settings;
 use crate::cli::output::{self, Failure};
 use crate::cli::pachctl::connect::{Invocation, Server};
 use crate::cli::remote::{Format, Remote, request_failure};
@@ -60,12 +60,8 @@ fn parse_timeout(text: &str) -> Result<Duration, String> {
     parse_at_least(text, Duration::from_millis(1))
 }
 
-pub(super) async fn configure(
-    server: &Server,
-    request: ConfigureMembershipRequest,
-) -> Result<(), Failure> {
-    let response = server.call(server.membership().configure(request)).await;
-    response.map(drop).map_err(|it| request_failure(server, "cannot configure the group of", &it))
+pub(super) fn configure_failure(server: &Server, status: &Status) -> Failure {
+    request_failure(server, "cannot configure the group of", status)
 }
 
 /// A replica of the previous release would ignore the request.
@@ -89,11 +85,8 @@ impl Prefer {
         }
         let interval_seconds = if self.none { 0 } else { self.interval.as_secs() };
         let preference = LeaderPreference { regions, interval_seconds };
-        let request = ConfigureMembershipRequest {
-            leader_preference: Some(preference.clone()),
-            ..ConfigureMembershipRequest::default()
-        };
-        configure(&server, request).await?;
+        let response = group_settings::set_leader_preference(&server, &preference).await;
+        response.map_err(|status| configure_failure(&server, &status))?;
         output::data(&match self.remote.output {
             Format::Table => format!("preferred regions: {}\n", preference_text(&preference)),
             Format::Json => format!("{:#}\n", preference_json(&preference)),
@@ -150,11 +143,8 @@ impl Timeouts {
             election_ms: millis(self.election),
             heartbeat_ms: millis(self.heartbeat),
         };
-        let request = ConfigureMembershipRequest {
-            timeouts: Some(timeouts),
-            ..ConfigureMembershipRequest::default()
-        };
-        configure(&server, request).await?;
+        let response = group_settings::set_timeouts(&server, timeouts).await;
+        response.map_err(|status| configure_failure(&server, &status))?;
         let done =
             if self.auto { "timeouts follow the round-trip times" } else { "timeouts fixed" };
         super::membership::print_result(&self.remote, done, &[])

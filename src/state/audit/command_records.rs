@@ -11,6 +11,8 @@ pub(in crate::state) enum RecordPolicy {
     Always,
     /// Up to a number per principal and method in a window; further ones are aggregated.
     Limited,
+    /// As `Limited`, but per resource, so that only repetitions of the same call are aggregated.
+    LimitedPerResource,
     /// None: they are aggregated, as rejections are.
     Aggregated,
 }
@@ -51,7 +53,7 @@ pub(in crate::state) fn has_no_record(done: &reply::Kind) -> bool {
 }
 
 /// Truncates a text and replaces control characters, which could forge lines.
-pub(super) fn sanitized(text: &str, bytes_max: usize) -> String {
+pub(in crate::state) fn sanitized(text: &str, bytes_max: usize) -> String {
     let mut sanitized = String::new();
     for c in text.chars().map(|c| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c }) {
         if sanitized.len() + c.len_utf8() > bytes_max {

@@ -1,21 +1,19 @@
 //! The audit log: principal, peer, method, resource and result of each call; no secrets.
 //!
-//! A command and its record are written by the same log entry. `rejections_only` defines which
-//! calls are recorded only when they are rejected.
-//! Records form a hash chain, see `chain`. The retention deletes the oldest records; the hash of
-//! the last deleted one is the anchor of the chain.
+//! A command and its record are written by the same log entry; `rpcs` says which other calls are
+//! recorded. Records form a hash chain, see `chain`. The retention deletes the oldest records; the
+//! hash of the last deleted one is the anchor of the chain.
 //!
-//! Each successful change and each read of a secret has its own record. Rejected calls, and
-//! commands that change nothing, are recorded once per window and then counted, see `aggregation`
-//! and `command_records`. So no caller can displace the records of others with rejected or
-//! unprivileged calls, and unauthenticated callers cannot displace the rejections of authenticated
-//! principals.
+//! Each successful change has its own record. Rejected calls, commands that change nothing and
+//! repeated reads of a secret are recorded at first and then counted, see `aggregation` and
+//! `command_records`. A record that one of another principal displaces from the chain is kept in
+//! the `reserve`. So no caller can delete the records of others by repetition.
 
 mod aggregation;
 pub mod chain;
 pub(super) mod command_records;
 mod records;
-pub mod rejections_only;
+mod reserve;
 
 use std::sync::Arc;
 
@@ -30,6 +28,7 @@ pub use self::aggregation::{AggregationKey, FreeSlots, host};
 use self::aggregation::AggregationWindow;
 use self::chain::ChainLink;
 use self::command_records::RecordPolicy;
+use self::reserve::Reserve;
 use crate::state::access::AccessRule;
 use crate::state::auth::AuthState;
 use crate::state::auth::principal::Principal;
@@ -50,6 +49,7 @@ pub struct AuditLog {
     /// Oldest first.
     records: Vector<Arc<AuditRecord>>,
     anchor: ChainLink,
+    reserve: Reserve,
     retention: Retention,
     window: AggregationWindow,
 }
@@ -70,6 +70,8 @@ impl Default for Retention {
 pub(super) struct AppliedEntry {
     pub(super) index: u64,
     pub(super) time: LogTime,
+    /// Whether the feature level has the reserve.
+    pub(super) has_reserve: bool,
 }
 
 impl AuditLog {
@@ -83,12 +85,13 @@ impl AuditLog {
         self.records.last().map_or(self.anchor, |record| ChainLink::of(record))
     }
 
+    /// The number of records, including the reserve.
     pub fn len(&self) -> usize {
-        self.records.len()
+        self.records.len() + self.reserve.len()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.records.is_empty()
+        self.len() == 0
     }
 
     pub fn retention(&self) -> Retention {
@@ -100,7 +103,15 @@ impl AuditLog {
         self.records.get(usize::try_from(position).ok()?)
     }
 
-    /// All records, oldest first.
+    /// The records of the chain and the reserve before a sequence number, newest first.
+    pub fn newest_before(&self, sequence: u64) -> impl Iterator<Item = &AuditRecord> {
+        let end = sequence.min(self.last().sequence.saturating_add(1));
+        let chain = (self.anchor.sequence.saturating_add(1)..end).rev();
+        let chain = chain.filter_map(|number| self.get(number)).map(AsRef::as_ref);
+        chain.chain(self.reserve.before(sequence).rev())
+    }
+
+    /// The records of the chain, oldest first.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &AuditRecord> {
         self.records.iter().map(AsRef::as_ref)
     }
@@ -119,7 +130,10 @@ impl AuditLog {
     ) {
         let is_counted = match policy {
             RecordPolicy::Always => false,
-            RecordPolicy::Limited => self.has_many_similar(at.time, &event),
+            RecordPolicy::Limited => self.has_many_similar(at.time, &event, |_| true),
+            RecordPolicy::LimitedPerResource => {
+                self.has_many_similar(at.time, &event, |it| it.resource == event.resource)
+            }
             RecordPolicy::Aggregated => true,
         };
         if is_counted { self.aggregate(at, event) } else { self.append(at, event) }
@@ -130,7 +144,12 @@ impl AuditLog {
     }
 
     /// Whether the newest records contain the maximum for this principal and method.
-    fn has_many_similar(&self, now: LogTime, event: &AuditRecord) -> bool {
+    fn has_many_similar(
+        &self,
+        now: LogTime,
+        event: &AuditRecord,
+        is_similar: impl Fn(&AuditRecord) -> bool,
+    ) -> bool {
         let newest = self.records.iter().rev().take(limits::AUDIT_SEARCHED_MAX);
         let recent = newest.take_while(|record| {
             LogTime(record.time_us).plus_seconds(limits::AUDIT_WINDOW_SECONDS) > now
@@ -139,6 +158,7 @@ impl AuditLog {
             record.principal == event.principal
                 && record.rpc == event.rpc
                 && record.refusal.is_empty()
+                && is_similar(record)
         });
         alike.take(limits::AUDIT_UNPRIVILEGED_MAX).count() == limits::AUDIT_UNPRIVILEGED_MAX
     }
@@ -162,22 +182,31 @@ impl AuditLog {
         let sequence = last.sequence.saturating_add(1);
         let mut record = AuditRecord { sequence, time_us: at.time.0, index: at.index, ..event };
         record.hash = chain::hash(&last.hash, &record).to_vec().into();
-        self.records.push_back(Arc::new(record));
-        self.trim(at.time);
+        let record = Arc::new(record);
+        self.records.push_back(Arc::clone(&record));
+        self.trim(at, &record.principal);
     }
 
-    /// Deletes the oldest records beyond the retention, a limited number per entry.
-    fn trim(&mut self, now: LogTime) {
+    /// Deletes the oldest records beyond the retention, a limited number per entry. `writer` is the
+    /// principal of the newest record.
+    fn trim(&mut self, at: AppliedEntry, writer: &str) {
+        let Retention { records: records_max, seconds } = self.retention;
+        let is_expired =
+            |record: &AuditRecord| LogTime(record.time_us).plus_seconds(seconds) < at.time;
         for _ in 0..limits::AUDIT_DELETED_PER_RECORD_MAX {
-            let Some(oldest) = self.records.front() else { return };
+            let Some(oldest) = self.records.front() else { break };
             let len = u64::try_from(self.records.len()).unwrap_or(u64::MAX);
-            let age_over = LogTime(oldest.time_us).plus_seconds(self.retention.seconds) < now;
-            if len <= self.retention.records && !age_over {
-                return;
+            if len <= records_max && !is_expired(oldest) {
+                break;
             }
             self.anchor = ChainLink::of(oldest);
+            if at.has_reserve && oldest.principal != writer {
+                self.reserve.insert(Arc::clone(oldest));
+            }
             self.records.pop_front();
         }
+        let reserve_max = usize::try_from(records_max.min(limits::AUDIT_RESERVE_MAX));
+        self.reserve.trim(reserve_max.unwrap_or(usize::MAX), is_expired);
     }
 
     /// Whether the records have no gaps and the hash chain of the newest ones is valid.
@@ -195,12 +224,14 @@ impl AuditLog {
                 _ => None,
             };
         }
-        numbered && previous.is_some()
+        let is_reserve_older = self.reserve.before(first).count() == self.reserve.len();
+        numbered && previous.is_some() && is_reserve_older
     }
 
     pub(in crate::state) fn is_bounded(&self) -> bool {
         let max = usize::try_from(limits::AUDIT_RECORDS_MAX).unwrap_or(usize::MAX);
-        self.records.len() <= max && self.window.is_bounded()
+        let reserve_max = usize::try_from(limits::AUDIT_RESERVE_MAX).unwrap_or(usize::MAX);
+        self.records.len() <= max && self.reserve.len() <= reserve_max && self.window.is_bounded()
     }
 }
 
@@ -247,8 +278,7 @@ pub fn sanitized(call: &ServedCall) -> ServedCall {
     }
 }
 
-/// Records calls that have no log entry of their own. Repeated successful calls of unauthenticated
-/// callers are aggregated.
+/// Records calls that have no log entry of their own. Repeated successful calls are aggregated.
 impl ReplicatedCommand for RecordCalls {
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
@@ -259,6 +289,7 @@ impl ReplicatedCommand for RecordCalls {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let counts = state.has(Feature::AggregatedRepetitions);
+        let counts_known = state.has(Feature::AttributedAudit);
         let at = state.entry();
         let State { audit, auth, .. } = state;
         if self.calls.len() > limits::AUDIT_CALLS_MAX {
@@ -283,9 +314,13 @@ impl ReplicatedCommand for RecordCalls {
             // A caller with the root token has received it, even if the call was rejected.
             auth.mark_root_used(call.caller.as_ref());
             if is_served {
-                let is_anonymous = counts && event.principal == ANONYMOUS;
-                let policy =
-                    if is_anonymous { RecordPolicy::Limited } else { RecordPolicy::Always };
+                let policy = if counts && event.principal == ANONYMOUS {
+                    RecordPolicy::Limited
+                } else if counts_known {
+                    RecordPolicy::LimitedPerResource
+                } else {
+                    RecordPolicy::Always
+                };
                 audit.record_success(at, event, policy);
             } else {
                 audit.aggregate(at, event);

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{AuditRecords, AuditState, record::Kind};
+use muster_proto::muster::log::v1::{AuditRecord, AuditRecords, AuditState, record::Kind};
 
 use super::aggregation::AggregationWindow;
 use super::chain::ChainLink;
@@ -19,8 +19,10 @@ impl AuditLog {
             tallies: self.window.records(),
         };
         let records = RecordChunks::of(self.records.iter().map(|record| record.as_ref().clone()))
-            .map(|records| Kind::AuditRecords(AuditRecords { records }));
-        std::iter::once(Kind::Audit(own)).chain(records)
+            .map(|records| Kind::AuditRecords(AuditRecords { records, are_displaced: false }));
+        let reserve = RecordChunks::of(self.reserve.before(u64::MAX).cloned())
+            .map(|records| Kind::AuditRecords(AuditRecords { records, are_displaced: true }));
+        std::iter::once(Kind::Audit(own)).chain(reserve).chain(records)
     }
 
     pub(in crate::state) fn load_state(
@@ -42,12 +44,26 @@ impl AuditLog {
         &mut self,
         stored: AuditRecords,
     ) -> Result<(), StateLoadError> {
+        if stored.are_displaced {
+            return self.load_reserve(stored.records);
+        }
         let mut last = self.last();
         for record in stored.records {
             last = last
                 .verify_next(&record)
                 .map_err(|_| StateLoadError::OrderWrong("audit records"))?;
             self.records.push_back(Arc::new(record));
+        }
+        Ok(())
+    }
+
+    fn load_reserve(&mut self, records: Vec<AuditRecord>) -> Result<(), StateLoadError> {
+        for record in records {
+            let last = self.reserve.before(u64::MAX).next_back().map_or(0, |it| it.sequence);
+            if record.sequence <= last || record.sequence > self.anchor.sequence {
+                return Err(StateLoadError::OrderWrong("displaced audit records"));
+            }
+            self.reserve.insert(Arc::new(record));
         }
         Ok(())
     }

@@ -155,6 +155,12 @@ impl ReplicatedCommand for ConfigureAuth {
         Some("auth configuration".to_owned())
     }
 
+    fn audited_change(&self, _: &State) -> Option<String> {
+        self.configuration
+            .as_ref()
+            .map(|it| format!("issuer {}, client {}", it.issuer, it.client_id))
+    }
+
     fn has_effect(&self, before: &State, after: &State) -> bool {
         before.auth.configuration() != after.auth.configuration()
     }

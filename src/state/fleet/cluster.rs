@@ -123,6 +123,18 @@ impl Cluster {
         labels
     }
 
+    /// Each key for which [`Cluster::label`] has a value, with that value.
+    pub(in crate::state) fn selectable_labels(&self) -> impl Iterator<Item = (&str, &str)> {
+        let configured = self.attributes.as_ref().map(|it| &it.labels);
+        let reported = self.report.iter().flat_map(|it| &it.labels);
+        let reported =
+            reported.filter(move |(key, _)| !configured.is_some_and(|it| it.contains_key(*key)));
+        let labels = configured.into_iter().flatten().chain(reported);
+        let attributes = [selector::REGION, selector::TIER].into_iter();
+        let attributes = attributes.filter_map(|key| Some((key, self.label(key)?)));
+        labels.map(|(key, value)| (key.as_str(), value.as_str())).chain(attributes)
+    }
+
     pub fn matches(&self, selector: &Selector) -> bool {
         selector.matches(|key| self.label(key))
     }

@@ -4,6 +4,8 @@ mod cluster;
 mod heartbeats;
 mod registration;
 
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -138,7 +140,7 @@ impl Fleet {
         let Some((id, cluster)) = self.get_shared(id) else { return };
         self.recount(&id, Some(cluster.counted_by()), None);
         self.clusters.remove(&id);
-        self.keep_attributes(&id, &cluster, now);
+        self.keep_attributes([(&id, &cluster)], now);
         let severity = if cluster.health.notified { Severity::Info } else { Severity::None };
         self.monitoring.record_event(FleetEvent {
             principal: principal.name().to_owned(),
@@ -152,10 +154,7 @@ impl Fleet {
             return;
         }
         let clusters = std::mem::take(&mut self.clusters);
-        let with_attributes = clusters.iter().filter(|(_, cluster)| cluster.attributes.is_some());
-        for (id, cluster) in with_attributes.take(limits::DELETED_ATTRIBUTES_MAX) {
-            self.keep_attributes(id, cluster, now);
-        }
+        self.keep_attributes(&clusters, now);
         self.counts = ClusterCounts::default();
         self.all_changed();
         self.monitoring.record_event(FleetEvent {
@@ -168,15 +167,27 @@ impl Fleet {
 
     /// Keeps the attributes for a later registration with the same ID. There is a limit; the oldest
     /// ones are removed first.
-    fn keep_attributes(&mut self, id: &Arc<str>, cluster: &Cluster, now: LogTime) {
-        let Some(attributes) = &cluster.attributes else { return };
-        if self.deleted_attributes.len() >= limits::DELETED_ATTRIBUTES_MAX {
-            let oldest = self.deleted_attributes.iter().min_by_key(|(_, (deleted, _))| *deleted);
-            if let Some(oldest) = oldest.map(|(id, _)| Arc::clone(id)) {
-                self.deleted_attributes.remove(&oldest);
+    fn keep_attributes<'a>(
+        &mut self,
+        clusters: impl IntoIterator<Item = (&'a Arc<str>, &'a Arc<Cluster>)>,
+        now: LogTime,
+    ) {
+        let kept = &mut self.deleted_attributes;
+        let new = clusters.into_iter().filter_map(|(id, it)| Some((id, it.attributes.as_ref()?)));
+        // Built at the first removal.
+        let mut oldest_first: Option<BinaryHeap<_>> = None;
+        for (id, attributes) in new.take(limits::DELETED_ATTRIBUTES_MAX) {
+            if kept.len() >= limits::DELETED_ATTRIBUTES_MAX {
+                let oldest_first = oldest_first.get_or_insert_with(|| {
+                    kept.iter().map(|(id, (time, _))| Reverse((*time, Arc::clone(id)))).collect()
+                });
+                if let Some(Reverse((_, oldest))) = oldest_first.pop() {
+                    kept.remove(&oldest);
+                }
+                oldest_first.push(Reverse((now, Arc::clone(id))));
             }
+            kept.insert(Arc::clone(id), (now, Arc::clone(attributes)));
         }
-        self.deleted_attributes.insert(Arc::clone(id), (now, Arc::clone(attributes)));
     }
 
     /// Whether the counts agree with the clusters, and the numbers of events are correct.
@@ -228,17 +239,19 @@ impl Fleet {
         id: &str,
         attributes: Arc<Attributes>,
         principal: &str,
+        change: &str,
     ) {
         self.modify(id, |cluster| {
             cluster.attributes = (*attributes != Attributes::default()).then_some(attributes);
         });
-        self.record_update(id, principal);
+        self.record_update(id, principal, change);
     }
 
-    fn record_update(&mut self, id: &str, principal: &str) {
+    fn record_update(&mut self, id: &str, principal: &str, change: &str) {
         let Some(cluster) = self.get(id) else { return };
         let event = cluster_event(FleetEventKind::ClusterUpdated, id, cluster);
-        self.monitoring.record_event(FleetEvent { principal: principal.to_owned(), ..event });
+        let (principal, reason) = (principal.to_owned(), change.to_owned());
+        self.monitoring.record_event(FleetEvent { principal, reason, ..event });
     }
 
     /// Which secret of the cluster this is at `now`; none when the ID or the secret is invalid.

@@ -11,7 +11,7 @@ use muster_proto::muster::log::v1::{
 use super::{Cluster, Fleet, replace};
 use crate::state::access::AccessRule::{self, PermissionIfAuthOn};
 use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
+use crate::state::command::{DONE, ReplicatedCommand, changed_fields};
 use crate::state::enterprise::Enterprise;
 use crate::state::level::Feature;
 use crate::state::names::check_visible;
@@ -197,6 +197,15 @@ impl ReplicatedCommand for UpdateCluster {
         }
     }
 
+    fn audited_change(&self, _: &State) -> Option<String> {
+        changed_fields(&[
+            ("address", !self.address.is_empty()),
+            ("user address", !self.user_address.is_empty()),
+            ("deployment ID", !self.cluster_deployment_id.is_empty()),
+            ("secret", !self.secret_digest.is_empty()),
+        ])
+    }
+
     fn check_names(&self, _: &State) -> Result<(), Rejection> {
         check_visible("address", &self.address)?;
         check_visible("user_address", &self.user_address)?;
@@ -227,7 +236,7 @@ impl ReplicatedCommand for UpdateCluster {
                 cluster.change_secret(secret, now);
             }
         });
-        state.fleet.record_update(&id, caller.name());
+        state.fleet.record_update(&id, caller.name(), "");
         Ok(DONE)
     }
 

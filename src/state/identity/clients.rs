@@ -10,7 +10,7 @@ use prost::Message as _;
 
 use crate::state::access::AccessRule;
 use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
+use crate::state::command::{DONE, ReplicatedCommand, changed_fields};
 use crate::state::level::Feature;
 use crate::state::names::check_visible;
 use crate::state::{State, limits, rejection};
@@ -154,6 +154,15 @@ impl ReplicatedCommand for UpdateClient {
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(describe(&self.id))
+    }
+
+    fn audited_change(&self, _: &State) -> Option<String> {
+        changed_fields(&[
+            ("name", !self.name.is_empty()),
+            ("redirect URIs", self.redirect_uris.is_some()),
+            ("trusted peers", self.trusted_peers.is_some()),
+            ("secret", !self.secret_sealed.is_empty()),
+        ])
     }
 
     fn check_names(&self, _: &State) -> Result<(), Rejection> {

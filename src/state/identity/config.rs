@@ -19,6 +19,20 @@ impl ReplicatedCommand for ConfigureIdentity {
         Some("identity provider".to_owned())
     }
 
+    fn audited_change(&self, _: &State) -> Option<String> {
+        let IdentityConfig { issuer, id_token_expiry, rotation_token_expiry } =
+            self.config.as_ref()?;
+        let fields = [
+            ("issuer", issuer),
+            ("ID token expiry", id_token_expiry),
+            ("rotation token expiry", rotation_token_expiry),
+        ];
+        let given = fields.iter().filter(|(_, value)| !value.is_empty());
+        given
+            .map(|(name, value)| format!("{name} {value}"))
+            .reduce(|all, next| format!("{all}, {next}"))
+    }
+
     fn has_effect(&self, before: &State, after: &State) -> bool {
         before.identity.config() != after.identity.config()
     }

@@ -159,6 +159,10 @@ impl ReplicatedCommand for UpdateConnector {
         Some(describe(self.connector.as_ref().map_or("", |it| &it.id)))
     }
 
+    fn audited_change(&self, _: &State) -> Option<String> {
+        self.connector.as_ref().map(|it| format!("type {}, version {}", it.r#type, it.version))
+    }
+
     fn check_names(&self, _: &State) -> Result<(), Rejection> {
         self.connector.as_ref().map_or(Ok(()), |it| check_visible("name", &it.name))
     }

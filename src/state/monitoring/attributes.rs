@@ -1,6 +1,6 @@
 //! What operators and agents state about a cluster: region, tier, labels, interval, maintenance.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use muster_proto::auth_v2::Permission;
@@ -9,10 +9,13 @@ use muster_proto::muster::log::v1::{
 };
 
 use crate::state::access::AccessRule;
+use crate::state::audit::command_records::sanitized;
 use crate::state::auth::principal::Principal;
 use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::fleet::cluster_unknown;
+use crate::state::fleet::{Cluster, Fleet, cluster_unknown};
+use crate::state::level::Feature;
 use crate::state::monitoring::selector;
+use crate::state::monitoring::sentences::format_seconds;
 use crate::state::names::check_visible;
 use crate::state::time::LogTime;
 use crate::state::{State, limits, rejection};
@@ -65,27 +68,77 @@ impl Attributes {
             muted: self.muted,
         }
     }
+}
 
-    /// Applies a checked change.
-    fn change(&mut self, change: &SetClusterAttributes) {
+/// A checked change of attributes. The time to apply it to a cluster hardly depends on its size.
+#[derive(Debug)]
+pub struct AttributeChange<'a> {
+    command: &'a SetClusterAttributes,
+    removed_labels: BTreeSet<&'a str>,
+}
+
+impl AttributeChange<'_> {
+    pub fn new(command: &SetClusterAttributes) -> Result<AttributeChange<'_>, Rejection> {
+        check_value("region", command.region.as_deref().unwrap_or_default())?;
+        check_value("tier", command.tier.as_deref().unwrap_or_default())?;
+        check_labels(&command.set_labels)?;
+        check_interval(command.interval_ms.unwrap_or(0))?;
+        let removed_labels = command.remove_labels.iter().map(String::as_str).collect();
+        Ok(AttributeChange { command, removed_labels })
+    }
+
+    /// The attributes of a cluster after the change, if they are within the limits.
+    pub fn apply_to(&self, cluster: &Cluster, fleet: &Fleet) -> Result<Attributes, Rejection> {
+        let change = self.command;
+        let mut new = cluster.attributes.as_deref().cloned().unwrap_or_default();
         if let Some(region) = &change.region {
-            self.region = Arc::from(region.as_str());
+            new.region = Arc::from(region.as_str());
         }
         if let Some(tier) = &change.tier {
-            self.tier = Arc::from(tier.as_str());
+            new.tier = Arc::from(tier.as_str());
         }
-        for key in &change.remove_labels {
-            self.labels.remove(key);
-        }
+        new.labels.retain(|key, _| !self.removed_labels.contains(key.as_str()));
         for label in &change.set_labels {
-            self.labels.insert(label.key.clone(), label.value.clone());
+            new.labels.insert(label.key.clone(), label.value.clone());
         }
-        self.interval_ms = change.interval_ms.unwrap_or(self.interval_ms);
-        if let Some(until) = change.maintenance_until_us {
-            self.maintenance_until = LogTime(until);
+        new.interval_ms = change.interval_ms.unwrap_or(new.interval_ms);
+        new.maintenance_until = change.maintenance_until_us.map_or(new.maintenance_until, LogTime);
+        new.muted = change.muted.unwrap_or(new.muted);
+        if new.labels.len() > limits::LABELS_MAX {
+            return Err(rejection::too_many("labels", limits::LABELS_MAX));
         }
-        self.muted = change.muted.unwrap_or(self.muted);
+        fleet.counts().check_group(&new.region, &new.tier)?;
+        Ok(new)
     }
+}
+
+/// What a command changes, such as `muted, label team=data`.
+fn describe_change(change: &SetClusterAttributes, now: LogTime) -> String {
+    let named = |name: &str, value: &Option<String>| {
+        value
+            .as_ref()
+            .map(|it| if it.is_empty() { format!("no {name}") } else { format!("{name} {it}") })
+    };
+    let muted = change.muted.map(|muted| if muted { "muted" } else { "unmuted" }.to_owned());
+    let maintenance = change.maintenance_until_us.map(|until| match until.saturating_sub(now.0) {
+        0 => "no maintenance".to_owned(),
+        micros => format!("maintenance for {}", format_seconds(micros.div_ceil(1_000_000))),
+    });
+    let interval = change.interval_ms.map(|milliseconds| match milliseconds {
+        0 => "learned interval".to_owned(),
+        _ => format!("interval {milliseconds}ms"),
+    });
+    let fields = [
+        muted,
+        maintenance,
+        interval,
+        named("region", &change.region),
+        named("tier", &change.tier),
+    ];
+    let set = change.set_labels.iter().map(|it| format!("label {}={}", it.key, it.value));
+    let removed = change.remove_labels.iter().map(|key| format!("no label {key}"));
+    let parts: Vec<String> = fields.into_iter().flatten().chain(set).chain(removed).collect();
+    sanitized(&parts.join(", "), limits::ATTRIBUTE_CHANGE_BYTES_MAX)
 }
 
 impl Report {
@@ -173,6 +226,15 @@ impl ReplicatedCommand for SetClusterAttributes {
         }
     }
 
+    fn audited_change(&self, state: &State) -> Option<String> {
+        let change = describe_change(self, state.time);
+        Some(match (self.clusters.as_slice(), self.filter.as_str()) {
+            ([_], _) => change,
+            (ids, "") => format!("{change}; IDs: {}", ids.join(", ")),
+            (ids, filter) => format!("{change}; filter: {filter}; IDs: {}", ids.join(", ")),
+        })
+    }
+
     fn check_names(&self, _: &State) -> Result<(), Rejection> {
         self.clusters.iter().try_for_each(|id| check_visible("id", id))
     }
@@ -184,27 +246,24 @@ impl ReplicatedCommand for SetClusterAttributes {
                 u64::try_from(limits::CLUSTERS_PER_COMMAND_MAX).unwrap_or(u64::MAX),
             ));
         }
-        check_value("region", self.region.as_deref().unwrap_or_default())?;
-        check_value("tier", self.tier.as_deref().unwrap_or_default())?;
-        check_labels(&self.set_labels)?;
-        check_interval(self.interval_ms.unwrap_or(0))?;
+        let change = AttributeChange::new(self)?;
         let mut changed: Vec<(&str, Arc<Attributes>)> = Vec::new();
         for id in &self.clusters {
             let cluster = state.fleet.get(id).ok_or_else(|| cluster_unknown(id))?;
-            let mut attributes = cluster.attributes.as_deref().cloned().unwrap_or_default();
-            attributes.change(self);
-            if attributes.labels.len() > limits::LABELS_MAX {
-                return Err(rejection::too_many("labels", limits::LABELS_MAX));
-            }
-            state.fleet.counts().check_group(&attributes.region, &attributes.tier)?;
+            let attributes = change.apply_to(cluster, &state.fleet)?;
             let last = changed.last().filter(|(_, last)| **last == attributes);
             let attributes =
                 last.map_or_else(|| Arc::new(attributes), |(_, last)| Arc::clone(last));
             changed.push((id, attributes));
         }
 
+        let description = if state.has(Feature::AttributedAudit) {
+            describe_change(self, state.time)
+        } else {
+            String::new()
+        };
         for (id, attributes) in changed {
-            state.fleet.set_attributes(id, attributes, caller.name());
+            state.fleet.set_attributes(id, attributes, caller.name(), &description);
         }
         Ok(DONE)
     }

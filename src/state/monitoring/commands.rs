@@ -15,6 +15,7 @@ use crate::state::monitoring::evaluation::{event_kind, severity};
 use crate::state::monitoring::maintenance::ended_event;
 use crate::state::monitoring::outages::Outage;
 use crate::state::monitoring::selector;
+use crate::state::monitoring::sentences::format_seconds;
 use crate::state::monitoring::status::Status;
 use crate::state::time::LogTime;
 use crate::state::{State, limits, rejection};
@@ -201,6 +202,12 @@ impl ReplicatedCommand for DeclareOutage {
     fn audited_resource(&self, _: &State) -> Option<String> {
         let region = self.outage.as_ref().map(|it| it.region.as_str()).unwrap_or_default();
         Some(if region.is_empty() { "outage".to_owned() } else { format!("outage:{region}") })
+    }
+
+    fn audited_change(&self, state: &State) -> Option<String> {
+        let outage = self.outage.as_ref()?;
+        let ago = |time: u64| format_seconds(state.time.0.saturating_sub(time) / 1_000_000);
+        Some(format!("from {} ago until {} ago", ago(outage.start_us), ago(outage.end_us)))
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {

@@ -173,6 +173,11 @@ fn is_limited(kind: FleetEventKind) -> bool {
     (1..i32::from(FleetEventKind::MaintenanceStarted)).contains(&number)
 }
 
+pub fn all_kinds() -> impl Iterator<Item = FleetEventKind> {
+    // Their numbers have gaps.
+    (1..=i32::from(u8::MAX)).filter_map(|number| FleetEventKind::try_from(number).ok())
+}
+
 /// The name of a kind, such as `ClusterLost`.
 pub fn kind_name(kind: FleetEventKind) -> String {
     let name = kind.as_str_name();

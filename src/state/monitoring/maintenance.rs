@@ -15,13 +15,21 @@ use crate::state::command::{DONE, ReplicatedCommand};
 use crate::state::fleet::Cluster;
 use crate::state::monitoring::attributes::invalid;
 use crate::state::monitoring::selector::Selector;
+use crate::state::monitoring::selector_index::{SELECTORS_MAX, SelectorIndex};
+use crate::state::monitoring::sentences::format_seconds;
 use crate::state::names::check_visible;
 use crate::state::snapshot::StateLoadError;
 use crate::state::time::LogTime;
 use crate::state::{State, limits, rejection};
 
 #[derive(Clone, Debug, Default)]
-pub struct MaintenanceWindows(OrdMap<String, Arc<ParsedWindow>>);
+pub struct MaintenanceWindows {
+    windows: OrdMap<String, Arc<ParsedWindow>>,
+    /// Their selectors, in the same order.
+    index: Arc<SelectorIndex>,
+}
+
+const _: () = assert!(limits::MAINTENANCE_WINDOWS_MAX <= SELECTORS_MAX);
 
 #[derive(Clone, Debug)]
 pub struct ParsedWindow {
@@ -30,23 +38,32 @@ pub struct ParsedWindow {
 }
 
 impl MaintenanceWindows {
+    fn new(windows: OrdMap<String, Arc<ParsedWindow>>) -> MaintenanceWindows {
+        let index = Arc::new(SelectorIndex::new(windows.values().map(|it| &it.selector)));
+        MaintenanceWindows { windows, index }
+    }
+
     /// Ordered by name.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<ParsedWindow>> {
-        self.0.values()
+        self.windows.values()
     }
 
     /// The latest end of a maintenance of the cluster.
     pub(super) fn end_for(&self, cluster: &Cluster) -> Option<LogTime> {
-        let matching = self.iter().filter(|it| cluster.matches(&it.selector));
-        matching.map(|it| LogTime(it.window.end_us)).max()
+        if self.windows.is_empty() {
+            return None;
+        }
+        let matches = self.iter().zip(self.index.matches(cluster.selectable_labels()));
+        matches.filter(|(_, matches)| *matches).map(|(it, _)| LogTime(it.window.end_us)).max()
     }
 
     /// Removes the windows that have ended, and returns them.
     pub(super) fn remove_ended(&mut self, now: LogTime) -> Vec<Arc<ParsedWindow>> {
         let ended = self.iter().filter(|it| it.window.end_us <= now.0);
         let ended: Vec<_> = ended.map(Arc::clone).collect();
-        for it in &ended {
-            self.0.remove(&it.window.name);
+        if !ended.is_empty() {
+            let left = self.windows.clone().into_iter().filter(|(_, it)| it.window.end_us > now.0);
+            *self = MaintenanceWindows::new(left.collect());
         }
         ended
     }
@@ -60,12 +77,40 @@ impl MaintenanceWindows {
             let parsed = ParsedWindow { window: window.clone(), selector };
             Ok((window.name.clone(), Arc::new(parsed)))
         });
-        Ok(MaintenanceWindows(parsed.collect::<Result<_, _>>()?))
+        Ok(MaintenanceWindows::new(parsed.collect::<Result<_, _>>()?))
     }
 }
 
 fn required(window: Option<&MaintenanceWindow>) -> Result<&MaintenanceWindow, Rejection> {
     window.ok_or_else(|| rejection::with_subject(RejectionKind::CommandIncomplete, "window"))
+}
+
+fn check_window_names(window: &MaintenanceWindow) -> Result<(), Rejection> {
+    check_visible("name", &window.name)?;
+    check_visible("reason", &window.reason)
+}
+
+/// Checks that a maintenance can be started at `now`, and returns its selector.
+pub fn check_window(
+    window: &MaintenanceWindow,
+    state: &State,
+    now: LogTime,
+) -> Result<Selector, Rejection> {
+    check_window_names(window)?;
+    if window.name.is_empty() {
+        return Err(rejection::with_subject(RejectionKind::FieldEmpty, "name"));
+    }
+    limits::check_text("name", &window.name, limits::MAINTENANCE_NAME_BYTES_MAX)?;
+    limits::check_text("reason", &window.reason, limits::MAINTENANCE_REASON_BYTES_MAX)?;
+    let selector = Selector::parse(&window.selector)?;
+    if window.end_us <= now.0 {
+        return Err(invalid("end", "it is in the past"));
+    }
+    let windows = &state.fleet.monitoring.maintenance.windows;
+    if windows.len() >= limits::MAINTENANCE_WINDOWS_MAX && !windows.contains_key(&window.name) {
+        return Err(rejection::too_many("maintenance windows", limits::MAINTENANCE_WINDOWS_MAX));
+    }
+    Ok(selector)
 }
 
 /// Starts a maintenance, or replaces the one with the same name.
@@ -78,36 +123,24 @@ impl ReplicatedCommand for StartMaintenance {
         Some(format!("maintenance:{} of {}", window.name, window.selector))
     }
 
+    fn audited_change(&self, state: &State) -> Option<String> {
+        let micros = self.window.as_ref()?.end_us.saturating_sub(state.time.0);
+        Some(format!("for {}", format_seconds(micros.div_ceil(1_000_000))))
+    }
+
     fn check_names(&self, _: &State) -> Result<(), Rejection> {
-        let window = required(self.window.as_ref())?;
-        check_visible("name", &window.name)?;
-        check_visible("reason", &window.reason)
+        check_window_names(required(self.window.as_ref())?)
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         let window = required(self.window.as_ref())?;
-        if window.name.is_empty() {
-            return Err(rejection::with_subject(RejectionKind::FieldEmpty, "name"));
-        }
-        limits::check_text("name", &window.name, limits::MAINTENANCE_NAME_BYTES_MAX)?;
-        limits::check_text("reason", &window.reason, limits::MAINTENANCE_REASON_BYTES_MAX)?;
-        let selector = Selector::parse(&window.selector)?;
-        if window.end_us <= state.time.0 {
-            return Err(invalid("end", "it is in the past"));
-        }
-        let windows = &mut state.fleet.monitoring.maintenance.0;
-        if windows.len() >= limits::MAINTENANCE_WINDOWS_MAX && !windows.contains_key(&window.name) {
-            return Err(rejection::too_many(
-                "maintenance windows",
-                limits::MAINTENANCE_WINDOWS_MAX,
-            ));
-        }
+        let selector = check_window(window, state, state.time)?;
 
         let window = MaintenanceWindow { start_us: state.time.0, ..window.clone() };
-        windows.insert(
-            window.name.clone(),
-            Arc::new(ParsedWindow { window: window.clone(), selector }),
-        );
+        let parsed = Arc::new(ParsedWindow { window: window.clone(), selector });
+        let maintenance = &mut state.fleet.monitoring.maintenance;
+        *maintenance =
+            MaintenanceWindows::new(maintenance.windows.update(window.name.clone(), parsed));
         state.fleet.monitoring.record_event(FleetEvent {
             kind: FleetEventKind::MaintenanceStarted.into(),
             subject: window.name,
@@ -132,10 +165,11 @@ impl ReplicatedCommand for EndMaintenance {
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         limits::check_text("name", &self.name, limits::MAINTENANCE_NAME_BYTES_MAX)?;
-        let windows = &mut state.fleet.monitoring.maintenance.0;
+        let maintenance = &mut state.fleet.monitoring.maintenance;
         let unknown = || rejection::with_subject(RejectionKind::MaintenanceUnknown, &self.name);
-        let ended = windows.remove(&self.name).ok_or_else(unknown)?;
+        let (ended, left) = maintenance.windows.extract(&self.name).ok_or_else(unknown)?;
 
+        *maintenance = MaintenanceWindows::new(left);
         state.fleet.monitoring.record_event(ended_event(&ended, caller.name()));
         state.fleet.all_changed();
         Ok(DONE)

@@ -21,6 +21,7 @@ pub mod history;
 pub mod maintenance;
 pub mod outages;
 pub mod selector;
+mod selector_index;
 pub mod sentences;
 pub mod silence;
 pub mod status;

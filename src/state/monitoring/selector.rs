@@ -1,5 +1,7 @@
 //! Label selectors in Kubernetes syntax, such as `team=data,env in (prod, test),!legacy`.
 
+use std::collections::BTreeSet;
+
 use muster_proto::muster::log::v1::Rejection;
 
 use crate::state::limits;
@@ -11,22 +13,22 @@ pub const TIER: &str = "tier";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selector {
-    requirements: Vec<Requirement>,
+    pub(super) requirements: Vec<Requirement>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Requirement {
-    key: String,
-    condition: Condition,
+pub(super) struct Requirement {
+    pub(super) key: String,
+    pub(super) condition: Condition,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Condition {
+pub(super) enum Condition {
     Exists,
     Absent,
-    In(Vec<String>),
+    In(BTreeSet<String>),
     /// Also matches if the label is absent.
-    NotIn(Vec<String>),
+    NotIn(BTreeSet<String>),
 }
 
 impl Selector {
@@ -54,20 +56,16 @@ impl Selector {
             match &requirement.condition {
                 Condition::Exists => value.is_some(),
                 Condition::Absent => value.is_none(),
-                Condition::In(values) => value.is_some_and(|value| is_in(values, value)),
-                Condition::NotIn(values) => !value.is_some_and(|value| is_in(values, value)),
+                Condition::In(values) => value.is_some_and(|value| values.contains(value)),
+                Condition::NotIn(values) => !value.is_some_and(|value| values.contains(value)),
             }
         })
     }
 }
 
-fn is_in(values: &[String], value: &str) -> bool {
-    values.iter().any(|known| known == value)
-}
-
 impl Requirement {
     fn parse(text: &str) -> Option<Requirement> {
-        let one = |value: &str| vec![value.trim().to_owned()];
+        let one = |value: &str| BTreeSet::from([value.trim().to_owned()]);
         let (key, condition) = if let Some(key) = text.strip_prefix('!') {
             (key, Condition::Absent)
         } else if let Some((key, value)) = text.split_once("!=") {

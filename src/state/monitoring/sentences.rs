@@ -47,7 +47,7 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         Kind::ClusterSecretRejected => {
             format!("{clusters} sent a wrong secret, and has disabled its enterprise features")
         }
-        Kind::ClusterUpdated => format!("{clusters} updated"),
+        Kind::ClusterUpdated => format!("{clusters} updated{because}"),
         Kind::ClusterDeleted => format!("{clusters} deleted"),
         Kind::UnknownClusterHeartbeat => {
             format!(

@@ -10,6 +10,7 @@ use crate::state::auth::principal::Principal;
 use crate::state::command::{DONE, ReplicatedCommand};
 use crate::state::level::Feature;
 use crate::state::monitoring::attributes::invalid;
+use crate::state::monitoring::events::severity_name;
 use crate::state::notifications::check;
 use crate::state::time::LogTime;
 use crate::state::{State, limits, rejection};
@@ -28,6 +29,16 @@ impl ReplicatedCommand for SetReceiver {
 
     fn audited_resource(&self, _: &State) -> Option<String> {
         Some(resource(self.settings.as_ref().map_or("", |settings| &settings.name)))
+    }
+
+    fn audited_change(&self, _: &State) -> Option<String> {
+        let settings = self.settings.as_ref()?;
+        let action = if self.replace { "replaced" } else { "added" };
+        let severity = Some(severity_name(settings.min_severity())).filter(|it| !it.is_empty());
+        let regions = Some(settings.regions.join(" ")).filter(|it| !it.is_empty());
+        let (severity, regions) = (severity.unwrap_or("all"), regions.as_deref().unwrap_or("all"));
+        let secret = if self.secret_sealed.is_empty() { "" } else { ", new secret" };
+        Some(format!("{action}, severity {severity}, regions {regions}{secret}"))
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {

@@ -6,8 +6,9 @@ use expect_test::expect;
 use muster_proto::muster::log::v1::{Caller, RejectionKind, caller::Who};
 
 use super::super::LogTime;
-use super::super::access::{AccessRule, RPC_RULES};
+use super::super::access::AccessRule;
 use super::super::auth::roles;
+use super::super::rpcs::{AuditPolicy, RPCS, Rpc};
 use super::auth_commands::AUTH_ON;
 use super::{ScriptReplica, token_digest};
 
@@ -53,7 +54,7 @@ fn rpcs_accept_only_callers_with_access() {
     let mut off = ScriptReplica::default();
     off.run_line("activate code=a expires=1000");
     let mut table = String::new();
-    for (path, need) in &RPC_RULES {
+    for Rpc { path, access: need, .. } in RPCS {
         let mut admitted: Vec<&str> = Vec::new();
         if check_access(&on, None, *need).is_ok() {
             admitted.push("anonymous");
@@ -141,12 +142,16 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Fleet/Summary: (off) clusterAdmin licenseAdmin root
         /muster.v1.Fleet/Watch: (off) clusterAdmin licenseAdmin root
         /muster.v1.Membership/Abandon: (off) clusterAdmin root
+        /muster.v1.Membership/AcceptClock: (off) clusterAdmin root
         /muster.v1.Membership/Configure: (off) clusterAdmin root
         /muster.v1.Membership/Join: anonymous every token
         /muster.v1.Membership/MintJoinToken: (off) clusterAdmin root
         /muster.v1.Membership/Promote: (off) clusterAdmin root
+        /muster.v1.Membership/ReencryptSecrets: (off) clusterAdmin root
         /muster.v1.Membership/Remove: (off) clusterAdmin root
         /muster.v1.Membership/Replace: (off) clusterAdmin root
+        /muster.v1.Membership/SetLeaderPreference: (off) clusterAdmin root
+        /muster.v1.Membership/SetTimeouts: (off) clusterAdmin root
         /muster.v1.Notification/List: (off) clusterAdmin licenseAdmin root
         /muster.v1.Notification/Remove: (off) clusterAdmin root
         /muster.v1.Notification/Retry: (off) clusterAdmin root
@@ -171,7 +176,7 @@ fn rpcs_accept_only_callers_with_access() {
 fn invalid_tokens_are_rejected_with_their_reason() {
     let on = replica_with_a_robot_for_each_role();
     let off = ScriptReplica::default();
-    for (path, need) in &RPC_RULES {
+    for Rpc { path, access: need, .. } in RPCS {
         if *need == AccessRule::Open {
             continue;
         }
@@ -190,4 +195,25 @@ fn invalid_tokens_are_rejected_with_their_reason() {
         assert_eq!(check_access(&off, None, *need), while_off, "{path}");
         assert_eq!(check_access(&off, Some("bad"), *need), while_off, "{path}");
     }
+}
+
+/// A new RPC that only reads appears here if its row forgets that.
+#[test]
+fn only_reads_of_secrets_and_diagnostics_are_audited() {
+    let reads = ["Get", "List", "Status", "Describe", "Summary", "Watch", "Events", "Export"];
+    let is_read = |path: &str| {
+        let method = path.rsplit('/').next().unwrap();
+        reads.iter().any(|verb| method.starts_with(verb))
+    };
+    let audited = RPCS.iter().filter(|rpc| rpc.audit != AuditPolicy::Denials && is_read(rpc.path));
+    expect![[r#"
+        /auth_v2.API/GetConfiguration
+        /auth_v2.API/GetRobotToken
+        /enterprise_v2.API/GetActivationCode
+        /identity_v2.API/GetIDPConnector
+        /identity_v2.API/GetOIDCClient
+        /identity_v2.API/ListIDPConnectors
+        /identity_v2.API/ListOIDCClients
+        /license_v2.API/GetActivationCode"#]]
+    .assert_eq(&audited.map(|rpc| rpc.path).collect::<Vec<_>>().join("\n"));
 }

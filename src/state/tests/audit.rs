@@ -356,7 +356,8 @@ fn hash_chain_stays_valid_after_deleting_old_records() {
         replica.run_line(&format!("at={at} activate code=c{at} expires=99"));
     }
     let audit = replica.state.audit();
-    assert_eq!((audit.len(), audit.anchor().sequence, audit.last().sequence), (5, 16, 21));
+    let chain = (audit.iter().count(), audit.anchor().sequence, audit.last().sequence);
+    assert_eq!(chain, (5, 16, 21));
     assert_eq!(verified(&replica.state), Ok(audit.last()));
     replica.run_line("configure-audit seconds=10 as=internal");
     replica.run_line("at=31 activate code=x expires=99");
@@ -376,7 +377,7 @@ fn reduced_retention_is_applied_in_steps() {
     for at in 0..5 {
         replica.run_line(&format!("activate code=x{at} expires=99"));
     }
-    assert_eq!(replica.state.audit().len(), 1);
+    assert_eq!(replica.state.audit().iter().count(), 1);
     assert_eq!(verified(&replica.state), Ok(replica.state.audit().last()));
 }
 
@@ -438,7 +439,8 @@ fn stored_records() -> Vec<muster_proto::muster::log::v1::Record> {
 #[test]
 fn audit_log_survives_a_snapshot() {
     let mut state = State::from_records(stored_records()).unwrap();
-    assert_eq!((state.audit().anchor().sequence, state.audit().len()), (2, 3));
+    assert_eq!((state.audit().anchor().sequence, state.audit().iter().count()), (2, 3));
+    assert_eq!(state.audit().len(), 4, "with a displaced record");
     assert_eq!(verified(&state), Ok(state.audit().last()));
     state.apply(&super::command("heartbeat c1/s"), 9, super::LogTime(400_000_000));
     let counted = state.audit().iter().next_back().unwrap();
@@ -477,7 +479,9 @@ fn modified_audit_log_is_rejected() {
     let change = |change: fn(&mut Vec<AuditRecord>)| {
         let mut records = stored_records();
         for record in &mut records {
-            if let Some(Stored::AuditRecords(it)) = &mut record.kind {
+            if let Some(Stored::AuditRecords(it)) = &mut record.kind
+                && !it.are_displaced
+            {
                 change(&mut it.records);
             }
         }
@@ -490,4 +494,46 @@ fn modified_audit_log_is_rejected() {
     assert_eq!(change(|it| drop(it.remove(1))), damaged);
     assert_eq!(change(|it| it.swap(0, 1)), damaged);
     assert!(matches!(change(|it| drop(it.pop())), Err(StateLoadError::CountWrong { .. })));
+}
+
+/// The numbers of listed records of each principal.
+fn listed(replica: &ScriptReplica) -> Vec<(String, usize)> {
+    let mut counts = std::collections::BTreeMap::new();
+    for record in replica.state.audit().newest_before(u64::MAX) {
+        *counts.entry(record.principal.clone()).or_default() += 1;
+    }
+    counts.into_iter().collect()
+}
+
+#[test]
+fn displaced_records_are_kept_from_level_3_until_they_expire() {
+    let flooded = |level| {
+        let mut replica = ScriptReplica::at_level(level);
+        let setup = "configure-audit records=10 seconds=1000 as=internal
+            activate code=a expires=9000
+            add localhost grpc://localhost:1653 es secret=s
+            activate-enterprise localhost/s
+            auth-on root
+            robot a token=a as=root
+            robot b token=b as=root
+            bind robot:a licenseAdmin as=root
+            bind robot:b licenseAdmin as=root";
+        for line in setup.lines() {
+            replica.run_line(line.trim());
+        }
+        // Each displaces the records of the other.
+        for number in 0..200 {
+            let token = if number % 20 < 10 { "a" } else { "b" };
+            replica.run_line(&format!("add c{number} grpc://c secret=s as={token}"));
+        }
+        replica
+    };
+    assert_eq!(listed(&flooded(2)), [("robot:b".to_owned(), 10)]);
+
+    let mut replica = flooded(3);
+    let counts = listed(&replica);
+    assert_eq!(replica.state.audit().len(), 20, "{counts:?}");
+    assert!(counts.contains(&("pach:root".to_owned(), 2)), "{counts:?}");
+    replica.run_line("at=1001 add late grpc://c secret=s as=a");
+    assert_eq!(listed(&replica), [("robot:a".to_owned(), 1)]);
 }

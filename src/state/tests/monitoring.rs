@@ -27,6 +27,7 @@ impl ScriptLine<'_> {
                 grace_ms: self.number("grace").unwrap_or(0) * 1000,
             }),
             "attributes" => Kind::SetClusterAttributes(SetClusterAttributes {
+                filter: self.text("filter"),
                 clusters: self.words[1..].iter().map(|id| (*id).to_owned()).collect(),
                 region: text("region"),
                 tier: text("tier"),

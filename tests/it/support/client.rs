@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use muster::state::level;
 use muster_proto::admin_v2::InspectClusterRequest;
 use muster_proto::admin_v2::{ClusterInfo, api_client::ApiClient as AdminClient};
 use muster_proto::auth_v2::api_client::ApiClient as AuthClient;
@@ -17,6 +18,8 @@ use muster_proto::versionpb_v2::{Version, api_client::ApiClient as VersionClient
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
+
+use super::wait;
 
 pub(crate) const MESSAGE_BYTES_MAX: usize = 20 * 1024 * 1024;
 
@@ -224,6 +227,15 @@ impl Client {
     pub(crate) async fn status(&self) -> Result<ReplicaStatus, Status> {
         let request = muster_proto::muster::v1::StatusRequest {};
         Ok(self.replica.clone().status(request).await?.into_inner())
+    }
+
+    /// Waits until a new group uses the rules of this release.
+    pub(crate) async fn wait_newest_level(&self) {
+        wait::until_ok("the feature level of this release", || async {
+            let level = self.status().await.map_err(|error| error.to_string())?.feature_level;
+            if level == level::NEWEST { Ok(()) } else { Err(format!("level {level}")) }
+        })
+        .await;
     }
 
     pub(crate) async fn save_snapshot(&self) -> Result<SaveSnapshotResponse, Status> {
