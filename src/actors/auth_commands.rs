@@ -151,11 +151,27 @@ impl AuthCommands {
         Ok(self.execute_removal(call, command::Kind::RevokeToken(command)).await?.number)
     }
 
-    /// Revokes all tokens of a principal; returns their number. They are invalid from this entry
-    /// on; the sweep deletes those that exceed the limit per entry.
-    pub async fn revoke_all_of(&self, call: Call, subject: String) -> Result<u64, CallError> {
+    /// Revokes all tokens of a principal; returns their numbers. Auth tokens are invalid from the
+    /// first entry on, and the sweep deletes those that exceed the limit per entry. Refresh tokens
+    /// beyond that limit take further entries.
+    pub async fn revoke_all_of(
+        &self,
+        call: Call,
+        subject: String,
+    ) -> Result<TokensRemoved, CallError> {
         let command = RevokeTokensOf { subject, at_once: DELETED_PER_ENTRY_MAX };
-        Ok(self.execute_removal(call, command::Kind::RevokeTokensOf(command)).await?.number)
+        let kind = command::Kind::RevokeTokensOf(command);
+        let mut all = self.execute_removal(call.clone(), kind.clone()).await?;
+        // With the same idempotency key, further entries would return the reply of the first one.
+        let call = Call { request_id: String::new(), ..call };
+        while all.more {
+            tokio::time::sleep(FOREGROUND_SWEEP_PAUSE).await;
+            let next = self.execute_removal(call.clone(), kind.clone()).await?;
+            all.number += next.number;
+            all.refresh_tokens += next.refresh_tokens;
+            all.more = next.more;
+        }
+        Ok(all)
     }
 
     pub async fn delete_expired(&self, call: Call) -> Result<(), CallError> {

@@ -140,6 +140,7 @@ impl StateBuilder {
                 ttl_seconds: expires_us.saturating_sub(self.now.0) / 1_000_000,
                 login_digest: Bytes::new(),
                 groups: Some(log::GroupsClaim { groups: groups.to_vec() }),
+                id_token_issued_us: 0,
             }),
             _ => Kind::RestoreToken(log::RestoreToken {
                 subject,

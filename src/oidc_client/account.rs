@@ -18,9 +18,10 @@ const USERINFO_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct Account {
     /// The `sub` claim.
     pub subject: String,
-    /// The claims of the ID token, overridden by those of the userinfo. Empty if a refresh returned
-    /// only a new refresh token.
+    /// The claims of the ID token, overridden by those of the userinfo.
     pub claims: Map<String, Value>,
+    /// False if the userinfo request of a refresh failed, so that any claim may be missing.
+    pub is_complete: bool,
     /// A new refresh token, if the provider issued one.
     pub refresh_token: Option<String>,
 }
@@ -46,7 +47,7 @@ impl RelyingParty {
             );
         }
         let refresh_token = tokens.refresh_token.map(RefreshToken::into_secret);
-        Ok(Account { subject, claims, refresh_token })
+        Ok(Account { subject, claims, is_complete: true, refresh_token })
     }
 
     /// Refreshes the claims of a user. None if the provider rejects the refresh token.
@@ -70,6 +71,7 @@ impl RelyingParty {
             }
         }
         let refresh_token = tokens.refresh_token.map(RefreshToken::into_secret);
+        let mut is_complete = true;
         // A refresh may return no ID token (OpenID Connect Core, section 12.2).
         if with_userinfo || claims.is_empty() {
             let userinfo = request_userinfo(&provider, &tokens.access_token, subject);
@@ -83,12 +85,12 @@ impl RelyingParty {
                     if refresh_token.is_some() && !matches!(error, OidcError::InvalidToken(_)) =>
                 {
                     tracing::warn!(%error, "userinfo request failed, keeping the previous claims");
-                    claims.clear();
+                    is_complete = false;
                 }
                 Err(error) => return Err(error),
             }
         }
-        Ok(Some(Account { subject: subject.to_owned(), claims, refresh_token }))
+        Ok(Some(Account { subject: subject.to_owned(), claims, is_complete, refresh_token }))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Derives the user from verified claims.
 
+use std::collections::BTreeSet;
+
 use muster_proto::auth_v2::OidcConfig;
 use serde_json::{Map, Value};
 
@@ -9,12 +11,15 @@ use super::error::OidcError;
 pub struct OidcUser {
     /// The e-mail address, unchanged: it identifies the user.
     pub email: String,
-    /// None without a groups claim.
-    pub groups: Option<Vec<String>>,
+    /// Empty without a groups claim. Providers omit an empty list, and users can remove the scope
+    /// from their request, so a missing claim must not keep the groups of an earlier login.
+    pub groups: Vec<String>,
     /// The provider omitted the groups, because there are too many.
     pub has_groups_overage: bool,
     /// When the ID token expires, in seconds since the Unix epoch.
     pub expires_at: u64,
+    /// When it was issued; 0 if it does not say.
+    pub issued_at: u64,
 }
 
 impl std::fmt::Debug for OidcUser {
@@ -81,6 +86,19 @@ pub(crate) fn warn_groups_overage() {
     );
 }
 
+/// A name that occurs twice in a groups claim is the only sign that the provider's names are not
+/// unique.
+pub(crate) fn warn_repeated_group(groups: &[String]) {
+    let mut seen = BTreeSet::new();
+    if let Some(group) = groups.iter().find(|group| !seen.insert(*group)) {
+        tracing::warn!(
+            ?group,
+            "several groups of the provider have the same name, and so the same roles: let it send \
+             unique names, such as the full group path in Keycloak"
+        );
+    }
+}
+
 /// The user of an ID token and, if it lacks claims, of the userinfo.
 pub(super) fn user_from_claims(
     claims: &Claims,
@@ -103,9 +121,12 @@ pub(super) fn user_from_claims(
     if has_groups_overage {
         warn_groups_overage();
     }
+    let groups = groups.map(group_names).transpose()?.unwrap_or_default();
+    warn_repeated_group(&groups);
     Ok(OidcUser {
         email: email.to_owned(),
-        groups: groups.map(group_names).transpose()?,
+        groups,
+        issued_at: claims.get("iat").and_then(Value::as_u64).unwrap_or(0),
         has_groups_overage,
         expires_at: claims.get("exp").and_then(Value::as_u64).unwrap_or(0),
     })
@@ -148,7 +169,7 @@ mod tests {
         let found =
             user_from_claims(&claims(&json!({"email": "A@b.C"})), None, &OidcConfig::default());
         let found = found.unwrap();
-        assert_eq!((found.email.as_str(), found.groups, found.expires_at), ("A@b.C", None, 100));
+        assert_eq!((found.email.as_str(), found.issued_at, found.expires_at), ("A@b.C", 1, 100));
         for none in [json!({}), json!({"email": ""})] {
             let error = user_from_claims(&claims(&none), None, &OidcConfig::default()).unwrap_err();
             assert!(matches!(error, OidcError::InvalidClaims(_)), "{error}");
@@ -186,10 +207,10 @@ mod tests {
             let token = claims(&json!({"email": "a", "groups": said}));
             user_from_claims(&token, None, &OidcConfig::default()).map(|it| it.groups)
         };
-        assert_eq!(groups(json!(["a", "", "b"])).unwrap(), Some(vec!["a".into(), "b".into()]));
-        assert_eq!(groups(json!("one")).unwrap(), Some(vec!["one".into()]));
-        assert_eq!(groups(json!([])).unwrap(), Some(Vec::new()));
-        assert_eq!(groups(Value::Null).unwrap(), None);
+        assert_eq!(groups(json!(["a", "", "b"])).unwrap(), ["a", "b"]);
+        assert_eq!(groups(json!("one")).unwrap(), ["one"]);
+        assert_eq!(groups(json!([])).unwrap().len(), 0);
+        assert_eq!(groups(Value::Null).unwrap().len(), 0);
         for wrong in [json!({}), json!([1]), json!(true)] {
             groups(wrong).unwrap_err();
         }

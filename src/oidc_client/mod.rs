@@ -18,6 +18,6 @@ mod types;
 pub use crate::http_client::HttpError;
 pub use account::Account;
 pub use claims::OidcUser;
-pub(crate) use claims::{has_groups_overage, warn_groups_overage};
+pub(crate) use claims::{has_groups_overage, warn_groups_overage, warn_repeated_group};
 pub use error::OidcError;
 pub use relying_party::{AuthorizationUrl, CodeExchange, LoginSecrets, RelyingParty};

@@ -33,8 +33,9 @@ pub struct UserClaims {
     email: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     email_verified: Option<bool>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    groups: Vec<String>,
+    /// An empty list is sent, too: some applications keep the previous groups without the claim.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    groups: Option<Vec<String>>,
     #[serde(skip_serializing_if = "String::is_empty")]
     name: String,
     #[serde(skip_serializing_if = "String::is_empty")]
@@ -52,12 +53,12 @@ struct FederatedClaims {
 impl UserClaims {
     /// Total length of the group names.
     pub fn groups_bytes(&self) -> usize {
-        self.groups.iter().map(String::len).sum()
+        self.groups.iter().flatten().map(String::len).sum()
     }
 
     #[must_use]
     pub fn without_groups(&self) -> UserClaims {
-        UserClaims { groups: Vec::new(), ..self.clone() }
+        UserClaims { groups: None, ..self.clone() }
     }
 
     pub fn into_map(self) -> Map<String, Value> {
@@ -76,7 +77,7 @@ impl UserClaims {
             about.email_verified = Some(person.email_verified);
         }
         if scopes.has("groups") {
-            about.groups.clone_from(&person.groups);
+            about.groups = Some(person.groups.clone());
         }
         if scopes.has("profile") {
             about.name.clone_from(&person.username);
@@ -130,6 +131,10 @@ pub struct AccessTokenClaims {
     /// Whether the groups are omitted because they are too long. They are in the grant.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub groups_omitted: bool,
+    /// The user's principal, encrypted and in base64, if the scopes do not grant `email`. A
+    /// revocation of the user's tokens needs one of both.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub principal: String,
     /// The response of the userinfo endpoint.
     #[serde(flatten)]
     pub user: Map<String, Value>,

@@ -16,6 +16,7 @@ use crate::provider::connectors::{
     ConnectorCallback, ConnectorError, ConnectorIdentity, ConnectorLoginRequest, LoginMethod,
     LoginRequirements,
 };
+use crate::state::level::Feature;
 use crate::state::secret::token_digest;
 
 /// Associated data of encrypted connector data. Part of the stored format.
@@ -278,7 +279,7 @@ impl Provider {
             grant: Some(Grant {
                 client_id: request.client_id.clone(),
                 connector_id: login.connector.clone(),
-                person: Some(person_record(identity, key)?),
+                person: Some(person_record(view, identity, key)?),
                 scopes: Scopes::parse(&request.scope).into_texts(),
                 nonce: request.nonce.clone(),
                 signed_in_us,
@@ -341,6 +342,7 @@ pub(super) fn requirements_of_scopes(scopes: &Scopes) -> LoginRequirements {
 
 /// The identity as it is stored.
 pub(super) fn person_record(
+    view: &ProviderView,
     identity: ConnectorIdentity,
     key: &DataKey,
 ) -> Result<Person, EncryptionError> {
@@ -348,6 +350,9 @@ pub(super) fn person_record(
         .connector_data
         .map(|connector_data| key.encrypt(CONNECTOR_DATA_PURPOSE, &connector_data))
         .transpose()?;
+    // Replicas of older releases would drop the field, and the states would diverge.
+    let password_changed_us =
+        if view.state.has(Feature::RevokedGrants) { identity.password_changed_us } else { 0 };
     Ok(Person {
         user_id: identity.user_id,
         username: identity.username,
@@ -356,13 +361,16 @@ pub(super) fn person_record(
         email_verified: identity.email_verified,
         groups: identity.groups,
         memory_sealed: connector_data.unwrap_or_default().into(),
+        password_changed_us,
     })
 }
 
+/// The stored identity of a grant.
 pub(super) fn connector_identity(
-    person: Person,
+    grant: &Grant,
     key: &DataKey,
 ) -> Result<ConnectorIdentity, EncryptionError> {
+    let person = grant.person.clone().unwrap_or_default();
     let connector_data = match person.memory_sealed.as_ref() {
         [] => None,
         sealed => Some(key.decrypt(CONNECTOR_DATA_PURPOSE, sealed)?),
@@ -375,7 +383,8 @@ pub(super) fn connector_identity(
         email_verified: person.email_verified,
         groups: person.groups,
         connector_data,
-        authenticated_at: None,
+        authenticated_at: Some(grant.signed_in_us / 1_000_000).filter(|time| *time > 0),
+        password_changed_us: person.password_changed_us,
         has_groups_overage: false,
     })
 }

@@ -21,6 +21,7 @@ pub mod issuer;
 pub mod keys;
 mod login;
 pub mod pkce;
+mod revoked_users;
 pub mod scopes;
 pub mod secrets;
 pub mod subject;

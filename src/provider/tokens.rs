@@ -103,7 +103,8 @@ const ACCESS_TOKEN_GROUPS_BYTES_MAX: usize = 1024;
 /// Lifetime of an access token whose groups are only in the record of the authorization code.
 const ACCESS_WITHOUT_GROUPS_SECONDS: u64 =
     limits::CODE_RETENTION_SECONDS - limits::CODE_VALID_SECONDS;
-const INVALID_GRANT: &str = "the code or refresh token is unknown, expired or already used";
+const INVALID_GRANT: &str =
+    "the code or refresh token is unknown, expired, revoked or already used";
 const REUSED_GRANT: &str =
     "the code or refresh token was used twice, so all tokens of this login are revoked";
 
@@ -179,6 +180,7 @@ impl Provider {
             identity.clients().get(&it.client_id).is_some()
                 && identity.connectors().get(&it.connector_id).is_some()
                 && !identity.revoked_grants().contains(grant_id_of(it))
+                && !self.is_user_revoked(&view, it)
         });
         let Some(claims) = claims else { return Ok(None) };
         let groups = if claims.groups_omitted {
@@ -256,6 +258,8 @@ impl Provider {
             ))?,
         };
         let signer = self.wait_for_signer(view, request.deadline).await?;
+        self.wait_after_revocation(view, grant).await;
+        let now = self.now();
         let mut attempt_bytes = vec![0; ATTEMPT_BYTES];
         self.0.parts.entropy.fill(&mut attempt_bytes);
         let scopes = Scopes::stored(&grant.scopes);
@@ -275,7 +279,7 @@ impl Provider {
             self.0.parts.grants.redeem_code(call(attempt, request.origin), command.clone()).await
         });
         let granted = granted.await?.ok_or(TokenError::InvalidGrant(REUSED_GRANT))?;
-        self.sign_tokens(view, &signer, granted, &scopes, Some(code))
+        self.sign_tokens(view, &signer, granted, &scopes, Some(code), now)
     }
 
     async fn refresh_tokens(
@@ -308,6 +312,7 @@ impl Provider {
         let person =
             if is_used { None } else { Some(self.refresh_identity(view, grant, key).await?) };
         let client_id = client.id.clone();
+        let now = self.now();
         let command = RefreshGrant { grant_id, generation, client_id, person };
         // The identity provider may have replaced its own refresh token, so the new one must be
         // stored even if the deadline has almost passed.
@@ -320,7 +325,7 @@ impl Provider {
                 .await
         });
         let granted = granted.await?.ok_or(TokenError::InvalidGrant(REUSED_GRANT))?;
-        self.sign_tokens(view, &signer, granted, &scopes, None)
+        self.sign_tokens(view, &signer, granted, &scopes, None, now)
     }
 
     /// Refreshes the identity with the connector. If the user is unknown or denied, the grant is
@@ -335,9 +340,8 @@ impl Provider {
         let record = record.ok_or(TokenError::InvalidGrant("the connector was deleted"))?;
         let connector =
             self.0.connectors.open(record, key).map_err(|error| refresh_error(&error))?;
-        let person = grant.person.clone().unwrap_or_default();
         let identity =
-            login::connector_identity(person, key).map_err(|_| TokenError::Unavailable)?;
+            login::connector_identity(grant, key).map_err(|_| TokenError::Unavailable)?;
         let wants = login::requirements_of_scopes(&Scopes::stored(&grant.scopes));
         match connector.refresh(identity, wants).await {
             Ok(Some(mut refreshed)) => {
@@ -348,7 +352,7 @@ impl Provider {
                     connectors,
                     key,
                 );
-                login::person_record(refreshed, key).map_err(|_| TokenError::Unavailable)
+                login::person_record(view, refreshed, key).map_err(|_| TokenError::Unavailable)
             }
             Ok(None) | Err(ConnectorError::Denied(_)) => {
                 Err(TokenError::InvalidGrant("the identity provider no longer accepts this user"))
@@ -371,6 +375,8 @@ impl Provider {
         self.view().and_then(|view| self.signer(&view)).ok_or(TokenError::Unavailable)
     }
 
+    /// `now` is from before the command that returned `granted`, so that a revocation after that
+    /// command covers the tokens.
     fn sign_tokens(
         &self,
         view: &ProviderView,
@@ -378,6 +384,7 @@ impl Provider {
         granted: Granted,
         scopes: &Scopes,
         code: Option<&str>,
+        now: u64,
     ) -> Result<TokenResponse, TokenError> {
         let Granted { grant, grant_id, generation } = granted;
         let grant = grant.ok_or(TokenError::Unavailable)?;
@@ -387,10 +394,11 @@ impl Provider {
                 "a requested audience no longer trusts this client",
             ));
         }
+        let principal =
+            if scopes.has("email") { String::new() } else { self.encrypt_principal(&grant)? };
         let person = grant.person.unwrap_or_default();
         let about = UserClaims::new(&person, &grant.connector_id, scopes);
         let sub = subject(&person.user_id, &grant.connector_id);
-        let now = self.now();
         let groups_omitted = about.groups_bytes() > ACCESS_TOKEN_GROUPS_BYTES_MAX;
         let (kind, access_claims) = if groups_omitted {
             (TokenKind::AccessWithoutGroups, about.without_groups())
@@ -412,6 +420,7 @@ impl Provider {
             iat: now,
             exp: now.saturating_add(expires_in),
             groups_omitted,
+            principal,
             user: access_claims.into_map(),
         };
         let sign = |error: keys::SigningKeyError| {

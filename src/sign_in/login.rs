@@ -202,7 +202,7 @@ impl SignIn {
         };
         let (outcome, command) = match user {
             Err(rejection) => (rejection, failed_login(&digest)),
-            Ok(user) => (LoginOutcome::SignedIn, successful_login(&digest, user)),
+            Ok(user) => (LoginOutcome::SignedIn, successful_login(&digest, &user)),
         };
         match self.store_result(command, deadline).await {
             Ok(()) => Ok(outcome),
@@ -328,18 +328,16 @@ pub(super) fn state_digest(state: &str) -> Result<Digest, CallError> {
     Err(CallError::Rejected(crate::state::rejection::new(RejectionKind::LoginUnknown)))
 }
 
-/// The provider's groups as principals. Without a groups claim, known groups stay as they are.
-pub(super) fn groups_claim(groups: Option<Vec<String>>) -> Option<GroupsClaim> {
-    let named =
-        |groups: Vec<String>| groups.iter().map(|name| format!("{GROUP_PREFIX}{name}")).collect();
-    groups.map(|groups| GroupsClaim { groups: named(groups) })
+/// The provider's groups as principals.
+pub(super) fn groups_claim(groups: &[String]) -> GroupsClaim {
+    GroupsClaim { groups: groups.iter().map(|name| format!("{GROUP_PREFIX}{name}")).collect() }
 }
 
-fn successful_login(digest: &Digest, user: OidcUser) -> FinishLogin {
+fn successful_login(digest: &Digest, user: &OidcUser) -> FinishLogin {
     FinishLogin {
         login_digest: digest.to_vec().into(),
         subject: format!("{}{}", crate::state::auth::principal::USER_PREFIX, user.email),
-        groups: groups_claim(user.groups),
+        groups: Some(groups_claim(&user.groups)),
     }
 }
 
@@ -376,13 +374,5 @@ mod tests {
         assert_eq!(without_credentials("http://u:planted@h:1/dex"), "http://h:1/dex");
         assert_eq!(without_credentials("https://h/"), "https://h/");
         assert!(!without_credentials("u:planted@h").contains("planted"));
-    }
-
-    #[test]
-    fn missing_groups_claim_differs_from_an_empty_one() {
-        assert_eq!(groups_claim(None), None);
-        assert_eq!(groups_claim(Some(Vec::new())), Some(GroupsClaim::default()));
-        let named = groups_claim(Some(vec!["a".to_owned()])).unwrap();
-        assert_eq!(named.groups, ["group:a"]);
     }
 }

@@ -13,6 +13,7 @@ use crate::entropy;
 use crate::oidc_client::OidcError;
 use crate::state::auth::logins::LoginProgress;
 use crate::state::auth::principal;
+use crate::state::level::Feature;
 use crate::state::rejection;
 use crate::state::secret::{Digest, token_digest};
 
@@ -73,13 +74,21 @@ impl SignIn {
         self.report_groups_overage(&user, origin);
         let now = Duration::from_micros(self.parts.clock.now().0);
         let remaining = Duration::from_secs(user.expires_at).saturating_sub(now);
+        // A token without `iat` counts as older than any revocation.
+        let issued_us = user.issued_at.saturating_mul(1_000_000).max(1);
         let command = IssueUserToken {
             subject: format!("{}{}", principal::USER_PREFIX, user.email),
             ttl_seconds: remaining.min(self.options.session_lifetime).as_secs(),
-            groups: groups_claim(user.groups),
+            groups: Some(groups_claim(&user.groups)),
+            id_token_issued_us: if view.has(Feature::RevokedGrants) { issued_us } else { 0 },
             ..IssueUserToken::default()
         };
-        Ok(self.issue_token(command, origin, deadline).await?)
+        match self.issue_token(command, origin, deadline).await {
+            Err(CallError::Rejected(it)) if it.kind() == RejectionKind::TokenRevoked => {
+                Err(OidcError::InvalidToken("it was revoked with all tokens of its user").into())
+            }
+            issued => Ok(issued?),
+        }
     }
 
     /// Generates a token and issues it, with retries until `deadline`. When a response was lost,

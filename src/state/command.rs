@@ -98,7 +98,7 @@ fn policy<C: ReplicatedCommand>(
     done: &reply::Kind,
 ) -> RecordPolicy {
     let has_effect = if let reply::Kind::TokensRemoved(removed) = done {
-        removed.number > 0
+        removed.number > 0 || removed.refresh_tokens > 0
     } else {
         command.has_effect(before, after)
     };

@@ -156,6 +156,9 @@ pub const REFRESH_REUSE_GRACE_SECONDS: u64 = 10;
 /// Revoked grants whose access tokens may not have expired yet.
 pub const REVOKED_GRANTS_MAX: usize = 20_000;
 
+/// Users whose tokens were all revoked within the longest lifetime of an ID token.
+pub const REVOKED_USERS_MAX: usize = 20_000;
+
 /// Bytes of a duration such as `24h`.
 pub const DURATION_BYTES_MAX: usize = 64;
 

@@ -9,6 +9,7 @@ use crate::support::identity_admin::setup_with_data_key;
 use crate::support::ldap_server::LdapServer;
 use crate::support::mock_oidc_provider::{CLIENT_CREDENTIALS, MockOidcProvider};
 use crate::support::ports;
+use crate::support::provider::{authorization_query, create_connector, sign_in_as, start_provider};
 use crate::support::replicas::Replicas;
 
 fn document(kind: &str, config: &Value) -> String {
@@ -93,6 +94,8 @@ async fn a_user_is_shown_as_a_login_would_find_it() {
     .assert_eq(&ann.out.replace(config["host"].as_str().unwrap(), "HOST"));
     assert_fails(&find("busy"), "apply the restrictions", "none of the allowedGroups");
     assert_fails(&find("silent"), "find the user", "the user's entry has no mail");
+    directory.set_attribute("locked", "pwdAccountLockedTime", "000001010000Z");
+    assert_fails(&find("locked"), "find the user", "the account is locked");
     for unknown in ["nobody", "*", "x)(uid=ann", "x\nok\u{1b}[2J"] {
         let output = find(unknown);
         assert_fails(&output, "find the user", "no entry has this login name");
@@ -104,6 +107,45 @@ async fn a_user_is_shown_as_a_login_would_find_it() {
     let output = cli.run_with(&["idp", "check-connector", "--config=-"], misspelled);
     assert!(output.err.contains("config is missing or empty"), "{}", output.err);
     wait_audit_line(&replicas, &["CheckConnector", "connector:corp user:ann"]);
+}
+
+#[tokio::test]
+async fn ambiguous_names_are_warnings() {
+    let Some(directory) = LdapServer::start() else { return };
+    directory.apply_ldif(
+        "dn: ou=branch,ou=groups,dc=example\nobjectClass: organizationalUnit\nou: branch\n\n\
+         dn: cn=top,ou=branch,ou=groups,dc=example\nobjectClass: groupOfNames\ncn: top\n\
+         member: employeeNumber=ann,ou=people,dc=example\n\n",
+    );
+    let replicas = start_provider(1).await;
+    let cli = root_cli(&replicas, 0);
+    let warnings = |more: Value| {
+        let mut config = directory.connector_config(&more);
+        config["allowedEmailDomains"] = json!(["example.com"]);
+        config["groupPrefix"] = json!("corp:");
+        let output = check(&cli, "ldap", &config);
+        assert_eq!(output.code, 0, "{output:?}");
+        output.err.replace("Using enterprise context: test\n", "")
+    };
+    expect![[r#"
+        warning: connector corp: 2 users are the same principal "twin@example.com", such as "employeeNumber=twin1,ou=people,dc=example" and "employeeNumber=twin2,ou=people,dc=example": set userSearch.emailAttr to a unique attribute, such as userPrincipalName
+        warning: connector corp: 2 groups are the same principal "top", such as "cn=top,ou=groups,dc=example" and "cn=top,ou=branch,ou=groups,dc=example": set groupSearch.nameAttr to a unique attribute, such as sAMAccountName, or restrict the search
+    "#]].assert_eq(&warnings(json!({})));
+    let suffix = |name: &str| json!({"emailSuffix": "example.com", "nameAttr": name});
+    expect![[r#"
+        warning: connector corp: userSearch.emailSuffix is added to nameAttr, so users with the same name are one principal: set nameAttr to the login name, or use emailAttr instead
+        warning: connector corp: 2 users are the same principal "A Twin@example.com", such as "employeeNumber=twin1,ou=people,dc=example" and "employeeNumber=twin2,ou=people,dc=example": with emailSuffix, set userSearch.nameAttr to the login name
+    "#]]
+        .assert_eq(&warnings(json!({"userSearch": suffix("cn"), "groupsFilter": "^inner$"})));
+    let unique = json!({"userSearch": suffix("UID"), "groupSearch": {"scope": "one"}});
+    assert_eq!(warnings(unique), "");
+
+    let config = directory.connector_config(&json!({}));
+    create_connector(&replicas.client(0), "ldap", "ldap", &config.to_string()).await;
+    let query = authorization_query("app", "openid groups", &[("connector_id", "ldap")]);
+    assert_eq!(sign_in_as(&replicas, &query, ("ann", "ann's secret")).await.status, 303);
+    replicas.wait_log_line(0, &["connector: 2 groups are the same principal", "ou=branch"]);
+    replicas.wait_log_line(0, &["connector: 2 users are the same principal", "twin@example.com"]);
 }
 
 #[tokio::test]

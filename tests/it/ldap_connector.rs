@@ -163,6 +163,54 @@ async fn refresh_returns_current_groups_until_the_user_is_deleted() {
     assert_eq!(connector.refresh(ann, GROUPS).await.unwrap(), None);
 }
 
+#[tokio::test]
+async fn refresh_is_denied_while_the_account_is_not_usable() {
+    let Some(directory) = LdapServer::start() else { return };
+    let connector = connector(&directory.connector_config(&json!({})));
+    let log_in = async || connector.check_password("ann", "ann's secret", GROUPS).await;
+    let ann = log_in().await.unwrap().unwrap();
+    let (past, future) = ("20200101000000Z", "29990101000000Z");
+    let (disabled, expired) = ("the account is disabled", "the account has expired");
+    let locked = "the account is locked";
+    for (attribute, denied, allowed, reason) in [
+        ("userAccountControl", "514", "512", disabled),
+        ("accountExpires", "132000000000000000", "9223372036854775807", expired),
+        ("lockoutTime", "132000000000000000", "0", locked),
+        ("msDS-User-Account-Control-Computed", "16", "0", locked),
+        ("pwdAccountLockedTime", "000001010000Z", "", locked),
+        ("pwdEndTime", past, future, expired),
+        ("pwdStartTime", future, past, disabled),
+        ("shadowExpire", "18000", "-1", expired),
+        ("nsAccountLock", "TRUE", "FALSE", disabled),
+        ("krbPrincipalExpiration", past, future, expired),
+    ] {
+        directory.set_attribute("ann", attribute, denied);
+        let refreshed = connector.refresh(ann.clone(), GROUPS).await;
+        assert_eq!(refreshed, Err(ConnectorError::Denied(reason)), "{attribute}");
+        if reason != locked {
+            assert!(!matches!(log_in().await, Ok(Some(_))), "{attribute}");
+            let guess = connector.check_password("ann", "wrong", GROUPS).await;
+            assert_eq!(guess, Ok(None), "only the password reveals {attribute}");
+        }
+        directory.set_attribute("ann", attribute, allowed);
+        assert_eq!(connector.refresh(ann.clone(), GROUPS).await, Ok(Some(ann.clone())));
+        assert!(log_in().await.unwrap().is_some(), "{attribute}");
+    }
+}
+
+#[tokio::test]
+async fn a_lock_that_is_over_does_not_prevent_a_login() {
+    let Some(directory) = LdapServer::start() else { return };
+    let connector = connector(&directory.connector_config(&json!({})));
+    directory.apply_ldif(
+        "dn: cn=policy,dc=example\nchangetype: modify\nadd: pwdLockoutDuration\n\
+         pwdLockoutDuration: 60\n\n",
+    );
+    directory.set_attribute("ann", "pwdAccountLockedTime", "20200101000000Z");
+    let ann = connector.check_password("ann", "ann's secret", GROUPS).await.unwrap().unwrap();
+    assert!(connector.refresh(ann, GROUPS).await.unwrap().is_some());
+}
+
 /// Connector settings for a server that sends `response` to the first message. It closes the
 /// connection immediately if `response` is empty, and after the client otherwise.
 fn mock(response: Vec<u8>) -> Value {

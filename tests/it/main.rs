@@ -59,6 +59,7 @@ mod provider;
 mod rate_limits;
 mod regions;
 mod reload;
+mod removed_access;
 mod replica_problems;
 mod request_limits;
 mod requirements;

@@ -111,6 +111,11 @@ async fn login_and_refresh_return_the_identity() {
     provider.update(|state| state.claims["groups"] = json!([]));
     let later = connector.refresh(ann, ALL_REQUIREMENTS).await.unwrap().unwrap();
     assert_eq!(later.groups.len(), 0);
+    provider.update(|state| state.claims["groups"] = json!(["staff"]));
+    let later = connector.refresh(later, ALL_REQUIREMENTS).await.unwrap().unwrap();
+    provider.update(|state| state.claims["groups"] = json!(null));
+    let later = connector.refresh(later, ALL_REQUIREMENTS).await.unwrap().unwrap();
+    assert_eq!(later.groups.len(), 0, "a missing claim means no groups");
     let later = connector.refresh(later, ALL_REQUIREMENTS).await.unwrap().unwrap();
     provider.update(|state| state.refresh_token = None);
     assert_eq!(connector.refresh(later, ALL_REQUIREMENTS).await.unwrap(), None);
@@ -156,6 +161,20 @@ async fn refresh_keeps_the_identity_when_userinfo_fails() {
     provider.update(|state| state.userinfo["sub"] = json!("somebody else"));
     let error = connector.refresh(later, ALL_REQUIREMENTS).await.unwrap_err();
     assert!(matches!(error, ConnectorError::InvalidResponse(_)), "{error}");
+}
+
+#[tokio::test]
+async fn groups_of_the_id_token_apply_when_userinfo_fails() {
+    let provider = MockOidcProvider::start();
+    let connector = connector(&provider, &json!({"getUserInfo": true}));
+    provider.update(|state| state.userinfo["groups"] = json!(["staff"]));
+    let ann = sign_in(&connector, &provider).await.unwrap();
+    provider.update(|state| state.userinfo = json!("invalid"));
+    let later = connector.refresh(ann, ALL_REQUIREMENTS).await.unwrap().unwrap();
+    assert_eq!(later.groups, ["staff"]);
+    provider.update(|state| state.claims["groups"] = json!([]));
+    let later = connector.refresh(later, ALL_REQUIREMENTS).await.unwrap().unwrap();
+    assert_eq!(later.groups.len(), 0);
 }
 
 #[tokio::test]

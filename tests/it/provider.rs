@@ -430,9 +430,9 @@ async fn group_prefixes_are_reserved_for_their_connector() {
     let partner = r#"{"groupPrefix": "auth", "allowedEmailDomains": ["kilgore.trout"]}"#;
     create_connector(&client, "partner", "mockCallback", partner).await;
     assert_eq!(groups(&tokens("partner").await), json!(["authauthors"]));
-    assert_eq!(groups(&tokens("company").await), Value::Null);
+    assert_eq!(groups(&tokens("company").await), json!([]));
     let renewed = refresh_tokens(&replicas, 0, "app", &before["refresh_token"]).await.json();
-    assert_eq!(groups(&renewed), Value::Null, "also after earlier logins");
+    assert_eq!(groups(&renewed), json!([]), "also after earlier logins");
 }
 
 #[tokio::test]

@@ -10,11 +10,15 @@ use muster_proto::auth_v2::{
 };
 use muster_proto::muster::log::v1::{RejectionKind, RestoreToken};
 use prost_types::Timestamp;
+use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
+use super::super::identity::WARNINGS;
 use super::super::times::{check_time, check_ttl};
 use super::{AuthService, pagination, required};
 use crate::actors::{Call, CallError};
+use crate::state::auth::principal::USER_PREFIX;
+use crate::state::level::Feature;
 use crate::state::limits;
 
 /// Shorter root tokens may be guessed.
@@ -90,10 +94,18 @@ impl AuthService {
         &self,
         call: Call,
         request: Request<RevokeAuthTokensForUserRequest>,
-    ) -> Result<RevokeAuthTokensForUserResponse, Status> {
+    ) -> Result<Response<RevokeAuthTokensForUserResponse>, Status> {
         let subject = request.into_inner().username;
-        let number = self.commands.revoke_all_of(call, subject).await?;
-        Ok(RevokeAuthTokensForUserResponse { number: number_message(number) })
+        let removed = self.commands.revoke_all_of(call, subject.clone()).await?;
+        let ends_grants = self.reader.local().has(Feature::RevokedGrants);
+        let number = number_message(removed.number);
+        let mut response = Response::new(RevokeAuthTokensForUserResponse { number });
+        let refresh_tokens = ends_grants.then_some(removed.refresh_tokens);
+        if let Some(warning) = revocation_warning(&subject, refresh_tokens) {
+            let value = MetadataValue::from_bytes(warning.as_bytes());
+            response.metadata_mut().append_bin(WARNINGS, value);
+        }
+        Ok(response)
     }
 
     pub(super) async fn delete_expired_tokens(
@@ -130,6 +142,26 @@ impl AuthService {
         }
         Ok(RestoreAuthTokenResponse {})
     }
+}
+
+/// What the revocation of a principal's tokens has not ended. `refresh_tokens` is the number of
+/// revoked ones; none if the feature level does not revoke them.
+fn revocation_warning(subject: &str, refresh_tokens: Option<u64>) -> Option<String> {
+    const CLUSTERS: &str = "tokens that Pachyderm clusters have issued stay valid: run pachctl \
+                            auth revoke --user at each cluster";
+    if !subject.contains(':') {
+        return Some("this name has no prefix: use user:ADDRESS or robot:NAME".to_owned());
+    }
+    subject.starts_with(USER_PREFIX).then(|| match refresh_tokens {
+        Some(1) => format!("1 refresh token of applications revoked too, but {CLUSTERS}"),
+        Some(count) => {
+            format!("{count} refresh tokens of applications revoked too, but {CLUSTERS}")
+        }
+        None => format!(
+            "refresh tokens of applications stay valid: repeat this command when all replicas are \
+             upgraded; {CLUSTERS}"
+        ),
+    })
 }
 
 /// A root token chosen by the caller must fit into the metadata of a request.
@@ -207,6 +239,12 @@ mod tests {
             restore_command(None).unwrap_err().message(),
             "validate request: invalid RestoreAuthTokenRequest.Token: value is required"
         );
+    }
+
+    #[test]
+    fn a_revocation_during_an_upgrade_must_be_repeated() {
+        assert!(revocation_warning("user:a", None).unwrap().contains("repeat this command"));
+        assert_eq!(revocation_warning("robot:a", None), None);
     }
 
     #[test]

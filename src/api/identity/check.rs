@@ -42,9 +42,11 @@ impl IdentityService {
         let source = if has_config { " (not stored)" } else { "" };
         let searched = user.map(|user| format!(" user:{user}")).unwrap_or_default();
         call.origin.set_action(format!("connector:{}{source}{searched}", checked.record.id));
-        let warnings = warnings(&view, &checked);
+        let mut warnings = warnings(&view, &checked);
         let callback = validation::callback_url(issuer(&view));
         let report = checked.connector.check(callback.as_deref(), user).await;
+        let id = &checked.record.id;
+        warnings.extend(report.warnings.iter().map(|it| format!("connector {id}: {it}")));
         Ok(with_warnings(response(report), warnings))
     }
 }

@@ -94,7 +94,7 @@ pub(crate) struct Revoke {
     /// Revoke this token; `-` reads it from standard input.
     #[arg(long, default_value = "", hide_default_value = true)]
     token: String,
-    /// Revoke all tokens of this user or robot.
+    /// Revoke all tokens of this `user:ADDRESS` or `robot:NAME`, including refresh tokens.
     #[arg(long, default_value = "", hide_default_value = true)]
     user: String,
     #[command(flatten)]

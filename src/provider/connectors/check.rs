@@ -8,6 +8,8 @@ pub struct CheckReport {
     pub steps: Vec<CheckStep>,
     /// The user that the check was asked to find, as a login would return it.
     pub user: Option<ConnectorIdentity>,
+    /// Problems that do not prevent logins.
+    pub warnings: Vec<String>,
 }
 
 #[derive(Debug)]

@@ -35,6 +35,7 @@ pub(super) fn mock_identity(groups: &[&str]) -> ConnectorIdentity {
         groups: groups.iter().map(|&group| group.to_owned()).collect(),
         connector_data: Some(String::new()),
         authenticated_at: None,
+        password_changed_us: 0,
         has_groups_overage: false,
     }
 }

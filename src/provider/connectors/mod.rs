@@ -55,6 +55,8 @@ pub struct ConnectorIdentity {
     pub connector_data: Option<String>,
     /// Time of the authentication in seconds since the Unix epoch, if known.
     pub authenticated_at: Option<u64>,
+    /// Last change of the password in microseconds since the Unix epoch; 0 if unknown.
+    pub password_changed_us: u64,
     /// The identity provider omitted the groups, because there are too many.
     pub has_groups_overage: bool,
 }
@@ -272,7 +274,7 @@ impl Connector {
     /// redirect URI, if it has an issuer. An LDAP connector also searches the login name `user`.
     pub async fn check(&self, callback: Option<&str>, user: Option<&str>) -> CheckReport {
         let mut report = match &self.0.backend {
-            ConnectorBackend::Ldap(ldap) => ldap.check(user).await,
+            ConnectorBackend::Ldap(ldap) => ldap.check(user, &self.0.restrictions).await,
             ConnectorBackend::Oidc(oidc) => oidc.check(callback).await,
             ConnectorBackend::MockPassword(_) | ConnectorBackend::MockCallback => {
                 CheckReport::default()
@@ -300,7 +302,10 @@ impl Connector {
         let wants =
             LoginRequirements { groups: wants.groups || restrictions.needs_groups(), ..wants };
         let found = match way {
-            ConnectorBackend::Ldap(ldap) => ldap.check_password(login, password, wants).await?,
+            ConnectorBackend::Ldap(ldap) => {
+                let found = ldap.check_password(login, password, wants).await?;
+                found.inspect(|_| ldap.log_ambiguous_names(restrictions))
+            }
             ConnectorBackend::MockPassword(mock) => mock.check_password(login, password),
             ConnectorBackend::Oidc(_) | ConnectorBackend::MockCallback => {
                 return Err(unsupported_method("redirect logins only"));
@@ -339,7 +344,8 @@ impl Connector {
         self.0.restrictions.apply(identity)
     }
 
-    /// Refreshes the identity. None if the identity provider no longer knows the user.
+    /// Refreshes the identity. None if the identity provider no longer knows the user, and
+    /// [`ConnectorError::Denied`] if the user may no longer sign in.
     pub async fn refresh(
         &self,
         known: ConnectorIdentity,

@@ -45,10 +45,11 @@ pub enum LoginProgress {
     SignedIn {
         /// `user:<email>`.
         subject: String,
-        /// The groups claim, if the provider sent one.
+        /// The groups at the provider; none if the stored ones stay.
         groups: Option<GroupsClaim>,
     },
-    /// The provider rejected the login, or its response was invalid (D-35).
+    /// The provider rejected the login, its response was invalid (D-35), or the user's tokens were
+    /// revoked.
     Failed,
 }
 
@@ -98,6 +99,20 @@ impl OidcLogins {
         if let Some(login) = self.by_digest.remove(digest) {
             self.by_expiry.remove(&(login.expires, *digest));
             self.unfinished.remove(&login.address, login.expires, *digest);
+        }
+    }
+
+    /// Fails the finished logins of a user whose token is not issued yet. Reads at most
+    /// [`limits::LOGINS_MAX`] logins.
+    pub(super) fn fail_finished(&mut self, user: &str) {
+        let finished = self.by_digest.iter().filter(|(_, login)| {
+            matches!(&login.progress, LoginProgress::SignedIn { subject, .. } if subject == user)
+        });
+        let finished: Vec<Digest> = finished.map(|(digest, _)| *digest).collect();
+        for digest in &finished {
+            if let Some(login) = self.by_digest.get_mut(digest) {
+                login.progress = LoginProgress::Failed;
+            }
         }
     }
 

@@ -256,6 +256,10 @@ impl ReplicatedCommand for IssueUserToken {
                 &self.subject,
             ));
         }
+        let issued = LogTime(self.id_token_issued_us);
+        if issued.0 > 0 && state.identity.revoked_grants().covers(&self.subject, issued) {
+            return Err(rejection::new(RejectionKind::TokenRevoked));
+        }
         let login = match self.login_digest.as_ref() {
             [] => None,
             bytes => Some(secret::read("login_digest", bytes)?),
@@ -339,11 +343,12 @@ impl ReplicatedCommand for RevokeToken {
         let digest = secret::read("token_digest", &self.token_digest)?;
 
         let number = u64::from(auth.tokens.revoke(&digest, at.index));
-        Ok(reply::Kind::TokensRemoved(TokensRemoved { number, more: false }))
+        Ok(reply::Kind::TokensRemoved(TokensRemoved { number, ..TokensRemoved::default() }))
     }
 }
 
 /// Revokes all tokens of one subject with one entry. Further entries may be needed to delete them.
+/// A user also loses everything that could be exchanged for a new token.
 impl ReplicatedCommand for RevokeTokensOf {
     const ACCESS: AccessRule = Permission(P::ClusterAuthRevokeUserTokens);
     const GROWS_STATE: bool = false;
@@ -353,6 +358,8 @@ impl ReplicatedCommand for RevokeTokensOf {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        let ends_grants =
+            state.has(Feature::RevokedGrants) && self.subject.starts_with(principal::USER_PREFIX);
         let at = state.entry();
         let auth = &mut state.auth;
         limits::check_text("username", &self.subject, limits::PRINCIPAL_BYTES_MAX)?;
@@ -362,7 +369,12 @@ impl ReplicatedCommand for RevokeTokensOf {
 
         let number =
             auth.tokens.revoke_subject(&self.subject, at.index, deleted_at_once(self.at_once));
-        Ok(reply::Kind::TokensRemoved(TokensRemoved { number, more: false }))
+        let mut grants = TokensRemoved::default();
+        if ends_grants {
+            auth.logins.fail_finished(&self.subject);
+            grants = state.identity.revoke_user(&self.subject, at.time);
+        }
+        Ok(reply::Kind::TokensRemoved(TokensRemoved { number, ..grants }))
     }
 }
 

@@ -291,7 +291,7 @@ impl AuthTokens {
             .first()
             .map_or(0, |subject| self.delete_revoked_of(subject, max));
         let number = u64::try_from(number).unwrap_or(u64::MAX);
-        TokensRemoved { number, more: self.has_revoked() }
+        TokensRemoved { number, more: self.has_revoked(), refresh_tokens: 0 }
     }
 
     /// Deletes all tokens except those of one subject. The revocation list stays.
@@ -333,6 +333,7 @@ impl AuthTokens {
         TokensRemoved {
             number: u64::try_from(number).unwrap_or(u64::MAX),
             more: more || self.revocation_list.has_expired(now),
+            refresh_tokens: 0,
         }
     }
 

@@ -1,5 +1,5 @@
 //! Grants: started with an authorization code, extended with refresh tokens, and revoked when a
-//! code or refresh token is reused.
+//! code or refresh token is reused, or with all tokens of their user.
 
 use muster_proto::muster::log::v1::{
     CodeRecord, EndGrant, ForgetGrants, Grant, GrantEnded, Granted, RedeemCode, RefreshGrant,
@@ -23,7 +23,8 @@ pub fn grant_id_of(code: &Digest) -> String {
     hex::encode(code.iter().take(ID_BYTES).copied().collect::<Vec<u8>>())
 }
 
-pub(super) fn user_of(grant: &Grant) -> String {
+/// The principal of a grant's user.
+pub fn user_of(grant: &Grant) -> String {
     let email = grant.person.as_ref().map_or("", |person| person.email.as_str());
     format!("{USER_PREFIX}{email}")
 }
@@ -61,6 +62,14 @@ impl ReplicatedCommand for RedeemCode {
         let code =
             identity.codes.get(&digest).filter(|code| belongs_to_client(code, &self.client_id));
         let code = code.ok_or_else(|| grant_invalid("code"))?.clone();
+        let issued = LogTime(code.issued_us);
+        if code
+            .grant
+            .as_ref()
+            .is_some_and(|it| identity.revoked_grants.covers(&user_of(it), issued))
+        {
+            return Err(grant_invalid("code"));
+        }
         if !code.attempt.is_empty() {
             if code.attempt == self.attempt {
                 return Ok(granted_reply(&code, id));
@@ -148,6 +157,10 @@ impl ReplicatedCommand for RefreshGrant {
         if self.person.is_some() {
             grant.person.clone_from(&self.person);
             codes::check(&grant)?;
+        }
+        // The user may have been revoked under an address that the grant gets only now.
+        if identity.revoked_grants.covers(&user_of(&grant), LogTime(family.created_us)) {
+            return Err(grant_invalid("refresh_token"));
         }
         let is_one_behind = self.generation.checked_add(1) == Some(family.generation);
         let until = LogTime(family.rotated_us).plus_seconds(limits::REFRESH_REUSE_GRACE_SECONDS);

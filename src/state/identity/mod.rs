@@ -12,19 +12,21 @@ pub mod grants;
 pub mod keys;
 mod records;
 pub mod refresh_tokens;
+pub mod revoked_grants;
 
 use std::sync::Arc;
 
 use muster_proto::auth_v2::Permission;
 use muster_proto::muster::log::v1::{
-    BootstrapIdentity, DeleteIdentity, Grant, IdentityConfig, Rejection, reply,
+    BootstrapIdentity, DeleteIdentity, Grant, IdentityConfig, Rejection, TokensRemoved, reply,
 };
 
 use self::clients::OidcClients;
 use self::codes::AuthorizationCodes;
 use self::connectors::ConnectorConfigs;
 use self::keys::SigningKeys;
-use self::refresh_tokens::{RefreshTokens, RevokedGrants};
+use self::refresh_tokens::RefreshTokens;
+use self::revoked_grants::RevokedGrants;
 use crate::state::access::AccessRule;
 use crate::state::auth::principal::Principal;
 use crate::state::command::{DONE, ReplicatedCommand};
@@ -97,6 +99,21 @@ impl IdentityState {
         self.revoked_grants.insert(grant_id, now.plus_seconds(limits::ACCESS_TOKEN_SECONDS));
     }
 
+    /// Revokes the codes and signed tokens that a user has got until `now`, and a limited number of
+    /// the user's refresh tokens.
+    pub(super) fn revoke_user(&mut self, user: &str, now: LogTime) -> TokensRemoved {
+        self.revoked_grants.insert_user(user, now);
+        let ids = self.refresh_tokens.of_user(user).take(limits::DELETED_PER_ENTRY_MAX);
+        let ids: Vec<Arc<str>> = ids.cloned().collect();
+        let mut refresh_tokens = 0;
+        for id in &ids {
+            refresh_tokens += u64::from(self.refresh_tokens.get(id, now).is_some());
+            self.revoke_grant(id, now);
+        }
+        let more = self.refresh_tokens.of_user(user).next().is_some();
+        TokensRemoved { number: 0, more, refresh_tokens }
+    }
+
     /// Deletes codes and refresh tokens. Otherwise those that were revoked after the snapshot are
     /// valid again.
     pub(super) fn delete_sessions(&mut self) {
@@ -104,10 +121,12 @@ impl IdentityState {
         self.refresh_tokens = RefreshTokens::default();
     }
 
-    /// Also deletes the signing keys; the server generates new ones.
+    /// Also deletes the signing keys; the server generates new ones. Revocations of users are
+    /// deleted, because a time in the future would cover new tokens.
     pub(super) fn delete_keys_and_sessions(&mut self) {
         self.delete_sessions();
         self.keys = SigningKeys::default();
+        self.revoked_grants.delete_users();
     }
 }
 

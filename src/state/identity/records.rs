@@ -22,8 +22,7 @@ impl IdentityState {
             RecordChunks::of(self.codes.records()).map(|codes| Kind::Codes(CodeRecords { codes }));
         let refreshes = RecordChunks::of(self.refresh_tokens.records())
             .map(|refreshes| Kind::Refreshes(RefreshRecords { refreshes }));
-        let ended = RecordChunks::of(self.revoked_grants.records())
-            .map(|ended| Kind::EndedGrants(EndedGrants { ended }));
+        let ended = self.revoked_grants.records().map(Kind::EndedGrants);
         let granted = keys.into_iter().chain(codes).chain(refreshes).chain(ended);
         config.into_iter().chain(connectors).chain(clients).chain(granted)
     }
@@ -92,6 +91,9 @@ impl IdentityState {
     pub(in crate::state) fn load_revoked_grants(&mut self, records: &EndedGrants) {
         for ended in &records.ended {
             self.revoked_grants.insert(&ended.grant_id, LogTime(ended.until_us));
+        }
+        for user in &records.users {
+            self.revoked_grants.insert_user(&user.subject, LogTime(user.revoked_us));
         }
     }
 }

@@ -4,8 +4,9 @@
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use muster_proto::muster::log::v1::{EndedGrant, Grant, RefreshRecord};
+use muster_proto::muster::log::v1::{Grant, RefreshRecord};
 
+use super::grants::user_of;
 use crate::state::limits;
 use crate::state::time::LogTime;
 
@@ -15,6 +16,8 @@ pub struct RefreshTokens {
     by_expiry: OrdSet<(LogTime, Arc<str>)>,
     /// Ordered by owner and creation time.
     by_owner: OrdSet<(Owner, LogTime, Arc<str>)>,
+    /// Ordered by the user's principal.
+    by_user: OrdSet<(Arc<str>, Arc<str>)>,
 }
 
 /// Connector, user ID and client.
@@ -29,6 +32,12 @@ impl RefreshTokens {
     /// All families, ordered by grant ID.
     pub fn iter(&self) -> impl Iterator<Item = &RefreshRecord> {
         self.families.values().map(Arc::as_ref)
+    }
+
+    /// The grant IDs of a user's families, including expired ones that are not deleted yet.
+    pub(super) fn of_user(&self, user: &str) -> impl Iterator<Item = &Arc<str>> {
+        let from: (Arc<str>, Arc<str>) = (Arc::from(user), Arc::from(""));
+        self.by_user.range(from..).take_while(move |(it, _)| **it == *user).map(|(_, id)| id)
     }
 
     pub fn len(&self) -> usize {
@@ -73,15 +82,17 @@ impl RefreshTokens {
     pub(super) fn set(&mut self, family: RefreshRecord) {
         self.remove(&family.grant_id);
         let id: Arc<str> = Arc::from(family.grant_id.as_str());
-        let owner = owner(&family.grant.clone().unwrap_or_default());
+        let (owner, user) = index_keys(&family);
         self.by_expiry.insert((LogTime(family.ends_us), Arc::clone(&id)));
         self.by_owner.insert((owner, LogTime(family.created_us), Arc::clone(&id)));
+        self.by_user.insert((user, Arc::clone(&id)));
         self.families.insert(id, Arc::new(family));
     }
 
     pub(super) fn remove(&mut self, id: &str) -> Option<Arc<RefreshRecord>> {
         let (id, family) = self.families.remove_with_key(id)?;
-        let owner = owner(&family.grant.clone().unwrap_or_default());
+        let (owner, user) = index_keys(&family);
+        self.by_user.remove(&(user, Arc::clone(&id)));
         self.by_expiry.remove(&(LogTime(family.ends_us), Arc::clone(&id)));
         self.by_owner.remove(&(owner, LogTime(family.created_us), id));
         Some(family)
@@ -99,69 +110,18 @@ impl RefreshTokens {
         let all = self.families.len();
         all == self.by_expiry.len()
             && all == self.by_owner.len()
+            && all == self.by_user.len()
             && all <= limits::REFRESH_TOKENS_MAX
     }
+}
+
+fn index_keys(family: &RefreshRecord) -> (Owner, Arc<str>) {
+    let none = Grant::default();
+    let grant = family.grant.as_ref().unwrap_or(&none);
+    (owner(grant), Arc::from(user_of(grant)))
 }
 
 fn owner(grant: &Grant) -> Owner {
     let user = grant.person.as_ref().map_or("", |it| it.user_id.as_str());
     (Arc::from(grant.connector_id.as_str()), Arc::from(user), Arc::from(grant.client_id.as_str()))
-}
-
-/// Revoked grants whose access tokens may not have expired yet.
-#[derive(Clone, Debug, Default)]
-pub struct RevokedGrants {
-    by_id: OrdMap<Arc<str>, LogTime>,
-    by_expiry: OrdSet<(LogTime, Arc<str>)>,
-}
-
-impl RevokedGrants {
-    pub fn contains(&self, id: &str) -> bool {
-        self.by_id.contains_key(id)
-    }
-
-    pub fn len(&self) -> usize {
-        self.by_id.len()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.by_id.is_empty()
-    }
-
-    pub(super) fn insert(&mut self, id: &str, until: LogTime) {
-        let id: Arc<str> = Arc::from(id);
-        if let Some(before) = self.by_id.insert(Arc::clone(&id), until) {
-            self.by_expiry.remove(&(before, Arc::clone(&id)));
-        }
-        self.by_expiry.insert((until, id));
-        // Beyond the limit, access tokens of the oldest grants are valid again until they expire.
-        while self.by_id.len() > limits::REVOKED_GRANTS_MAX
-            && let Some((_, id)) = self.by_expiry.remove_min()
-        {
-            self.by_id.remove(&id);
-        }
-    }
-
-    pub(super) fn has_expired(&self, now: LogTime) -> bool {
-        self.by_expiry.get_min().is_some_and(|(end, _)| *end < now)
-    }
-
-    pub(super) fn delete_expired(&mut self, now: LogTime) {
-        while let Some((end, id)) = self.by_expiry.get_min().cloned()
-            && end < now
-        {
-            self.by_expiry.remove(&(end, Arc::clone(&id)));
-            self.by_id.remove(&id);
-        }
-    }
-
-    pub(super) fn records(&self) -> impl Iterator<Item = EndedGrant> {
-        self.by_id
-            .iter()
-            .map(|(id, until)| EndedGrant { grant_id: id.to_string(), until_us: until.0 })
-    }
-
-    pub(in crate::state) fn is_consistent(&self) -> bool {
-        self.by_id.len() == self.by_expiry.len() && self.len() <= limits::REVOKED_GRANTS_MAX
-    }
 }

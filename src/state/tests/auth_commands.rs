@@ -45,6 +45,7 @@ impl ScriptLine<'_> {
                     .map(|it| token_digest(it))
                     .unwrap_or_default(),
                 groups: self.claim(),
+                id_token_issued_us: self.number("iat").unwrap_or(0) * 1_000_000,
             }),
             "revoke" => {
                 Kind::RevokeToken(RevokeToken { token_digest: token_digest(&self.word(1)) })

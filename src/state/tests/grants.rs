@@ -1,14 +1,14 @@
 use expect_test::{Expect, expect};
 use muster_proto::muster::log::v1::{
     EndGrant, ForgetGrants, Grant, IssueCode, Person, PublishSigningKey, RedeemCode, RefreshGrant,
-    SigningKey, TurnSigningKeys, command::Kind,
+    SigningKey, TokensRemoved, TurnSigningKeys, command::Kind, reply,
 };
 
 use super::super::identity::{grants, keys::KeyRotationStep};
 use super::super::secret;
-use super::super::{LogTime, State, limits};
+use super::super::{LogTime, State, level, limits};
 use super::auth_commands::AUTH_ON;
-use super::{ScriptLine, ScriptReplica, token_digest};
+use super::{ScriptLine, ScriptReplica, command, token_digest};
 
 impl ScriptLine<'_> {
     /// The commands for keys, codes and refresh tokens; none for other words.
@@ -102,7 +102,11 @@ impl ScriptReplica {
 
 /// Runs a script with one client and one connector; then saves and loads the state.
 fn check(script: &str, expected: &Expect) {
-    let mut replica = ScriptReplica::default();
+    check_at_level(level::NEWEST, script, expected);
+}
+
+fn prepared_replica(level: u32) -> ScriptReplica {
+    let mut replica = ScriptReplica::at_level(level);
     let prepared =
         "connector-create ldap name=n config=c as=root\n client-create app name=n secret=s as=root";
     for line in
@@ -110,6 +114,11 @@ fn check(script: &str, expected: &Expect) {
     {
         replica.run_line(line);
     }
+    replica
+}
+
+fn check_at_level(level: u32, script: &str, expected: &Expect) {
+    let mut replica = prepared_replica(level);
     let mut output = String::new();
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let who = if line.contains(" as=") { "" } else { " as=internal" };
@@ -445,4 +454,125 @@ fn reuse_of_codes_and_refresh_tokens_is_audited() {
     assert_eq!(reused(2, code), "user:a RedeemCode REUSED");
     assert_eq!(reused(1, refresh), "internal:license-server RefreshGrant ");
     assert_eq!(reused(2, refresh), "user:a RefreshGrant REUSED");
+}
+
+const USER_REVOCATION: &str = "
+    at=100 code-issue a1 client=app user=a to=u
+    code-redeem a1 client=app to=u attempt=1 refresh=9000000
+    code-issue a2 client=app user=a to=u
+    code-issue b1 client=app user=ab to=u
+    code-redeem b1 client=app to=u attempt=1 refresh=9000000
+    login-start s
+    login-finish s user:a
+    at=110 revoke-of user:a as=root
+    grants
+    refresh a1 with=1 client=app
+    code-redeem a2 client=app to=u attempt=1
+    user user:a token=t1 login=s
+    refresh b1 with=1 client=app user=a
+    refresh b1 with=1 client=app user=ab";
+
+#[test]
+fn revoking_a_user_ends_codes_refresh_tokens_and_finished_logins() {
+    check(
+        USER_REVOCATION,
+        &expect![[r#"
+            done
+            granted a generation=1
+            done
+            done
+            granted ab generation=1
+            done
+            done
+            removed 0
+            codes=3 refreshes=1 ended=2
+            rejected: GRANT_INVALID refresh_token
+            rejected: GRANT_INVALID code
+            rejected: LOGIN_FAILED
+            rejected: GRANT_INVALID refresh_token
+            granted ab generation=2
+        "#]],
+    );
+}
+
+#[test]
+fn revoking_a_user_keeps_the_grants_below_level_3() {
+    check_at_level(
+        2,
+        USER_REVOCATION,
+        &expect![[r#"
+            done
+            granted a generation=1
+            done
+            done
+            granted ab generation=1
+            done
+            done
+            removed 0
+            codes=3 refreshes=2 ended=0
+            granted a generation=2
+            granted a generation=0
+            token of user:a until=1110
+            granted a generation=2
+            granted ab generation=2
+        "#]],
+    );
+}
+
+#[test]
+fn revocation_of_a_user_covers_only_earlier_tokens_and_expires() {
+    check(
+        "at=100 revoke-of user:a as=root
+         revoke-of robot:a as=root
+         user user:a token=t1 iat=100
+         user user:b token=t2 iat=100
+         at=101 user user:a token=t3 iat=101
+         code-issue c1 client=app user=a to=u
+         code-redeem c1 client=app to=u attempt=1 refresh=100
+         refresh c1 with=1 client=app user=a
+         at=2592100 grants-delete-expired
+         grants
+         at=2592101 grants-delete-expired
+         grants",
+        &expect![[r#"
+            removed 0
+            removed 0
+            rejected: TOKEN_REVOKED
+            token of user:b until=1100
+            token of user:a until=1101
+            done
+            granted a generation=1
+            granted a generation=2
+            done
+            codes=0 refreshes=0 ended=1
+            done
+            codes=0 refreshes=0 ended=0
+        "#]],
+    );
+}
+
+#[test]
+fn one_entry_revokes_a_limited_number_of_refresh_tokens() {
+    let mut replica = prepared_replica(level::NEWEST);
+    let all = limits::DELETED_PER_ENTRY_MAX + 1;
+    let mut state = replica.state.clone();
+    for number in 0..all {
+        let client = format!("c{}", number / limits::REFRESH_TOKENS_PER_USER_MAX);
+        for line in [
+            format!("client-create {client} name=n secret=s"),
+            format!("code-issue g{number} client={client} user=a to=u"),
+            format!("code-redeem g{number} client={client} to=u attempt=1 refresh=100"),
+        ] {
+            // Without the check of all invariants after each command.
+            replica.index += 1;
+            state.apply(&command(&format!("{line} as=internal")), replica.index, LogTime(1));
+        }
+    }
+    // The index of users is not stored.
+    replica.state = State::from_records(state.records()).unwrap();
+    for (refresh_tokens, more) in [(all - 1, true), (1, false), (0, false)] {
+        let refresh_tokens = u64::try_from(refresh_tokens).unwrap();
+        let removed = reply::Kind::TokensRemoved(TokensRemoved { number: 0, more, refresh_tokens });
+        assert_eq!(replica.apply(&command("revoke-of user:a as=root")).kind, Some(removed));
+    }
 }

@@ -14,6 +14,17 @@ use super::{ports, wait};
 const SLAPD: &str = "/usr/sbin/slapd";
 const ADMIN_BIND: [&str; 4] = ["-D", "cn=admin,dc=example", "-w", "admin's secret"];
 
+/// Attributes of other directory servers, for entries with the class `extensibleObject`.
+const FOREIGN_ATTRIBUTES: [&str; 7] = [
+    "userAccountControl",
+    "msDS-User-Account-Control-Computed",
+    "accountExpires",
+    "lockoutTime",
+    "pwdLastSet",
+    "nsAccountLock",
+    "krbPrincipalExpiration",
+];
+
 /// Runs until it is dropped.
 pub(crate) struct LdapServer {
     process: Child,
@@ -66,6 +77,16 @@ impl LdapServer {
         let log = || fs::read_to_string(self.folder.path().join("log")).unwrap();
         let error = String::from_utf8_lossy(&ended.stderr);
         assert!(ended.status.success(), "{error}\n{}", log());
+    }
+
+    /// Replaces an attribute of a user; an empty value deletes it.
+    pub(crate) fn set_attribute(&self, user: &str, attribute: &str, value: &str) {
+        let value =
+            if value.is_empty() { String::new() } else { format!("{attribute}: {value}\n") };
+        self.apply_ldif(&format!(
+            "dn: employeeNumber={user},ou=people,dc=example\nchangetype: modify\n\
+             replace: {attribute}\n{value}\n"
+        ));
     }
 
     /// Configuration of a connector that finds all users, merged with `more`.
@@ -134,11 +155,18 @@ fn write_certificates(folder: &Path) -> String {
 fn slapd_conf(folder: &Path) -> String {
     let folder = folder.display();
     let schema = "/etc/ldap/schema";
+    let mut foreign = String::new();
+    for (number, name) in FOREIGN_ATTRIBUTES.iter().enumerate() {
+        let string = "1.3.6.1.4.1.1466.115.121.1.15";
+        writeln!(foreign, "attributetype ( 1.1.2.{number} NAME '{name}' SYNTAX {string} )")
+            .unwrap();
+    }
     format!(
         "include {schema}/core.schema\n\
          include {schema}/cosine.schema\n\
          include {schema}/nis.schema\n\
          include {schema}/inetorgperson.schema\n\
+         {foreign}\
          modulepath /usr/lib/ldap\n\
          moduleload back_mdb\n\
          moduleload memberof\n\
@@ -187,7 +215,7 @@ fn test_entries() -> String {
         write!(
             ldif,
             "dn: employeeNumber={dn},ou=people,dc=example\nobjectClass: inetOrgPerson\n\
-             employeeNumber: {dn}\nuid: {uid}\ncn: {name}\nsn: {name}\n\
+             objectClass: extensibleObject\nemployeeNumber: {dn}\nuid: {uid}\ncn: {name}\nsn: {name}\n\
              userPassword: {dn}'s secret\n{mail}\n"
         )
         .unwrap();

@@ -2,29 +2,41 @@
 
 use std::sync::Arc;
 
+use super::super::restrictions::Restrictions;
 use super::super::{CheckReport, ConnectorError, ConnectorIdentity, LoginRequirements};
 use super::connection::LdapConnection;
 use super::entry::LdapEntry;
 use super::settings::{GroupSearch, LdapSearch, LdapSettings, requested_attributes};
-use super::{LdapConnector, find_user, is_valid_credential, load_identity, run_with_timeout};
+use super::{
+    LdapConnector, account, ambiguous_names, find_user, is_valid_credential, load_identity,
+    run_with_timeout,
+};
 
 /// How many users and groups are read. Single entries may lack attributes, such as those of service
 /// accounts.
 const SAMPLE_SIZE: usize = 100;
 
 impl LdapConnector {
-    pub(in super::super) async fn check(&self, user: Option<&str>) -> CheckReport {
-        let (settings, user) = (Arc::clone(&self.0), user.map(str::to_owned));
+    pub(in super::super) async fn check(
+        &self,
+        user: Option<&str>,
+        restrictions: &Restrictions,
+    ) -> CheckReport {
+        let (settings, user) = (Arc::clone(&self.settings), user.map(str::to_owned));
         let checked = run_with_timeout(async move {
             let mut report = CheckReport::default();
             run_checks(&settings, user, &mut report).await;
             Ok(report)
         });
-        checked.await.unwrap_or_else(|error| {
+        let mut report = checked.await.unwrap_or_else(|error| {
             let mut report = CheckReport::default();
-            report.record::<()>(format!("query {}", address(&self.0)), Err(error));
+            report.record::<()>(format!("query {}", address(&self.settings)), Err(error));
             report
-        })
+        });
+        if report.steps.iter().all(|step| step.error.is_none()) {
+            report.warnings = ambiguous_names::warnings(&self.settings, restrictions).await;
+        }
+        report
     }
 }
 
@@ -101,6 +113,7 @@ async fn load_user(
         return Err(UNKNOWN);
     }
     let entry = find_user(&mut connection, settings, &login).await?.ok_or(UNKNOWN)?;
+    account::check_usable(&entry, settings.clock.now().0)?;
     let wants = LoginRequirements { groups: true, ..LoginRequirements::default() };
     load_identity(connection, settings, &entry, login, wants).await
 }
@@ -113,7 +126,7 @@ async fn entries_with(
     attributes: &[String],
 ) -> Result<Vec<LdapEntry>, ConnectorError> {
     let filter = search.filter(&format!("({present}=*)"));
-    let found = connection.sample(search, &filter, attributes, SAMPLE_SIZE).await?;
+    let (found, _) = connection.sample(search, &filter, attributes, SAMPLE_SIZE).await?;
     if found.is_empty() {
         return Err(ConnectorError::InvalidConfig(format!("no readable entry matches {filter}")));
     }

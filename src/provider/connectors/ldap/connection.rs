@@ -104,19 +104,20 @@ impl LdapConnection {
     }
 
     /// Searches up to `count` of the matching entries; fewer if the LDAP server has a lower limit.
+    /// Also returns whether these are all.
     pub(super) async fn sample(
         &mut self,
         place: &LdapSearch,
         filter: &str,
         attributes: &[String],
         count: usize,
-    ) -> Result<Vec<LdapEntry>, ConnectorError> {
+    ) -> Result<(Vec<LdapEntry>, bool), ConnectorError> {
         let (entries, result) = self.first_entries(place, filter, attributes, count).await?;
         match result {
             Some(result) if result.rc != SIZE_LIMIT_EXCEEDED => {
-                check_result(&result).map(|()| entries)
+                check_result(&result).map(|()| (entries, true))
             }
-            _ => Ok(entries),
+            _ => Ok((entries, false)),
         }
     }
 

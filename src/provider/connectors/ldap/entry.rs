@@ -17,6 +17,12 @@ impl LdapEntry {
         Some(LdapEntry { dn, attributes: attributes.collect::<Option<_>>()? })
     }
 
+    #[cfg(test)]
+    pub(super) fn with_values(values: &[(&str, &str)]) -> LdapEntry {
+        let attributes = values.iter().map(|&(name, value)| (name.into(), vec![value.into()]));
+        LdapEntry { dn: "cn=a".to_owned(), attributes: attributes.collect() }
+    }
+
     /// The values of an attribute, with case-insensitive name. `DN` is the entry's DN, unless there
     /// is an attribute with this name.
     pub(super) fn values(&self, name: &str) -> &[String] {

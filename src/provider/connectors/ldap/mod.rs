@@ -1,6 +1,8 @@
 //! LDAP connector: a user search finds the entry of the login name, and a bind with its DN checks
 //! the password. Each login uses its own connection.
 
+mod account;
+mod ambiguous_names;
 mod check;
 mod connection;
 mod entry;
@@ -9,9 +11,10 @@ mod messages;
 mod settings;
 mod transport;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tracing::Instrument as _;
 
 use self::connection::LdapConnection;
@@ -26,23 +29,27 @@ use super::{ConnectorIdentity, ConnectorOptions, LoginRequirements};
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
 const CREDENTIAL_BYTES_MAX: usize = 1024;
 
-#[derive(Clone)]
-pub(super) struct LdapConnector(Arc<LdapSettings>);
+pub(super) struct LdapConnector {
+    settings: Arc<LdapSettings>,
+    /// When a login last started the search for ambiguous names.
+    names_compared: Mutex<Option<Instant>>,
+}
 
 impl LdapConnector {
     pub(super) fn new(
         form: &mut ConfigObject<'_>,
         options: &ConnectorOptions,
     ) -> Result<LdapConnector, ConnectorConfigError> {
-        Ok(LdapConnector(Arc::new(LdapSettings::new(form, options)?)))
+        let settings = Arc::new(LdapSettings::new(form, options)?);
+        Ok(LdapConnector { settings, names_compared: Mutex::default() })
     }
 
     pub(super) fn has_groups(&self) -> bool {
-        self.0.groups.is_some()
+        self.settings.groups.is_some()
     }
 
     pub(super) fn prompt(&self) -> &str {
-        &self.0.prompt
+        &self.settings.prompt
     }
 
     /// Checks user name and password. None if one of them is wrong.
@@ -56,7 +63,7 @@ impl LdapConnector {
             return Ok(None);
         }
         let (settings, login, password) =
-            (Arc::clone(&self.0), login.to_owned(), password.to_owned());
+            (Arc::clone(&self.settings), login.to_owned(), password.to_owned());
         run_with_timeout(async move {
             let mut connection = LdapConnection::open(&settings).await?;
             connection.bind_for_search(&settings).await?;
@@ -74,6 +81,7 @@ impl LdapConnector {
                 connection.close().await;
                 return Ok(None);
             };
+            account::check_enabled(&person, settings.clock.now().0)?;
             if wants.groups && settings.groups.is_some() {
                 connection.bind_for_search(&settings).await?;
             }
@@ -82,23 +90,29 @@ impl LdapConnector {
         .await
     }
 
-    /// Refreshes the identity with a new user search. The password is not checked, so the search
-    /// filter must exclude disabled accounts.
+    /// Refreshes the identity with a new user search. There is no password for a bind, so the
+    /// entry must show that the account is still usable and has the password of the login.
     pub(super) async fn refresh(
         &self,
         known: ConnectorIdentity,
         wants: LoginRequirements,
     ) -> Result<Option<ConnectorIdentity>, ConnectorError> {
-        let settings = Arc::clone(&self.0);
+        let settings = Arc::clone(&self.settings);
         run_with_timeout(async move {
-            let Some(login) = known.connector_data else { return Ok(None) };
+            let Some(login) = known.connector_data.clone() else { return Ok(None) };
             let mut connection = LdapConnection::open(&settings).await?;
             connection.bind_for_search(&settings).await?;
             let Some(person) = find_user(&mut connection, &settings, &login).await? else {
                 connection.close().await;
                 return Ok(None);
             };
-            let identity_now = load_identity(connection, &settings, &person, login, wants).await?;
+            account::check_usable(&person, settings.clock.now().0)?;
+            account::check_same_password(&person, &known)?;
+            let mut identity_now =
+                load_identity(connection, &settings, &person, login, wants).await?;
+            // This server of the directory may lag behind that of the login.
+            identity_now.password_changed_us =
+                identity_now.password_changed_us.max(known.password_changed_us);
             // The login name may belong to another user now.
             Ok(Some(identity_now).filter(|identity_now| identity_now.user_id == known.user_id))
         })
@@ -129,7 +143,8 @@ async fn find_user(
     login: &str,
 ) -> Result<Option<LdapEntry>, ConnectorError> {
     let users = &settings.users;
-    let attributes = users.attributes(settings.groups.as_ref());
+    let mut attributes = users.attributes(settings.groups.as_ref());
+    attributes.extend(account::ATTRIBUTES.map(str::to_owned));
     // A second entry means that the name is ambiguous.
     let mut found = connection.search(&users.search, &users.filter(login), &attributes, 2).await?;
     match (found.pop(), found.pop()) {
@@ -151,19 +166,17 @@ async fn load_identity(
     wants: LoginRequirements,
 ) -> Result<ConnectorIdentity, ConnectorError> {
     let users = &settings.users;
+    let missing = |attribute: &str| {
+        ConnectorError::InvalidConfig(format!("the user's entry has no {attribute}"))
+    };
     let attribute_value = |attribute: &str| match person.value(attribute) {
         _ if attribute.is_empty() => Ok(String::new()),
         Some(value) => Ok(value.to_owned()),
-        None => Err(ConnectorError::InvalidConfig(format!("the user's entry has no {attribute}"))),
+        None => Err(missing(attribute)),
     };
     let (user_id, username) =
         (attribute_value(&users.id_attribute)?, attribute_value(&users.name_attribute)?);
-    let email = if users.email_suffix.is_empty() {
-        attribute_value(&users.email_attribute)?
-    } else {
-        let name = if username.is_empty() { &user_id } else { &username };
-        format!("{name}@{}", users.email_suffix)
-    };
+    let email = users.address(person).ok_or_else(|| missing(users.address_attribute()))?;
     let preferred_username = attribute_value(&users.preferred_name_attribute)?;
     let groups = match &settings.groups {
         Some(groups) if wants.groups => {
@@ -181,6 +194,7 @@ async fn load_identity(
         groups,
         connector_data: Some(login),
         authenticated_at: None,
+        password_changed_us: account::password_changed_us(person),
         has_groups_overage: false,
     })
 }

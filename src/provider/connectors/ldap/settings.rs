@@ -9,7 +9,9 @@ use rustls::ClientConfig;
 use super::super::config_object::{ConfigObject, check_required};
 use super::super::error::{ConnectorConfigError, invalid_setting};
 use super::super::{ConnectorOptions, DEFAULT_PROMPT};
+use super::entry::LdapEntry;
 use crate::client_tls::{ClientTlsOptions, TrustedRoots};
+use crate::clock::Clock;
 use crate::outbound::DnsCache;
 
 pub(super) struct LdapSettings {
@@ -24,6 +26,7 @@ pub(super) struct LdapSettings {
     pub(super) prompt: String,
     pub(super) users: UserSearch,
     pub(super) groups: Option<GroupSearch>,
+    pub(super) clock: Arc<dyn Clock>,
 }
 
 pub(super) enum Encryption {
@@ -32,6 +35,7 @@ pub(super) enum Encryption {
     Tls(Arc<ClientConfig>),
 }
 
+#[derive(Clone)]
 pub(super) struct LdapSearch {
     pub(super) base_dn: String,
     pub(super) scope: Scope,
@@ -96,6 +100,7 @@ impl LdapSettings {
             prompt: form.string_or("usernamePrompt", DEFAULT_PROMPT)?,
             users: UserSearch::new(form.object("userSearch")?)?,
             groups: GroupSearch::new(form.object("groupSearch")?)?,
+            clock: Arc::clone(&options.clock),
         };
         let mut kerberos = form.object("kerberos")?;
         if kerberos.boolean("enabled")?.unwrap_or_default() {
@@ -127,11 +132,41 @@ impl UserSearch {
             email_suffix,
         };
         form.warn_unknown_keys();
+        let source = users.address_attribute();
+        let is_source = |it: &String| it.eq_ignore_ascii_case(source);
+        let is_unique =
+            is_source(&users.id_attribute) || users.login_attributes.iter().any(is_source);
+        if !users.email_suffix.is_empty() && !is_unique {
+            form.warn(
+                "userSearch.emailSuffix is added to nameAttr, so users with the same name are one \
+                 principal: set nameAttr to the login name, or use emailAttr instead",
+            );
+        }
         users
             .login_attributes
             .iter()
             .try_for_each(|it| check_attribute_name("userSearch.username", it))?;
         Ok(users)
+    }
+
+    /// The attribute from which the e-mail address is made.
+    pub(super) fn address_attribute(&self) -> &String {
+        if self.email_suffix.is_empty() {
+            &self.email_attribute
+        } else if self.name_attribute.is_empty() {
+            &self.id_attribute
+        } else {
+            &self.name_attribute
+        }
+    }
+
+    /// The e-mail address of a user; none if the entry lacks its attribute.
+    pub(super) fn address(&self, user: &LdapEntry) -> Option<String> {
+        let value = user.value(self.address_attribute())?;
+        Some(match self.email_suffix.as_str() {
+            "" => value.to_owned(),
+            suffix => format!("{value}@{suffix}"),
+        })
     }
 
     /// Filter for the user with this login name.

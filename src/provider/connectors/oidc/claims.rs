@@ -5,7 +5,7 @@ use serde_json::{Map, Value};
 use super::super::ConnectorIdentity;
 use super::super::config_object::ConfigObject;
 use super::super::error::{ConnectorConfigError, ConnectorError};
-use crate::oidc_client::{has_groups_overage, warn_groups_overage};
+use crate::oidc_client::{has_groups_overage, warn_groups_overage, warn_repeated_group};
 
 #[derive(Debug)]
 pub(super) struct ClaimMapping {
@@ -93,24 +93,32 @@ impl ClaimMapping {
                 .to_owned(),
             email: email.unwrap_or_default().to_owned(),
             email_verified: verified.unwrap_or(self.skips_email_verification),
-            groups: self.groups(claims)?,
+            groups: self.groups(claims)?.unwrap_or_default(),
             connector_data: None,
             authenticated_at: claims.get("auth_time").and_then(Value::as_u64),
+            password_changed_us: 0,
             has_groups_overage: lacks_groups && has_groups_overage(claims),
         })
     }
 
-    fn groups(&self, claims: &Map<String, Value>) -> Result<Vec<String>, ConnectorError> {
+    /// The groups; none if their claim is missing.
+    pub(super) fn groups(
+        &self,
+        claims: &Map<String, Value>,
+    ) -> Result<Option<Vec<String>>, ConnectorError> {
         if !self.reads_groups {
-            return Ok(Vec::new());
+            return Ok(Some(Vec::new()));
         }
         let Some(claim) = find(claims, &self.groups) else {
             if has_groups_overage(claims) {
                 warn_groups_overage();
             }
-            return Ok(Vec::new());
+            return Ok(None);
         };
-        group_names(claim).ok_or(ConnectorError::InvalidResponse("groups must be a list of names"))
+        let groups = group_names(claim)
+            .ok_or(ConnectorError::InvalidResponse("groups must be a list of names"))?;
+        warn_repeated_group(&groups);
+        Ok(Some(groups))
     }
 }
 

@@ -214,8 +214,10 @@ impl OidcConnector {
             None => Ok(None),
             Some(account) => {
                 let memory = connector_data(&account, Some(token), wants);
-                if account.claims.is_empty() {
-                    return Ok(Some(ConnectorIdentity { connector_data: memory, ..known }));
+                if !account.is_complete {
+                    let groups = self.claim_mapping.groups(&account.claims)?;
+                    let groups = groups.unwrap_or(known.groups);
+                    return Ok(Some(ConnectorIdentity { connector_data: memory, groups, ..known }));
                 }
                 let identity = ConnectorIdentity {
                     connector_data: memory,

@@ -15,7 +15,7 @@ use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
 /// Setting with the prefix of groups that no other connector may assert.
 const GROUP_PREFIX: &str = "groupPrefix";
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Restrictions {
     /// Allowed domains of e-mail addresses; empty for any.
     domains: Vec<AllowedDomain>,
@@ -69,6 +69,12 @@ impl Restrictions {
             && self.groups_filter.is_none()
     }
 
+    /// Whether users get the group with this name at the identity provider.
+    pub(super) fn keeps_group(&self, group: &str) -> bool {
+        self.groups_filter.as_ref().is_none_or(|filter| filter.is_match(group))
+            && (self.allowed_groups.is_empty() || self.allowed_groups.iter().any(|it| it == group))
+    }
+
     /// Checks an identity, filters its groups and adds the prefix.
     pub(super) fn apply(
         &self,
@@ -83,14 +89,9 @@ impl Restrictions {
                 ));
             }
         }
-        if let Some(filter) = &self.groups_filter {
-            identity.groups.retain(|group| filter.is_match(group));
-        }
-        if !self.allowed_groups.is_empty() {
-            identity.groups.retain(|group| self.allowed_groups.contains(group));
-            if identity.groups.is_empty() {
-                return Err(denied(&identity, "the user is in none of the allowedGroups"));
-            }
+        identity.groups.retain(|group| self.keeps_group(group));
+        if self.needs_groups() && identity.groups.is_empty() {
+            return Err(denied(&identity, "the user is in none of the allowedGroups"));
         }
         if !self.group_prefix.is_empty() {
             for group in &mut identity.groups {

@@ -1,0 +1,167 @@
+//! Finds entries that become the same principal: users with one e-mail address, and groups with one
+//! name.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::super::restrictions::Restrictions;
+use super::super::{ConnectorError, with_timeout};
+use super::connection::LdapConnection;
+use super::entry::LdapEntry;
+use super::settings::{LdapSearch, LdapSettings, requested_attributes};
+use super::{LdapConnector, run_with_timeout};
+
+/// Users or groups that are compared: a few seconds for a directory.
+const ENTRIES_MAX: usize = 10_000;
+/// Ambiguous names of users or of groups that get their own warning.
+const LISTED_MAX: usize = 3;
+/// Characters of a name or DN in a warning.
+const SHOWN_CHARS_MAX: usize = 120;
+/// Between two comparisons for the log: each reads many entries.
+const LOG_INTERVAL: Duration = Duration::from_hours(24);
+
+/// Entries, and whether these are all.
+type Found = Result<(Vec<LdapEntry>, bool), ConnectorError>;
+
+impl LdapConnector {
+    /// Logs the warnings in the background, unless that was done recently.
+    pub(in super::super) fn log_ambiguous_names(&self, restrictions: &Restrictions) {
+        let mut compared = self.names_compared.lock().unwrap_or_else(PoisonError::into_inner);
+        if compared.is_some_and(|last| last.elapsed() < LOG_INTERVAL) {
+            return;
+        }
+        *compared = Some(Instant::now());
+        let (settings, restrictions) = (Arc::clone(&self.settings), restrictions.clone());
+        tokio::spawn(async move {
+            for warning in warnings(&settings, &restrictions).await {
+                tracing::warn!(host = settings.host, "connector: {warning}");
+            }
+        });
+    }
+}
+
+pub(super) async fn warnings(
+    settings: &Arc<LdapSettings>,
+    restrictions: &Restrictions,
+) -> Vec<String> {
+    let (users, groups) = tokio::join!(of_users(settings), of_groups(settings, restrictions));
+    [users, groups].concat()
+}
+
+async fn of_users(settings: &Arc<LdapSettings>) -> Vec<String> {
+    let users = &settings.users;
+    let conditions: Vec<String> = users.login_attributes.iter().map(|it| present(it)).collect();
+    let found = read(settings, &users.search, &conditions, users.address_attribute()).await;
+    let remedy = if users.email_suffix.is_empty() {
+        "set userSearch.emailAttr to a unique attribute, such as userPrincipalName"
+    } else {
+        "with emailSuffix, set userSearch.nameAttr to the login name"
+    };
+    describe("users", found, |user| users.address(user), remedy)
+}
+
+async fn of_groups(settings: &Arc<LdapSettings>, restrictions: &Restrictions) -> Vec<String> {
+    let Some(groups) = &settings.groups else { return Vec::new() };
+    let mut conditions: Vec<String> = groups.matchers.iter().map(|it| present(&it.group)).collect();
+    // In Active Directory, a group without members lacks their attribute.
+    conditions.push("(objectClass=group)".to_owned());
+    let found = read(settings, &groups.search, &conditions, &groups.name_attribute).await;
+    let name = |group: &LdapEntry| {
+        let name = group.value(&groups.name_attribute)?;
+        restrictions.keeps_group(name).then(|| name.to_owned())
+    };
+    let remedy = "set groupSearch.nameAttr to a unique attribute, such as sAMAccountName, or \
+                  restrict the search";
+    describe("groups", found, name, remedy)
+}
+
+/// The condition that an entry has an attribute, which may be given with a matching rule.
+fn present(attribute: &str) -> String {
+    format!("({}=*)", attribute.split(':').next().unwrap_or_default())
+}
+
+/// Reads one attribute of the entries that match one of the conditions, with a new connection.
+async fn read(
+    settings: &Arc<LdapSettings>,
+    search: &LdapSearch,
+    conditions: &[String],
+    attribute: &String,
+) -> Found {
+    let (settings, search) = (Arc::clone(settings), search.clone());
+    let filter = search.filter(&conditions.concat());
+    let attributes = requested_attributes([attribute].into_iter());
+    run_with_timeout(with_timeout(async move {
+        let mut connection = LdapConnection::open(&settings).await?;
+        connection.bind_for_search(&settings).await?;
+        let found = connection.sample(&search, &filter, &attributes, ENTRIES_MAX).await;
+        connection.close().await;
+        found
+    }))
+    .await
+}
+
+fn describe(
+    kind: &str,
+    found: Found,
+    name_of: impl Fn(&LdapEntry) -> Option<String>,
+    remedy: &str,
+) -> Vec<String> {
+    let (entries, is_complete) = match found {
+        Ok(found) => found,
+        Err(error) => return vec![format!("cannot check that {kind} have unique names: {error}")],
+    };
+    let mut by_name: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for entry in &entries {
+        if let Some(name) = name_of(entry) {
+            by_name.entry(name).or_default().push(&entry.dn);
+        }
+    }
+    let mut ambiguous = by_name.iter().filter_map(|(name, dns)| {
+        let [first, second, ..] = dns.as_slice() else { return None };
+        let [name, first, second] = [name.as_str(), first, second].map(quoted);
+        Some(format!(
+            "{} {kind} are the same principal {name}, such as {first} and {second}: {remedy}",
+            dns.len()
+        ))
+    });
+    let mut warnings: Vec<String> = ambiguous.by_ref().take(LISTED_MAX).collect();
+    let unlisted = ambiguous.count();
+    if unlisted > 0 {
+        warnings.push(format!("more names of {kind} are not unique: {unlisted}"));
+    }
+    if !is_complete {
+        let count = entries.len();
+        warnings.push(format!("only the first {count} {kind} were checked for unique names"));
+    }
+    warnings
+}
+
+/// Text of the directory, shortened and with escaped control characters.
+fn quoted(text: &str) -> String {
+    format!("{:?}", text.chars().take(SHOWN_CHARS_MAX).collect::<String>())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_are_limited_and_escaped() {
+        let long = "b".repeat(5000);
+        let names = ["a\nx", &long, "c", "d", "e"].repeat(2);
+        let entries = names.iter().chain(&["unique"]);
+        let entries = entries.map(|name| LdapEntry::with_values(&[("cn", name)])).collect();
+        let name = |entry: &LdapEntry| entry.value("cn").map(str::to_owned);
+        let warnings = describe("groups", Ok((entries, false)), name, "remedy");
+        let [escaped, shortened, _, more, incomplete] = warnings.as_slice() else {
+            panic!("{warnings:?}")
+        };
+        assert!(escaped.starts_with(r#"2 groups are the same principal "a\nx", "#), "{escaped}");
+        assert!(shortened.len() < 300, "{shortened}");
+        assert_eq!(more, "more names of groups are not unique: 2");
+        assert_eq!(incomplete, "only the first 11 groups were checked for unique names");
+    }
+}
