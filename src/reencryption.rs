@@ -12,7 +12,7 @@ use muster_proto::muster::log::v1::{
 };
 use tokio::time::Instant;
 
-use crate::actors::{self, Call, CallError, GrantCommands, NotDone, Reader, Replica};
+use crate::actors::{self, Call, CallError, GrantCommands, NotDone, Reader, Replica, receiver_url};
 use crate::data_key::{DataKey, EncryptedWith};
 use crate::provider::secrets::{
     decrypt_client_secret, decrypt_connector_config, encrypt_client_secret,
@@ -21,7 +21,8 @@ use crate::provider::secrets::{
 use crate::sign_in::{DecryptedOidcConfig, encrypt_oidc_config};
 use crate::state::State;
 use crate::state::enterprise::LicenseRegistration;
-use crate::state::notifications::name_of;
+use crate::state::level::Feature;
+use crate::state::notifications::{name_of, urls_of};
 
 /// OIDC clients per log entry.
 const CLIENTS_PER_ENTRY: usize = 500;
@@ -111,6 +112,7 @@ impl Reencryption {
             .or_else(|| connector(view, key, left))
             .or_else(|| clients(view, key, left))
             .or_else(|| webhook(view, key, left))
+            .or_else(|| receiver_urls(view, key, left))
             .or_else(|| signing_key(view, key, left))
             .or_else(|| {
                 refresh_tokens(view, key, left);
@@ -257,6 +259,27 @@ fn webhook(view: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option<R
         }
         let name = format!("notification receiver:{}", name_of(receiver));
         let command = actors::reencrypt_webhook_secrets(receiver, key);
+        let Some(command) = or_remaining(&name, command, left) else { continue };
+        return Some(propose(&name, Kind::ReencryptReceiver(command)));
+    }
+    None
+}
+
+fn receiver_urls(
+    view: &State,
+    key: &DataKey,
+    left: &mut RemainingSecrets,
+) -> Option<ReencryptionStep> {
+    if !view.has(Feature::EncryptedReceiverUrls) {
+        return None;
+    }
+    for receiver in view.receivers().iter() {
+        let mut envelopes = urls_of(receiver).iter().map(|url| receiver_url::envelope(url));
+        if !envelopes.any(|it| needs_reencryption(key, &it)) {
+            continue;
+        }
+        let name = format!("URLs of notification receiver:{}", name_of(receiver));
+        let command = receiver_url::reencrypt(receiver, key);
         let Some(command) = or_remaining(&name, command, left) else { continue };
         return Some(propose(&name, Kind::ReencryptReceiver(command)));
     }

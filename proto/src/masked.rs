@@ -59,7 +59,7 @@ masked! {
     muster::log::v1::License { expires, customer, max_clusters, grace_days } hides { activation_code, activation_code_sealed }
     muster::v1::MintJoinTokenResponse { expires } hides { token }
     muster::v1::JoinRequest { name, peer_address, zone } hides { token, nonce }
-    muster::v1::SetReceiverRequest { receiver, new_secret, replace } hides { secret }
+    muster::v1::SetReceiverRequest { new_secret, replace } hides { receiver, secret }
     muster::v1::SetReceiverResponse {  } hides { secret }
 }
 

@@ -139,8 +139,8 @@ impl fmt::Display for Problem {
             ),
             Self::SecretsUndecryptable(count) => write!(
                 f,
-                "stored secrets cannot be decrypted: {count} of the login, connectors and clients; \
-                 give this replica their data key as a --previous-data-key-file, or set them again"
+                "stored secrets cannot be decrypted: {count} of the login, connectors, clients and \
+                 receivers; give this replica their data key as a --previous-data-key-file, or set them again"
             ),
             Self::PreviousKeyUsed(count) => write!(
                 f,

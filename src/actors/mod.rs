@@ -57,7 +57,7 @@ pub use machine::Machine;
 pub use monitor::{EvaluationSchedule, FleetMonitor};
 pub use notifier::{
     NotificationSender, Notifier, TestResult, check_receiver_url, encrypt_webhook_secret,
-    is_webhook_secret, reencrypt_webhook_secrets,
+    is_webhook_secret, receiver_url, reencrypt_webhook_secrets,
 };
 pub use proposer::{CommittedReply, Proposer};
 pub use reader::{Reader, StateRead};

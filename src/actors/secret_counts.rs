@@ -2,9 +2,11 @@
 
 use std::sync::Arc;
 
+use super::notifier::receiver_url;
 use crate::data_key::{DataKey, EncryptedWith};
 use crate::state::State;
 use crate::state::enterprise::LicenseRegistration;
+use crate::state::notifications::urls_of;
 
 /// Secrets that are not encrypted with the current data key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,7 +26,8 @@ impl SecretCounts {
         for envelope in activation_codes(view) {
             counts.previous += usize::from(used(envelope) == EncryptedWith::Previous);
         }
-        for envelope in other_secrets(view) {
+        let urls = url_envelopes(view);
+        for envelope in other_secrets(view).chain(urls.iter().map(Vec::as_slice)) {
             match used(envelope) {
                 EncryptedWith::Current => (),
                 EncryptedWith::Previous => counts.previous += 1,
@@ -33,6 +36,20 @@ impl SecretCounts {
         }
         counts
     }
+}
+
+/// Whether the group uses this key, or has no encrypted secret yet.
+pub(super) fn is_key_of_group(view: &State, key: &DataKey) -> bool {
+    let urls = url_envelopes(view);
+    let all = activation_codes(view).chain(other_secrets(view));
+    let mut all = all.chain(urls.iter().map(Vec::as_slice)).peekable();
+    all.peek().is_none() || all.any(|it| key.encrypted_with(it) != EncryptedWith::Unknown)
+}
+
+/// The encrypted URLs of all receivers.
+fn url_envelopes(view: &State) -> Vec<Vec<u8>> {
+    let urls = view.receivers().iter().flat_map(|receiver| urls_of(receiver));
+    urls.map(|url| receiver_url::envelope(url)).filter(|it| !it.is_empty()).collect()
 }
 
 /// The activation codes of the license and, if different, of the server's own enterprise state.

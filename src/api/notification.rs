@@ -19,13 +19,14 @@ use super::staleness::response_with_age;
 use super::status::required;
 use crate::actors::{
     CallError, NotificationSender, Proposer, StateRead, check_receiver_url, encrypt_webhook_secret,
-    is_webhook_secret,
+    is_webhook_secret, receiver_url,
 };
 use crate::data_key::DataKey;
 use crate::entropy::{self, Entropy};
+use crate::state::level::Feature;
 use crate::state::monitoring::events::severity_name;
-use crate::state::notifications::queue_len;
-use crate::state::{LogTime, State};
+use crate::state::notifications::{queue_len, urls_of};
+use crate::state::{LogTime, State, limits};
 
 const SEVERITIES: [Severity; 3] = [Severity::Info, Severity::Warning, Severity::Critical];
 
@@ -48,7 +49,8 @@ impl notification_server::Notification for NotificationService {
     ) -> Result<Response<ListReceiversResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
-        let receivers = state.receivers().iter().filter_map(|it| status_message(&state, it));
+        let key = self.data_key.as_ref();
+        let receivers = state.receivers().iter().filter_map(|it| status_message(&state, it, key));
         let response = ListReceiversResponse {
             receivers: receivers.collect(),
             time: state.time().max(self.admission.now()).to_proto(),
@@ -65,7 +67,8 @@ impl notification_server::Notification for NotificationService {
         require_monitoring(&state)?;
         let SetReceiverRequest { receiver, mut secret, new_secret, replace } = request.into_inner();
         let receiver = receiver.ok_or_else(|| required("SetReceiverRequest", "receiver"))?;
-        let settings = receiver_settings(receiver)?;
+        let mut settings = receiver_settings(receiver)?;
+        settings.urls = stored_urls(&settings, &state, self.data_key.as_ref())?;
         let is_webhook = settings.kind() == ReceiverKind::Webhook;
         if !is_webhook && (new_secret || !secret.is_empty()) {
             return Err(Status::invalid_argument("only webhooks have a secret"));
@@ -144,10 +147,6 @@ fn receiver_settings(receiver: NotificationReceiver) -> Result<ReceiverSettings,
         NotificationReceiverKind::Alertmanager => ReceiverKind::Alertmanager,
         NotificationReceiverKind::Webhook => ReceiverKind::Webhook,
     };
-    for url in &receiver.urls {
-        check_receiver_url(kind, url)
-            .map_err(|reason| Status::invalid_argument(format!("invalid URL: {reason}")))?;
-    }
     let name = receiver.min_severity.as_str();
     let named = SEVERITIES.into_iter().find(|severity| severity_name(*severity) == name);
     let severity = if name.is_empty() { Some(Severity::Info) } else { named };
@@ -163,8 +162,46 @@ fn receiver_settings(receiver: NotificationReceiver) -> Result<ReceiverSettings,
     })
 }
 
-fn status_message(state: &State, receiver: &ReceiverRecord) -> Option<ReceiverStatus> {
+/// Checks the URLs of a request, and encrypts them if the group can. A URL that `List` shows for this
+/// receiver means the stored one, so that clients can send back what they have read.
+fn stored_urls(
+    given: &ReceiverSettings,
+    state: &State,
+    key: Option<&DataKey>,
+) -> Result<Vec<String>, Status> {
+    let name = &given.name;
+    let current = state.receivers().get(name);
+    let masked = current.map(|it| receiver_url::masked(it, key)).unwrap_or_default();
+    let stored = current.map(|it| urls_of(it)).unwrap_or_default();
+    let stored_url = |url: &String| -> Result<String, Status> {
+        let url = if let Some((_, stored)) = masked.iter().zip(stored).find(|it| it.0 == url) {
+            let Ok(url) = receiver_url::decrypt(name, stored, key) else {
+                return Ok(stored.clone());
+            };
+            url
+        } else {
+            check_receiver_url(given.kind(), url)
+                .map_err(|reason| Status::invalid_argument(format!("invalid URL: {reason}")))?;
+            limits::check_text("url", url, limits::URL_BYTES_MAX).map_err(CallError::Rejected)?;
+            url.clone()
+        };
+        match key.filter(|_| state.has(Feature::EncryptedReceiverUrls)) {
+            Some(key) => receiver_url::encrypt(name, &url, key)
+                .map_err(|error| Status::failed_precondition(error.to_string())),
+            None => Ok(url),
+        }
+    };
+    // One more than the limit is enough for the state to reject the command.
+    given.urls.iter().take(limits::RECEIVER_URLS_MAX + 1).map(stored_url).collect()
+}
+
+fn status_message(
+    state: &State,
+    receiver: &ReceiverRecord,
+    key: Option<&DataKey>,
+) -> Option<ReceiverStatus> {
     let settings = receiver.settings.as_ref()?;
+    let urls = receiver_url::masked(receiver, key);
     let events = state.fleet().monitoring().events();
     let kind = match settings.kind() {
         ReceiverKind::Unspecified => NotificationReceiverKind::Unspecified,
@@ -177,16 +214,16 @@ fn status_message(state: &State, receiver: &ReceiverRecord) -> Option<ReceiverSt
         next_attempt: LogTime(failed.next_us).to_proto(),
         error: failed.error.clone(),
     });
-    let attempts = receiver.results.iter().map(|result| DeliveryAttempt {
-        url: result.url.clone(),
-        time: LogTime(result.time_us).to_proto(),
-        error: result.error.clone(),
+    let attempts = receiver.results.iter().filter_map(|result| {
+        let (_, url) = settings.urls.iter().zip(&urls).find(|it| *it.0 == result.url)?;
+        let time = LogTime(result.time_us).to_proto();
+        Some(DeliveryAttempt { url: url.clone(), time, error: result.error.clone() })
     });
     Some(ReceiverStatus {
         receiver: Some(NotificationReceiver {
             name: settings.name.clone(),
             kind: kind.into(),
-            urls: settings.urls.clone(),
+            urls: urls.clone(),
             min_severity: severity_name(settings.min_severity()).to_owned(),
             regions: settings.regions.clone(),
         }),

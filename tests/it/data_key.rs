@@ -212,14 +212,14 @@ async fn data_key_is_replaced_without_failed_requests() {
         log_in(&replicas, at).await;
         assert_decryptable(&replicas).await;
     }
-    // Two clients, a connector, the login, a webhook, the license and the signing key.
-    wait_for_problem(&replicas, 2, "secrets encrypted with a previous data key: 7").await;
+    // Two clients, a connector, the login, a webhook and its URL, the license and the signing key.
+    wait_for_problem(&replicas, 2, "secrets encrypted with a previous data key: 8").await;
 
     // 3. All secrets are re-encrypted once.
     let reencrypt = ["data-key", "reencrypt", "-o", "json"];
     let done: Value = serde_json::from_str(&cli.ok(&reencrypt)).unwrap();
     let names = done["reencrypted"].as_array().unwrap();
-    assert_eq!(names.len(), 7, "{done}");
+    assert_eq!(names.len(), 8, "{done}");
     for name in [
         "client secret of the login",
         "client:app",
@@ -227,6 +227,7 @@ async fn data_key_is_replaced_without_failed_requests() {
         "connector:test",
         "license",
         "notification receiver:ops",
+        "URLs of notification receiver:ops",
     ] {
         assert!(names.contains(&json!(name)), "{done}");
     }

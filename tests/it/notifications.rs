@@ -8,14 +8,14 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use muster::state::level;
 use muster_proto::muster::v1::fleet_client::FleetClient;
 use muster_proto::muster::v1::{ClusterFilter, EventsRequest, SetAttributesRequest};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::support::alertmanager::Alertmanager;
 use crate::support::authority::code;
 use crate::support::cli::Cli;
 use crate::support::replicas::{Replicas, Setup};
-use crate::support::wait;
 use crate::support::webhook_server::{ReceivedRequest, WebhookServer};
+use crate::support::{http, wait};
 
 /// A licensed group that notices silent clusters after seconds.
 async fn start_group(size: usize) -> Replicas {
@@ -297,4 +297,118 @@ async fn a_real_alertmanager_accepts_the_alerts() {
     replicas.client(0).delete("a").await.unwrap();
     wait::until("its end", || (alertmanager.active_alerts() == ["MusterTest"]).then_some(()));
     assert_eq!(operator.receiver("alerts")["attempts"][0]["error"], "");
+}
+
+/// Whether a new snapshot contains the text.
+fn is_stored(operator: &Operator, text: &str) -> bool {
+    let file = operator.cli.home().join("snapshot");
+    drop(std::fs::remove_file(&file));
+    operator.cli.ok(&["snapshot", "save", "snapshot", "--address", &operator.addresses]);
+    String::from_utf8_lossy(&std::fs::read(file).unwrap()).contains(text)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn urls_are_masked_and_survive_a_replacement_with_the_masked_ones() {
+    let replicas = start_group(1).await;
+    let operator = Operator::new(&replicas);
+    let server = WebhookServer::start(|_| Some(200));
+    let url = |rest: &str| format!("{}{rest}", server.url);
+    let last_path = || server.requests(Some(200)).pop().unwrap().path;
+    operator.ok(&["add", "webhook", "chat", &url("/hush-1?key=hush-2")]);
+    operator.ok(&["add", "alertmanager", "am", &url("/hush-3"), &url("/hush-4/"), &server.url]);
+    let masked = url("/(secret)");
+    assert_eq!(operator.receiver("chat")["urls"], json!([masked]));
+    assert_eq!(operator.receiver("am")["urls"], json!([masked, url("/(secret)#2"), server.url]));
+    for words in [&["list"][..], &["test", "chat"], &["test", "am"], &["test", "am", "-o", "json"]]
+    {
+        let printed = operator.ok(words);
+        assert!(printed.contains(&masked) && !printed.contains("hush"), "{printed}");
+    }
+    let paths: BTreeSet<_> = server.requests(Some(200)).into_iter().map(|it| it.path).collect();
+    let expected =
+        ["/api/v2/alerts", "/hush-1?key=hush-2", "/hush-3/api/v2/alerts", "/hush-4/api/v2/alerts"];
+    assert_eq!(Vec::from_iter(paths), expected);
+    assert!(!is_stored(&operator, "hush") && !is_stored(&operator, &server.url));
+
+    operator.ok(&["add", "webhook", "chat", &masked, "--replace", "--min-severity=warning"]);
+    operator.ok(&["test", "chat"]);
+    assert_eq!(last_path(), "/hush-1?key=hush-2");
+    operator.ok(&["add", "alertmanager", "am", &url("/(secret)#2"), "--replace"]);
+    operator.ok(&["test", "am"]);
+    assert_eq!(last_path(), "/hush-4/api/v2/alerts");
+
+    let longest = format!("{:x<2048}", url("/hush"));
+    operator.ok(&["add", "webhook", "longest", &longest]);
+    for (urls, problem) in [
+        (&[masked.as_str()][..], "it is masked"),
+        (&[&format!("{longest}x")], "2048"),
+        (&[&url("/hush\n")], "control characters"),
+        (&[&url("/hush"), &url("/hush")], "twice"),
+    ] {
+        let printed = operator.fails(&[&["add", "alertmanager", "other"], urls].concat());
+        assert!(printed.contains(problem) && !printed.contains("hush"), "{printed}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plaintext_urls_are_encrypted_once_there_is_a_data_key() {
+    let (mut replicas, _) = Replicas::start_licensed(1).await;
+    let operator = Operator::new(&replicas);
+    let server = WebhookServer::start(|_| Some(200));
+    let (url, masked) = (format!("{}/hush", server.url), format!("{}/(secret)", server.url));
+    let add = operator.words(&["add", "alertmanager", "am", &url]);
+    wait::until("a receiver", || (operator.cli.run(&add).code == 0).then_some(()));
+    assert_eq!(operator.receiver("am")["urls"][0], masked);
+    assert!(is_stored(&operator, &url));
+
+    let restart = |replicas: &mut Replicas, key: &str| {
+        let file = replicas.folder().join("data-key");
+        std::fs::write(&file, key.repeat(32)).unwrap();
+        replicas.terminate(0);
+        let mut command = replicas.command(0);
+        replicas.launch_command(0, command.arg("--data-key-file").arg(file));
+        replicas.wait_ready();
+    };
+    restart(&mut replicas, "a");
+    replicas.wait_log_line(0, &["encrypted the URLs of a receiver"]);
+    assert!(!is_stored(&operator, "hush"));
+
+    replicas.terminate(0);
+    replicas.launch(0);
+    replicas.wait_ready();
+    operator.ok(&["add", "alertmanager", "later", &url]);
+
+    // Another key cannot send, and destroys neither encrypted nor plaintext URLs.
+    restart(&mut replicas, "b");
+    let tested = operator.cli.run(&operator.words(&["test", "am"]));
+    assert!(tested.code == 1 && tested.out.contains("another data key"), "{tested:?}");
+    operator.ok(&["add", "alertmanager", "am", "(secret)", "--replace"]);
+    wait::until("the problem", || {
+        let health = http::get(replicas.replica(0).ops, "/healthz")?.body;
+        health.contains("cannot be decrypted: 1 ").then_some(())
+    });
+
+    restart(&mut replicas, "a");
+    for name in ["am", "later"] {
+        assert!(operator.ok(&["test", name]).contains(&masked));
+        assert_eq!(server.requests(Some(200)).pop().unwrap().path, "/hush/api/v2/alerts");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_response_forges_no_log_line_and_reveals_no_url() {
+    let replicas = start_group(1).await;
+    let operator = Operator::new(&replicas);
+    let server = WebhookServer::start(|_| Some(400));
+    for (name, path, body) in
+        [("plain", "", "bad\nFORGED\r\u{1b}[31m\u{9b}"), ("prefix", "/hush", "no page %2Fhush")]
+    {
+        server.set_body(body);
+        operator.ok(&["add", "alertmanager", name, &format!("{}{path}", server.url)]);
+        operator.fails(&["test", name]);
+        replicas.wait_log_line(0, &["alerts rejected by Alertmanager", name]);
+    }
+    let log = replicas.log_text(0);
+    assert!(log.contains(r"bad\nFORGED") && !log.contains("hush"), "{log}");
+    assert!(!log.contains(|c: char| c.is_control() && c != '\n'), "{log}");
 }

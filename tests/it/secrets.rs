@@ -150,7 +150,10 @@ async fn plant_joins(client: &Client, secrets: &mut PlantedSecrets) {
 
 /// `muster.v1.Notification`.
 async fn plant_webhooks(client: &Client, secrets: &mut PlantedSecrets) {
-    let server = WebhookServer::start(|_| Some(200));
+    let mut server = WebhookServer::start(|_| Some(200));
+    let path = secrets.add("the path of a webhook", "planted-path-Q7wq0031");
+    let query = secrets.add("the query of a webhook", "planted-query-Q7wq0032");
+    server.url = format!("{}/{path}?key={query}", server.url);
     let chosen = secrets.add("a webhook's key", "planted-key-of-a-webhook-Q7wq0018");
     let chosen = format!("whsec_{}", STANDARD.encode(chosen));
     server.add_to(client, "chosen", &chosen).await;

@@ -86,7 +86,7 @@ impl AlertmanagerTask {
                     None => alerts::resolved(labels, *since, now),
                 })
                 .collect();
-            let sent = self.notifier.sender.send_alerts(&self.target.url, &body).await;
+            let sent = self.notifier.sender.send_alerts(receiver, &self.target.url, &body).await;
             self.target.count(&sent);
             let is_final = matches!(sent, Err(SendError::Unavailable(_) | SendError::Gone));
             result = Some(sent);

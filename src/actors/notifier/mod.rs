@@ -14,6 +14,7 @@ mod alertmanager;
 mod alerts;
 mod cloud_event;
 mod delivery_batch;
+pub mod receiver_url;
 mod sender;
 mod webhook;
 mod webhook_secret;
@@ -39,7 +40,10 @@ use super::call::{Call, CallError};
 use super::proposer::Proposer;
 use super::reader::Reader;
 use super::replica::Replica;
+use super::secret_counts::is_key_of_group;
 use crate::clock::Clock;
+use crate::state::level::Feature;
+use crate::state::notifications::{ENCRYPTED_URL_PREFIX, urls_of};
 use crate::state::{LogTime, State};
 
 /// Between two searches for new receivers.
@@ -64,6 +68,7 @@ struct Target {
     /// The ID of the receiver.
     id: u64,
     name: String,
+    /// In its stored form.
     url: String,
     kind: ReceiverKind,
 }
@@ -92,6 +97,7 @@ impl Notifier {
             if term.is_none() {
                 continue;
             }
+            self.encrypt_plaintext_urls().await;
             let targets = self.reader.with_local(targets);
             tasks.retain(|target, task| targets.contains(target) && !task.is_finished());
             for target in targets {
@@ -100,6 +106,33 @@ impl Notifier {
                     tasks.insert(target.clone(), start(&target));
                 }
             }
+        }
+    }
+
+    /// Encrypts the URLs that were stored without a data key or at a lower feature level.
+    async fn encrypt_plaintext_urls(&self) {
+        let Some(key) = self.sender.data_key() else { return };
+        let state = self.reader.local();
+        let has_plaintext = |receiver: &&Arc<ReceiverRecord>| {
+            urls_of(receiver).iter().any(|url| !url.starts_with(ENCRYPTED_URL_PREFIX))
+        };
+        let due: Vec<_> = state.receivers().iter().filter(has_plaintext).collect();
+        // With a wrong key, the URLs would be lost when the operator corrects it.
+        if due.is_empty()
+            || !state.has(Feature::EncryptedReceiverUrls)
+            || !is_key_of_group(&state, key)
+        {
+            return;
+        }
+        for command in due.into_iter().filter_map(|it| receiver_url::reencrypt(it, key)) {
+            let call = Call::internal(Internal::LicenseServer, Instant::now() + ENTRY_TIMEOUT);
+            let receiver = command.name.clone();
+            if let Err(error) = self.proposer.execute(call, Kind::ReencryptReceiver(command)).await
+            {
+                tracing::debug!(receiver, %error, "cannot encrypt the URLs of a receiver, retrying");
+                return;
+            }
+            tracing::info!(receiver, "encrypted the URLs of a receiver");
         }
     }
 

@@ -9,12 +9,13 @@ use reqwest::{Method, Response, StatusCode, Url};
 
 use super::alerts::{self, ALERTS_PATH};
 use super::cloud_event::CloudEvent;
-use super::webhook_secret;
+use super::{receiver_url, webhook_secret};
 use crate::client_tls::{ClientTlsOptions, TrustedRoots};
 use crate::clock::Clock;
 use crate::data_key::DataKey;
 use crate::entropy::{self, Entropy};
 use crate::http_client::{HttpClient, HttpError, check_address, read_body};
+use crate::state::notifications::name_of;
 use crate::state::{LogTime, State, limits};
 
 /// Statuses of a receiver that cannot process any request at the moment.
@@ -60,6 +61,7 @@ impl SendError {
 /// The result of a request to one URL of a receiver.
 #[derive(Clone, Debug)]
 pub struct TestResult {
+    /// Masked.
     pub url: String,
     /// Empty = success.
     pub error: String,
@@ -79,7 +81,17 @@ impl NotificationSender {
         LogTime(self.clock.now().0)
     }
 
-    /// Sends an event to a webhook.
+    pub(super) fn data_key(&self) -> Option<&DataKey> {
+        self.data_key.as_ref()
+    }
+
+    fn decrypt_url(&self, receiver: &ReceiverRecord, stored: &str) -> Result<Url, SendError> {
+        let url = receiver_url::decrypt(name_of(receiver), stored, self.data_key())
+            .map_err(|error| SendError::Unavailable(error.to_string()))?;
+        Url::parse(&url).map_err(|error| SendError::Unavailable(error.to_string()))
+    }
+
+    /// Sends an event to a webhook. `url` is in its stored form.
     pub(super) async fn send_event(
         &self,
         receiver: &ReceiverRecord,
@@ -105,19 +117,21 @@ impl NotificationSender {
             let value = HeaderValue::from_str(&value).map_err(|error| unavailable(&error))?;
             headers.insert(HeaderName::from_static(name), value);
         }
-        let url = Url::parse(url).map_err(|error| unavailable(&error))?;
-        let response = self.post(url, headers, event.body).await?;
+        let response = self.post(self.decrypt_url(receiver, url)?, headers, event.body).await?;
         check_status(response.status())
     }
 
-    /// Sends alerts to one Alertmanager.
+    /// Sends alerts to one Alertmanager. `url` is in its stored form.
     pub(super) async fn send_alerts(
         &self,
+        receiver: &ReceiverRecord,
         url: &str,
         alerts: &[serde_json::Value],
     ) -> Result<(), SendError> {
-        let url = format!("{}{ALERTS_PATH}", url.trim_end_matches('/'));
-        let url = Url::parse(&url).map_err(|error| SendError::Unavailable(error.to_string()))?;
+        let mut url = self.decrypt_url(receiver, url)?;
+        // Error pages often repeat the path of the request, in any encoding.
+        let may_log_body = !receiver_url::has_secret_part(&url);
+        url.set_path(&format!("{}{ALERTS_PATH}", url.path().trim_end_matches('/')));
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let body = serde_json::Value::from(alerts).to_string();
@@ -126,7 +140,12 @@ impl NotificationSender {
         if matches!(sent, Err(SendError::Rejected(_))) {
             let reason = read_body(&mut response, REASON_BYTES_MAX).await.unwrap_or_default();
             let reason = String::from_utf8_lossy(&reason);
-            tracing::warn!(status = %response.status(), %reason, "alerts rejected by Alertmanager");
+            tracing::warn!(
+                receiver = name_of(receiver),
+                status = %response.status(),
+                reason = may_log_body.then_some(reason.trim()),
+                "alerts rejected by Alertmanager"
+            );
         }
         sent
     }
@@ -140,17 +159,18 @@ impl NotificationSender {
     ) -> Vec<TestResult> {
         let Some(settings) = &receiver.settings else { return Vec::new() };
         let id = format!("test-{}", entropy::uuid(entropy));
+        let masked = receiver_url::masked(receiver, self.data_key());
         let results = settings.urls.iter().map(async |url| {
             let sent = if settings.kind() == ReceiverKind::Webhook {
                 let event = CloudEvent::sample(id.clone(), self.now().0, state);
                 self.send_event(receiver, url, event, state.time()).await
             } else {
-                self.send_alerts(url, &[alerts::sample(state, self.now())]).await
+                self.send_alerts(receiver, url, &[alerts::sample(state, self.now())]).await
             };
-            let error = sent.err().map(|error| error.text().to_owned()).unwrap_or_default();
-            TestResult { url: url.clone(), error }
+            sent.err().map(|error| error.text().to_owned()).unwrap_or_default()
         });
-        futures::future::join_all(results).await
+        let errors = futures::future::join_all(results).await;
+        masked.into_iter().zip(errors).map(|(url, error)| TestResult { url, error }).collect()
     }
 
     async fn post(
@@ -194,6 +214,9 @@ fn describe(error: &HttpError) -> String {
 
 /// Checks a URL of a receiver; returns what is wrong with it.
 pub fn check_receiver_url(kind: ReceiverKind, url: &str) -> Result<(), &'static str> {
+    if url.contains(&format!("/{}", receiver_url::MASK)) {
+        return Err("it is masked: give the complete URL");
+    }
     let url = Url::parse(url).map_err(|_| "it must be like https://host.example/path")?;
     if !["http", "https"].contains(&url.scheme()) {
         return Err("it must start with https:// or http://");
@@ -226,6 +249,7 @@ mod tests {
         for (kind, url) in [
             (Webhook, "hooks.example"),
             (Webhook, "ftp://hooks.example"),
+            (Webhook, "https://hooks.example/(secret)"),
             (Webhook, "https://user:password@hooks.example"),
             (Alertmanager, "http://alerts.example/?a=b"),
             (Alertmanager, "http://alerts.example/api/v2/alerts"),

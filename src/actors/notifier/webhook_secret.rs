@@ -65,6 +65,7 @@ pub fn reencrypt_webhook_secrets(
         secret_sealed: reencrypt(&receiver.secret_sealed)?,
         // It is only valid for a few days. Without its key, it cannot sign.
         previous_secret_sealed: reencrypt(&receiver.previous_secret_sealed).unwrap_or_default(),
+        ..ReencryptReceiver::default()
     })
 }
 

@@ -38,7 +38,8 @@ pub(super) struct Add {
     /// Letters, digits, `-`, `_` and `.`.
     name: String,
     /// One URL for a webhook; those of all replicas for an Alertmanager, such as
-    /// `http://alerts.example:9093`.
+    /// `http://alerts.example:9093`. A path or query is never shown again. With `--replace`, a URL as
+    /// `list` shows it means the stored one.
     #[arg(required = true, value_name = "URL")]
     urls: Vec<String>,
     /// Only notifications with at least this severity. Recoveries are `info`.

@@ -11,7 +11,7 @@ use crate::state::command::{DONE, ReplicatedCommand};
 use crate::state::level::Feature;
 use crate::state::monitoring::attributes::invalid;
 use crate::state::monitoring::events::severity_name;
-use crate::state::notifications::check;
+use crate::state::notifications::{check, urls_of};
 use crate::state::time::LogTime;
 use crate::state::{State, limits, rejection};
 
@@ -47,7 +47,7 @@ impl ReplicatedCommand for SetReceiver {
         if !state.has(Feature::FleetMonitoring) {
             return Err(incomplete());
         }
-        check(settings)?;
+        check(settings, state.has(Feature::EncryptedReceiverUrls))?;
         let current = state.receivers.get(&settings.name);
         let has_secret = match current {
             Some(_) if !self.replace => {
@@ -188,8 +188,7 @@ fn add_failed(all: &mut Vec<FailedDelivery>, failed: FailedDelivery) {
 }
 
 fn record_result(receiver: &mut ReceiverRecord, result: &DeliveryResult, now: LogTime) {
-    let urls = receiver.settings.iter().flat_map(|settings| &settings.urls);
-    if !urls.into_iter().any(|url| *url == result.url) {
+    if !urls_of(receiver).contains(&result.url) {
         return;
     }
     receiver.results.retain(|it| it.url != result.url);
@@ -206,6 +205,10 @@ impl ReplicatedCommand for ReencryptReceiver {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let mut receiver = state.receivers.require(&self.name)?.as_ref().clone();
+        if state.has(Feature::EncryptedReceiverUrls) && !self.urls.is_empty() {
+            state.receivers.insert(with_reencrypted_urls(receiver, self)?);
+            return Ok(DONE);
+        }
         limits::check_encrypted("secret", &self.secret_sealed, limits::ENCRYPTED_BYTES_MAX)?;
         limits::check_size(
             "previous_secret",
@@ -218,4 +221,24 @@ impl ReplicatedCommand for ReencryptReceiver {
         state.receivers.insert(receiver);
         Ok(DONE)
     }
+}
+
+/// Each URL keeps the result of its last attempt.
+fn with_reencrypted_urls(
+    mut receiver: ReceiverRecord,
+    command: &ReencryptReceiver,
+) -> Result<ReceiverRecord, Rejection> {
+    let mut settings = receiver.settings.take().unwrap_or_default();
+    let previous = std::mem::replace(&mut settings.urls, command.urls.clone());
+    if command.revision != receiver.revision || previous.len() != settings.urls.len() {
+        return Err(invalid("urls", "the receiver was changed"));
+    }
+    check(&settings, true)?;
+
+    for result in &mut receiver.results {
+        if let Some((_, url)) = previous.iter().zip(&settings.urls).find(|it| *it.0 == result.url) {
+            result.url.clone_from(url);
+        }
+    }
+    Ok(ReceiverRecord { settings: Some(settings), ..receiver })
 }

@@ -17,6 +17,12 @@ use crate::state::monitoring::selector::is_label_value;
 use crate::state::snapshot::{RecordChunks, StateLoadError};
 use crate::state::{limits, rejection};
 
+/// Starts the stored form of an encrypted URL.
+pub const ENCRYPTED_URL_PREFIX: &str = "encrypted:";
+/// Bytes of that form: the prefix, and the base64 of the envelope.
+pub const ENCRYPTED_URL_BYTES_MAX: usize = ENCRYPTED_URL_PREFIX.len()
+    + (limits::URL_BYTES_MAX + limits::ENCRYPTION_OVERHEAD_BYTES_MAX).div_ceil(3) * 4;
+
 #[derive(Clone, Debug, Default)]
 pub struct Receivers(OrdMap<String, Arc<ReceiverRecord>>);
 
@@ -69,7 +75,7 @@ impl Receivers {
             let is_ordered = receiver.failed.is_sorted_by(|one, next| one.event < next.event);
             let is_behind = receiver.position <= events.last()
                 && receiver.failed.iter().all(|failed| failed.event <= receiver.position);
-            receiver.settings.as_ref().is_some_and(|settings| check(settings).is_ok())
+            receiver.settings.as_ref().is_some_and(|settings| check(settings, true).is_ok())
                 && receiver.failed.len() <= limits::FAILED_DELIVERIES_MAX
                 && is_ordered
                 && is_behind
@@ -80,6 +86,11 @@ impl Receivers {
 
 pub fn name_of(receiver: &ReceiverRecord) -> &str {
     receiver.settings.as_ref().map_or("", |settings| &settings.name)
+}
+
+/// The URLs in their stored form.
+pub fn urls_of(receiver: &ReceiverRecord) -> &[String] {
+    receiver.settings.as_ref().map_or(&[], |settings| &settings.urls)
 }
 
 /// Removes everything that the delivery of notifications changes.
@@ -139,7 +150,7 @@ fn concerns_whole_fleet(kind: FleetEventKind) -> bool {
 }
 
 /// Checks the settings, except for what only a URL parser can check.
-fn check(settings: &ReceiverSettings) -> Result<(), Rejection> {
+fn check(settings: &ReceiverSettings, has_encrypted_urls: bool) -> Result<(), Rejection> {
     if settings.name.is_empty() {
         return Err(rejection::with_subject(RejectionKind::FieldEmpty, "name"));
     }
@@ -165,7 +176,9 @@ fn check(settings: &ReceiverSettings) -> Result<(), Rejection> {
         _ => {}
     }
     for (number, url) in settings.urls.iter().enumerate() {
-        limits::check_text("url", url, limits::URL_BYTES_MAX)?;
+        let is_encrypted = has_encrypted_urls && url.starts_with(ENCRYPTED_URL_PREFIX);
+        let bytes_max = if is_encrypted { ENCRYPTED_URL_BYTES_MAX } else { limits::URL_BYTES_MAX };
+        limits::check_text("url", url, bytes_max)?;
         if settings.urls.iter().take(number).any(|earlier| earlier == url) {
             return Err(invalid("urls", "the same one is given twice"));
         }

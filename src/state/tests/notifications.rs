@@ -5,7 +5,8 @@ use muster_proto::muster::log::v1::{
     command::Kind,
 };
 
-use super::super::notifications::queue_len;
+use super::super::level::Feature;
+use super::super::notifications::{queue_len, urls_of};
 use super::super::{LogTime, State, invariants, level, limits};
 use super::{ScriptLine, ScriptReplica};
 
@@ -41,6 +42,8 @@ impl ScriptLine<'_> {
                 name,
                 secret_sealed: self.text("secret").into(),
                 previous_secret_sealed: self.text("previous").into(),
+                urls: list("urls"),
+                revision: self.number("revision").unwrap_or(0),
             }),
             // `failed=EVENT:SECONDS` with the time of the next attempt.
             "deliveries" => Kind::RecordDeliveries(RecordDeliveries {
@@ -253,4 +256,52 @@ fn groups_without_monitoring_have_no_receivers() {
     let mut replica = ScriptReplica::at_level(level::OLDEST);
     let reply = replica.run_line("receiver ops urls=http://a secret=one");
     assert_eq!(reply, "rejected: COMMAND_INCOMPLETE settings");
+}
+
+#[test]
+fn reencrypted_urls_keep_their_results_and_never_replace_newer_ones() {
+    let mut replica = ScriptReplica::default();
+    check(
+        &mut replica,
+        "
+        receiver am kind=alertmanager urls=http://a,http://b
+        deliveries am id=1 url=http://b error=x as=internal
+        receiver-reencrypt am urls=encrypted:A,encrypted:B revision=1
+        receiver-reencrypt am urls=encrypted:A,encrypted:B revision=2 as=internal
+        receiver-reencrypt am urls=encrypted:A revision=1 as=internal
+        receiver-reencrypt am urls=encrypted:A,encrypted:A revision=1 as=internal
+        receiver-reencrypt am urls=encrypted:A,encrypted:B revision=1 as=internal
+        receiver ops urls=http://a secret=one
+        receiver-reencrypt ops urls=encrypted:A revision=8 as=internal
+        ",
+        &expect![[r#"
+            done
+            done
+            rejected: INTERNAL_ONLY
+            rejected: FIELD_INVALID urls: the receiver was changed
+            rejected: FIELD_INVALID urls: the receiver was changed
+            rejected: FIELD_INVALID urls: the same one is given twice
+            done
+            done
+            done
+        "#]],
+    );
+    let (alerts, ops) = (receiver(&replica, "am"), receiver(&replica, "ops"));
+    assert_eq!(urls_of(alerts), ["encrypted:A", "encrypted:B"]);
+    assert_eq!((&*alerts.results[0].url, &*alerts.results[0].error), ("encrypted:B", "x"));
+    assert_eq!((&*urls_of(ops)[0], &ops.secret_sealed[..]), ("encrypted:A", &b"one"[..]));
+}
+
+#[test]
+fn encrypted_urls_need_their_feature_level() {
+    let level = Feature::EncryptedReceiverUrls.level();
+    let long = format!("receiver long urls=encrypted:{} secret=s", "A".repeat(2100));
+    assert_eq!(ScriptReplica::at_level(level).run_line(&long), "done");
+    let mut replica = ScriptReplica::at_level(level - 1);
+    assert!(replica.run_line(&long).starts_with("rejected: FIELD_TOO_LONG"));
+    replica.run_line("receiver ops urls=http://a secret=one");
+    let reencrypt = "receiver-reencrypt ops urls=encrypted:A revision=2 as=internal";
+    assert_eq!(replica.run_line(reencrypt), "rejected: COMMAND_INCOMPLETE secret");
+    assert_eq!(replica.run_line(&format!("{reencrypt} secret=1")), "done");
+    assert_eq!(urls_of(receiver(&replica, "ops")), ["http://a"]);
 }

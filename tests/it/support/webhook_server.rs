@@ -46,6 +46,8 @@ struct ServerState {
     requests: Vec<(ReceivedRequest, Option<u16>)>,
     /// Connections without a response.
     held: Vec<TcpStream>,
+    /// Of all responses.
+    body: String,
 }
 
 impl WebhookServer {
@@ -54,8 +56,12 @@ impl WebhookServer {
     ) -> WebhookServer {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let state =
-            ServerState { respond: Box::new(respond), requests: Vec::new(), held: Vec::new() };
+        let state = ServerState {
+            respond: Box::new(respond),
+            requests: Vec::new(),
+            held: Vec::new(),
+            body: String::new(),
+        };
         let server = WebhookServer { url, state: Arc::new(Mutex::new(state)) };
         let own = server.clone();
         thread::spawn(move || {
@@ -72,6 +78,10 @@ impl WebhookServer {
         respond: impl Fn(&ReceivedRequest) -> Option<u16> + Send + 'static,
     ) {
         self.state.lock().unwrap().respond = Box::new(respond);
+    }
+
+    pub(crate) fn set_body(&self, body: &str) {
+        body.clone_into(&mut self.state.lock().unwrap().body);
     }
 
     /// Adds this webhook as root, once the group supports it. Returns the generated secret.
@@ -112,8 +122,10 @@ impl WebhookServer {
                 state.held.push(stream);
                 return;
             };
-            let head = format!("HTTP/1.1 {status} Status\r\ncontent-length: 0\r\n\r\n");
-            if stream.write_all(head.as_bytes()).is_err() {
+            let (length, body) = (state.body.len(), &state.body);
+            let response =
+                format!("HTTP/1.1 {status} Status\r\ncontent-length: {length}\r\n\r\n{body}");
+            if stream.write_all(response.as_bytes()).is_err() {
                 return;
             }
         }
