@@ -1,8 +1,8 @@
-//! Escapes invisible characters and those that change the text direction: with them, two different
-//! texts can look the same. Used wherever users read texts from other users.
+//! Escapes text from other users and servers. Control characters can forge lines and control a
+//! terminal. With invisible characters and those that change the text direction, two different texts
+//! can look the same.
 
 use std::borrow::Cow;
-use std::io::{self, Write};
 
 /// Whether a character is invisible or changes the text direction. The replicated state uses this
 /// list, so a change needs a new feature level.
@@ -34,8 +34,25 @@ pub fn escape(text: &str) -> Cow<'_, str> {
     replace_chars(text, needs_escape, |c| c.escape_unicode().collect())
 }
 
-/// The JSON escape sequence of a character, so that log lines stay valid JSON.
+/// Like [`escape`], and also line breaks and tabs.
+pub fn escape_line(text: &str) -> Cow<'_, str> {
+    replace_chars(text, |c| is_invisible(c) || c.is_control(), |c| c.escape_default().collect())
+}
+
+/// Like [`escape_line`], but JSON keeps its meaning.
+pub fn escape_log_line(text: &str) -> Cow<'_, str> {
+    replace_chars(text, |c| is_invisible(c) || c.is_control(), json_escape)
+}
+
+/// Escapes only the characters that control a terminal. JSON keeps its meaning.
+pub fn escape_controls(text: &str) -> Cow<'_, str> {
+    replace_chars(text, |c| c.is_control() && c != '\n' && c != '\t', json_escape)
+}
+
 fn json_escape(c: char) -> String {
+    if ['\n', '\r', '\t'].contains(&c) {
+        return c.escape_default().collect();
+    }
     c.encode_utf16(&mut [0; 2])
         .iter()
         .fold(String::new(), |escaped, unit| format!("{escaped}\\u{unit:04x}"))
@@ -56,28 +73,6 @@ fn replace_chars(
     Cow::Owned(escaped)
 }
 
-/// Writes log lines with escaped characters.
-#[derive(Debug)]
-pub struct EscapingWriter<W>(pub W);
-
-impl<W: Write> Write for EscapingWriter<W> {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        // The log writes whole lines; a part of a line that is not valid UTF-8 contains no such
-        // character.
-        match str::from_utf8(line) {
-            Ok(text) if !text.is_ascii() => {
-                self.0.write_all(replace_chars(text, is_invisible, json_escape).as_bytes())?;
-            }
-            _ => self.0.write_all(line)?,
-        }
-        Ok(line.len())
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.0.flush()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -90,13 +85,20 @@ mod tests {
     }
 
     #[test]
-    fn escaped_log_lines_stay_equivalent_json() {
-        let mut log = EscapingWriter(Vec::new());
-        let line = "{\"id\":\"Zürich\u{202e}\u{e0041}\"}\n";
-        log.write_all(line.as_bytes()).unwrap();
-        let text = String::from_utf8(log.0).unwrap();
-        assert_eq!(text, "{\"id\":\"Zürich\\u202e\\udb40\\udc41\"}\n");
-        let read = |text: &str| serde_json::from_str::<serde_json::Value>(text).unwrap();
-        assert_eq!(read(&text), read(line));
+    fn lines_have_no_breaks() {
+        let text = "a\r\nb\t\u{1b}[2J\u{9b}\u{2028}é";
+        assert_eq!(escape_line(text), r"a\r\nb\t\u{1b}[2J\u{9b}\u{2028}é");
+        assert_eq!(escape_log_line(text), r"a\r\nb\t\u001b[2J\u009b\u2028é");
+        assert_eq!(escape_controls(text), "a\\r\nb\t\\u001b[2J\\u009b\u{2028}é");
+    }
+
+    #[test]
+    fn escaped_json_is_equivalent() {
+        let json = serde_json::json!({ "id": "Zürich\u{202e}\u{e0041}\n\u{1b}\u{7f}\\\u{85}" });
+        let text = json.to_string();
+        for escaped in [escape_log_line(&text), escape_controls(&text)] {
+            assert!(!escaped.contains(char::is_control), "{escaped}");
+            assert_eq!(serde_json::from_str::<serde_json::Value>(&escaped).unwrap(), json);
+        }
     }
 }

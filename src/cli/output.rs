@@ -12,7 +12,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use crate::escape::escape;
+use crate::escape::{escape, escape_controls};
 
 /// Limits printing a failure: the process must exit even if nothing reads its standard error.
 const PRINT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -157,7 +157,9 @@ impl Failure {
         } else {
             let mut text = format!("error: {}\n", self.message.trim());
             for cause in &self.causes {
-                let _ = writeln!(text, "  cause: {}", cause.trim());
+                // Further lines, which may be from a server, cannot pass for messages.
+                let cause = cause.trim().replace('\n', "\n         ");
+                let _ = writeln!(text, "  cause: {cause}");
             }
             text
         };
@@ -173,9 +175,7 @@ pub(crate) fn report(result: Result<(), Failure>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            // It may contain text from a server or another user.
             let text = failure.render(io::stderr().is_terminal());
-            let text = escape(&text).into_owned();
             let (printed, is_printed) = mpsc::sync_channel(1);
             let print = move || {
                 write_stderr(&text);
@@ -225,6 +225,12 @@ pub(crate) fn lines<T: Display>(values: impl IntoIterator<Item = T>) -> String {
 
 /// Like [`data`], for output without an end: breaks if the pipe is closed.
 pub(crate) fn stream(text: &str) -> Result<ControlFlow<()>, Failure> {
+    stream_unescaped(&escape_controls(text))
+}
+
+/// Like [`stream`], for text with control sequences of this program. All other output is escaped, as
+/// it may contain text from a server or another user.
+pub(crate) fn stream_unescaped(text: &str) -> Result<ControlFlow<()>, Failure> {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Ok(()) => Ok(ControlFlow::Continue(())),
@@ -239,7 +245,7 @@ pub(crate) fn write_stderr_line(line: &str) {
 
 /// Writes text without a newline to standard error. Errors cannot be reported anywhere.
 pub(crate) fn write_stderr(text: &str) {
-    drop(io::stderr().lock().write_all(text.as_bytes()));
+    drop(io::stderr().lock().write_all(escape(text).as_bytes()));
 }
 
 #[cfg(test)]

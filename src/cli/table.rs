@@ -1,6 +1,6 @@
 //! Plain-text tables with two spaces between the columns.
 
-use crate::escape::escape;
+use crate::escape::escape_line;
 
 /// Aligns `rows` below `header`; lines have no trailing spaces.
 pub(super) fn table<const COLUMNS: usize>(
@@ -25,7 +25,8 @@ impl<const COLUMNS: usize> GrowingTable<COLUMNS> {
 
     /// Formats the next rows; the first ones with the header.
     pub(super) fn append(&mut self, rows: &[[String; COLUMNS]]) -> String {
-        let rows: Vec<_> = rows.iter().map(|row| row.each_ref().map(|cell| escape(cell))).collect();
+        let rows: Vec<_> =
+            rows.iter().map(|row| row.each_ref().map(|cell| escape_line(cell))).collect();
         for row in &rows {
             for (width, cell) in self.widths.iter_mut().zip(row) {
                 *width = (*width).max(cell.chars().count());
@@ -54,7 +55,7 @@ pub(super) fn properties(lines: &[(&str, String)]) -> String {
     let width = lines.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0) + 1;
     let mut text = String::new();
     for (name, value) in lines {
-        let line = format!("{:width$} {}", format!("{name}:"), escape(value));
+        let line = format!("{:width$} {}", format!("{name}:"), escape_line(value));
         text.push_str(line.trim_end());
         text.push('\n');
     }

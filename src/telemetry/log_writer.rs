@@ -10,7 +10,7 @@ use std::time::Duration;
 use tracing_subscriber::fmt::MakeWriter;
 
 use super::recent_lines::RecentLines;
-use crate::escape::escape;
+use crate::escape::escape_log_line;
 
 /// Lines in the queue, and at most as many being written: a few MiB.
 const LINES_MAX: usize = 8192;
@@ -86,10 +86,10 @@ impl LogQueue {
         self.lock().dropped
     }
 
-    /// The last lines, escaped like those that are written.
+    /// The last lines.
     pub(super) fn recent(&self) -> String {
         let bytes = self.lock().recent.concat();
-        escape(&String::from_utf8_lossy(&bytes)).into_owned()
+        String::from_utf8_lossy(&bytes).into_owned()
     }
 
     /// Waits until all lines are written, at most for `timeout`.
@@ -100,9 +100,13 @@ impl LogQueue {
 }
 
 impl Write for LogQueue {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        self.push(line);
-        Ok(line.len())
+    /// The formatter writes each event with one call. It becomes exactly one line, whatever text of
+    /// other servers or clients its message and fields have.
+    fn write(&mut self, event: &[u8]) -> io::Result<usize> {
+        let text = String::from_utf8_lossy(event);
+        let line = escape_log_line(text.strip_suffix('\n').unwrap_or(&text));
+        self.push(format!("{line}\n").as_bytes());
+        Ok(event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -171,6 +175,27 @@ mod tests {
         }
         lines.push(b"later");
         assert_eq!(reader.recv().unwrap(), b"later");
+    }
+
+    #[test]
+    fn each_event_is_one_line_without_control_characters() {
+        let lines = LogQueue::start(io::sink()).unwrap();
+        let text = "a\nERROR b\r\u{1b}[2J\u{9b}\u{85}\u{2028}\n";
+        let log = || {
+            let _span = tracing::info_span!("span", field = %text).entered();
+            let error = io::Error::other(text);
+            let error: &dyn std::error::Error = &error;
+            tracing::warn!(shown = %text, quoted = text, error, "message {text}");
+        };
+        let format = || tracing_subscriber::fmt().with_writer(lines.clone()).with_ansi(false);
+        tracing::subscriber::with_default(format().finish(), log);
+        tracing::subscriber::with_default(format().json().finish(), log);
+        let written = lines.recent();
+        let written: Vec<&str> = written.split_terminator('\n').collect();
+        assert_eq!(written.len(), 2, "{written:?}");
+        assert!(!written.concat().contains(|c: char| c.is_control() || c == '\u{2028}'));
+        let json: serde_json::Value = serde_json::from_str(written[1]).unwrap();
+        assert_eq!(json["fields"]["shown"], text);
     }
 
     #[test]

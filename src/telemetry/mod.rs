@@ -13,7 +13,6 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
-use crate::escape::EscapingWriter;
 pub use log_writer::LogGuard;
 use log_writer::LogQueue;
 
@@ -93,7 +92,7 @@ impl LogControl {
 /// Sends log events and panics to stderr until the guard is dropped. Once per process.
 pub fn start_log(options: &LogOptions) -> Result<(LogGuard, LogControl), TelemetryError> {
     let (filter, handle) = reload::Layer::new(filter(&options.level)?);
-    let lines = LogQueue::start(EscapingWriter(std::io::stderr())).map_err(log_error)?;
+    let lines = LogQueue::start(std::io::stderr()).map_err(log_error)?;
     let log = tracing_subscriber::registry().with(filter);
     let layer = fmt::layer().with_writer(lines.clone());
     let started = match options.format {

@@ -234,7 +234,7 @@ impl Watch<'_> {
             self.clusters.known.len(),
             whole_seconds(Some(&now)),
         );
-        output::stream(&size.frame(&text))
+        output::stream_unescaped(&size.frame(&text))
     }
 
     fn visible(&self, size: ScreenSize) -> Vec<&FleetCluster> {

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::cli::table::{or_dash, table};
-use crate::escape::escape;
+use crate::escape::escape_line;
 use crate::migration::{Plan, Step};
 
 /// Names in one row of the text; JSON has all.
@@ -21,7 +21,7 @@ pub(super) fn text(plan: &Plan) -> String {
         parts.push(table(["NOT MIGRATED", "REASON"], &rows.collect::<Vec<_>>()));
     }
     if !plan.notes.is_empty() {
-        let notes = plan.notes.iter().map(|note| ["note: ", &escape(note), "\n"].concat());
+        let notes = plan.notes.iter().map(|note| ["note: ", &escape_line(note), "\n"].concat());
         parts.push(notes.collect());
     }
     parts.join("\n")
