@@ -85,9 +85,10 @@ impl Step {
     /// Compares with `group`, whose clusters and tokens are sorted by ID and hash.
     pub(super) fn existing_in(&self, group: &ServerData) -> Existing {
         let is_same = match self {
-            Step::License(new) => {
-                group.license.as_ref().map(|it| it.activation_code == new.activation_code)
-            }
+            Step::License(new) => group
+                .license
+                .as_ref()
+                .map(|it| it.activation_code.trim() == new.activation_code.trim()),
             Step::OwnRegistration(_) => group.own_id.as_ref().map(|_| true),
             Step::Auth(token) | Step::Token { token, .. } => {
                 let hash = &token.hashed_token;

@@ -8,7 +8,7 @@ use openidconnect::url::form_urlencoded;
 
 use super::authorization_request::Parameters;
 use super::tokens::TokenError;
-use crate::state::secret::{is_same, token_digest};
+use crate::state::secret::{is_same, token_digest, without_line_break};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct ClientCredentials {
@@ -63,8 +63,10 @@ pub(super) fn is_authenticated(
     client: Option<&OidcClient>,
     secret: &str,
 ) -> bool {
-    let expected = token_digest(secret);
-    let matches = shown.secrets.iter().filter(|shown| is_same(&expected, &token_digest(shown)));
+    // Applications that read the secret from a variable may send it with a line break.
+    let digest = |secret: &str| token_digest(without_line_break(secret));
+    let expected = digest(secret);
+    let matches = shown.secrets.iter().filter(|shown| is_same(&expected, &digest(shown)));
     matches.count() > 0 && client.is_some() && !secret.is_empty()
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use muster_proto::auth_v2::{OidcConfig, ResourceType};
 use muster_proto::muster::log::v1::{
-    self as log, Internal, ModifyRoleBinding, RejectionKind, Resource, command::Kind,
+    Internal, ModifyRoleBinding, RejectionKind, Resource, command::Kind,
 };
 use tokio::time::Instant;
 
@@ -21,11 +21,12 @@ use crate::config::{AuthConfig, Config, Secret};
 use crate::data_key::DataKey;
 use crate::entropy::SystemEntropy;
 use crate::provider::connectors::ConnectorOptions;
+use crate::provider::secrets::decrypt_client_secret;
 use crate::sign_in::{DecryptedOidcConfig, encrypt_oidc_config};
 use crate::state::State;
 use crate::state::audit::Retention;
 use crate::state::auth::{bindings, principal};
-use crate::state::secret::token_digest;
+use crate::state::secret::{token_digest, without_line_break};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -91,16 +92,8 @@ async fn apply_stored_config(config: &Config, parts: &ConfigTargets) {
         apply("the root token", || apply_root_token(parts, token)).await;
     }
     if let Some(AuthConfig(configuration)) = &environment.auth_config {
-        let key = config.data_key.as_ref();
-        match encrypt_oidc_config(configuration.clone(), key) {
-            Ok(encrypted) => {
-                let attempt = || apply_oidc_config(parts, key, configuration, &encrypted);
-                apply("the OIDC configuration", attempt).await;
-            }
-            Err(error) => {
-                tracing::error!(%error, "cannot apply the OIDC configuration from the environment");
-            }
-        }
+        let attempt = || apply_oidc_config(parts, config.data_key.as_ref(), configuration);
+        apply("the OIDC configuration", attempt).await;
     }
     if let Some(roles) = &environment.cluster_roles {
         apply("the cluster role bindings", || apply_role_bindings(parts, roles)).await;
@@ -198,9 +191,20 @@ async fn apply_identity_config(config: &Config, parts: &ConfigTargets) -> Result
         key: config.data_key.as_ref(),
         entropy: &SystemEntropy,
     };
-    let command =
-        identity_config::bootstrap_command(&config.environment.identity, view.identity(), &context);
+    let mut environment = config.environment.identity.clone();
+    for client in &mut environment.clients {
+        let stored = view.identity().clients().get(&client.id).zip(context.key);
+        let stored = stored.and_then(|(stored, key)| decrypt_client_secret(stored, key).ok());
+        client.secret = client_secret(&client.secret, stored.as_deref()).to_owned();
+    }
+    let command = identity_config::bootstrap_command(&environment, view.identity(), &context);
     parts.proposer.execute(as_auth_server(), Kind::BootstrapIdentity(command)).await
+}
+
+/// The secret of an OIDC client from a variable. One that is stored with its line break keeps it: the
+/// other side may have it, too.
+fn client_secret<'a>(given: &'a str, stored: Option<&str>) -> &'a str {
+    if stored == Some(given) { given } else { without_line_break(given) }
 }
 
 /// Activates auth with this root token, or makes it the only root token.
@@ -232,17 +236,25 @@ fn is_only_root_token(view: &State, token: &str) -> bool {
 async fn apply_oidc_config(
     parts: &ConfigTargets,
     key: Option<&DataKey>,
-    configuration: &OidcConfig,
-    encrypted: &log::OidcConfig,
+    given: &OidcConfig,
 ) -> Result<(), CallError> {
     let view = parts.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;
     // Encryption is not deterministic, so the decrypted values are compared.
     let stored =
         view.auth().configuration().and_then(|it| DecryptedOidcConfig::decrypt(it, key).ok());
-    if stored.is_some_and(|DecryptedOidcConfig(stored)| stored == *configuration) {
+    let stored = stored.map(|DecryptedOidcConfig(stored)| stored);
+    let stored_secret = stored.as_ref().map(|it| it.client_secret.as_str());
+    let client_secret = client_secret(&given.client_secret, stored_secret).to_owned();
+    let configuration = OidcConfig { client_secret, ..given.clone() };
+    if stored.as_ref() == Some(&configuration) {
         return Ok(());
     }
-    parts.auth.configure(as_auth_server(), Some(encrypted.clone())).await
+    let encrypted = encrypt_oidc_config(configuration, key).map_err(|_| {
+        CallError::Encryption(
+            "secrets are stored encrypted only: give every replica the same --data-key-file",
+        )
+    })?;
+    parts.auth.configure(as_auth_server(), Some(encrypted)).await
 }
 
 /// Sets the cluster role bindings; those of root and of the server itself are kept.

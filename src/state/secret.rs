@@ -38,6 +38,14 @@ pub fn is_same(one: &Digest, other: &Digest) -> bool {
     constant_time::verify_slices_are_equal(one, other).is_ok()
 }
 
+/// A secret without the line break at its end, which a variable has if it was made from a file. White
+/// space is removed with it, as when a client reads that file. Other secrets are unchanged, and none
+/// becomes empty, which would mean that it is not set.
+pub fn without_line_break(secret: &str) -> &str {
+    let trimmed = secret.trim();
+    if secret.ends_with(['\n', '\r']) && !trimmed.is_empty() { trimmed } else { secret }
+}
+
 pub fn read(field: &'static str, bytes: &[u8]) -> Result<Digest, Rejection> {
     Digest::try_from(bytes)
         .map_err(|_| rejection::with_subject(RejectionKind::CommandIncomplete, field))
@@ -63,5 +71,15 @@ mod tests {
             hex::encode(token_digest("abc")),
             "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"
         );
+    }
+
+    #[test]
+    fn only_secrets_with_a_final_line_break_are_trimmed() {
+        for given in ["a b\n", "a b\r\n", "a b \n\n", "a b\r"] {
+            assert_eq!(without_line_break(given), "a b");
+        }
+        for given in ["a b ", " a", "a\nb", "\n", ""] {
+            assert_eq!(without_line_break(given), given);
+        }
     }
 }

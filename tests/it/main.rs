@@ -31,6 +31,7 @@ mod defects;
 mod disaster_recovery;
 mod disk_and_clock;
 mod enterprise;
+mod environment_secrets;
 mod external_login;
 mod failover;
 mod flags;

@@ -6,6 +6,7 @@ use crate::config::auth_config::AuthConfig;
 use crate::config::resolved::PachydermEnvironment;
 use crate::config::roles;
 use crate::config::secret::Secret;
+use crate::state::secret::without_line_break;
 
 /// Muster does not create users in Determined, and has its own settings for addresses.
 const IGNORED_VARIABLES: [&str; 5] =
@@ -16,7 +17,7 @@ impl Check<'_> {
         // Activation codes may have line breaks, but no indentation.
         let license_key = self.pachyderm("LICENSE_KEY");
         let license_key = license_key.map(|code| Secret::new(code.replace([' ', '\t'], "")));
-        let enterprise_secret = self.settings.pachyderm.get("ENTERPRISE_SECRET").cloned();
+        let enterprise_secret = self.pachyderm_secret("ENTERPRISE_SECRET");
         if license_key.is_some() != enterprise_secret.is_some() {
             self.problems.push("LICENSE_KEY and ENTERPRISE_SECRET must be set together".to_owned());
         }
@@ -30,12 +31,21 @@ impl Check<'_> {
             ..Default::default()
         };
         if self.activate_auth() {
-            environment.root_token = self.settings.pachyderm.get("AUTH_ROOT_TOKEN").cloned();
+            environment.root_token = self.pachyderm_secret("AUTH_ROOT_TOKEN");
             environment.cluster_roles = self.cluster_roles();
             environment.auth_config = self.auth_config();
         }
         environment.identity = self.identity(environment.auth_config.as_ref());
         environment
+    }
+
+    /// The secrets of OIDC clients are trimmed later, as that depends on the stored ones.
+    fn pachyderm_secret(&mut self, name: &str) -> Option<Secret> {
+        let given = self.pachyderm(name)?;
+        if given.trim().is_empty() {
+            self.warnings.push(format!("{name} has only white space: set it to a secret"));
+        }
+        Some(Secret::new(without_line_break(&given).to_owned()))
     }
 
     pub(super) fn auth_config(&mut self) -> Option<AuthConfig> {
