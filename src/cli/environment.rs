@@ -1,8 +1,11 @@
 //! The environment variables of pachctl and of member clusters, read once.
 
+use std::collections::BTreeMap;
 use std::env;
 use std::ffi::OsString;
 use std::path::PathBuf;
+
+use crate::state::secret::without_line_break;
 
 /// Pachyderm's environment variables. `PACHCTL_JSON_LOGS`, `PACH_TRACE`, `PACH_TRACE_DURATION` and
 /// `JAEGER_ENDPOINT` are ignored: the command line writes no request log and sends no traces.
@@ -35,8 +38,8 @@ pub(crate) struct Environment {
     pub(crate) enterprise_server_token: Option<String>,
     /// `ENTERPRISE_SECRET`: the member's shared secret. Secret.
     pub(crate) enterprise_secret: Option<String>,
-    /// `PGPASSWORD`: the password of the databases to migrate. Secret.
-    pub(crate) pg_password: Option<String>,
+    /// All that start with `PG`: libpq's settings for the databases to migrate. Secret.
+    pub(crate) postgres: BTreeMap<String, Vec<u8>>,
 }
 
 impl Environment {
@@ -55,13 +58,16 @@ impl Environment {
             pach_enterprise_context: text("PACH_ENTERPRISE_CONTEXT"),
             pachd_address: text("PACHD_ADDRESS"),
             pach_ca_certs: text("PACH_CA_CERTS"),
-            dex_token: text("DEX_TOKEN"),
+            dex_token: text("DEX_TOKEN").map(|token| without_line_break(&token).to_owned()),
             ignore_version_skew: text("PACHYDERM_IGNORE_VERSION_SKEW").is_some(),
             ignore_paused_mode: text("PACHYDERM_IGNORE_PAUSED_MODE").is_some(),
             enterprise_member_config: text("ENTERPRISE_MEMBER_CONFIG"),
             enterprise_server_token: text("ENTERPRISE_SERVER_TOKEN"),
             enterprise_secret: text("ENTERPRISE_SECRET"),
-            pg_password: text("PGPASSWORD"),
+            postgres: env::vars_os()
+                .filter_map(|(name, it)| Some((name.into_string().ok()?, it.into_encoded_bytes())))
+                .filter(|(name, _)| name.starts_with("PG"))
+                .collect(),
         }
     }
 }

@@ -56,6 +56,7 @@ mod pachctl;
 mod pachctl_auth;
 mod pachctl_config;
 mod pachctl_idp;
+mod postgres_connection;
 mod provider;
 mod rate_limits;
 mod regions;

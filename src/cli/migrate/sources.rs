@@ -9,21 +9,22 @@ use muster_text::file_name;
 
 use super::api_reader;
 use super::destination::{Destination, read_file};
-use crate::cli::output::{Exit, Failure};
+use crate::cli::output::{self, Exit, Failure};
 use crate::cli::pachctl::connect::Invocation;
 use crate::cli::remote::{Connection, request_failure};
 use crate::migration::ServerData;
-use crate::migration::postgres::{self, PostgresError, PostgresOptions};
+use crate::migration::postgres::{self, Connector, PostgresError, PostgresOptions};
 use crate::state::auth::principal::ROOT;
 use crate::state::secret::token_digest;
 
 #[derive(Debug, Args)]
 pub(crate) struct FromDatabase {
     /// Connection string, such as `postgres://pachyderm@localhost:5432/pachyderm`. The default user
-    /// and database are `pachyderm`. Nothing is written there.
+    /// and database are `pachyderm`. libpq's variables, such as PGSSLMODE, apply. Nothing is written
+    /// there.
     #[arg(long, value_name = "URL")]
     postgres: String,
-    /// File with the password. Default: the variable PGPASSWORD.
+    /// File with the password. Default: the variable PGPASSWORD, or `~/.pgpass`.
     #[arg(long, value_name = "FILE")]
     postgres_password_file: Option<PathBuf>,
     /// Require TLS, and verify the server's certificate with the CA certificates in this PEM file.
@@ -57,14 +58,20 @@ pub(crate) struct FromApi {
 
 impl FromDatabase {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let password = self.postgres_password_file.as_deref().map(read_file).transpose()?;
         let options = PostgresOptions {
             connection: self.postgres,
-            password: password.or_else(|| invocation.environment.pg_password.clone()),
+            variables: invocation.environment.postgres.clone(),
+            home: invocation.environment.home.clone(),
+            password: self.postgres_password_file.as_deref().map(read_file).transpose()?,
             ca_certificates: self.postgres_ca_cert.as_deref().map(read_file).transpose()?,
-            dex_database: self.dex_database,
         };
-        let data = postgres::read(&options).await.map_err(|error| postgres_failure(&error))?;
+        let connector =
+            Connector::new(&options).map_err(|error| postgres_failure(&error.into()))?;
+        for warning in &connector.warnings {
+            output::write_stderr_line(&format!("warning: {warning}"));
+        }
+        let data = postgres::read(&connector, &self.dex_database).await;
+        let data = data.map_err(|error| postgres_failure(&error))?;
         self.destination.migrate(data, invocation).await
     }
 }
@@ -75,8 +82,8 @@ fn postgres_failure(error: &PostgresError) -> Failure {
     let failure =
         Failure::new("cannot read the databases of the enterprise server").caused_by(error);
     match error {
-        PostgresError::ConnectionString => failure
-            .hint("postgres://USER@HOST:PORT/DATABASE?sslmode=disable|prefer|require")
+        PostgresError::Setting(_) => failure
+            .hint("postgres://USER@HOST:PORT/DATABASE?sslmode=verify-full&sslrootcert=FILE")
             .exit(Exit::Usage),
         PostgresError::Connect { .. } | PostgresError::Timeout(_) => {
             failure.hint("check --postgres, --dex-database, and the password in PGPASSWORD")
@@ -85,9 +92,7 @@ fn postgres_failure(error: &PostgresError) -> Failure {
         PostgresError::OtherSchema { .. } => {
             failure.hint(format!("check the names of the databases. If they are right, {UPGRADE}"))
         }
-        PostgresError::Certificates(_) | PostgresError::Query(_) | PostgresError::Damaged(_) => {
-            failure
-        }
+        PostgresError::Query(_) | PostgresError::Damaged(_) => failure,
     }
 }
 

@@ -92,6 +92,28 @@ impl Postgres {
         self.folder.path().join("server.crt")
     }
 
+    /// Replaces `pg_hba.conf` for TCP, and the server's certificate and key. `ca` verifies clients.
+    pub(crate) fn reconfigure(&self, rules: &str, certificate: &str, key: &str, ca: &str) {
+        let rules = format!("local all all trust\n{rules}");
+        for (name, text) in [
+            ("data/pg_hba.conf", rules.as_str()),
+            ("server.crt", certificate),
+            ("server.key", key),
+            ("ca.crt", ca),
+        ] {
+            fs::write(self.folder.path().join(name), text).unwrap();
+        }
+        self.execute("postgres", "ALTER SYSTEM SET ssl_ca_file = '../ca.crt'");
+        self.execute("postgres", "SELECT pg_reload_conf()");
+        // A new session has the setting after the server has read all files.
+        let is_loaded = "SELECT 1 / length(current_setting('ssl_ca_file'))";
+        wait::until("the new configuration", || self.try_execute("postgres", is_loaded).ok());
+    }
+
+    pub(crate) fn port(&self) -> u16 {
+        self.port
+    }
+
     pub(crate) fn execute(&self, database: &str, sql: &str) {
         self.try_execute(database, sql).unwrap();
     }

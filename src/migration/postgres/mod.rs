@@ -1,7 +1,11 @@
 //! Reads the two databases of Pachyderm's enterprise server, each in one read-only
 //! transaction.
 
-use std::time::Duration;
+mod connection_string;
+mod connector;
+mod parameters;
+mod password_file;
+mod tls;
 
 use muster_cluster::types::Timestamp;
 use muster_proto::auth_v2::{Groups, OidcConfig, RoleBinding, TokenInfo};
@@ -9,29 +13,27 @@ use muster_proto::enterprise_v2::EnterpriseConfig;
 use muster_proto::identity_v2::{IdentityServerConfig, IdpConnector, OidcClient};
 use muster_proto::license_v2::AddClusterRequest;
 use prost::Message;
-use tokio_postgres::config::SslMode;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::{Client, Config, Row};
-use tokio_postgres_rustls::MakeRustlsConnect;
+use tokio_postgres::{Client, Row};
 
+pub use self::connector::{Connector, PostgresOptions};
 use super::server_data::ServerData;
-use crate::client_tls::{ClientTlsOptions, TrustedRoots};
 use crate::clock;
 
-/// For connecting and authenticating, unless the connection string has `connect_timeout`.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// This migration of the schema moved the last data of an enterprise server out of etcd.
 const SCHEMA_VERSION_MIN: i64 = 22;
 /// The key of the role binding of the server itself.
 const CLUSTER_BINDING: &str = "CLUSTER:";
 
+/// An invalid or unsupported setting. The text names it, and never contains its value.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct SettingError(String);
+
 #[derive(Debug, thiserror::Error)]
 pub enum PostgresError {
-    /// Does not contain the connection string, which may have a password.
-    #[error("the connection string is not valid")]
-    ConnectionString,
-    #[error("invalid CA certificates: {0}")]
-    Certificates(String),
+    #[error(transparent)]
+    Setting(#[from] SettingError),
     #[error("cannot connect to the database {database}")]
     Connect { database: String, source: tokio_postgres::Error },
     #[error("the database {0} does not respond")]
@@ -47,20 +49,9 @@ pub enum PostgresError {
     Damaged(&'static str),
 }
 
-/// No `Debug`: it has a password.
-pub struct PostgresOptions {
-    /// A URL or `key=value` pairs, as for libpq. The default user and database are `pachyderm`.
-    pub connection: String,
-    /// Used if `connection` has none.
-    pub password: Option<String>,
-    /// PEM. With it, TLS is required and the certificate is verified.
-    pub ca_certificates: Option<String>,
-    pub dex_database: String,
-}
-
-pub async fn read(options: &PostgresOptions) -> Result<ServerData, PostgresError> {
+pub async fn read(connector: &Connector, dex_database: &str) -> Result<ServerData, PostgresError> {
     let mut data = ServerData::default();
-    let pachyderm = Database::open(options, None).await?;
+    let pachyderm = Database::open(connector, connector.database()).await?;
     let versions = pachyderm.query("SELECT coalesce(max(id), 0)::bigint FROM public.migrations");
     let version: i64 = versions.await?.first().map_or(Ok(0), |row| row.try_get(0))?;
     if version < SCHEMA_VERSION_MIN {
@@ -69,7 +60,7 @@ pub async fn read(options: &PostgresOptions) -> Result<ServerData, PostgresError
     read_licensing(&pachyderm, &mut data).await?;
     read_auth(&pachyderm, &mut data).await?;
     read_provider_settings(&pachyderm, &mut data).await?;
-    let dex = Database::open(options, Some(&options.dex_database)).await?;
+    let dex = Database::open(connector, dex_database).await?;
     read_clients(&dex, &mut data).await?;
     read_connectors(&dex, &mut data).await?;
     Ok(data)
@@ -81,39 +72,12 @@ struct Database {
 }
 
 impl Database {
-    /// `name` replaces the database of the connection string.
-    async fn open(options: &PostgresOptions, name: Option<&str>) -> Result<Self, PostgresError> {
-        let mut config: Config =
-            options.connection.parse().map_err(|_| PostgresError::ConnectionString)?;
-        let name = name.or(config.get_dbname()).unwrap_or("pachyderm").to_owned();
-        config.dbname(&name).application_name("muster migrate");
-        if config.get_user().is_none() {
-            config.user("pachyderm");
-        }
-        if let (None, Some(password)) = (config.get_password(), &options.password) {
-            config.password(password);
-        }
-        let ca = options.ca_certificates.as_deref();
-        if ca.is_some() {
-            config.ssl_mode(SslMode::Require);
-        }
-        let tls = TrustedRoots::from_pem(ca.unwrap_or_default().as_bytes()).and_then(|roots| {
-            // As with libpq, the certificate is verified only if a CA is given.
-            ClientTlsOptions { roots, skip_verify: ca.is_none(), client_certificate: None }
-                .client_config()
-        });
-        let tls = MakeRustlsConnect::new(tls.map_err(PostgresError::Certificates)?);
-        let limit = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
-        let (client, connection) = tokio::time::timeout(limit, config.connect(tls))
-            .await
-            .map_err(|_| PostgresError::Timeout(name.clone()))?
-            .map_err(|source| PostgresError::Connect { database: name.clone(), source })?;
-        // Ends when the client is dropped. The queries report its errors.
-        tokio::spawn(connection);
+    async fn open(connector: &Connector, name: &str) -> Result<Self, PostgresError> {
+        let client = connector.connect(name).await?;
         let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; \
                      SET LOCAL statement_timeout = '5min'";
         client.batch_execute(begin).await?;
-        Ok(Database { name, client })
+        Ok(Database { name: name.to_owned(), client })
     }
 
     async fn query(&self, sql: &str) -> Result<Vec<Row>, PostgresError> {
