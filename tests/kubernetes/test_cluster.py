@@ -15,6 +15,7 @@ from network import Network, Sandbox, until
 from node import Node
 from release import MUSTER, Members, Release
 from rendering import HELM_3, ROOT, VALUES, load, render
+from secrets_script import keep_installations_apart, renew_with_all_names
 
 RELEASED = os.environ.get("MUSTER_TEST_RELEASED")
 
@@ -194,6 +195,7 @@ def identities(group):
 
 
 SCENARIOS = [upgrade_and_drain, scale_and_lose_volumes, validate_all_values, compose_replicas]
+SCENARIOS += [keep_installations_apart, renew_with_all_names]
 
 
 @pytest.fixture(scope="module")

@@ -1,0 +1,69 @@
+"""deploy/helm/create-secrets with the real kubectl and API server."""
+
+import base64
+import json
+import shutil
+
+from release import Release
+from rendering import ROOT
+
+
+def secret(release, name, namespace=None):
+    namespace = namespace or release.namespace
+    found = json.loads(release.run("kubectl", "--namespace", namespace, "get", "secret", name, "--output", "json"))
+    return {key: base64.b64decode(value).decode() for key, value in found["data"].items()}
+
+
+def names(release, name="muster-tls", namespace=None):
+    certificate = secret(release, name, namespace)["tls.crt"]
+    text = release.run("openssl", "x509", "-noout", "-ext", "subjectAltName", text=certificate)
+    return sorted(it.strip().split(":", 1)[1] for it in text.splitlines()[1].split(","))
+
+
+def refusal(release, *arguments):
+    done = release.attempt(ROOT / "deploy/helm/create-secrets", "--namespace", release.namespace, *arguments)
+    assert done.returncode == 1, done
+    return done.stderr
+
+
+def keep_installations_apart(node):
+    """A folder is used for one installation, unless the user asks for the same keys."""
+    release = Release(node, "first", "helm")
+    release.create_secrets()
+    keys = secret(release, "muster")
+    for other in (["--namespace", "second"], ["--name", "other"], ["--namespace", "second", "--renew"]):
+        assert "namespace=first name=muster" in refusal(release, *other)
+    release.create_secrets("--namespace", "second", "--out", "second")
+    assert not set(keys.values()) & set(secret(release, "muster", "second").values())
+
+    config = shutil.copy(node.api.kubeconfig, release.folder / "kubeconfig")
+    release.environment["KUBECONFIG"] = str(config)
+    release.kubectl("config", "rename-context", release.kubectl("config", "current-context").strip(), "another")
+    assert "context=another" in refusal(release)
+    release.create_secrets("--reuse", "--namespace", "third", "--name", "us")
+    assert secret(release, "us", "third") == keys
+    assert secret(release, "us-peer-tls", "third")["ca.crt"] == secret(release, "muster-peer-tls")["ca.crt"]
+    assert "us.third.svc" in names(release, "us-tls", "third")
+
+
+def renew_with_all_names(node):
+    """In a folder that does not name its installation."""
+    release = Release(node, "renewal", "helm")
+    release.create_secrets("--host", "a.example", "--host", "*.b.example,192.0.2.1", "--host", "2001:db8::1")
+    before, keys = names(release), secret(release, "muster")
+    (release.folder / "muster-secrets/installations").unlink()
+    assert "--reuse" in refusal(release, "--namespace", "elsewhere")
+    # The same names with other keys, as in another Kubernetes cluster.
+    shutil.copytree(release.folder / "muster-secrets", release.folder / "foreign")
+    (release.folder / "foreign/keys/bootstrap-token").write_text("another")
+    assert "--reuse" in refusal(release, "--out", "foreign", "--renew")
+
+    release.create_secrets("--renew")
+    assert names(release) == before and "*.b.example" in before
+    assert "no name c.example" in refusal(release, "--renew", "--remove-host", "c.example")
+    release.create_secrets("--renew", "--host", "c.example", "--remove-host", "a.example")
+    assert set(names(release)) ^ set(before) == {"a.example", "c.example"}
+
+    release.kubectl("delete", "secret", "muster", "muster-tls")
+    release.create_secrets("--host", "d.example")
+    assert secret(release, "muster") == keys and {"c.example", "d.example"} < set(names(release))
