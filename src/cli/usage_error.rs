@@ -35,11 +35,22 @@ pub(super) fn report(error: &clap::Error, mut program: Command, words: &[String]
         _ if words.iter().any(|word| word.contains("-----BEGIN ")) => output::write_stderr_line(
             "error: an argument contains a PEM document: give the name of the file instead",
         ),
+        // clap's message would print the argument, which may be a part of a password.
+        _ if is_split_connection_string(error, words) => output::write_stderr_line(
+            "error: an argument is unexpected: put the value of --postgres in quotes",
+        ),
         Some(text) => output::write_stderr(&text),
         None => drop(error.print()),
     }
     let exit = if parsed.is_pachctl_command() { Exit::Failed } else { Exit::Usage };
     ExitCode::from(exit.code())
+}
+
+fn is_split_connection_string(error: &clap::Error, words: &[String]) -> bool {
+    let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string);
+    error.kind() == ErrorKind::UnknownArgument
+        && argument.is_some_and(|argument| !argument.starts_with("--"))
+        && words.iter().any(|word| word.starts_with("--postgres"))
 }
 
 /// The command that the arguments name, as far as they can be parsed.

@@ -95,8 +95,8 @@ fn modules_depend_only_on_the_listed_modules() {
         heartbeat_metadata:
         http_client: client_tls outbound
         main: cli
-        migration: activation actors clock data_key disaster_recovery entropy provider
-            server_certificate sign_in state
+        migration: activation actors client_tls clock data_key disaster_recovery entropy
+            provider server_certificate sign_in state
         oidc_client: client_tls clock http_client state
         ops: actors clock connection_limits escape state
         outbound:

@@ -215,3 +215,11 @@ fn text_of_the_database_cannot_control_the_terminal_or_forge_lines() {
         assert!(!printed.contains(|c: char| c.is_control() && c != '\n'), "{printed:?}");
     }
 }
+
+#[test]
+fn a_connection_string_without_quotes_is_not_printed() {
+    let run = |word| Cli::new().run(&["migrate", "database", "--postgres", "user=a", word]);
+    let ran = run("password=hush");
+    assert!(ran.code == 2 && ran.err.contains("in quotes") && !ran.err.contains("hush"), "{ran:?}");
+    assert!(run("--misspelt").err.contains("--misspelt"));
+}
