@@ -139,6 +139,11 @@ enum Command {
     Man(man::Man),
 }
 
+/// The definitions of all commands and flags.
+pub fn definitions() -> clap::Command {
+    Cli::command()
+}
+
 pub fn main() -> ExitCode {
     let arguments = bool_flags::normalize(Cli::command, env::args_os().collect());
     let cli = match Cli::try_parse_from(arguments) {

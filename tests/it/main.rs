@@ -40,6 +40,7 @@ mod fleet_cli;
 mod health_checks;
 mod id_conflicts;
 mod identity;
+mod interface;
 mod invalid_input;
 mod ldap_connector;
 mod license;

@@ -1,0 +1,279 @@
+//! The keys in the JSON output of commands, and in the requests to webhooks.
+
+use std::fs;
+
+use serde_json::{Deserializer, Value};
+
+use super::command_line::commands;
+use super::list::{List, is_new_release};
+use crate::support::auth::{ROOT_TOKEN, activate_auth, root_cli};
+use crate::support::cli::Cli;
+use crate::support::operator::join_command;
+use crate::support::process::Process;
+use crate::support::replicas::{Replicas, Setup, muster};
+use crate::support::wait;
+use crate::support::webhook_server::WebhookServer;
+
+/// Objects whose keys are data, such as the names of replicas.
+const MAPS: [&str; 3] = ["labels", "round_trips_us", "errors_by_code"];
+
+/// Commands that need other servers or a stuck group, each with a command whose format it shares.
+const NOT_RUN: [(&str, &str); 3] = [
+    ("bench etcd", "bench heartbeat"),
+    ("migrate database", "migrate api"),
+    ("replica abandon", "replica promote"),
+];
+
+const SMALL_LOAD: &str = "--json --clients=1 --connections=1 --seconds=1 --warm-up=0 --clusters=1";
+
+/// Runs commands, and lists the keys of their output.
+struct Recorder {
+    cli: Cli,
+    list: List,
+}
+
+impl Recorder {
+    fn add(&mut self, source: &str, path: &str, value: &Value) {
+        match value {
+            Value::Array(items) => {
+                for item in items {
+                    self.add(source, &format!("{path}[]"), item);
+                }
+            }
+            Value::Object(fields) => {
+                let place = if path.is_empty() { "." } else { path };
+                self.list.add(&format!("{source} {place}"), fields.keys());
+                for (key, field) in fields.iter().filter(|(key, _)| !MAPS.contains(&key.as_str())) {
+                    self.add(source, &format!("{path}.{key}"), field);
+                }
+            }
+            _ => (),
+        }
+    }
+
+    /// The JSON values that a command prints. Some commands print them also when they fail.
+    fn output(&self, command: &str, arguments: &str) -> Vec<Value> {
+        let line = format!("{command} {arguments}");
+        let ran = self.cli.run(&line.split_whitespace().collect::<Vec<_>>());
+        let values: Result<Vec<Value>, _> = Deserializer::from_str(&ran.out).into_iter().collect();
+        let values = values.ok().filter(|values| !values.is_empty());
+        values.unwrap_or_else(|| panic!("muster {line} printed no JSON: {ran:?}"))
+    }
+
+    /// For commands without `-o json`.
+    fn record_plain(&mut self, command: &str, arguments: &str) -> Value {
+        let mut values = self.output(command, arguments);
+        for value in &values {
+            self.add(command, "", value);
+        }
+        values.remove(0)
+    }
+
+    fn record(&mut self, command: &str, arguments: &str) -> Value {
+        self.record_plain(command, &format!("{arguments} -o json"))
+    }
+
+    /// Repeats a command until its output has a value at each of these JSON pointers.
+    fn record_with(&mut self, command: &str, arguments: &str, pointers: &[&str]) {
+        let value = wait::until(&format!("{pointers:?} in the output of {command}"), || {
+            let value = self.output(command, &format!("{arguments} -o json")).remove(0);
+            let has = |pointer: &&str| value.pointer(pointer).is_some_and(|it| !it.is_null());
+            pointers.iter().all(has).then_some(value)
+        });
+        self.add(command, "", &value);
+    }
+
+    fn run(&self, line: &str) -> String {
+        self.cli.ok(&line.split_whitespace().collect::<Vec<_>>())
+    }
+}
+
+#[tokio::test]
+async fn keys_of_json_output_stay() {
+    let folder = tempfile::tempdir().unwrap();
+    let key_file = folder.path().join("data-key");
+    fs::write(&key_file, "a data key of more than thirty-two bytes").unwrap();
+    let key = format!("--data-key-file={}", key_file.display());
+    let flags = [&key, "--region=eu", "--zone=a", "--heartbeat-grace=1s"];
+    let mut replicas = Replicas::start_first(3, Setup::with_flags(&flags));
+    activate_auth(&replicas.client(0)).await;
+    let mut recorder = Recorder { cli: root_cli(&replicas, 0), list: List::default() };
+    fs::write(recorder.cli.home().join("root"), ROOT_TOKEN).unwrap();
+
+    record_fleet(&mut recorder, &replicas).await;
+    record_administration(&mut recorder, &replicas);
+    record_membership(&mut recorder, &mut replicas);
+    record_recovery(&mut recorder, &mut replicas).await;
+    // With another key, the output also lists secrets that cannot be decrypted.
+    fs::write(&key_file, "another data key of more than thirty-two bytes").unwrap();
+    restart_alone(&mut replicas);
+    recorder.record_with("data-key reencrypt", "", &["/left/0"]);
+
+    if is_new_release() {
+        assert_all_commands_are_recorded(&recorder.list);
+    }
+    let legend = "A command and the path of an object in its JSON output, with the keys.";
+    recorder.list.assert_keeps("json", legend);
+}
+
+/// A cluster stops its heartbeats, and a webhook fails to accept the event.
+async fn record_fleet(recorder: &mut Recorder, replicas: &Replicas) {
+    let webhook = WebhookServer::start(|_| Some(500));
+    let url = webhook.url.clone();
+    let add = ["notification", "add", "webhook", "first", &url];
+    wait::until("the newest feature level", || (recorder.cli.run(&add).code == 0).then_some(()));
+    recorder.record("notification remove", "first");
+    recorder.record("notification add", &format!("webhook ops {url} --min-severity=warning"));
+    recorder.record("notification test", "ops");
+    for id in ["edge", "spare"] {
+        let address = format!("--address=grpc://{id}.example:30650");
+        recorder.run(&format!("license add-cluster --id={id} --secret=secret-of-{id} {address}"));
+    }
+    recorder.record("fleet set", "edge --region=eu --tier=production --interval=1s");
+    recorder.record("fleet label", "edge team=data");
+    replicas.client(0).heartbeat("edge", "secret-of-edge", "2.11.6").await.unwrap();
+    recorder.record("fleet outage", "--region=us --from=3h --until=2h");
+    recorder.record("fleet maintenance start", "upgrade --region=us --for=1h");
+    recorder.record("fleet maintenance start", "reboot spare --for=1h");
+    recorder.record_with("fleet maintenance list", "", &["/maintenance/0"]);
+    recorder.record("fleet maintenance end", "upgrade");
+    recorder.record("fleet maintenance end", "--cluster=spare");
+    recorder.record_with("status", "", &["/clusters/problems/0"]);
+    recorder.record_with("fleet describe", "edge", &["/heartbeats/0", "/events/0"]);
+    recorder.record("fleet list", "");
+    recorder.record("fleet events", "");
+    let receiver = ["/receivers/0/failed/0", "/receivers/0/attempts/0"];
+    recorder.record_with("notification list", "", &receiver);
+    recorder.record("notification retry", "ops");
+    for request in webhook.requests(Some(500)) {
+        recorder.add("webhook", "", &request.json());
+    }
+
+    let mut watch = Stream::start(recorder, "fleet list --watch");
+    let mut events = Stream::start(recorder, "fleet events --follow");
+    watch.record_until(recorder, "spare");
+    recorder.run("license delete-cluster --id=spare");
+    watch.record_until(recorder, "\"removed\"");
+    events.record_until(recorder, "spare");
+}
+
+/// A command that prints a line of JSON for each change.
+struct Stream {
+    command: &'static str,
+    process: Process,
+    output: tempfile::NamedTempFile,
+}
+
+impl Stream {
+    fn start(recorder: &Recorder, command: &'static str) -> Stream {
+        let output = tempfile::NamedTempFile::new().unwrap();
+        let mut program = muster();
+        program.env("HOME", recorder.cli.home()).args(command.split(' ')).arg("-o=json");
+        Stream { command, process: Process::spawn(command, &mut program, output.path()), output }
+    }
+
+    /// Waits for a line with this text, and records it.
+    fn record_until(&mut self, recorder: &mut Recorder, text: &str) {
+        let value = wait::until(&format!("{text} in the output of {}", self.command), || {
+            assert_eq!(self.process.exit_status(), None);
+            let output = fs::read_to_string(self.output.path()).unwrap();
+            serde_json::from_str(output.lines().find(|line| line.contains(text))?).ok()
+        });
+        recorder.add(self.command, "", &value);
+    }
+}
+
+fn record_administration(recorder: &mut Recorder, replicas: &Replicas) {
+    recorder.record("auth whoami", "");
+    recorder.record("version", "--raw");
+    recorder.record("inspect cluster", "--raw");
+    recorder.record_plain("config get context", "test");
+    let issuer = format!("http://127.0.0.1:{}/", replicas.replica(0).identity);
+    recorder.cli.ok_with(&["idp", "set-config"], &format!("issuer: {issuer}"));
+    let login = format!(
+        "{{issuer: '{issuer}', client_id: a, client_secret: b, redirect_uri: '{issuer}', \
+         scopes: [openid], localhost_issuer: true, require_email_verified: true, \
+         user_accessible_issuer_host: localhost}}"
+    );
+    recorder.cli.ok_with(&["auth", "set-config"], &login);
+    recorder.record("auth get-config", "");
+    recorder.record("audit list", "");
+    recorder.record("audit verify", "");
+    recorder.record("audit export", "");
+    let address = replicas.pachd_address(0);
+    recorder.record("migrate api", &format!("--from={address} --from-token-file=root"));
+    let sessions = "--token-file=root --tokens=1 --bindings=1 --rounds=1";
+    recorder.record_plain("bench session", &format!("{SMALL_LOAD} {sessions} --target={address}"));
+}
+
+fn record_membership(recorder: &mut Recorder, replicas: &mut Replicas) {
+    recorder.record("replica configure", "--voters=1");
+    for (at, command, arguments) in [(1, "replica token", ""), (2, "replica add", "r2")] {
+        let token = recorder.record(command, arguments);
+        let file = recorder.cli.home().join(format!("token-{at}"));
+        fs::write(&file, token["token"].as_str().unwrap()).unwrap();
+        let mut join = join_command(replicas, at, 0, &file);
+        replicas.launch_command(at, &mut join);
+    }
+    replicas.wait_ready();
+    recorder.record("replica timeouts", "--election=2s --heartbeat=200ms");
+    recorder.record("replica timeouts", "");
+    recorder.record("replica prefer", "eu");
+    recorder.record("replica promote", "r1 --force --yes");
+    recorder.record("replica list", "");
+    recorder.record("replica status", "");
+    recorder.record("replica replace", "r1 r2 --force --yes");
+    recorder.record("replica transfer-leader", "--to=r2");
+    recorder.record("replica transfer-leader", "--to=r0");
+    recorder.record("replica remove", "r2 --force --yes");
+}
+
+async fn record_recovery(recorder: &mut Recorder, replicas: &mut Replicas) {
+    recorder.record("snapshot save", "");
+    recorder.record("snapshot save", "saved.snap");
+    recorder.record("snapshot inspect", "saved.snap");
+    recorder.record("snapshot verify", "saved.snap");
+    recorder.record("snapshot restore", "saved.snap --data=from-snapshot");
+    recorder.record("backup run", "--to=backups");
+    recorder.record("backup list", "--from=backups");
+    recorder.record("backup restore", "latest --from=backups --data=from-backup");
+    recorder.record("backup verify", "--from=backups");
+    let backup = fs::read_dir(recorder.cli.home().join("backups")).unwrap().next().unwrap();
+    fs::write(backup.unwrap().path(), "damaged").unwrap();
+    recorder.record("backup verify", "--from=backups --all");
+
+    replicas.terminate(0);
+    let data = format!("--data={}", replicas.data_folder(0).display());
+    let folders = recorder.record("recover force-new-group", &data);
+    let survivor = folders["most_advanced_first"][0]["replica"].as_str().unwrap();
+    recorder.record("recover force-new-group", &format!("{data} --survivor={survivor}"));
+    restart_alone(replicas);
+    replicas.client(0).heartbeat("unknown", "secret", "2.11.6").await.unwrap_err();
+    recorder.record_with("restore status", "", &["/strays/0"]);
+    recorder.record("restore confirm", "--yes");
+
+    // This benchmark needs a server without auth.
+    recorder.cli.ok_with(&["auth", "deactivate"], "y\n");
+    let target = replicas.pachd_address(0);
+    recorder.record_plain("bench heartbeat", &format!("{SMALL_LOAD} --target={target}"));
+}
+
+fn restart_alone(replicas: &mut Replicas) {
+    replicas.kill(0);
+    let mut command = replicas.command_without_peers(0);
+    replicas.launch_command(0, &mut command);
+    replicas.wait_replica_started(0);
+}
+
+fn assert_all_commands_are_recorded(list: &List) {
+    let is_json_flag = |flag: &clap::Arg| {
+        matches!(flag.get_long(), Some("output-format" | "json"))
+            || flag.get_possible_values().iter().any(|value| value.matches("json", false))
+    };
+    for (name, _) in commands().iter().filter(|(_, it)| it.get_arguments().any(is_json_flag)) {
+        let name = name.trim_start_matches("muster ");
+        let name = NOT_RUN.iter().find(|(it, _)| *it == name).map_or(name, |(_, other)| other);
+        let is_recorded = list.items().any(|item| item.starts_with(&format!("{name} ")));
+        assert!(is_recorded, "add the command `{name}` to this test");
+    }
+}
