@@ -28,7 +28,7 @@ impl StoppedRuntime {
                 Ok(()) => (),
                 Err(Errno::ESRCH) => continue,
                 Err(error) => {
-                    eprintln!("skipped: cannot use ptrace: {error}");
+                    crate::support::skip(&format!("allow ptrace, which fails with {error}"));
                     return None;
                 }
             }

@@ -76,7 +76,7 @@ async fn connections_without_a_complete_preface_are_closed_and_do_not_delay_a_sh
 async fn incomplete_requests_do_not_block_pages_and_probes() {
     const HALVES: usize = 1100;
     if open_files_max() < 20_000 {
-        eprintln!("SKIPPED: the limit of open files is {}", open_files_max());
+        crate::support::skip("raise the limit of open files to 20000");
         return;
     }
     let replicas = Replicas::start(1);

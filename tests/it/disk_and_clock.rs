@@ -150,7 +150,7 @@ fn faketime() -> Option<PathBuf> {
         .map(|folder| PathBuf::from(format!("/usr/lib/{folder}/faketime/libfaketimeMT.so.1")))
         .find(|path| path.exists());
     if found.is_none() {
-        eprintln!("SKIPPED: no libfaketime (Debian's package libfaketime)");
+        crate::support::skip("install Debian's package libfaketime");
     }
     found
 }

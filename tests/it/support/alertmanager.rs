@@ -23,7 +23,7 @@ impl Alertmanager {
     /// None if Alertmanager is not installed.
     pub(crate) fn start() -> Option<Alertmanager> {
         if Command::new(PROGRAM).arg("--version").output().is_err() {
-            eprintln!("SKIPPED: no Alertmanager (Debian's package {PROGRAM})");
+            super::skip("install Debian's package prometheus-alertmanager");
             return None;
         }
         let (folder, port) = (tempfile::tempdir().unwrap(), ports::free());

@@ -39,7 +39,7 @@ impl LdapServer {
     /// None if OpenLDAP is not installed.
     pub(crate) fn start() -> Option<LdapServer> {
         if !Path::new(SLAPD).exists() || Command::new("ldapmodify").arg("-VV").output().is_err() {
-            eprintln!("SKIPPED: no OpenLDAP (Debian's packages slapd and ldap-utils)");
+            super::skip("install Debian's packages slapd and ldap-utils");
             return None;
         }
         let folder = tempfile::tempdir().unwrap();

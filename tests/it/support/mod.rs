@@ -18,7 +18,10 @@ pub(crate) mod process;
 pub(crate) mod provider;
 pub(crate) mod replicas;
 pub(crate) mod s3_server;
+mod skip;
 pub(crate) mod tmpfs;
 pub(crate) mod transcript;
 pub(crate) mod wait;
 pub(crate) mod webhook_server;
+
+pub(crate) use skip::skip;

@@ -21,7 +21,7 @@ impl S3Server {
         let program =
             Path::new(env!("CARGO_MANIFEST_DIR")).join("target/python/moto/bin/moto_server");
         if !program.exists() {
-            eprintln!("SKIPPED: no moto (tests/s3/install)");
+            super::skip("install moto with tests/s3/install");
             return None;
         }
         let (folder, port) = (tempfile::tempdir().unwrap(), ports::free());

@@ -17,7 +17,7 @@ impl Tmpfs {
         if run("mount", &["-t", "tmpfs", "-o", &size, "muster-test"], at) {
             return Some(Tmpfs(at.to_owned()));
         }
-        eprintln!("SKIPPED: mounting a file system needs root");
+        super::skip("run the tests as root, who can mount file systems");
         None
     }
 
