@@ -46,15 +46,19 @@ fn marker_offsets(file: &Path) -> Vec<usize> {
 fn parent_of_the_data_folder_needs_no_read_permission() {
     const NOBODY: u32 = 65_534;
     let mut replicas = Replicas::prepare(1, Setup::default());
-    let can_be_run = muster().arg("--version").uid(NOBODY).gid(NOBODY).output();
-    if !can_be_run.is_ok_and(|ran| ran.status.success()) {
-        eprintln!("SKIPPED: needs root, and a binary that other users can execute");
+    if !rustix::process::geteuid().is_root() {
+        crate::support::skip("run the tests as root, who can start a replica as another user");
         return;
     }
     fs::set_permissions(replicas.folder(), fs::Permissions::from_mode(0o711)).unwrap();
     fs::create_dir(replicas.data_folder(0)).unwrap();
     chown(replicas.data_folder(0), Some(NOBODY), Some(NOBODY)).unwrap();
-    let mut command = replicas.command(0);
+    // That user may have no access to the folder of the build. A file that this process writes
+    // could still be open in the child of another test, and then not be executable.
+    let binary = replicas.folder().join("muster");
+    let mut install = std::process::Command::new("install");
+    assert!(install.arg(muster().get_program()).arg(&binary).status().unwrap().success());
+    let mut command = crate::upgrade::with_binary(&binary, &replicas.command(0));
     replicas.launch_command(0, command.uid(NOBODY).gid(NOBODY));
     replicas.wait_ready();
 }
