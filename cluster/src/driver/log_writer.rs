@@ -29,7 +29,7 @@ pub(crate) enum WriteJob {
         through: EntryId,
     },
     /// The group uses newer formats than the first ones.
-    RaiseFormat,
+    RaiseFormat(u32),
 }
 
 pub(crate) struct LogWriter<M: StateMachine> {
@@ -76,9 +76,9 @@ impl<M: StateMachine> LogWriter<M> {
                         newest = Some(number);
                     }
                     WriteJob::Compact { through } => compact = Some(through),
-                    WriteJob::RaiseFormat => {
+                    WriteJob::RaiseFormat(format) => {
                         // An older release then stops at the first entry that it does not know.
-                        if let Err(error) = self.folder.raise_format() {
+                        if let Err(error) = self.folder.raise_format(format) {
                             tracing::warn!(%error, "cannot record the format of the data folder");
                         }
                     }

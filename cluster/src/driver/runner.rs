@@ -156,7 +156,8 @@ impl<M: StateMachine> Runner<M> {
             }
             Output::MembershipChanged { record, .. } => {
                 if record.formats != Formats::default() {
-                    self.writer.send(WriteJob::RaiseFormat).ok()?;
+                    let format = record.formats.group.max(record.formats.state);
+                    self.writer.send(WriteJob::RaiseFormat(format)).ok()?;
                 }
                 // Flush first: removed members must still receive the reason for their
                 // disconnection.

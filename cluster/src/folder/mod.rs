@@ -39,10 +39,10 @@ const OWN_FILES: [&str; 9] = [
 
 /// The format of the records.
 const RECORD_FORMAT: u32 = 1;
-/// The newest format of a folder. In format 2, the log may have entries that the first release does
-/// not know. Only the incarnation record says so, which every release reads before it changes
-/// anything.
-pub const FORMAT: u32 = 2;
+/// The newest format of a folder. It follows the formats of the group, so that an older release
+/// refuses a log with entries that it does not know. Only the incarnation record has it, which every
+/// release reads before it changes anything.
+pub const FORMAT: u32 = 3;
 
 /// The identity of a data folder. Written once, before all other data, and never changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -398,12 +398,13 @@ impl DataFolder {
         }
     }
 
-    /// Keeps the first release from opening this folder.
-    pub(crate) fn raise_format(&mut self) -> Result<(), FolderError> {
-        if self.format < FORMAT {
-            let record = IncarnationRecord { format: FORMAT, incarnation: self.incarnation };
+    /// Keeps releases that do not support `format` from opening this folder.
+    pub(crate) fn raise_format(&mut self, format: u32) -> Result<(), FolderError> {
+        let format = format.min(FORMAT);
+        if self.format < format {
+            let record = IncarnationRecord { format, incarnation: self.incarnation };
             write(&self.path.join(INCARNATION), &record)?;
-            self.format = FORMAT;
+            self.format = format;
         }
         Ok(())
     }
