@@ -1,4 +1,5 @@
-//! PostgreSQL with the databases of a real Pachyderm enterprise server, from `../shared/upstream`.
+//! PostgreSQL with the databases of a Pachyderm enterprise server: those in `tests/migration`, or
+//! dumps of a real server in the folder `MUSTER_TEST_UPSTREAM`.
 
 use std::fs::{self, Permissions};
 use std::io::Write as _;
@@ -16,7 +17,8 @@ const NOBODY: u32 = 65_534;
 
 /// A file that was written by, or belongs to, the enterprise server.
 pub(crate) fn upstream_file(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../shared/upstream").join(name)
+    let folder = std::env::var_os("MUSTER_TEST_UPSTREAM").unwrap_or("tests/migration".into());
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(folder).join(name)
 }
 
 /// Runs until it is dropped. Accepts TLS with a self-signed certificate.
@@ -28,15 +30,13 @@ pub(crate) struct Postgres {
 }
 
 impl Postgres {
-    /// None if PostgreSQL or the dumps are missing.
+    /// None if PostgreSQL is not installed.
     pub(crate) fn start() -> Option<Postgres> {
         let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
         let programs =
             versions.map(|it| it.path().join("bin")).find(|it| it.join("initdb").exists());
-        let Some(programs) = programs.filter(|_| upstream_file("dex.sql").exists()) else {
-            eprintln!(
-                "SKIPPED: no PostgreSQL (Debian's package postgresql) or no ../shared/upstream"
-            );
+        let Some(programs) = programs else {
+            super::skip("install Debian's package postgresql");
             return None;
         };
         let (folder, port) = (tempfile::tempdir().unwrap(), ports::free());
