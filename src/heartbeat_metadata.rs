@@ -1,4 +1,5 @@
-//! The gRPC metadata with which `muster agent` and the server extend Pachyderm's heartbeats.
+//! The gRPC metadata with which `muster agent` and the server extend Pachyderm's heartbeats and
+//! registrations.
 
 use std::time::Duration;
 
@@ -11,6 +12,10 @@ const REPORT: &str = "muster-agent-report-bin";
 
 /// In responses: the interval that the server recommends, in milliseconds.
 const INTERVAL: &str = "muster-heartbeat-interval";
+
+/// In `AddCluster` and `UpdateCluster`: the secret is that of an agent. In the rejection of an
+/// existing ID: the server stores such a secret beside that of the cluster.
+const AGENT_SECRET: &str = "muster-agent-secret";
 
 /// Bytes of an encoded report. Proxies and servers limit all metadata of a request to 8 KiB or
 /// more, in which a report takes a third more.
@@ -31,6 +36,14 @@ pub fn report(metadata: &MetadataMap) -> Option<Result<AgentReport, &'static str
         AgentReport::decode(bytes).map_err(|_| "it cannot be decoded")
     };
     Some(decode())
+}
+
+pub fn insert_agent_secret(metadata: &mut MetadataMap) {
+    metadata.insert(AGENT_SECRET, MetadataValue::from_static("true"));
+}
+
+pub fn has_agent_secret(metadata: &MetadataMap) -> bool {
+    metadata.get(AGENT_SECRET).is_some_and(|value| value == "true")
 }
 
 pub fn insert_interval(metadata: &mut MetadataMap, interval: Duration) {

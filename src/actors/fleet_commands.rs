@@ -25,6 +25,7 @@ use super::thread::ActorExitNotifiers;
 use crate::activation::{TrustRoots, earlier_expiry};
 use crate::clock::{self, Clock};
 use crate::entropy::{self, Entropy};
+use crate::state::level::Feature;
 use crate::state::license::is_in_grace;
 use crate::state::secret::cluster_secret_digest;
 use crate::state::{LogTime, State, limits, rejection};
@@ -60,6 +61,8 @@ pub struct ClusterRegistration {
     pub enterprise_server: bool,
     /// Generated if empty.
     pub secret: String,
+    /// The secret is that of `muster agent`, and does not replace the cluster's own.
+    pub by_agent: bool,
 }
 
 impl std::fmt::Debug for ClusterRegistration {
@@ -148,6 +151,9 @@ impl FleetCommands {
         cluster: ClusterRegistration,
     ) -> Result<(), CallError> {
         check_secret(&cluster.secret)?;
+        if cluster.by_agent && !self.has_agent_secrets() {
+            return Err(CallError::Rejected(rejection::new(RejectionKind::CommandIncomplete)));
+        }
         let secret_digest = if cluster.secret.is_empty() {
             bytes::Bytes::new()
         } else {
@@ -159,6 +165,7 @@ impl FleetCommands {
             address: cluster.address,
             user_address: cluster.user_address,
             cluster_deployment_id: cluster.deployment_id,
+            by_agent: cluster.by_agent,
         };
         self.commands.execute(call, command::Kind::UpdateCluster(command)).await
     }
@@ -252,6 +259,10 @@ impl FleetCommands {
         self.commands.send(call, command::Kind::ConfigureServer(command)).await.map(drop)
     }
 
+    fn has_agent_secrets(&self) -> bool {
+        self.reader.with_local(|state| state.has(Feature::AgentBesidePachd))
+    }
+
     /// The command that registers `cluster`, and the secret in plaintext.
     fn add_cluster_command(&self, cluster: ClusterRegistration) -> (String, AddCluster) {
         let secret_generated = cluster.secret.is_empty();
@@ -263,6 +274,7 @@ impl FleetCommands {
         let command = AddCluster {
             secret_digest: digest(&cluster.id, &secret),
             secret_generated,
+            by_agent: cluster.by_agent && !secret_generated && self.has_agent_secrets(),
             id: cluster.id,
             address: cluster.address,
             user_address: cluster.user_address,

@@ -36,6 +36,7 @@ use crate::entropy::{self, Entropy};
 use crate::heartbeat_metadata;
 use enterprise_state::EnterpriseState;
 use record::{AgentRecord, RecordFile};
+use registration::Registrar;
 use report::ReportSettings;
 use service::AgentService;
 
@@ -67,7 +68,7 @@ pub struct AgentOptions {
     pub attributes: AgentReport,
     /// The pachd of the cluster, whose version, auth state and problems are reported.
     pub pachd: Option<Pachd>,
-    /// Generated and stored if `None`.
+    /// If `None`, that of the pachd is registered; without a pachd, one is generated and stored.
     pub deployment_id: Option<String>,
     /// For connections to the license server.
     pub roots: TrustedCertificates,
@@ -96,8 +97,6 @@ pub struct Agent {
     options: AgentOptions,
     enterprise_state: Arc<EnterpriseState>,
     deployment_id: String,
-    /// The secret for registrations.
-    secret: String,
     entropy: Arc<dyn Entropy>,
 }
 
@@ -119,7 +118,6 @@ impl Agent {
             file.write(&record)?;
             record
         };
-        let secret = registration_secret(&options, &record, &*entropy);
         let deployment_id =
             options.deployment_id.clone().unwrap_or_else(|| record.deployment_id.clone());
         // Enterprise servers ignore reports with a longer interval.
@@ -132,7 +130,7 @@ impl Agent {
         };
         let enterprise_state =
             Arc::new(EnterpriseState::new(file, record, clock, options.roots.clone(), report));
-        Ok(Agent { listener, address, options, enterprise_state, deployment_id, secret, entropy })
+        Ok(Agent { listener, address, options, enterprise_state, deployment_id, entropy })
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -182,15 +180,10 @@ impl Agent {
             .serve_with_incoming_shutdown(TcpListenerStream::new(self.listener), stop);
         let registering = async {
             if let Some(registration) = &self.options.registration {
-                registration::register_until_successful(
-                    &self.enterprise_state,
-                    registration,
-                    &self.secret,
-                    &self.deployment_id,
-                    &self.options.roots,
-                    &*self.entropy,
-                )
-                .await;
+                let (options, entropy) = (&self.options, &*self.entropy);
+                let enterprise_state = &*self.enterprise_state;
+                let registrar = Registrar { registration, options, enterprise_state, entropy };
+                registrar.register_until_successful().await;
             }
             // The registration must not end the `select!` below.
             std::future::pending::<()>().await;
@@ -207,25 +200,6 @@ impl Agent {
             () = heartbeats => Ok(()),
         }
     }
-}
-
-/// The configured secret, the stored one or a new one. A new secret is lost if the process exits
-/// before the registration is stored; the next start then updates the registration with another
-/// one.
-fn registration_secret(
-    options: &AgentOptions,
-    record: &AgentRecord,
-    entropy: &dyn Entropy,
-) -> String {
-    let registration = options.registration.as_ref();
-    let configured = registration.and_then(|registration| registration.secret.clone());
-    let stored = record
-        .tie
-        .as_ref()
-        .filter(|credentials| registration.is_some_and(|it| it.id == credentials.id));
-    configured
-        .or_else(|| stored.map(|credentials| credentials.secret.clone()))
-        .unwrap_or_else(|| entropy::url_secret(entropy))
 }
 
 fn format_version(version: &Version) -> String {

@@ -1,11 +1,15 @@
-//! The pachd beside which the agent runs: whether it responds, its version, and whether auth is
-//! active there.
+//! The pachd beside which the agent runs: whether it responds, its version, whether auth is active
+//! there, and whether it is registered itself.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
+use muster_proto::admin_v2::InspectClusterRequest;
+use muster_proto::admin_v2::api_client::ApiClient as AdminClient;
 use muster_proto::auth_v2::WhoAmIRequest;
 use muster_proto::auth_v2::api_client::ApiClient as AuthClient;
+use muster_proto::enterprise_v2::api_client::ApiClient as EnterpriseClient;
+use muster_proto::enterprise_v2::{GetStateRequest, State};
 use muster_proto::versionpb_v2::api_client::ApiClient as VersionClient;
 use muster_text::file_name;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -36,6 +40,17 @@ const AUTH_NOT_ACTIVATED: &str = "the auth service is not activated";
 /// The text for an expired token, whose status code is not specific.
 const TOKEN_EXPIRED: &str = "token expiration is in the past";
 
+const HEARTBEAT_REJECTED: &str = "pachd has disabled its enterprise features, because its ID or \
+                                  secret was rejected: register it again";
+
+/// What a registration must not replace.
+#[derive(Debug)]
+pub(super) struct PachdIdentity {
+    pub(super) deployment_id: String,
+    /// It may send heartbeats itself, with its own secret.
+    pub(super) may_be_registered: bool,
+}
+
 #[derive(Clone, Debug)]
 pub struct Pachd {
     pub address: Address,
@@ -64,6 +79,9 @@ impl Pachd {
                 .await
                 .map_err(|status| no_response(reason(&status)))?;
             let version = limit_text(&format_version(version.get_ref()), VERSION_BYTES_MAX);
+            if enterprise_state(channel.clone()).await == Some(State::HeartbeatFailed) {
+                return Err(HEARTBEAT_REJECTED.to_owned());
+            }
             let auth_enabled = self.is_auth_active(channel).await;
             let previous = previous.is_some_and(|status| status.auth_enabled);
             Ok(PachdStatus { version, auth_enabled: auth_enabled.unwrap_or(previous) })
@@ -72,6 +90,22 @@ impl Pachd {
             .await
             .unwrap_or_else(|_| Err(no_response("timeout")))
             .map_err(|problem| limit_text(&problem, PROBLEM_BYTES_MAX))
+    }
+
+    /// The deployment ID is empty if the pachd does not respond.
+    pub(super) async fn identity(&self) -> PachdIdentity {
+        let requests = async {
+            let channel =
+                dial::connect(&self.address, &self.roots, DIAL_TIMEOUT, |_| {}).await.ok()?;
+            let mut admin = AdminClient::new(channel.clone());
+            let info = admin.inspect_cluster(InspectClusterRequest::default()).await;
+            Some(PachdIdentity {
+                deployment_id: info.map(|it| it.into_inner().deployment_id).unwrap_or_default(),
+                may_be_registered: enterprise_state(channel).await != Some(State::None),
+            })
+        };
+        let identity = tokio::time::timeout(TIMEOUT, requests).await.ok().flatten();
+        identity.unwrap_or(PachdIdentity { deployment_id: String::new(), may_be_registered: true })
     }
 
     /// `None` if the response does not show it.
@@ -95,6 +129,14 @@ impl Pachd {
                 warn!(file = %file_name(path), reason, "cannot read the token for pachd");
             })
             .ok()
+    }
+}
+
+/// `State::None` also for a pachd without the service, as from 2.12 on. `None` if it is unknown.
+async fn enterprise_state(channel: Channel) -> Option<State> {
+    match EnterpriseClient::new(channel).get_state(GetStateRequest {}).await {
+        Ok(response) => Some(response.get_ref().state()),
+        Err(status) => (status.code() == Code::Unimplemented).then_some(State::None),
     }
 }
 

@@ -9,12 +9,15 @@ use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Request, Status};
 use tracing::{info, warn};
 
+use super::AgentOptions;
 use super::enterprise_state::EnterpriseState;
 use super::heartbeat::random_fraction;
+use super::pachd::PachdIdentity;
 use super::record::LicenseServerCredentials;
 use crate::address::Address;
-use crate::dial::{self, DIAL_TIMEOUT, TrustedCertificates};
-use crate::entropy::Entropy;
+use crate::dial::{self, DIAL_TIMEOUT};
+use crate::entropy::{self, Entropy};
+use crate::heartbeat_metadata;
 
 /// The token for the license server.
 #[derive(Clone)]
@@ -68,87 +71,128 @@ const ID_NOT_UNIQUE: &str = "cluster ID is not unique";
 /// The metadata key of the warnings that Muster adds to it.
 const WARNINGS_KEY: &str = "muster-warning-bin";
 
+const ONE_SECRET: &str = "the ID is registered, and this enterprise server has only one secret for \
+                          it, which pachd may use: upgrade the server, set ENTERPRISE_SECRET to \
+                          that secret, or use another --id";
+
 const RETRY_DELAY_MAX: Duration = Duration::from_mins(5);
 
-/// Registers the cluster and activates the license; retries until it succeeds. In the meantime, the
-/// agent runs without a license.
-pub(super) async fn register_until_successful(
-    enterprise_state: &EnterpriseState,
-    registration: &AgentRegistration,
-    secret: &str,
-    deployment_id: &str,
-    roots: &TrustedCertificates,
-    entropy: &dyn Entropy,
-) {
-    let mut pause = Duration::from_secs(1);
-    loop {
-        let attempt = async {
-            register(registration, secret, deployment_id, roots).await?;
-            let credentials = LicenseServerCredentials {
-                license_server: registration.server.clone(),
-                id: registration.id.clone(),
-                secret: secret.to_owned(),
-            };
-            enterprise_state.activate(credentials).await
-        };
-        match attempt.await {
-            Ok(()) => {
-                info!(id = %registration.id, "registered");
-                return;
-            }
-            Err(status) => {
-                warn!(
-                    id = %registration.id,
-                    reason = status.message(),
-                    "cannot register this cluster yet, retrying"
-                );
-            }
-        }
-        tokio::time::sleep(pause.mul_f64(0.5 + random_fraction(entropy) / 2.0)).await;
-        pause = (pause * 2).min(RETRY_DELAY_MAX);
-    }
+/// Registers the cluster of an agent.
+pub(super) struct Registrar<'a> {
+    pub(super) registration: &'a AgentRegistration,
+    pub(super) options: &'a AgentOptions,
+    pub(super) enterprise_state: &'a EnterpriseState,
+    pub(super) entropy: &'a dyn Entropy,
 }
 
-/// Adds the cluster, or updates an existing registration.
-async fn register(
-    registration: &AgentRegistration,
-    secret: &str,
-    deployment_id: &str,
-    roots: &TrustedCertificates,
-) -> Result<(), Status> {
-    let address: Address = registration.server.parse().map_err(|error| {
-        Status::invalid_argument(format!("could not parse the pachd address: {error}"))
-    })?;
-    let channel = dial::connect(&address, roots, DIAL_TIMEOUT, |_| {})
-        .await
-        .map_err(|error| Status::unavailable(error.to_string()))?;
-    let mut license = ApiClient::new(channel);
-    let add = AddClusterRequest {
-        id: registration.id.clone(),
-        address: registration.address.clone(),
-        secret: secret.to_owned(),
-        user_address: registration.user_address.clone(),
-        cluster_deployment_id: deployment_id.to_owned(),
-        enterprise_server: false,
-    };
-    match license.add_cluster(with_token(add, registration)?).await {
-        Ok(_) => Ok(()),
-        Err(status) if status.message().contains(ID_NOT_UNIQUE) => {
-            let warnings = status.metadata().get_all_bin(WARNINGS_KEY);
-            for warning in warnings.iter().filter_map(|warning| warning.to_bytes().ok()) {
-                let warning = String::from_utf8_lossy(&warning);
-                warn!(id = registration.id, %warning, "replacing an existing registration");
-            }
-            let update = UpdateClusterRequest {
-                id: registration.id.clone(),
-                address: registration.address.clone(),
-                user_address: registration.user_address.clone(),
-                cluster_deployment_id: deployment_id.to_owned(),
-                secret: secret.to_owned(),
+impl Registrar<'_> {
+    /// Registers the cluster and activates the license; retries until it succeeds. In the meantime,
+    /// the agent runs without a license.
+    pub(super) async fn register_until_successful(&self) {
+        let registration = self.registration;
+        // A new secret is lost if the process exits before the registration is stored; the next
+        // start then updates the registration with another one.
+        let known_secret = self.known_secret();
+        let is_secret_new = known_secret.is_none();
+        let credentials = LicenseServerCredentials {
+            license_server: registration.server.clone(),
+            id: registration.id.clone(),
+            secret: known_secret.unwrap_or_else(|| entropy::url_secret(self.entropy)),
+        };
+        let mut pause = Duration::from_secs(1);
+        loop {
+            let attempt = async {
+                self.register(&credentials.secret, is_secret_new).await?;
+                self.enterprise_state.activate(credentials.clone()).await
             };
-            license.update_cluster(with_token(update, registration)?).await.map(drop)
+            match attempt.await {
+                Ok(()) => {
+                    info!(id = %registration.id, "registered");
+                    return;
+                }
+                Err(status) => {
+                    warn!(
+                        id = %registration.id,
+                        reason = status.message(),
+                        "cannot register this cluster yet, retrying"
+                    );
+                }
+            }
+            tokio::time::sleep(pause.mul_f64(0.5 + random_fraction(self.entropy) / 2.0)).await;
+            pause = (pause * 2).min(RETRY_DELAY_MAX);
         }
-        Err(status) => Err(status),
+    }
+
+    /// The configured secret, or the stored one.
+    fn known_secret(&self) -> Option<String> {
+        let stored = self.enterprise_state.record().tie.clone();
+        let stored = stored.filter(|credentials| credentials.id == self.registration.id);
+        self.registration.secret.clone().or(stored.map(|credentials| credentials.secret))
+    }
+
+    /// That of the pachd; without one, the agent is the cluster.
+    async fn identity(&self) -> PachdIdentity {
+        let mut identity = match &self.options.pachd {
+            Some(pachd) => pachd.identity().await,
+            None => PachdIdentity {
+                deployment_id: self.enterprise_state.record().deployment_id.clone(),
+                may_be_registered: false,
+            },
+        };
+        if let Some(configured) = &self.options.deployment_id {
+            identity.deployment_id.clone_from(configured);
+        }
+        identity
+    }
+
+    /// Adds the cluster, or updates an existing registration without replacing the secret of a
+    /// pachd.
+    async fn register(&self, secret: &str, is_secret_new: bool) -> Result<(), Status> {
+        let registration = self.registration;
+        let address: Address = registration.server.parse().map_err(|error| {
+            Status::invalid_argument(format!("could not parse the pachd address: {error}"))
+        })?;
+        let channel = dial::connect(&address, &self.options.roots, DIAL_TIMEOUT, |_| {})
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
+        let PachdIdentity { deployment_id, may_be_registered } = self.identity().await;
+        let mut license = ApiClient::new(channel);
+        let add = AddClusterRequest {
+            id: registration.id.clone(),
+            address: registration.address.clone(),
+            secret: secret.to_owned(),
+            user_address: registration.user_address.clone(),
+            cluster_deployment_id: deployment_id.clone(),
+            enterprise_server: false,
+        };
+        let mut add = with_token(add, registration)?;
+        heartbeat_metadata::insert_agent_secret(add.metadata_mut());
+        let rejection = match license.add_cluster(add).await {
+            Err(status) if status.message().contains(ID_NOT_UNIQUE) => status,
+            added => return added.map(drop),
+        };
+        let warnings = rejection.metadata().get_all_bin(WARNINGS_KEY);
+        for warning in warnings.iter().filter_map(|warning| warning.to_bytes().ok()) {
+            let warning = String::from_utf8_lossy(&warning);
+            warn!(id = registration.id, %warning, "updating an existing registration");
+        }
+        let update = UpdateClusterRequest {
+            id: registration.id.clone(),
+            address: registration.address.clone(),
+            user_address: registration.user_address.clone(),
+            cluster_deployment_id: deployment_id,
+            secret: secret.to_owned(),
+        };
+        let mut update = with_token(update, registration)?;
+        if heartbeat_metadata::has_agent_secret(rejection.metadata()) {
+            heartbeat_metadata::insert_agent_secret(update.metadata_mut());
+        } else if may_be_registered {
+            if is_secret_new {
+                return Err(Status::failed_precondition(ONE_SECRET));
+            }
+            update.get_mut().secret.clear();
+        }
+        license.update_cluster(update).await.map(drop)
     }
 }
 

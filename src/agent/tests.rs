@@ -37,6 +37,7 @@ struct MockState {
     added: Vec<AddClusterRequest>,
     updated: Vec<UpdateClusterRequest>,
     is_registered: bool,
+    rejected_additions: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -85,6 +86,7 @@ impl Api for MockLicenseServer {
     ) -> MockResult<AddClusterResponse> {
         let mut state = self.state.lock().unwrap();
         if state.is_registered {
+            state.rejected_additions += 1;
             return Err(Status::unimplemented("cluster ID is not unique"));
         }
         state.is_registered = true;
@@ -392,6 +394,48 @@ async fn agents_register_and_update_existing_registrations() {
     let (added, updated) = (state.added.first().unwrap(), state.updated.first().unwrap());
     assert_eq!(added.cluster_deployment_id, "dep-1");
     assert_eq!(added.secret, updated.secret, "the stored secret is used again");
+}
+
+#[tokio::test]
+async fn agents_leave_the_only_secret_of_an_older_server_to_a_registered_pachd() {
+    // Another agent takes the role of the pachd.
+    let other = TestEnvironment::new().await;
+    let listen = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let deployment_id = Some("of-pachd".to_owned());
+    let (mut pachd, _stop) =
+        other.agent(AgentOptions { listen, deployment_id, ..other.options() }).await;
+    let attempt = async |secret: Option<&str>| {
+        let environment = TestEnvironment::new().await;
+        environment.server.state.lock().unwrap().is_registered = true;
+        let address = format!("grpc://{listen}").parse().unwrap();
+        let options = AgentOptions {
+            pachd: Some(Pachd { address, roots: TrustedCertificates::System, token_file: None }),
+            registration: Some(AgentRegistration {
+                server: environment.address.clone(),
+                token: None,
+                id: "pach".to_owned(),
+                secret: secret.map(str::to_owned),
+                address: "grpc://pach:30650".to_owned(),
+                user_address: String::new(),
+            }),
+            deployment_id: None,
+            ..environment.options()
+        };
+        let _agent = environment.agent(options).await;
+        let state = || environment.server.state.lock().unwrap();
+        wait_until(async || {
+            let state = state();
+            state.rejected_additions > 1 || !state.updated.is_empty()
+        })
+        .await;
+        let update = state().updated.pop();
+        update.map(|it| (it.secret, it.cluster_deployment_id))
+    };
+    let update = |secret: &str| Some((secret.to_owned(), "of-pachd".to_owned()));
+    assert_eq!(attempt(Some("s")).await, update("s"), "takes over from a pachd without heartbeats");
+    pachd.activate(other.activate_request()).await.unwrap();
+    assert_eq!(attempt(Some("s")).await, update(""));
+    assert_eq!(attempt(None).await, None);
 }
 
 #[tokio::test]

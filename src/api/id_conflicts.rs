@@ -12,8 +12,11 @@ use tonic::metadata::{MetadataMap, MetadataValue};
 
 use super::identity::WARNINGS;
 use crate::actors::{CallError, ClusterRegistration};
+use crate::heartbeat_metadata;
 use crate::state::State;
 use crate::state::fleet::Cluster;
+use crate::state::level::Feature;
+use crate::state::secret::cluster_secret_digest;
 
 const CLUSTER_CONFLICT: &str = "cluster ID belongs to another cluster, which loses its license if \
                                 the registration is replaced: give each cluster its own ID";
@@ -22,7 +25,8 @@ const CLUSTER_TAKEN_OVER: &str =
 const CLIENT_CONFLICT: &str = "OIDC client ID belongs to another application, whose logins fail if \
                                the client is replaced: give each cluster its own client IDs";
 
-/// The status of a failed registration, with a warning if another cluster has the ID.
+/// The status of a failed registration, with a warning if another cluster has the ID. It tells an
+/// agent whether it can have a secret of its own.
 pub(super) fn registration_error(
     error: CallError,
     new: &ClusterRegistration,
@@ -30,6 +34,9 @@ pub(super) fn registration_error(
 ) -> Status {
     let known = view.fleet().get(&new.id).filter(|_| is(&error, RejectionKind::ClusterIdTaken));
     let mut status = Status::from(error);
+    if new.by_agent && view.has(Feature::AgentBesidePachd) {
+        heartbeat_metadata::insert_agent_secret(status.metadata_mut());
+    }
     if let Some(known) = known.filter(|known| is_other_cluster(known, new)) {
         metrics::counter!("muster_id_conflicts_total", "kind" => "cluster").increment(1);
         tracing::warn!(
@@ -85,10 +92,10 @@ pub(super) fn client_error(
     status
 }
 
-/// Whether the logins of the known client would fail. With the chart's defaults, only the secrets
-/// differ.
+/// Whether the logins of the known client would fail. With the defaults of the chart or of
+/// `auth activate`, only the secrets differ.
 fn is_other_application(known: &OidcClient, new: &OidcClient) -> bool {
-    (!new.secret.is_empty() && new.secret != known.secret)
+    new.secret != known.secret
         || !known.redirect_uris.iter().all(|uri| new.redirect_uris.contains(uri))
 }
 
@@ -99,6 +106,11 @@ fn is_other_cluster(known: &Cluster, new: &ClusterRegistration) -> bool {
 
 /// `None` if one of the deployment IDs is unknown.
 fn has_other_deployment(known: &Cluster, new: &ClusterRegistration) -> Option<bool> {
+    // An agent with a valid secret is the registered one, also if it corrects the deployment ID.
+    let secret = cluster_secret_digest(&new.id, &new.secret);
+    if new.by_agent && known.accepts_secret(&secret, known.last_heartbeat) {
+        return Some(false);
+    }
     let (known, new) = (known.deployment_id.as_ref(), new.deployment_id.as_str());
     (!known.is_empty() && !new.is_empty()).then_some(known != new)
 }

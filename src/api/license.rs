@@ -98,6 +98,7 @@ impl Api for LicenseService {
         request: Request<AddClusterRequest>,
     ) -> Result<Response<AddClusterResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
+        let by_agent = heartbeat_metadata::has_agent_secret(request.metadata());
         let request = request.into_inner();
         let cluster = ClusterRegistration {
             id: request.id,
@@ -106,6 +107,7 @@ impl Api for LicenseService {
             deployment_id: request.cluster_deployment_id,
             enterprise_server: request.enterprise_server,
             secret: request.secret,
+            by_agent,
         };
         let added = self.fleet.add_cluster(call, cluster.clone()).await;
         let secret = added.map_err(|error| {
@@ -143,6 +145,7 @@ impl Api for LicenseService {
         request: Request<UpdateClusterRequest>,
     ) -> Result<Response<UpdateClusterResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
+        let by_agent = heartbeat_metadata::has_agent_secret(request.metadata());
         let request = request.into_inner();
         let cluster = ClusterRegistration {
             id: request.id,
@@ -151,6 +154,7 @@ impl Api for LicenseService {
             deployment_id: request.cluster_deployment_id,
             enterprise_server: false,
             secret: request.secret,
+            by_agent,
         };
         let previous = self.reader.with_local(|view| view.fleet().get(&cluster.id).cloned());
         self.fleet.update_cluster(call, cluster.clone()).await?;

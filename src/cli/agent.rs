@@ -89,7 +89,7 @@ pub(super) struct AgentArgs {
     /// Pachyderm version to report to the enterprise server, unless that of `--cluster` is known.
     #[arg(long, env = "MUSTER_AGENT_VERSION", value_name = "VERSION", default_value = "2.11.6", value_parser = version)]
     report_version: Version,
-    /// Deployment ID of the cluster. Default: generated once and stored.
+    /// Deployment ID of the cluster. Default: that of `--cluster`, or generated once and stored.
     #[arg(long, env = "CLUSTER_DEPLOYMENT_ID", value_name = "ID")]
     deployment_id: Option<String>,
     /// Register with this enterprise server at startup. The token is read from the environment

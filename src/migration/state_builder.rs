@@ -160,6 +160,7 @@ fn add_cluster(cluster: &AddClusterRequest) -> log::AddCluster {
         enterprise_server: cluster.enterprise_server,
         secret_digest: cluster_secret_digest(&cluster.id, &cluster.secret).to_vec().into(),
         secret_generated: false,
+        by_agent: false,
     }
 }
 

@@ -174,6 +174,7 @@ async fn apply_license(
         deployment_id: config.deployment_id.clone().unwrap_or_default(),
         enterprise_server: true,
         secret: secret.expose().to_owned(),
+        by_agent: false,
     };
     let (code, version) = (code.expose().to_owned(), config.compat_version.to_string());
     parts.fleet.bootstrap(code, cluster, version, Instant::now() + COMMAND_TIMEOUT).await

@@ -125,7 +125,7 @@ impl ReplicatedCommand for ActivateEnterprise {
         let State { fleet, licensing, enterprise, quarantine, time, .. } = state;
         limits::check_text("license_server", &self.license_server, limits::TEXT_BYTES_MAX)?;
         let secret = secret::read("secret_digest", &heartbeat.secret_digest)?;
-        if fleet.matching_secret(&heartbeat.id, &secret, *time).is_none() {
+        if !fleet.accepts_secret(&heartbeat.id, &secret, *time) {
             return Err(credentials_invalid(quarantine, &heartbeat.id));
         }
         fleet::check_heartbeat(&heartbeat)?;

@@ -74,5 +74,6 @@ impl State {
         if self.has(Feature::FleetMonitoring) {
             self.fleet.monitoring.enable();
         }
+        self.fleet.has_agent_secrets = self.has(Feature::AgentBesidePachd);
     }
 }

@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::state::auth::unused_root_token::UnusedRoot;
 use crate::state::enterprise::{Enterprise, LicenseRegistration};
-use crate::state::fleet::{Cluster, Fleet, PreviousSecret};
+use crate::state::fleet::{Cluster, Fleet, OtherSecrets, PreviousSecret};
 use crate::state::idempotency::{CachedResponse, IdempotencyCache};
 use crate::state::license::StoredLicense;
 use crate::state::monitoring::attributes::{Attributes, Report};
@@ -301,7 +301,9 @@ fn load_enterprise(
 }
 
 fn cluster_record(id: &str, cluster: &Cluster) -> ClusterRecord {
-    let previous = cluster.previous_secret.as_deref().filter(|_| !mutant!(PreviousForgotten));
+    let other = cluster.other_secrets.as_deref().cloned().unwrap_or_default();
+    let previous = other.previous.filter(|_| !mutant!(PreviousForgotten));
+    let bytes = |digest: Option<Digest>| digest.map(|it| it.to_vec().into()).unwrap_or_default();
     ClusterRecord {
         id: id.to_owned(),
         address: cluster.address.as_ref().to_owned(),
@@ -309,9 +311,9 @@ fn cluster_record(id: &str, cluster: &Cluster) -> ClusterRecord {
         cluster_deployment_id: cluster.deployment_id.as_ref().to_owned(),
         enterprise_server: cluster.enterprise_server,
         secret_digest: cluster.secret.to_vec().into(),
-        previous_secret_digest: previous
-            .map(|previous| previous.secret.to_vec().into())
-            .unwrap_or_default(),
+        previous_secret_digest: bytes(previous.map(|previous| previous.secret)),
+        agent_secret_digest: bytes(other.agent),
+        retired_secret_digest: bytes(other.retired),
         previous_until_us: previous.map_or(0, |previous| previous.valid_until.0),
         created_at_us: cluster.created_at.0,
         last_heartbeat_us: cluster.last_heartbeat.0,
@@ -342,12 +344,14 @@ fn load_clusters(fleet: &mut Fleet, records: Vec<ClusterRecord>) -> Result<(), S
 }
 
 fn load_cluster(record: ClusterRecord) -> Result<Cluster, StateLoadError> {
-    let previous = match record.previous_secret_digest.as_ref() {
-        [] => None,
-        bytes => Some(Box::new(PreviousSecret {
-            secret: read_digest("previous_secret_digest", bytes)?,
-            valid_until: LogTime(record.previous_until_us),
-        })),
+    let optional =
+        |field, bytes: &[u8]| (!bytes.is_empty()).then(|| read_digest(field, bytes)).transpose();
+    let valid_until = LogTime(record.previous_until_us);
+    let previous = optional("previous_secret_digest", &record.previous_secret_digest)?;
+    let other = OtherSecrets {
+        previous: previous.map(|secret| PreviousSecret { secret, valid_until }),
+        agent: optional("agent_secret_digest", &record.agent_secret_digest)?,
+        retired: optional("retired_secret_digest", &record.retired_secret_digest)?,
     };
     let address: Arc<str> = Arc::from(record.address.as_str());
     let derived = if record.last_heartbeat_us == 0 { Status::Pending } else { Status::Healthy };
@@ -369,7 +373,7 @@ fn load_cluster(record: ClusterRecord) -> Result<Cluster, StateLoadError> {
         report: record.report.as_ref().map(|it| Arc::new(Report::load(it))),
         health: ClusterHealth::load(&record.health.unwrap_or_default(), derived),
         secret: read_digest("secret_digest", &record.secret_digest)?,
-        previous_secret: previous,
+        other_secrets: other.boxed(),
     })
 }
 

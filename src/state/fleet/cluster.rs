@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use muster_hooks::mutant;
 use muster_proto::muster::log::v1::AddCluster;
 
-use crate::state::limits;
+use super::OtherSecrets;
 use crate::state::monitoring::attributes::{Attributes, Report};
 use crate::state::monitoring::counts::CountedBy;
 use crate::state::monitoring::health::ClusterHealth;
 use crate::state::monitoring::selector::{self, Selector};
+use crate::state::monitoring::sentences::LOCKED_OUT;
 use crate::state::monitoring::status::Status;
-use crate::state::secret::{self, Digest};
+use crate::state::secret::Digest;
 use crate::state::time::LogTime;
 
 /// Version of a cluster that never sent a heartbeat.
@@ -40,25 +40,11 @@ pub struct Cluster {
     pub enterprise_server: bool,
     /// Clusters with the same attributes may share them.
     pub attributes: Option<Arc<Attributes>>,
-    /// As of the last heartbeat, from `muster agent` only.
+    /// As of the last heartbeat of `muster agent`.
     pub report: Option<Arc<Report>>,
     pub health: ClusterHealth,
     pub(in crate::state) secret: Digest,
-    pub(in crate::state) previous_secret: Option<Box<PreviousSecret>>,
-}
-
-/// A replaced secret that is still valid (D-09): the cluster must not lose its license between the
-/// change in the server and the change in the cluster.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::state) struct PreviousSecret {
-    pub(in crate::state) secret: Digest,
-    pub(in crate::state) valid_until: LogTime,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::state) enum SecretVersion {
-    Current,
-    Previous,
+    pub(in crate::state) other_secrets: Option<Box<OtherSecrets>>,
 }
 
 impl Cluster {
@@ -83,7 +69,7 @@ impl Cluster {
             report: None,
             health: ClusterHealth::default(),
             secret,
-            previous_secret: None,
+            other_secrets: None,
         }
     }
 
@@ -139,8 +125,12 @@ impl Cluster {
         selector.matches(|key| self.label(key))
     }
 
-    pub(in crate::state) fn has_agent_problem(&self) -> bool {
-        self.report.as_ref().is_some_and(|it| !it.problem.is_empty())
+    /// Why the cluster is not available although heartbeats may arrive; empty = no such reason.
+    pub(in crate::state) fn problem(&self) -> &str {
+        if self.health.is_locked_out() {
+            return LOCKED_OUT;
+        }
+        self.report.as_ref().map_or("", |it| &it.problem)
     }
 
     /// The last heartbeat that shows that the cluster is available.
@@ -163,26 +153,5 @@ impl Cluster {
             status: self.health.status,
             in_maintenance: self.health.in_maintenance,
         }
-    }
-
-    pub(super) fn matching_secret(&self, secret: &Digest, now: LogTime) -> Option<SecretVersion> {
-        if secret::is_same(&self.secret, secret) || mutant!(BeatUnchecked) {
-            return Some(SecretVersion::Current);
-        }
-        let previous = self.previous_secret.as_ref()?;
-        (now <= previous.valid_until && secret::is_same(&previous.secret, secret))
-            .then_some(SecretVersion::Previous)
-    }
-
-    /// Replaces the secret; the previous one stays valid for a limited time.
-    pub(super) fn change_secret(&mut self, secret: Digest, now: LogTime) {
-        if secret::is_same(&self.secret, &secret) {
-            return;
-        }
-        self.previous_secret = Some(Box::new(PreviousSecret {
-            secret: self.secret,
-            valid_until: now.plus_seconds(limits::PREVIOUS_SECRET_SECONDS_MAX),
-        }));
-        self.secret = secret;
     }
 }

@@ -7,7 +7,7 @@ use muster_proto::muster::log::v1::{
     RejectionKind, reply,
 };
 
-use super::{Fleet, SecretVersion, replace};
+use super::{Fleet, replace};
 use crate::state::access::AccessRule::{self, Open};
 use crate::state::auth::principal::Principal;
 use crate::state::command::ReplicatedCommand;
@@ -37,7 +37,8 @@ impl ReplicatedCommand for RecordHeartbeats {
         }
 
         let resolves = state.has(Feature::ResolvedUnknownClusters);
-        let State { fleet, licensing, quarantine, time, .. } = state;
+        let has_owners = state.has(Feature::CompletedActivations);
+        let State { fleet, licensing, quarantine, identity, time, .. } = state;
         let mut record = |heartbeat: &Beat| {
             let outcome = record_heartbeat(fleet, licensing, *time, heartbeat);
             if outcome == BeatOutcome::IdOrSecretInvalid {
@@ -53,10 +54,13 @@ impl ReplicatedCommand for RecordHeartbeats {
                     }
                     return BeatOutcome::Quarantined;
                 }
-                fleet.record_rejected_secret(&heartbeat.id, *time);
+                fleet.record_rejected_secret(heartbeat, *time);
             }
             if outcome == BeatOutcome::Recorded && resolves {
                 quarantine.resolve(&heartbeat.id);
+            }
+            if outcome == BeatOutcome::Recorded && has_owners {
+                identity.clients.record_heartbeat(&heartbeat.client_id, &heartbeat.id);
             }
             outcome
         };
@@ -98,9 +102,9 @@ impl Fleet {
         let Some(cluster) = self.clusters.get_mut(heartbeat.id.as_str()) else {
             return BeatOutcome::IdOrSecretInvalid;
         };
-        let Some(version) = cluster.matching_secret(secret, now) else {
+        if !cluster.accepts_secret(secret, now) {
             return BeatOutcome::IdOrSecretInvalid;
-        };
+        }
         if check_heartbeat(heartbeat).is_err() {
             return BeatOutcome::FieldInvalid;
         }
@@ -109,9 +113,10 @@ impl Fleet {
         }
 
         let cluster = Arc::make_mut(cluster);
-        if version == SecretVersion::Current {
-            cluster.previous_secret = None;
-        }
+        cluster.use_secret(secret, self.has_agent_secrets && heartbeat.report.is_some());
+        let merged =
+            self.has_agent_secrets.then(|| self.monitoring.merge_senders(cluster, heartbeat, now));
+        let heartbeat = merged.as_deref().unwrap_or(heartbeat);
         let change = self.monitoring.observe_heartbeat(cluster, heartbeat, now);
         replace(&mut cluster.version, &heartbeat.version);
         replace(&mut cluster.client_id, &heartbeat.client_id);

@@ -3,6 +3,7 @@
 mod cluster;
 mod heartbeats;
 mod registration;
+mod secrets;
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -10,7 +11,6 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 pub use cluster::Cluster;
-pub(super) use cluster::{PreviousSecret, SecretVersion};
 pub use heartbeats::check_heartbeat;
 pub(super) use heartbeats::record_heartbeat;
 use imbl::OrdMap;
@@ -18,6 +18,7 @@ use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind, Severity};
 pub(super) use registration::{
     check_registration, cluster_unknown, count_licensed_clusters, upsert,
 };
+pub(super) use secrets::{OtherSecrets, PreviousSecret};
 
 use crate::state::auth::principal::Principal;
 use crate::state::limits;
@@ -37,6 +38,8 @@ pub struct Fleet {
     changes: ChangeLog,
     transitions: Transitions,
     pub(super) deleted_attributes: DeletedAttributes,
+    /// The group's feature level includes `AgentBesidePachd`.
+    pub(super) has_agent_secrets: bool,
 }
 
 impl Fleet {
@@ -254,14 +257,9 @@ impl Fleet {
         self.monitoring.record_event(FleetEvent { principal, reason, ..event });
     }
 
-    /// Which secret of the cluster this is at `now`; none when the ID or the secret is invalid.
-    pub(super) fn matching_secret(
-        &self,
-        id: &str,
-        secret: &Digest,
-        now: LogTime,
-    ) -> Option<SecretVersion> {
-        self.get(id)?.matching_secret(secret, now)
+    /// Whether the ID and the secret are valid at `now`.
+    pub(super) fn accepts_secret(&self, id: &str, secret: &Digest, now: LogTime) -> bool {
+        self.get(id).is_some_and(|cluster| cluster.accepts_secret(secret, now))
     }
 }
 

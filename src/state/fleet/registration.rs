@@ -8,6 +8,7 @@ use muster_proto::muster::log::v1::{
     reply,
 };
 
+use super::secrets::NO_SECRET;
 use super::{Cluster, Fleet, replace};
 use crate::state::access::AccessRule::{self, PermissionIfAuthOn};
 use crate::state::auth::principal::Principal;
@@ -45,8 +46,8 @@ impl State {
 
         let registration =
             self.enterprise.registration().filter(|own| own.id == command.id && !own.is_remote());
-        let is_valid = registration
-            .is_some_and(|own| self.fleet.matching_secret(&own.id, &own.secret, now).is_some());
+        let is_valid =
+            registration.is_some_and(|own| self.fleet.accepts_secret(&own.id, &own.secret, now));
         upsert(&mut self.fleet, now, command, secret, &Principal::Unauthenticated);
         if is_valid && let Some(own) = self.enterprise.registration_mut() {
             own.secret = secret;
@@ -73,7 +74,7 @@ impl State {
             && let Some(cluster) = self.fleet.clusters.get_mut(command.id.as_str())
             && cluster.created_at == registered
         {
-            Arc::make_mut(cluster).change_secret(secret, self.time);
+            Arc::make_mut(cluster).change_secret(secret, self.time, self.fleet.has_agent_secrets);
         }
         true
     }
@@ -118,7 +119,12 @@ impl ReplicatedCommand for AddCluster {
             return Err(rejection::limit_exceeded(RejectionKind::LicensedClustersExhausted, max));
         }
 
-        fleet.register(&self.id, Cluster::new(self, secret, *time), caller);
+        let mut cluster = Cluster::new(self, secret, *time);
+        if self.by_agent && fleet.has_agent_secrets {
+            cluster.secret = NO_SECRET;
+            cluster.set_agent_secret(secret);
+        }
+        fleet.register(&self.id, cluster, caller);
         Ok(DONE)
     }
 
@@ -168,7 +174,7 @@ pub(in crate::state) fn upsert(
             replace_unless_empty(&mut next.address, &command.address);
             replace_unless_empty(&mut next.user_address, &command.user_address);
             replace_unless_empty(&mut next.deployment_id, &command.cluster_deployment_id);
-            next.change_secret(secret, now);
+            next.change_secret(secret, now, fleet.has_agent_secrets);
             if next != **cluster {
                 *cluster = Arc::new(next);
             }
@@ -227,13 +233,17 @@ impl ReplicatedCommand for UpdateCluster {
         };
         let (id, _) = state.fleet.get_shared(&self.id).ok_or_else(|| cluster_unknown(&self.id))?;
 
-        let now = state.time;
+        let (now, has_agent_secrets) = (state.time, state.fleet.has_agent_secrets);
         state.fleet.modify(&id, |cluster| {
             replace_unless_empty(&mut cluster.address, &self.address);
             replace_unless_empty(&mut cluster.user_address, &self.user_address);
             replace_unless_empty(&mut cluster.deployment_id, &self.cluster_deployment_id);
-            if let Some(secret) = secret {
-                cluster.change_secret(secret, now);
+            match secret {
+                Some(secret) if self.by_agent && has_agent_secrets => {
+                    cluster.set_agent_secret(secret);
+                }
+                Some(secret) => cluster.change_secret(secret, now, has_agent_secrets),
+                None => (),
             }
         });
         state.fleet.record_update(&id, caller.name(), "");

@@ -88,7 +88,7 @@ impl Fleet {
     }
 
     /// Changes the health of a cluster to what it should be now, and records an event about it.
-    fn evaluate(&mut self, id: &str, now: LogTime) {
+    pub(super) fn evaluate(&mut self, id: &str, now: LogTime) {
         let Some(cluster) = self.get(id) else { return };
         let (evaluation, _) = self.monitoring.evaluate(cluster, now);
         if evaluation == cluster.health.evaluation() {
@@ -138,7 +138,7 @@ impl Fleet {
         self.monitoring.record_event(FleetEvent {
             previous: old.status.name().to_owned(),
             current: evaluation.status.name().to_owned(),
-            reason: cluster.report.as_ref().map(|it| it.problem.clone()).unwrap_or_default(),
+            reason: cluster.problem().to_owned(),
             severity: severity.into(),
             suppressed: suppressed.map_or("", |it| it.name()).to_owned(),
             ..cluster_event(event_kind(evaluation.status), &id, &cluster)

@@ -5,7 +5,7 @@ use muster_proto::muster::log::v1::{FleetEventKind, Severity};
 use crate::state::fleet::Cluster;
 use crate::state::limits;
 use crate::state::monitoring::Monitoring;
-use crate::state::monitoring::health::IntervalSource;
+use crate::state::monitoring::health::{INTERVAL_DEFAULT_MS, IntervalSource};
 use crate::state::monitoring::silence::Silence;
 use crate::state::monitoring::status::Status;
 use crate::state::time::LogTime;
@@ -97,7 +97,8 @@ impl Monitoring {
         }
         let silence = self.silence(cluster);
         let current = cluster.health.status;
-        let status = silence.status(now);
+        let least = if cluster.health.is_locked_out() { Status::Late } else { Status::Healthy };
+        let status = silence.status(now).max(least);
         // Only a heartbeat ends a problem, not an outage.
         let status = if current >= Status::Late { status.max(current) } else { status };
         next.add(silence.next_status(status, now).map(|(_, at)| at));
@@ -166,11 +167,13 @@ pub fn interval_ms(cluster: &Cluster) -> (u64, IntervalSource) {
     }
 }
 
-/// Whether a heartbeat with a wrong secret arrived within the last interval.
+/// Whether a heartbeat with a wrong secret arrived within the last interval. That is at least an
+/// hour: pachd sends no more, whatever the interval of an agent beside it is.
 pub fn is_secret_rejected(cluster: &Cluster, now: LogTime) -> bool {
     let rejected = cluster.health.secret_rejected();
-    rejected != LogTime::NEVER
-        && rejected.0.saturating_add(interval_ms(cluster).0.saturating_mul(1000)) > now.0
+    let interval = interval_ms(cluster).0.max(INTERVAL_DEFAULT_MS).saturating_mul(1000);
+    cluster.health.is_locked_out()
+        || (rejected != LogTime::NEVER && rejected.0.saturating_add(interval) > now.0)
 }
 
 /// The event for a new state.

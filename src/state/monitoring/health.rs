@@ -12,7 +12,7 @@ const GAPS: usize = 8;
 const CHANGES_MAX: usize = 20;
 
 /// The expected interval of a cluster that was never learned or set: Pachyderm's.
-const INTERVAL_DEFAULT_MS: u64 = 3_600_000;
+pub(super) const INTERVAL_DEFAULT_MS: u64 = 3_600_000;
 const LEARNED_MS_MAX: u32 = 24 * 3_600_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,15 +52,19 @@ impl ShortGap {
     }
 }
 
-/// What only clusters with problems have.
+/// What only clusters with problems or with two senders of heartbeats have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Incidents {
     /// Times at which a problem started or ended, oldest first.
     pub(super) changes: Vec<LogTime>,
     /// Time of the last heartbeat with a wrong secret.
     pub(super) secret_rejected: LogTime,
-    /// The last heartbeat before the agent reported a problem of the cluster.
+    /// The last heartbeat before the cluster had a problem.
     pub(super) available_until: LogTime,
+    /// Time of the last rejected heartbeat with a secret that the cluster had, until it recovers.
+    pub(super) locked_out: LogTime,
+    /// The last heartbeat of the agent, if pachd has sent a later one.
+    pub(super) agent_seen: LogTime,
 }
 
 /// Where the expected interval comes from.
@@ -160,9 +164,26 @@ impl ClusterHealth {
         (is_flapping, ends.map(|third| LogTime(third.0.saturating_add(span))))
     }
 
-    /// The last heartbeat before the agent reported a problem; `NEVER` without a problem.
+    /// The last heartbeat before the cluster had a problem; `NEVER` without a problem.
     pub(in crate::state) fn available_until(&self) -> LogTime {
         self.incidents.as_ref().map_or(LogTime::NEVER, |it| it.available_until)
+    }
+
+    /// Whether pachd sends a secret that is no longer valid, and has disabled its features.
+    pub(in crate::state) fn is_locked_out(&self) -> bool {
+        self.incidents.as_ref().is_some_and(|it| it.locked_out != LogTime::NEVER)
+    }
+
+    /// Changes the incidents, if there are any.
+    pub(super) fn end_incidents(&mut self, change: impl FnOnce(&mut Incidents)) {
+        if let Some(incidents) = &mut self.incidents {
+            change(incidents);
+        }
+        self.incidents.take_if(|it| **it == Incidents::default());
+    }
+
+    pub(super) fn reset_learned_interval(&mut self) {
+        (self.learned_ms, self.regular_gaps) = (0, 0);
     }
 
     pub fn secret_rejected(&self) -> LogTime {
@@ -178,6 +199,8 @@ impl ClusterHealth {
             changes: record.changes_us.iter().copied().map(LogTime).collect(),
             secret_rejected: LogTime(record.secret_rejected_us),
             available_until: LogTime(record.available_until_us),
+            locked_out: LogTime(record.locked_out_us),
+            agent_seen: LogTime(record.agent_seen_us),
         };
         ClusterHealth {
             status: Status::from_proto(record.status()).unwrap_or(derived),
@@ -207,6 +230,8 @@ impl ClusterHealth {
             changes_us: incidents.changes.iter().map(|at| at.0).collect(),
             secret_rejected_us: incidents.secret_rejected.0,
             available_until_us: incidents.available_until.0,
+            locked_out_us: incidents.locked_out.0,
+            agent_seen_us: incidents.agent_seen.0,
             in_maintenance: self.in_maintenance,
             regular_gaps: self.regular_gaps.into(),
         };

@@ -1,5 +1,6 @@
 //! The effect of heartbeats on the health of clusters.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use muster_proto::muster::log::v1::{Beat, FleetEvent, FleetEventKind, Severity};
@@ -8,10 +9,19 @@ use crate::state::fleet::{Cluster, Fleet};
 use crate::state::monitoring::attributes::Report;
 use crate::state::monitoring::counts::CountedBy;
 use crate::state::monitoring::evaluation::interval_ms;
-use crate::state::monitoring::health::Incidents;
 use crate::state::monitoring::status::Status;
 use crate::state::monitoring::{Monitoring, cluster_event};
+use crate::state::secret;
 use crate::state::time::LogTime;
+
+/// How long a cluster counts as locked out after a rejected heartbeat, if only its agent sends
+/// valid ones: until the next hourly heartbeat of pachd is missing. After an upgrade, pachd may
+/// send none any more.
+const LOCKED_OUT_SECONDS: u64 = 75 * 60;
+
+/// How long region and labels outlast their agent, while pachd sends heartbeats: longer than a
+/// maintenance of the agent.
+const REPORT_SECONDS: u64 = 24 * 60 * 60;
 
 /// What a heartbeat changed, except for the times of heartbeats.
 #[derive(Clone, Debug)]
@@ -25,6 +35,50 @@ pub(in crate::state) struct HeartbeatChange {
 }
 
 impl Monitoring {
+    /// Completes a heartbeat of pachd with the report of the agent, and one of the agent with what
+    /// only pachd knows.
+    pub(in crate::state) fn merge_senders<'a>(
+        &self,
+        cluster: &mut Cluster,
+        heartbeat: &'a Beat,
+        now: LogTime,
+    ) -> Cow<'a, Beat> {
+        if let Some(report) = &heartbeat.report {
+            cluster.health.end_incidents(|it| {
+                it.agent_seen = LogTime::NEVER;
+                if it.locked_out.plus_seconds(LOCKED_OUT_SECONDS) < now {
+                    it.locked_out = LogTime::NEVER;
+                }
+            });
+            let mut merged = Beat { client_id: cluster.client_id.to_string(), ..heartbeat.clone() };
+            if !report.problem.is_empty() && cluster.last_heartbeat != LogTime::NEVER {
+                merged.version = cluster.version.to_string();
+                merged.auth_enabled = cluster.auth_enabled;
+            }
+            return Cow::Owned(merged);
+        }
+        cluster.health.end_incidents(|it| it.locked_out = LogTime::NEVER);
+        let Some(mut report) = cluster.report.as_ref().map(|it| it.to_proto()) else {
+            return Cow::Borrowed(heartbeat);
+        };
+        let incidents = cluster.health.incidents.get_or_insert_default();
+        if incidents.agent_seen == LogTime::NEVER {
+            incidents.agent_seen = cluster.last_heartbeat;
+        }
+        let agent_seen = incidents.agent_seen;
+        if self.silence_since(cluster, agent_seen).status(now) < Status::Late {
+            return Cow::Owned(Beat { report: Some(report), ..heartbeat.clone() });
+        }
+        // The agent has stopped: from now on, only the heartbeats of pachd are expected.
+        cluster.health.reset_learned_interval();
+        if agent_seen.plus_seconds(REPORT_SECONDS) < now {
+            cluster.health.end_incidents(|it| it.agent_seen = LogTime::NEVER);
+            return Cow::Borrowed(heartbeat);
+        }
+        (report.interval_ms, report.problem) = (0, String::new());
+        Cow::Owned(Beat { report: Some(report), ..heartbeat.clone() })
+    }
+
     /// Updates the health of a cluster before its heartbeat is stored. Returns what else than the
     /// time changes, which is rare.
     pub(in crate::state) fn observe_heartbeat(
@@ -76,7 +130,8 @@ fn observe_change(
     if cluster.report.as_deref() != report.as_ref() {
         cluster.report = report.map(Arc::new);
     }
-    if cluster.has_agent_problem() {
+    let has_problem = !cluster.problem().is_empty();
+    if has_problem {
         if was_available {
             // The agent may be new, and then the last heartbeat was sent at another interval.
             let interval = interval_ms(cluster).0.saturating_mul(1000);
@@ -87,12 +142,7 @@ fn observe_change(
             cluster.health.set_status(Status::Healthy, now);
         }
     } else {
-        if !was_available && let Some(incidents) = &mut cluster.health.incidents {
-            incidents.available_until = LogTime::NEVER;
-            if **incidents == Incidents::default() {
-                cluster.health.incidents = None;
-            }
-        }
+        cluster.health.end_incidents(|it| it.available_until = LogTime::NEVER);
         let status = match cluster.health.status {
             Status::Missing | Status::Lost | Status::Recovering => Status::Recovering,
             Status::Pending | Status::Healthy | Status::Late => Status::Healthy,
@@ -102,7 +152,7 @@ fn observe_change(
         cluster.health.notified = false;
     }
     let has_changed = before != cluster.counted_by()
-        || was_available == cluster.has_agent_problem()
+        || was_available == has_problem
         || old_interval != interval_ms(cluster).0
         || *cluster.version != *heartbeat.version
         || cluster.auth_enabled != heartbeat.auth_enabled;
@@ -162,9 +212,28 @@ impl Fleet {
         }
     }
 
-    /// Records that a heartbeat with a wrong secret arrived for a registered cluster. At most one
-    /// event per hour: anybody can send such heartbeats.
-    pub(in crate::state) fn record_rejected_secret(&mut self, id: &str, now: LogTime) {
+    /// Records that a heartbeat with a wrong secret arrived for a registered cluster. Anybody can
+    /// send such heartbeats, so the state changes only for a secret that the cluster had.
+    pub(in crate::state) fn record_rejected_secret(&mut self, heartbeat: &Beat, now: LogTime) {
+        let id = heartbeat.id.as_str();
+        self.record_rejection_event(id, now);
+        // A rejected agent was replaced by another one, or its cluster becomes LATE anyway.
+        let is_own = self.has_agent_secrets
+            && heartbeat.report.is_none()
+            && secret::read("secret_digest", &heartbeat.secret_digest)
+                .is_ok_and(|secret| self.get(id).is_some_and(|it| it.had_secret(&secret)));
+        if is_own {
+            self.modify(id, |cluster| {
+                let last_seen = cluster.last_seen();
+                let incidents = cluster.health.incidents.get_or_insert_default();
+                (incidents.locked_out, incidents.available_until) = (now, last_seen);
+            });
+            self.evaluate(id, now);
+        }
+    }
+
+    /// At most one event per hour.
+    fn record_rejection_event(&mut self, id: &str, now: LogTime) {
         let last = self.get(id).map(|cluster| cluster.health.secret_rejected());
         let is_due = |last: LogTime| last == LogTime::NEVER || last.plus_seconds(3600) <= now;
         if !self.monitoring.is_enabled || !last.is_some_and(is_due) {

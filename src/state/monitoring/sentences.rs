@@ -5,6 +5,9 @@ use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind as Kind};
 use crate::state::fleet::Cluster;
 use crate::state::monitoring::status::Status;
 
+/// The problem of a cluster that sends a secret which is no longer valid.
+pub const LOCKED_OUT: &str = "its secret was replaced and is rejected: register it again";
+
 /// Describes an event, such as `cluster pach-1 is LOST: 3 heartbeats are missing`.
 #[expect(clippy::too_many_lines, reason = "one sentence for each kind of event")]
 pub fn event_sentence(event: &FleetEvent) -> String {
@@ -24,7 +27,7 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         Kind::ClusterSilent => format!("{clusters} sent no heartbeat since the registration"),
         Kind::ClusterFirstHeartbeat => format!("{clusters} sent the first heartbeat"),
         Kind::ClusterLate | Kind::ClusterMissing | Kind::ClusterLost if !reason.is_empty() => {
-            format!("{clusters} {are} {current}: the agent runs, but reports: {reason}")
+            format!("{clusters} {are} {current}: {}", problem_sentence(reason))
         }
         Kind::ClusterLate => format!("{clusters} {are} LATE: one heartbeat is missing"),
         Kind::ClusterMissing => format!("{clusters} {are} MISSING: two heartbeats are missing"),
@@ -122,9 +125,8 @@ pub fn event_sentence(event: &FleetEvent) -> String {
 
 /// Why a cluster has its state.
 pub fn state_sentence(cluster: &Cluster, missed: u64) -> String {
-    let problem = cluster.report.as_ref().map_or("", |it| it.problem.as_str());
-    if !problem.is_empty() {
-        return format!("the agent runs, but reports: {problem}");
+    if !cluster.problem().is_empty() {
+        return problem_sentence(cluster.problem());
     }
     match cluster.health.status {
         Status::Pending => "no heartbeat since the registration".to_owned(),
@@ -137,6 +139,13 @@ pub fn state_sentence(cluster: &Cluster, missed: u64) -> String {
             format!("{missed} heartbeats are missing")
         }
     }
+}
+
+fn problem_sentence(problem: &str) -> String {
+    if problem == LOCKED_OUT {
+        return problem.to_owned();
+    }
+    format!("the agent runs, but reports: {problem}")
 }
 
 fn in_region(region: &str) -> String {

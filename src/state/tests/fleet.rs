@@ -3,7 +3,8 @@ use expect_test::expect;
 use muster_proto::muster::log::v1::{BeatOutcome, command::Kind};
 
 use super::super::license::StoredLicense;
-use super::super::{LogTime, fleet, limits};
+use super::super::secret::cluster_secret_digest;
+use super::super::{LogTime, State, fleet, level, limits};
 use super::{ScriptReplica, check, command, format_reply};
 
 #[test]
@@ -320,4 +321,47 @@ fn d08_heartbeats_without_a_license_change_nothing() {
         fleet::record_heartbeat(&mut fleet, &StoredLicense::default(), LogTime(9), &beats.beats[0]);
     assert_eq!(outcome, BeatOutcome::LicenseAbsent);
     assert_eq!(fleet.iter().next().map(|(_, cluster)| cluster.clone()), before);
+}
+
+/// Which of the secrets are valid for the cluster `a` after a script, and after loading the state.
+fn valid_secrets(level: u32, script: &str) -> Vec<&'static str> {
+    let mut replica = ScriptReplica::at_level(level);
+    replica.run_line("at=1 activate code=a expires=9000000");
+    for line in script.split(';') {
+        let reply = replica.run_line(line);
+        assert!(reply == "done" || reply.starts_with("RECORDED"), "{line}: {reply}");
+    }
+    let loaded = State::from_records(replica.state.records()).unwrap();
+    assert_eq!(loaded.digest(), replica.state.digest());
+    let is_valid = |secret: &&str| {
+        loaded.fleet().accepts_secret("a", &cluster_secret_digest("a", secret), loaded.time())
+    };
+    ["", "p1", "p2", "a1", "a2"].into_iter().filter(is_valid).collect()
+}
+
+#[test]
+fn pachd_and_agent_replace_only_their_own_secrets() {
+    let beside = "add a x secret=p1; update a agent secret=a1; heartbeat a/a1 every=60";
+    let first = "add a x agent secret=a1; heartbeat a/a1 every=60";
+    let table: [(&str, &str, &[&str]); 7] = [
+        (beside, "at=999999 heartbeat a/p1", &["p1", "a1"]),
+        (beside, "update a agent secret=a2", &["p1", "a2"]),
+        (beside, "update a secret=p2; heartbeat a/a1 every=60", &["p1", "p2", "a1"]),
+        (beside, "update a secret=p2; heartbeat a/p2", &["p2", "a1"]),
+        (beside, "delete a; add a x secret=p2", &["p2"]),
+        (first, "update a secret=p1; heartbeat a/p1", &["p1", "a1"]),
+        (first, "update a agent secret=a2", &["a2"]),
+    ];
+    for (start, then, valid) in table {
+        assert_eq!(valid_secrets(level::NEWEST, &format!("{start}; {then}")), valid, "{then}");
+    }
+    assert_eq!(valid_secrets(2, beside), ["a1"]);
+}
+
+#[test]
+fn a_shared_secret_is_valid_until_pachd_uses_the_new_one() {
+    let script = "add a x secret=p1; update a secret=p2; update a agent secret=p2;
+                  heartbeat a/p2 every=60";
+    assert_eq!(valid_secrets(level::NEWEST, script), ["p1", "p2"]);
+    assert_eq!(valid_secrets(level::NEWEST, &format!("{script}; heartbeat a/p2")), ["p2"]);
 }

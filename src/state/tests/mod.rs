@@ -166,6 +166,7 @@ impl<'a> ScriptLine<'a> {
                 user_address: self.text("user"),
                 cluster_deployment_id: self.text("deployment"),
                 secret_digest: self.secret().unwrap_or_default(),
+                by_agent: self.words.contains(&"agent"),
             }),
             "delete" => Kind::DeleteCluster(DeleteCluster { id: self.word(1) }),
             "heartbeat" => Kind::RecordHeartbeats(RecordHeartbeats {
@@ -258,6 +259,7 @@ impl<'a> ScriptLine<'a> {
             enterprise_server: self.words.contains(&"es"),
             secret_digest: self.secret().unwrap_or_default(),
             secret_generated: self.words.contains(&"generated"),
+            by_agent: self.words.contains(&"agent"),
         }
     }
 

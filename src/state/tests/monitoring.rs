@@ -7,6 +7,7 @@ use muster_proto::muster::log::v1::{
     command::Kind,
 };
 
+use super::super::monitoring::evaluation::{interval_ms, is_secret_rejected};
 use super::super::monitoring::events::{kind_name, severity_name};
 use super::super::monitoring::sentences::event_sentence;
 use super::super::monitoring::status::Status;
@@ -521,4 +522,106 @@ fn a_maintenance_of_some_clusters_does_not_end_a_disruption() {
     let events = events_after(&monitored(&script, 100), 0);
     let count = |start: &str| events.iter().filter(|event| event.starts_with(start)).count();
     assert_eq!((count("most clusters"), count("few clusters")), (1, 0), "{events:#?}");
+}
+
+#[test]
+fn pachd_and_agent_keep_each_others_fields() {
+    let fields = |level, more: &[&str]| {
+        let mut replica = ScriptReplica::at_level(level);
+        let start = [
+            "at=1 activate code=a expires=10000000",
+            "add a x secret=s",
+            "heartbeat a/s version=1 auth=1 client=c",
+            "at=60 heartbeat a/s version=1 auth=1 every=60 region=eu",
+        ];
+        for line in start.iter().chain(more) {
+            replica.run_line(line);
+        }
+        let loaded = State::from_records(replica.state.records()).unwrap();
+        assert_eq!(loaded.digest(), replica.state.digest());
+        let it = loaded.fleet().get("a").unwrap();
+        let seconds = interval_ms(it).0 / 1000;
+        let (version, auth) = (&it.version, it.auth_enabled);
+        format!(
+            "{version} {auth} {:?} {:?} {seconds} {:?}",
+            it.client_id,
+            it.region(),
+            it.problem()
+        )
+    };
+    let pachd = |at: u64| format!("at={at} heartbeat a/s version=1 auth=1 client=c");
+    let problem = "heartbeat a/s version=default every=60 region=eu problem=tls";
+    let new = level::NEWEST;
+    assert_eq!(fields(new, &[]), r#"1 true "c" "eu" 60 """#);
+    assert_eq!(fields(new, &[&pachd(70), &pachd(80)]), r#"1 true "c" "eu" 60 """#);
+    assert_eq!(fields(new, &[problem]), r#"1 true "c" "eu" 60 "tls""#);
+    assert_eq!(fields(new, &[problem, &pachd(70)]), r#"1 true "c" "eu" 60 "tls""#);
+    // The agent has stopped.
+    assert_eq!(fields(new, &[problem, &pachd(120), &pachd(180)]), r#"1 true "c" "eu" 3600 """#);
+    assert_eq!(fields(new, &[&pachd(3600), &pachd(90_000)]), r#"1 true "c" "" 3600 """#);
+    assert_eq!(fields(2, &[]), r#"1 true "" "eu" 60 """#);
+    assert_eq!(fields(2, &[&pachd(70)]), r#"1 true "c" "" 3600 """#);
+}
+
+/// A released agent replaces the secret of pachd, and sends a heartbeat every minute until `end`.
+/// `others` are further lines with their minutes.
+fn replaced_secret(others: &[(u64, &str)], end: u64) -> ScriptReplica {
+    let mut script =
+        "1 add a x secret=pachd\n1 heartbeat a/pachd\n2 update a secret=agent".to_owned();
+    for minute in 2..=end {
+        let _ = write!(script, "\n{minute} heartbeat a/agent every=60");
+        for (_, line) in others.iter().filter(|(at, _)| *at == minute) {
+            let _ = write!(script, "\n{minute} {line}");
+        }
+    }
+    monitored(&script, end)
+}
+
+#[test]
+fn a_cluster_whose_own_secret_is_rejected_has_a_problem_until_it_is_repaired() {
+    let lines = [
+        (5, "heartbeat a/pachd"),
+        (20, "update a agent secret=agent"),
+        (20, "update a secret=new"),
+        (21, "heartbeat a/new"),
+        (30, "heartbeat a/pachd"),
+    ];
+    check_events(&replaced_secret(&lines, 45), &expect![[r#""#]]);
+}
+
+#[test]
+fn a_lockout_ends_if_pachd_sends_no_more_heartbeats() {
+    let status = |end| {
+        let replica = replaced_secret(&[(5, "heartbeat a/pachd"), (65, "heartbeat a/pachd")], end);
+        replica.state.fleet().get("a").unwrap().health.status
+    };
+    assert_eq!([5, 139, 145].map(status), [Status::Late, Status::Lost, Status::Healthy]);
+}
+
+#[test]
+fn wrong_secrets_of_others_do_not_change_the_state() {
+    let lines = [(5, "heartbeat a/guess"), (6, "heartbeat a/"), (7, "heartbeat a/pachd every=60")];
+    let replica = replaced_secret(&lines, 30);
+    let cluster = replica.state.fleet().get("a").unwrap();
+    assert_eq!((cluster.health.status, cluster.problem()), (Status::Healthy, ""));
+    assert!(
+        is_secret_rejected(cluster, replica.state.time()),
+        "the remark outlasts the agent's interval"
+    );
+}
+
+#[test]
+fn secrets_that_were_replaced_twice_or_by_an_agent_lock_out() {
+    for (level, expected) in [(level::NEWEST, Status::Late), (2, Status::Healthy)] {
+        for change in ["update a secret=three", "heartbeat a/two every=60"] {
+            let mut replica = ScriptReplica::at_level(level);
+            let start =
+                ["at=1 activate code=a expires=10000000", "add a x secret=one", "heartbeat a/one"];
+            for line in start.into_iter().chain(["update a secret=two", change, "heartbeat a/one"])
+            {
+                replica.run_line(line);
+            }
+            assert_eq!(replica.state.fleet().get("a").unwrap().health.status, expected, "{change}");
+        }
+    }
 }

@@ -20,8 +20,15 @@ use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
 use tonic::server::NamedService;
 use tonic::transport::Server;
 
-const SERVICES: [&str; 5] =
-    ["admin_v2.API", "auth_v2.API", "identity_v2.API", "pfs_v2.API", "pps_v2.API"];
+const SERVICES: [&str; 7] = [
+    "admin_v2.API",
+    "auth_v2.API",
+    "identity_v2.API",
+    "pfs_v2.API",
+    "pps_v2.API",
+    "enterprise_v2.API",
+    "versionpb_v2.API",
+];
 
 /// A method, `package.API/Name`, and its response.
 pub(crate) type MockResponse = (&'static str, Result<Bytes, Status>);
@@ -46,6 +53,12 @@ struct MockService<const N: usize> {
     calls: RecordedRequests,
 }
 
+impl MockService<0> {
+    fn other<const N: usize>(&self) -> MockService<N> {
+        MockService { responses: Arc::clone(&self.responses), calls: Arc::clone(&self.calls) }
+    }
+}
+
 impl<const N: usize> NamedService for MockService<N> {
     const NAME: &'static str = SERVICES[N];
 }
@@ -63,26 +76,17 @@ impl MockPachd {
     pub(crate) async fn start(answers: Vec<MockResponse>) -> MockPachd {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("grpc://{}", listener.local_addr().unwrap());
-        let (answers, calls) =
-            (Arc::new(BTreeMap::from_iter(answers)), RecordedRequests::default());
+        let calls = RecordedRequests::default();
+        let responses = Arc::new(BTreeMap::from_iter(answers));
+        let first = MockService::<0> { responses, calls: Arc::clone(&calls) };
         let server = Server::builder()
-            .add_service(MockService::<0> {
-                responses: Arc::clone(&answers),
-                calls: Arc::clone(&calls),
-            })
-            .add_service(MockService::<1> {
-                responses: Arc::clone(&answers),
-                calls: Arc::clone(&calls),
-            })
-            .add_service(MockService::<2> {
-                responses: Arc::clone(&answers),
-                calls: Arc::clone(&calls),
-            })
-            .add_service(MockService::<3> {
-                responses: Arc::clone(&answers),
-                calls: Arc::clone(&calls),
-            })
-            .add_service(MockService::<4> { responses: answers, calls: Arc::clone(&calls) });
+            .add_service(first.other::<1>())
+            .add_service(first.other::<2>())
+            .add_service(first.other::<3>())
+            .add_service(first.other::<4>())
+            .add_service(first.other::<5>())
+            .add_service(first.other::<6>())
+            .add_service(first);
         tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
         MockPachd { address, calls }
     }

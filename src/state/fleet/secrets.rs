@@ -1,0 +1,105 @@
+//! The secrets with which heartbeats of a cluster are accepted.
+
+use muster_hooks::mutant;
+
+use super::Cluster;
+use crate::state::limits;
+use crate::state::secret::{self, Digest};
+use crate::state::time::LogTime;
+
+/// The secret of a cluster that an agent registered: no text has this digest.
+pub(super) const NO_SECRET: Digest = [0; 32];
+
+/// What only some clusters have besides their secret.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(in crate::state) struct OtherSecrets {
+    pub(in crate::state) previous: Option<PreviousSecret>,
+    /// Of `muster agent`, so that the agent and pachd never replace each other's secret.
+    pub(in crate::state) agent: Option<Digest>,
+    /// No longer valid, although pachd has not used a newer one. It tells the rejected heartbeats
+    /// of the cluster from those of other callers.
+    pub(in crate::state) retired: Option<Digest>,
+}
+
+/// A replaced secret that is still valid (D-09): the cluster must not lose its license between the
+/// change in the server and the change in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::state) struct PreviousSecret {
+    pub(in crate::state) secret: Digest,
+    pub(in crate::state) valid_until: LogTime,
+}
+
+impl OtherSecrets {
+    /// As a cluster stores them: nothing if there are none.
+    pub(in crate::state) fn boxed(self) -> Option<Box<OtherSecrets>> {
+        (self != OtherSecrets::default()).then(|| Box::new(self))
+    }
+
+    /// Invalidates the previous secret. Of several, pachd has the oldest.
+    fn retire_previous(&mut self, has_agent_secrets: bool) {
+        let previous = self.previous.take().filter(|_| has_agent_secrets);
+        self.retired = self.retired.or(previous.map(|it| it.secret));
+    }
+}
+
+fn is(known: Option<Digest>, secret: &Digest) -> bool {
+    known.is_some_and(|known| secret::is_same(&known, secret))
+}
+
+impl Cluster {
+    pub fn accepts_secret(&self, secret: &Digest, now: LogTime) -> bool {
+        secret::is_same(&self.secret, secret)
+            || mutant!(BeatUnchecked)
+            || self.other_secrets.as_deref().is_some_and(|other| {
+                let previous = other.previous.filter(|it| now <= it.valid_until);
+                is(other.agent, secret) || is(previous.map(|it| it.secret), secret)
+            })
+    }
+
+    /// Whether this was the secret of the cluster, which has not used a newer one.
+    pub(in crate::state) fn had_secret(&self, secret: &Digest) -> bool {
+        self.other_secrets.as_deref().is_some_and(|other| {
+            is(other.retired, secret) || is(other.previous.map(|it| it.secret), secret)
+        })
+    }
+
+    /// Replaces the secret; the previous one stays valid for a limited time.
+    pub(super) fn change_secret(&mut self, secret: Digest, now: LogTime, has_agent_secrets: bool) {
+        if secret::is_same(&self.secret, &secret) {
+            return;
+        }
+        let previous = PreviousSecret {
+            secret: std::mem::replace(&mut self.secret, secret),
+            valid_until: now.plus_seconds(limits::PREVIOUS_SECRET_SECONDS_MAX),
+        };
+        self.change_other_secrets(|other| {
+            other.retire_previous(has_agent_secrets);
+            other.previous = Some(previous);
+        });
+    }
+
+    pub(super) fn set_agent_secret(&mut self, secret: Digest) {
+        self.change_other_secrets(|other| other.agent = Some(secret));
+    }
+
+    /// After an accepted heartbeat: the first use of a new secret ends the previous one.
+    pub(super) fn use_secret(&mut self, secret: &Digest, by_agent: bool) {
+        let Some(other) = &self.other_secrets else { return };
+        if !secret::is_same(&self.secret, secret) || (by_agent && is(other.agent, secret)) {
+            return;
+        }
+        self.change_other_secrets(|other| {
+            if by_agent {
+                other.retire_previous(true);
+            } else {
+                (other.previous, other.retired) = (None, None);
+            }
+        });
+    }
+
+    fn change_other_secrets(&mut self, change: impl FnOnce(&mut OtherSecrets)) {
+        let mut other = self.other_secrets.take().map(|it| *it).unwrap_or_default();
+        change(&mut other);
+        self.other_secrets = other.boxed();
+    }
+}
