@@ -94,6 +94,10 @@ impl ClockReset {
             Some(Kind::EndedGrants(it)) => {
                 it.ended.iter_mut().for_each(|grant| self.adjust_expiry(&mut grant.until_us));
             }
+            Some(Kind::Clients(it)) => {
+                let owners = it.clients.iter_mut().filter_map(|client| client.owner.as_mut());
+                owners.for_each(|owner| owner.unused_until_us = 0);
+            }
             Some(Kind::UnusedRootToken(it)) => self.adjust_expiry(&mut it.until_us),
             // Records without times, or whose times must not change: licenses expire at an absolute
             // time, and the hashes of the audit log include its times.
@@ -108,7 +112,6 @@ impl ClockReset {
                 | Kind::Revocations(_)
                 | Kind::IdentityConfig(_)
                 | Kind::Connectors(_)
-                | Kind::Clients(_)
                 | Kind::SigningKeys(_)
                 | Kind::Codes(_)
                 | Kind::Refreshes(_),

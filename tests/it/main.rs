@@ -10,6 +10,7 @@
     reason = "tests panic on failure and print diagnostics"
 )]
 
+mod activations;
 mod admin;
 mod agent;
 mod audit;

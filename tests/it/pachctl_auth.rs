@@ -325,6 +325,7 @@ async fn start_pachd(others: Vec<MockResponse>) -> MockPachd {
             "identity_v2.API/CreateOIDCClient",
             &CreateOidcClientResponse { client: Some(client) },
         ),
+        fails("identity_v2.API/GetOIDCClient", "ID does not exist"),
         responds("identity_v2.API/DeleteOIDCClient", &()),
         responds("identity_v2.API/DeleteAll", &()),
     ];
@@ -343,7 +344,7 @@ async fn activation_uses_the_servers_own_identity_provider() {
     assert_eq!(cli.config()["v2"]["contexts"]["test"]["session_token"], "root");
     let sent: SetConfigurationRequest = cluster.last_message("auth_v2.API/SetConfiguration");
     let sent = sent.configuration.unwrap();
-    assert_eq!((sent.issuer.as_str(), sent.localhost_issuer), ("http://pachd:1658/", true));
+    assert_eq!((sent.issuer.as_str(), sent.localhost_issuer), ("http://idp", true));
     assert_eq!((sent.client_id.as_str(), sent.client_secret.as_str()), ("pachd", "drawn"));
     assert_eq!(sent.scopes, ["email", "profile", "groups", "openid"]);
     assert_eq!(sent.redirect_uri, "http://localhost:30657/authorization-code/callback");
@@ -352,7 +353,8 @@ async fn activation_uses_the_servers_own_identity_provider() {
         "auth_v2.API/Activate anonymous",
         "pfs_v2.API/ActivateAuth root",
         "pps_v2.API/ActivateAuth root",
-        "identity_v2.API/SetIdentityServerConfig root",
+        "identity_v2.API/GetIdentityServerConfig root",
+        "identity_v2.API/GetOIDCClient root",
         "identity_v2.API/CreateOIDCClient root",
         "auth_v2.API/SetConfiguration root",
     ];
@@ -360,6 +362,9 @@ async fn activation_uses_the_servers_own_identity_provider() {
     cli.ok_with(&["auth", "deactivate"], "y\n");
     let requests = [
         "admin_v2.API/InspectCluster root",
+        "identity_v2.API/ListOIDCClients root",
+        "identity_v2.API/ListIDPConnectors root",
+        "auth_v2.API/GetConfiguration root",
         "identity_v2.API/DeleteAll root",
         "auth_v2.API/Deactivate root",
     ];
@@ -384,6 +389,7 @@ async fn activation_of_a_member_uses_the_enterprise_server() {
     let requests = [
         "admin_v2.API/InspectCluster anonymous",
         "identity_v2.API/GetIdentityServerConfig anonymous",
+        "identity_v2.API/GetOIDCClient anonymous",
         "identity_v2.API/CreateOIDCClient anonymous",
     ];
     assert_eq!(server.calls(), requests);
@@ -424,7 +430,8 @@ async fn failed_activation_steps_are_named() {
         ("auth_v2.API/SetConfiguration", "failed to configure OIDC in pachd: broken\n"),
     ] {
         let cluster = start_pachd(vec![fails(method, "broken")]).await;
-        let ran = Cli::connected(&cluster.address).run(ACTIVATE);
+        let ran =
+            Cli::connected(&cluster.address).run(&["auth", "activate", "--issuer=http://new"]);
         assert_eq!((ran.code, ran.err.as_str()), (1, text), "{method}");
     }
 }

@@ -17,10 +17,13 @@ use crate::api::id_conflicts;
 use crate::entropy;
 use crate::provider::{secrets, validation};
 use crate::state::State;
+use crate::state::level::Feature;
 
 /// The metadata key with the names of the fields to update, separated by commas. Without it, empty
 /// fields are not updated (D-62).
 const FIELD_MASK: &str = "muster-fields";
+/// The metadata key with the deployment ID of the cluster for which a client is created.
+const DEPLOYMENT_ID: &str = "muster-deployment-id-bin";
 const UPDATABLE_FIELDS: [&str; 4] = ["name", "redirect_uris", "trusted_peers", "secret"];
 
 impl IdentityService {
@@ -29,7 +32,8 @@ impl IdentityService {
         call: Call,
         request: Request<CreateOidcClientRequest>,
     ) -> Result<CreateOidcClientResponse, Status> {
-        self.admission.current_state(&call).await?;
+        let (view, _) = self.admission.current_state(&call).await?;
+        let owner = owner(request.metadata()).filter(|_| view.has(Feature::CompletedActivations));
         let given = request.into_inner().client;
         let asked = given.ok_or_else(|| required("CreateOIDCClientRequest", "Client"))?;
         let mut given = asked.clone();
@@ -39,6 +43,7 @@ impl IdentityService {
         }
         let stored = validation::check_client(given, self.data_key.as_ref());
         let mut stored = stored.map_err(|error| setup_error(&error))?;
+        stored.owner = owner;
         let command =
             log::CreateClient { client: Some(stored.clone()), secret_generated: is_generated };
         // A repeated request gets the secret that was generated for the first one.
@@ -52,6 +57,13 @@ impl IdentityService {
         let reply::Kind::ClientCreated(created) = reply else {
             return Err(CallError::UnexpectedReply.into());
         };
+        if stored.secret_sealed != created.secret_sealed {
+            tracing::warn!(
+                id = stored.id,
+                "creation of an OIDC client was repeated, returning its secret: if another cluster \
+                 did it, give that cluster its own client ID"
+            );
+        }
         stored.secret_sealed = created.secret_sealed;
         Ok(CreateOidcClientResponse { client: Some(self.with_secret(&stored)?) })
     }
@@ -159,6 +171,12 @@ impl IdentityService {
                 .map_err(decryption_error)?,
         })
     }
+}
+
+fn owner(metadata: &MetadataMap) -> Option<log::ClientOwner> {
+    let bytes = metadata.get_bin(DEPLOYMENT_ID)?.to_bytes().ok()?;
+    let deployment_id = String::from_utf8(bytes.into()).ok()?;
+    Some(log::ClientOwner { deployment_id, ..log::ClientOwner::default() })
 }
 
 /// The fields to update, if the client named them.

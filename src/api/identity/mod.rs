@@ -89,9 +89,13 @@ impl IdentityService {
         &self,
         call: Call,
         _request: Request<DeleteAllRequest>,
-    ) -> Result<DeleteAllResponse, Status> {
+    ) -> RpcResult<DeleteAllResponse> {
+        let clients = self.admission.reader.with_local(|view| view.identity().clients().len());
         self.proposer.execute(call, Kind::DeleteIdentity(DeleteIdentity {})).await?;
-        Ok(DeleteAllResponse {})
+        let warning = (clients > 0).then(|| {
+            format!("all connectors and OIDC clients ({clients}) were deleted: their logins fail")
+        });
+        Ok(with_warnings(DeleteAllResponse {}, warning))
     }
 }
 

@@ -4,12 +4,16 @@ use muster_proto::identity_v2::{
     GetIdentityServerConfigRequest, GetIdentityServerConfigResponse, IdentityServerConfig,
     SetIdentityServerConfigRequest, SetIdentityServerConfigResponse,
 };
-use muster_proto::muster::log::v1::{ConfigureIdentity, command::Kind};
+use muster_proto::muster::log::v1::{ConfigureIdentity, IdentityConfig, command::Kind};
 use tonic::{Request, Response, Status};
 
 use super::{IdentityService, required, setup_error, with_warnings};
 use crate::actors::Call;
 use crate::provider::validation;
+use crate::state::State;
+
+/// What `pachctl auth activate` sets without `--issuer`, also when it is repeated.
+const DEFAULT_ISSUER: &str = "http://pachd:1658/";
 
 impl IdentityService {
     pub(super) async fn configure(
@@ -17,7 +21,7 @@ impl IdentityService {
         call: Call,
         request: Request<SetIdentityServerConfigRequest>,
     ) -> Result<Response<SetIdentityServerConfigResponse>, Status> {
-        self.admission.current_state(&call).await?;
+        let (view, _) = self.admission.current_state(&call).await?;
         let given = request.into_inner().config;
         let given = given.ok_or_else(|| required("SetIdentityServerConfigRequest", "Config"))?;
         if self.from_environment.settings {
@@ -27,6 +31,7 @@ impl IdentityService {
             ));
         }
         let config = validation::check_settings(given).map_err(|error| setup_error(&error))?;
+        let changes = check_change(&view, &config)?;
         let is_plain = config.issuer.starts_with("http://");
         let command = ConfigureIdentity { config: Some(config) };
         self.proposer.execute(call, Kind::ConfigureIdentity(command)).await?;
@@ -35,7 +40,7 @@ impl IdentityService {
              unless a proxy in front of it accepts HTTP"
                 .to_owned()
         });
-        Ok(with_warnings(SetIdentityServerConfigResponse {}, warning))
+        Ok(with_warnings(SetIdentityServerConfigResponse {}, changes.into_iter().chain(warning)))
     }
 
     pub(super) async fn configuration(
@@ -52,4 +57,39 @@ impl IdentityService {
         };
         Ok(GetIdentityServerConfigResponse { config: Some(config) })
     }
+}
+
+/// The warnings about replacing the settings of a provider that has clients.
+///
+/// # Errors
+/// For the request of a repeated `pachctl auth activate`, which would stop all logins. A warning is
+/// not enough, as pachctl prints none.
+fn check_change(view: &State, new: &IdentityConfig) -> Result<Vec<String>, Status> {
+    let clients = view.identity().clients().len();
+    let old = view.identity().config().filter(|old| clients > 0 && !old.issuer.is_empty());
+    let Some(old) = old else { return Ok(Vec::new()) };
+    let mut warnings = Vec::new();
+    if old.issuer != new.issuer {
+        if *new == (IdentityConfig { issuer: DEFAULT_ISSUER.to_owned(), ..Default::default() }) {
+            return Err(Status::failed_precondition(format!(
+                "the issuer {} is in use, and is not reset to the default {DEFAULT_ISSUER}: to \
+                 change it anyway, run `idp set-config` with this issuer and `id_token_expiry: 24h`",
+                old.issuer
+            )));
+        }
+        warnings.push(format!(
+            "the issuer changed from {:?} to {:?} while there are OIDC clients ({clients}): logins \
+             at clusters and applications fail until they have the new issuer",
+            old.issuer, new.issuer
+        ));
+    }
+    for (name, old, new) in [
+        ("id_token_expiry", &old.id_token_expiry, &new.id_token_expiry),
+        ("rotation_token_expiry", &old.rotation_token_expiry, &new.rotation_token_expiry),
+    ] {
+        if new.is_empty() && !old.is_empty() {
+            warnings.push(format!("{name} was reset from {old} to its default"));
+        }
+    }
+    Ok(warnings)
 }

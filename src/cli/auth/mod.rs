@@ -3,7 +3,9 @@
 mod activate;
 mod bindings;
 mod configuration;
+mod deactivate;
 mod login;
+mod login_setup;
 mod tokens;
 
 use std::io::{self, IsTerminal};
@@ -13,19 +15,23 @@ use muster_proto::auth_v2::{
     GetGroupsForPrincipalRequest, GetGroupsRequest, GetRolesForPermissionRequest, Permission,
 };
 use muster_text::TextError;
+use tonic::{Code, Status};
 
 use super::output::{self, Failure};
 use super::pachctl::config::{ConfigFile, ContextKind};
 use super::pachctl::connect::{Invocation, Server};
 use super::pachctl::contexts::IgnoredArgs;
 use super::pachctl::failures::{failure_without_code, raw};
+use crate::escape::escape;
 
 /// Manage tokens, roles and groups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Auth {
     /// Activate auth. Prints the root token once and stores it in the context.
+    ///
+    /// If auth is active already, only the login settings that a flag names are changed.
     Activate(activate::Activate),
-    /// Deactivate auth and delete all tokens, roles and groups.
+    /// Deactivate auth and delete all tokens, roles and groups, and the server's identity provider.
     Deactivate {
         #[command(flatten)]
         on: ServerArgs,
@@ -94,9 +100,7 @@ impl ServerArgs {
 pub(crate) async fn run(command: Auth, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Auth::Activate(command) => command.run(invocation).await,
-        Auth::Deactivate { on, ignored: _ } => {
-            activate::deactivate(on.context_kind(), invocation).await
-        }
+        Auth::Deactivate { on, ignored: _ } => deactivate::run(on.context_kind(), invocation).await,
         Auth::Login(command) => command.run(invocation).await,
         Auth::Logout { on, ignored: _ } => store_token(invocation, on.context_kind(), ""),
         Auth::Whoami(command) => command.run(invocation).await,
@@ -149,6 +153,25 @@ async fn roles_for_permission(permission: &str, invocation: &Invocation) -> Resu
     names.sort();
     // pachctl prints no newline at the end.
     output::data(&names.join("\n"))
+}
+
+/// None for a method that the server does not implement. Pachyderm returns the same code for other
+/// errors; for an unknown method the text is empty or starts with `unknown `.
+fn if_implemented<T>(response: Result<T, Status>) -> Result<Option<T>, Status> {
+    match response {
+        Err(status)
+            if status.code() == Code::Unimplemented
+                && (status.message().is_empty() || status.message().starts_with("unknown ")) =>
+        {
+            Ok(None)
+        }
+        response => response.map(Some),
+    }
+}
+
+/// Prints a line that may contain text from a server.
+fn write_notice(text: &str) {
+    output::write_stderr_line(&escape(text));
 }
 
 /// Stores a token in the context; an empty one deletes the stored token.

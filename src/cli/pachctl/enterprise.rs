@@ -8,6 +8,7 @@ use muster_proto::enterprise_v2::{
 use muster_proto::license_v2::{
     AddClusterRequest, DeleteClusterRequest, ListUserClustersRequest, UserClusterInfo,
 };
+use muster_proto::muster::v1::DescribeRequest;
 
 use super::config::{ConfigFile, ContextKind};
 use super::connect::{Invocation, Server};
@@ -134,7 +135,7 @@ pub(crate) async fn run(command: Enterprise, invocation: &Invocation) -> Result<
 
 impl Register {
     /// Registers the cluster with the server, then activates the cluster. Deletes the registration
-    /// if the activation fails.
+    /// if the activation fails before the cluster has used it.
     async fn run(self, cluster: &Server, server: &Server) -> Result<(), Failure> {
         let or = |given: String, address: &crate::address::Address| {
             if given.is_empty() { address.to_string() } else { given }
@@ -165,6 +166,15 @@ impl Register {
         let response = cluster.call(cluster.enterprise().activate(request)).await;
         let Err(activation_error) = response else { return Ok(()) };
         let activation_error = go_format::rpc_error(&activation_error);
+        if has_heartbeat(server, &self.id).await {
+            return Err(Failure::pachctl(format!(
+                "the registration was kept, because the cluster may use it: check with 'muster \
+                 enterprise get-state'; to retry, first delete it with 'muster license \
+                 delete-cluster --id {}': could not register with the license server.: \
+                 {activation_error}",
+                self.id
+            )));
+        }
         let request = DeleteClusterRequest { id: self.id.clone() };
         let Err(rollback_error) = server.call(server.license().delete_cluster(request)).await
         else {
@@ -182,6 +192,13 @@ impl Register {
             id = self.id
         )))
     }
+}
+
+/// A cluster stores its registration after the first heartbeat, also if its response is then lost.
+/// False for other servers than Muster.
+async fn has_heartbeat(server: &Server, id: &str) -> bool {
+    let found = server.call(server.fleet().describe(DescribeRequest { id: id.to_owned() })).await;
+    found.ok().and_then(|it| it.cluster).is_some_and(|it| it.last_heartbeat.is_some())
 }
 
 /// Adds and updates the contexts of the registered clusters. Never removes contexts.

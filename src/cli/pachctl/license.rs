@@ -4,7 +4,9 @@ use std::fmt::Write as _;
 use std::io::{self, BufRead, IsTerminal};
 
 use clap::{Args, Subcommand};
-use muster_proto::enterprise_v2::{ActivateRequest as EnterpriseActivateRequest, State};
+use muster_proto::enterprise_v2::{
+    ActivateRequest as EnterpriseActivateRequest, GetStateRequest, State,
+};
 use muster_proto::license_v2::{
     ActivateRequest, AddClusterRequest, ClusterStatus, DeleteAllRequest, DeleteClusterRequest,
     GetActivationCodeRequest, GetActivationCodeResponse, ListClustersRequest, UpdateClusterRequest,
@@ -153,6 +155,7 @@ async fn send(command: License, server: &Server) -> Result<String, Failure> {
 
 /// Stores the license, then registers the server with itself, so that the license applies to it.
 async fn activate(server: &Server, code: String, no_register: bool) -> Result<(), Failure> {
+    let was_licensed_elsewhere = !no_register && has_only_a_received_license(server).await;
     let request = ActivateRequest { activation_code: code, expires: None };
     let response = server.call(server.license().activate(request)).await;
     response.map_err(|status| raw(&status))?;
@@ -179,7 +182,25 @@ async fn activate(server: &Server, code: String, no_register: bool) -> Result<()
     };
     let response = server.call(server.enterprise().activate(request)).await;
     response.map_err(|status| raw(&status).context("could not activate the enterprise service"))?;
+    if was_licensed_elsewhere {
+        output::write_stderr_line(&format!(
+            "warning: the server of context {} now uses its own license; if it was a member of an \
+             enterprise server, it sends no more heartbeats until it is registered again",
+            server.context.name
+        ));
+    }
     Ok(())
+}
+
+/// Whether the server is licensed without having a license itself, like a member. Without an
+/// enterprise context, the active one is easily a member.
+async fn has_only_a_received_license(server: &Server) -> bool {
+    let state = server.call(server.enterprise().get_state(GetStateRequest {})).await;
+    if !state.is_ok_and(|it| [State::Active, State::Expired].contains(&it.state())) {
+        return false;
+    }
+    let own = server.call(server.license().get_activation_code(GetActivationCodeRequest {})).await;
+    own.is_ok_and(|it| it.state() == State::None)
 }
 
 /// Reads the activation code: without echo from a terminal, otherwise with the newline that pachctl

@@ -8,6 +8,7 @@ use muster_proto::muster::log::v1::{
 };
 use prost::Message as _;
 
+use super::client_owners::{deployment_id, new_owner};
 use crate::state::access::AccessRule;
 use crate::state::auth::principal::Principal;
 use crate::state::command::{DONE, ReplicatedCommand, changed_fields};
@@ -81,7 +82,10 @@ pub fn check(client: &OidcClient) -> Result<(), Rejection> {
         }
     }
     limits::check_encrypted("secret", &client.secret_sealed, limits::ENCRYPTED_BYTES_MAX)?;
-    limits::check_size("client", client.encoded_len(), limits::CLIENT_BYTES_MAX)
+    limits::check_text("deployment_id", deployment_id(client), limits::TEXT_BYTES_MAX)?;
+    // Without the owner, which heartbeats change.
+    let bytes = OidcClient { owner: None, ..client.clone() }.encoded_len();
+    limits::check_size("client", bytes, limits::CLIENT_BYTES_MAX)
 }
 
 pub(super) fn describe(id: &str) -> String {
@@ -96,15 +100,22 @@ fn validated(command: &CreateClient) -> Result<&OidcClient, Rejection> {
     Ok(client)
 }
 
-/// Whether the command repeats the creation of a client with a generated secret: the first response
-/// may have been lost.
-fn is_repeated_creation(known: &OidcClient, command: &CreateClient, client: &OidcClient) -> bool {
-    let secret_sealed = known.secret_sealed.clone();
-    command.secret_generated && *known == OidcClient { secret_sealed, ..client.clone() }
+/// The client after a request that repeats its creation with a generated secret, as the first
+/// response may have been lost. None if this is no repetition.
+fn after_repetition(
+    state: &State,
+    known: &OidcClient,
+    requested: &OidcClient,
+) -> Option<OidcClient> {
+    if state.has(Feature::CompletedActivations) {
+        let owner = state.owner_after_repetition(known, requested)?;
+        return Some(OidcClient { owner: Some(owner), ..known.clone() });
+    }
+    let repeated = OidcClient { secret_sealed: known.secret_sealed.clone(), ..requested.clone() };
+    (state.has(Feature::RepeatedActivations) && *known == repeated).then_some(repeated)
 }
 
-/// Adds a client with an unused ID. The creation can be repeated; the client keeps its
-/// secret.
+/// Adds a client with an unused ID. After a repeated creation, the client keeps its secret.
 impl ReplicatedCommand for CreateClient {
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentityCreateOidcClient);
 
@@ -125,27 +136,26 @@ impl ReplicatedCommand for CreateClient {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let repeats = state.has(Feature::RepeatedActivations);
-        let clients = &mut state.identity.clients;
-        let client = validated(self)?;
-        if let Some(known) = clients.get(&client.id)
-            && repeats
-            && is_repeated_creation(known, self, client)
-        {
-            let secret_sealed = known.secret_sealed.clone();
-            return Ok(reply::Kind::ClientCreated(ClientCreated { secret_sealed }));
-        }
-        if clients.get(&client.id).is_some() {
-            return Err(rejection::with_subject(RejectionKind::IdentityIdTaken, &client.id));
-        }
-        if clients.len() >= limits::CLIENTS_MAX {
+        let requested = validated(self)?;
+        let clients = &state.identity.clients;
+        let client = if let Some(known) = clients.get(&requested.id) {
+            let repeated =
+                after_repetition(state, known, requested).filter(|_| self.secret_generated);
+            repeated
+                .ok_or_else(|| rejection::with_subject(RejectionKind::IdentityIdTaken, &known.id))?
+        } else if clients.len() >= limits::CLIENTS_MAX {
             return Err(rejection::too_many("clients", limits::CLIENTS_MAX));
-        }
+        } else {
+            let has_owner = self.secret_generated && state.has(Feature::CompletedActivations);
+            OidcClient {
+                owner: has_owner.then(|| new_owner(requested, state.time)),
+                ..requested.clone()
+            }
+        };
 
-        clients.set(client.clone());
-        Ok(reply::Kind::ClientCreated(ClientCreated {
-            secret_sealed: client.secret_sealed.clone(),
-        }))
+        let secret_sealed = client.secret_sealed.clone();
+        state.identity.clients.set(client);
+        Ok(reply::Kind::ClientCreated(ClientCreated { secret_sealed }))
     }
 }
 

@@ -158,6 +158,7 @@ impl ReplicatedCommand for IssueCode {
             ..CodeRecord::default()
         };
         codes.set(digest, code);
+        identity.clients.record_login(&grant.client_id);
         Ok(DONE)
     }
 }

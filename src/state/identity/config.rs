@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use muster_proto::auth_v2::Permission;
 use muster_proto::muster::log::v1::{
-    ConfigureIdentity, IdentityConfig, Rejection, RejectionKind, reply,
+    ConfigureAuth, ConfigureIdentity, IdentityConfig, OidcConfig, Rejection, RejectionKind, reply,
 };
 
 use crate::state::access::AccessRule;
 use crate::state::auth::principal::Principal;
 use crate::state::command::{DONE, ReplicatedCommand};
+use crate::state::level::Feature;
 use crate::state::{State, limits, rejection};
 
 impl ReplicatedCommand for ConfigureIdentity {
@@ -37,15 +38,29 @@ impl ReplicatedCommand for ConfigureIdentity {
         before.identity.config() != after.identity.config()
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         let config = self.config.as_ref();
         let config = config
             .ok_or_else(|| rejection::with_subject(RejectionKind::CommandIncomplete, "config"))?;
         check(config)?;
+        if let Some(login) = own_login_with_issuer(state, &config.issuer) {
+            ConfigureAuth { configuration: Some(login) }.execute(state, caller)?;
+        }
 
         state.identity.config = Some(Arc::new(config.clone()));
         Ok(DONE)
     }
+}
+
+/// The server's own login with a new issuer, if it uses this provider: it would fail with the
+/// previous one.
+fn own_login_with_issuer(state: &State, issuer: &str) -> Option<OidcConfig> {
+    let (login, provider) = (state.auth.configuration()?, state.identity.config()?);
+    let follows = state.has(Feature::CompletedActivations)
+        && login.localhost_issuer
+        && login.issuer == provider.issuer
+        && !issuer.is_empty();
+    follows.then(|| OidcConfig { issuer: issuer.to_owned(), ..login.clone() })
 }
 
 pub(super) fn check(config: &IdentityConfig) -> Result<(), Rejection> {

@@ -4,6 +4,7 @@
 //! Secrets are encrypted before they are proposed. URLs, durations and connector configurations are
 //! also validated before.
 
+mod client_owners;
 pub mod clients;
 pub mod codes;
 mod config;

@@ -1,11 +1,11 @@
 use expect_test::{Expect, expect};
 use muster_proto::muster::log::v1::{
-    BootstrapIdentity, ConfigureIdentity, Connector, ConnectorRecords, CreateClient,
+    BootstrapIdentity, ClientOwner, ConfigureIdentity, Connector, ConnectorRecords, CreateClient,
     CreateConnector, DeleteClient, DeleteConnector, DeleteIdentity, IdentityConfig, OidcClient,
     Record, Texts, UpdateClient, UpdateConnector, command::Kind, record,
 };
 
-use super::super::{State, limits};
+use super::super::{State, level, limits};
 use super::auth_commands::AUTH_ON;
 use super::{ScriptLine, ScriptReplica};
 
@@ -89,6 +89,10 @@ impl ScriptLine<'_> {
             redirect_uris: self.list("uris"),
             trusted_peers: self.list("peers"),
             secret_sealed: self.text("secret").into(),
+            owner: self.values.contains_key("deployment").then(|| ClientOwner {
+                deployment_id: self.text("deployment"),
+                ..ClientOwner::default()
+            }),
         }
     }
 
@@ -113,7 +117,9 @@ impl ScriptReplica {
             "clients" => {
                 let all = identity.clients().iter();
                 let all = all.map(|it| {
-                    let OidcClient { id, name, redirect_uris, trusted_peers, secret_sealed } = it;
+                    let OidcClient {
+                        id, name, redirect_uris, trusted_peers, secret_sealed, ..
+                    } = it;
                     format!("{id} {name} {redirect_uris:?} {trusted_peers:?} {secret_sealed:?}")
                 });
                 all.collect::<Vec<_>>().join(", ")
@@ -369,4 +375,90 @@ fn records_out_of_order_are_rejected() {
     }
     let wrong = State::from_records(turned).unwrap_err();
     assert_eq!(wrong.to_string(), "the clients of the stored state are not in order");
+}
+
+/// Whether a request gets the secret of the client that `first` created, after the lines `between`.
+fn is_repeated(level: u32, first: &str, between: &str, second: &str) -> bool {
+    let mut replica = ScriptReplica::at_level(level);
+    let create =
+        |line, secret| format!("client-create {line} generated name=N secret={secret} as=internal");
+    let setup =
+        "connector-create c name=C config=c as=internal\nadd one x secret=s deployment=d1 as=root";
+    let script = [AUTH_ON, setup, &create(first, "first"), between].join("\n");
+    for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
+        let reply = replica.run_line(line);
+        assert!(!reply.starts_with("rejected"), "{line}: {reply}");
+    }
+    let loaded = State::from_records(replica.state.records()).unwrap();
+    assert_eq!(loaded.digest(), replica.state.digest());
+    replica.state = loaded;
+    let reply = replica.run_line(&create(second, "second"));
+    let is_repeated = reply == "created with b\"first\"";
+    assert!(is_repeated || reply.starts_with("rejected: IDENTITY_ID_TAKEN"), "{reply}");
+    is_repeated
+}
+
+#[test]
+fn only_interrupted_activations_get_the_secret_of_an_existing_client() {
+    let own_login = "auth-config issuer=i client=a as=root";
+    let login = "code-issue c1 client=a by=c user=u to=u as=internal";
+    let heartbeat = "heartbeat one/s client=a";
+    let peer = "client-update a peers=console as=root";
+    let released = [heartbeat, login, peer, "heartbeat one/s"].join("\n");
+    let by_agent = [heartbeat, "heartbeat one/s every=60"].join("\n");
+    // The requests, what happens between them, and the results at level 2 and later.
+    let table = [
+        ("a", "", "a", true, true),
+        ("a", "", "a uris=other", false, false),
+        ("a", "", "a peers=other", false, false),
+        ("a", "", "a at=86400", true, true),
+        ("a", "", "a at=86401", true, false),
+        ("a", "client-create a generated name=N secret=x at=9 as=root", "a at=86401", true, false),
+        ("pachd", "", "pachd at=300", true, true),
+        ("pachd", "", "pachd at=301", true, false),
+        ("a", own_login, "a", true, false),
+        ("a", login, "a", true, false),
+        ("a", heartbeat, "a", true, false),
+        ("a", "heartbeat one/wrong client=a", "a", true, true),
+        ("a", &by_agent, "a", true, false),
+        ("a", peer, "a", false, true),
+        ("a", &released, "a", false, true),
+    ];
+    for (first, between, second, old, new) in table {
+        let results = [2, level::NEWEST].map(|level| is_repeated(level, first, between, second));
+        assert_eq!(results, [old, new], "{first}; {between}; {second}");
+    }
+    for (first, between, second, expected) in [
+        ("a deployment=d1", login, "a deployment=d1 uris=other at=900000", true),
+        ("a deployment=d1", "", "a deployment=d2", false),
+        ("a deployment=d1", "", "a", false),
+        ("a deployment=d1", own_login, "a deployment=d1", false),
+        ("a", heartbeat, "a deployment=d1", true),
+        ("a", heartbeat, "a deployment=d2", false),
+    ] {
+        let result = is_repeated(level::NEWEST, first, between, second);
+        assert_eq!(result, expected, "{first}; {between}; {second}");
+    }
+}
+
+#[test]
+fn the_own_login_follows_the_issuer_of_its_provider() {
+    for (level, issuer, localhost_issuer, expected) in [
+        (level::NEWEST, "old", true, "new"),
+        (level::NEWEST, "other", true, "other"),
+        (level::NEWEST, "old", false, "old"),
+        (2, "old", true, "old"),
+    ] {
+        let mut replica = ScriptReplica::at_level(level);
+        for line in AUTH_ON.lines().filter(|line| !line.is_empty()) {
+            replica.run_line(line);
+        }
+        replica.run_line("idp-config issuer=old as=root");
+        let mut command = super::command(&format!("auth-config issuer={issuer} as=root"));
+        let Some(Kind::ConfigureAuth(it)) = &mut command.kind else { panic!("{command:?}") };
+        it.configuration.as_mut().unwrap().localhost_issuer = localhost_issuer;
+        replica.apply(&command);
+        assert_eq!(replica.run_line("idp-config issuer=new as=root"), "done");
+        assert_eq!(replica.state.auth().configuration().unwrap().issuer, expected);
+    }
 }
