@@ -38,5 +38,6 @@ pub mod serve;
 pub mod server_certificate;
 pub mod sign_in;
 pub mod state;
+pub mod supervisor;
 pub mod telemetry;
 pub mod web;

@@ -23,12 +23,12 @@ use super::pending_audit::{AuditClass, PendingAudit};
 use super::proposer::Proposer;
 use super::reader::Reader;
 use super::replica::Replica;
-use super::thread::{ActorExitNotifier, ActorExitNotifiers};
 use crate::clock::Clock;
 use crate::entropy::{self, Entropy};
 use crate::state::LogTime;
 use crate::state::audit::{self, Retention};
 use crate::state::secret::Digest;
+use crate::supervisor::TaskGuard;
 
 const WRITE_INTERVAL: Duration = Duration::from_secs(1);
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,7 +69,7 @@ impl Auditor {
         proposer: Proposer,
         reader: Reader,
         replica: Replica,
-        alarms: &ActorExitNotifiers,
+        guard: TaskGuard,
     ) -> Auditor {
         let context = Context::<AuditWriter>::new();
         let auditor = Auditor {
@@ -84,7 +84,7 @@ impl Auditor {
             replica,
             entropy: options.entropy,
             is_writing: false,
-            _alarm: alarms.notifier("auditor"),
+            _guard: guard,
         });
         auditor
     }
@@ -208,7 +208,7 @@ struct AuditWriter {
     replica: Replica,
     entropy: Arc<dyn Entropy>,
     is_writing: bool,
-    _alarm: ActorExitNotifier,
+    _guard: TaskGuard,
 }
 
 impl Actor for AuditWriter {

@@ -24,13 +24,13 @@ use super::leader_timer::LeaderTimer;
 use super::proposer::Proposer;
 use super::reader::Reader;
 use super::replica::Replica;
-use super::thread::ActorExitNotifiers;
 use crate::clock::Clock;
 use crate::entropy::{self, Entropy};
 use crate::state::LogTime;
 use crate::state::auth::AuthState;
 use crate::state::level::Feature;
 use crate::state::secret::token_digest;
+use crate::supervisor::TaskGuard;
 
 /// The pause between two entries of a sweep, so that other commands are not delayed.
 const SWEEP_PAUSE: Duration = Duration::from_millis(50);
@@ -66,7 +66,7 @@ impl AuthCommands {
         proposer: Proposer,
         reader: Reader,
         replica: &Replica,
-        alarms: &ActorExitNotifiers,
+        guard: TaskGuard,
     ) -> AuthCommands {
         let AuthOptions { entropy, clock, sweep_interval } = options;
         let job = |interval, sweeps| -> Job {
@@ -79,7 +79,7 @@ impl AuthCommands {
             job(sweep_interval, &[Sweep::Logins, Sweep::Expired]),
             job(REVOKED_SWEEP_INTERVAL.min(sweep_interval), &[Sweep::Revoked]),
         ];
-        let commands = CommandSender::start("session", proposer, alarms, jobs);
+        let commands = CommandSender::start(proposer, guard, jobs);
         AuthCommands { commands, reader, entropy }
     }
 

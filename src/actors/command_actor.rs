@@ -12,7 +12,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::call::{Call, CallError, NotDone};
 use super::proposer::{CommittedReply, Proposer};
-use super::thread::{ActorExitNotifier, ActorExitNotifiers};
+use crate::supervisor::TaskGuard;
 
 /// The maximum number of commands in progress per actor.
 const IN_PROGRESS_MAX: usize = 1024;
@@ -26,17 +26,9 @@ pub(super) struct CommandSender(Addr<CommandActor>);
 
 impl CommandSender {
     /// Starts the actor on the current actor thread.
-    pub(super) fn start(
-        name: &'static str,
-        proposer: Proposer,
-        exits: &ActorExitNotifiers,
-        jobs: Vec<Job>,
-    ) -> CommandSender {
+    pub(super) fn start(proposer: Proposer, guard: TaskGuard, jobs: Vec<Job>) -> CommandSender {
         let in_progress = Arc::new(Semaphore::new(IN_PROGRESS_MAX));
-        let exit_notifier = exits.notifier(name);
-        CommandSender(
-            CommandActor { proposer, in_progress, jobs, _exit_notifier: exit_notifier }.start(),
-        )
+        CommandSender(CommandActor { proposer, in_progress, jobs, _guard: guard }.start())
     }
 
     /// Sends a command and waits for the result until the call's deadline.
@@ -85,7 +77,7 @@ struct CommandActor {
     proposer: Proposer,
     in_progress: Arc<Semaphore>,
     jobs: Vec<Job>,
-    _exit_notifier: ActorExitNotifier,
+    _guard: TaskGuard,
 }
 
 impl Actor for CommandActor {

@@ -21,7 +21,6 @@ use super::call::{Call, CallError, NotDone};
 use super::command_actor::{CommandSender, Job};
 use super::proposer::Proposer;
 use super::reader::Reader;
-use super::thread::ActorExitNotifiers;
 use crate::activation::{TrustRoots, earlier_expiry};
 use crate::clock::{self, Clock};
 use crate::entropy::{self, Entropy};
@@ -29,6 +28,7 @@ use crate::state::level::Feature;
 use crate::state::license::is_in_grace;
 use crate::state::secret::cluster_secret_digest;
 use crate::state::{LogTime, State, limits, rejection};
+use crate::supervisor::TaskGuard;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
@@ -81,7 +81,7 @@ impl FleetCommands {
         options: FleetOptions,
         proposer: Proposer,
         reader: Reader,
-        alarms: &ActorExitNotifiers,
+        guard: TaskGuard,
     ) -> FleetCommands {
         let monitor = LicenseMonitor {
             reader: reader.clone(),
@@ -91,7 +91,7 @@ impl FleetCommands {
             code_undecryptable: false,
         };
         let job: Job = Box::pin(async move { monitor.run().await });
-        let commands = CommandSender::start("license", proposer, alarms, vec![job]);
+        let commands = CommandSender::start(proposer, guard, vec![job]);
         FleetCommands { commands, reader, options }
     }
 

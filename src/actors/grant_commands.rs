@@ -24,11 +24,11 @@ use super::leader_timer::LeaderTimer;
 use super::proposer::Proposer;
 use super::reader::Reader;
 use super::replica::Replica;
-use super::thread::ActorExitNotifiers;
 use crate::clock::Clock;
 use crate::state::identity::IdentityState;
 use crate::state::identity::keys::KeyRotationStep;
 use crate::state::{LogTime, State};
+use crate::supervisor::TaskGuard;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The timeout for one log entry.
@@ -80,14 +80,14 @@ impl GrantCommands {
         proposer: Proposer,
         reader: Reader,
         replica: Replica,
-        alarms: &ActorExitNotifiers,
+        guard: TaskGuard,
     ) -> GrantCommands {
         let GrantOptions { keys, clock } = options;
         let timer = LeaderTimer::new(replica, CHECK_INTERVAL);
         let maintenance = GrantMaintenance { reader, keys: keys.clone(), clock };
         let job_proposer = proposer.clone();
         let job: Job = Box::pin(async move { maintenance.run(job_proposer, timer).await });
-        let commands = CommandSender::start("grants", proposer, alarms, vec![job]);
+        let commands = CommandSender::start(proposer, guard, vec![job]);
         GrantCommands { commands, keys }
     }
 

@@ -47,6 +47,8 @@ pub enum Problem {
     DiskStalled,
     /// This machine's clock is ahead of the group's time by this many milliseconds.
     ClockSkew(i64),
+    /// This task has panicked recently, and was started again.
+    TaskRestarted(&'static str),
 }
 
 impl Problem {
@@ -64,12 +66,14 @@ impl Problem {
             | Self::DiskStalled => true,
             // With a full disk, a follower forwards writes and a leader transfers leadership. All
             // machines may have the same wrong clock, and only the group's time is used. A secret
-            // that no replica can decrypt must not make all of them unready.
+            // that no replica can decrypt must not make all of them unready, nor must a task that
+            // panics on the replicated state.
             Self::DiskFull
             | Self::DiskLow
             | Self::ClockSkew(_)
             | Self::SecretsUndecryptable(_)
-            | Self::PreviousKeyUsed(_) => false,
+            | Self::PreviousKeyUsed(_)
+            | Self::TaskRestarted(_) => false,
         }
     }
 
@@ -90,6 +94,7 @@ impl Problem {
             Self::DiskLow => "disk_low",
             Self::DiskStalled => "disk_hangs",
             Self::ClockSkew(_) => "clock_off",
+            Self::TaskRestarted(_) => "task_restarted",
         }
     }
 
@@ -108,6 +113,7 @@ impl Problem {
         "disk_low",
         "disk_hangs",
         "clock_off",
+        "task_restarted",
     ];
 }
 
@@ -146,6 +152,9 @@ impl fmt::Display for Problem {
                 f,
                 "secrets encrypted with a previous data key: {count}; run muster data-key reencrypt"
             ),
+            Self::TaskRestarted(name) => {
+                write!(f, "the task {name} panicked and was restarted: report the panic in the log")
+            }
             Self::DiskFull => f.write_str("disk full"),
             Self::DiskLow => f.write_str("little free disk space"),
             Self::DiskStalled => f.write_str("the disk does not finish its writes"),
@@ -172,6 +181,7 @@ pub(super) struct LocalHealth {
     pub(super) secrets: SecretCounts,
     /// Milliseconds by which this machine's clock is ahead of the group's time.
     pub(super) clock_ahead_ms: i64,
+    pub(super) restarted_task: Option<&'static str>,
 }
 
 /// All current problems, the most important first.
@@ -201,6 +211,7 @@ pub(super) fn evaluate(status: &GroupStatus, own: LocalHealth) -> Vec<Problem> {
         disk,
         (own.clock_ahead_ms.abs() > CLOCK_SKEW_MAX_MS)
             .then_some(Problem::ClockSkew(own.clock_ahead_ms)),
+        own.restarted_task.map(Problem::TaskRestarted),
     ];
     problems.into_iter().flatten().collect()
 }
@@ -247,6 +258,7 @@ mod tests {
             license_undecryptable: false,
             secrets: SecretCounts::default(),
             clock_ahead_ms: 0,
+            restarted_task: None,
         };
         (status, own)
     }
@@ -255,7 +267,7 @@ mod tests {
     fn each_fault_is_reported_with_its_label_and_readiness() {
         type Fault = fn(&mut GroupStatus, &mut LocalHealth);
         const LONG: Duration = Duration::from_secs(16);
-        let faults: [(Fault, &str, bool); 9] = [
+        let faults: [(Fault, &str, bool); 10] = [
             (|status, _| status.superseded = true, "superseded", true),
             (|_, own| own.api_tick_age = LONG, "api_blocked", true),
             (|status, _| status.leader_age = Some(LONG), "no_leader", true),
@@ -265,6 +277,7 @@ mod tests {
             (|status, _| status.disk = DiskHealth::Stalled, "disk_hangs", true),
             (|status, _| status.disk = DiskHealth::Full, "disk_full", false),
             (|_, own| own.clock_ahead_ms = -1_001, "clock_off", false),
+            (|_, own| own.restarted_task = Some("monitor"), "task_restarted", false),
         ];
         for (fault, label, is_unready) in faults {
             let (mut status, mut own) = healthy_follower();

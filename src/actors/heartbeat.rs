@@ -26,8 +26,8 @@ use tokio::time::Instant;
 use super::call::{Call, CallError, NotDone};
 use super::heartbeat_queue::HeartbeatQueue;
 use super::proposer::{CommittedReply, Proposer};
-use super::thread::{ActorExitNotifier, ActorExitNotifiers};
 use crate::state::{State, fleet, limits, rejection};
+use crate::supervisor::TaskGuard;
 
 /// Heartbeats that wait for the next entry. If a hundred thousand clusters reconnect within a
 /// second, the rest is rejected and must retry, as it would time out in the queue.
@@ -76,8 +76,7 @@ type Batch = (Vec<Beat>, Vec<oneshot::Sender<IndexedHeartbeatResult>>);
 
 impl Heartbeats {
     /// Starts the actor on the current actor thread.
-    pub fn start(proposer: Proposer, alarms: &ActorExitNotifiers) -> Heartbeats {
-        let alarm = alarms.notifier("heartbeat");
+    pub fn start(proposer: Proposer, guard: TaskGuard) -> Heartbeats {
         let gather = HeartbeatQueue::new(PENDING_MAX, limits::HEARTBEATS_PER_COMMAND_MAX);
         let idle = NextBatch {
             queue: gather,
@@ -95,7 +94,7 @@ impl Heartbeats {
         let mine = HeartbeatActor {
             proposer: proposer.clone(),
             pending: Arc::clone(&pending),
-            _alarm: alarm,
+            _guard: guard,
         };
         Heartbeats(Arc::new(HeartbeatsInner { actor: mine.start(), proposer, pending }))
     }
@@ -301,7 +300,7 @@ struct Propose;
 struct HeartbeatActor {
     proposer: Proposer,
     pending: Arc<PendingHeartbeats>,
-    _alarm: ActorExitNotifier,
+    _guard: TaskGuard,
 }
 
 impl Actor for HeartbeatActor {

@@ -11,7 +11,8 @@
 //!
 //! [`FleetCommands`], [`AuthCommands`], [`GrantCommands`], [`Heartbeats`] and [`Auditor`] are
 //! handles of `actix` actors on a separate thread ([`ActorThread`]). Handles are passed as
-//! parameters; there is no global registry. If an actor stops unexpectedly, the process exits, as
+//! parameters; there is no global registry. Each actor holds a guard of the
+//! [supervisor](crate::supervisor): if it stops, or one of its timers panics, the process exits, as
 //! it could serve only a part of the requests.
 
 mod activation_code_cipher;

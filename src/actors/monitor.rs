@@ -21,6 +21,7 @@ use super::reader::Reader;
 use super::replica::Replica;
 use crate::clock::Clock;
 use crate::state::{LogTime, State, limits};
+use crate::supervisor;
 
 const TICK: Duration = Duration::from_millis(500);
 /// The timeout for one log entry.
@@ -71,12 +72,12 @@ impl FleetMonitor {
             }
             let status = self.replica.group().status();
             let members = member_reports.changed(status, monitoring.members(), Instant::now());
-            let evaluated = tokio::task::spawn_blocking(move || {
+            let evaluated = supervisor::blocking(move || {
                 let due = schedule.take_due(&state, term, now);
                 (schedule, due)
             });
             let clusters;
-            (schedule, clusters) = evaluated.await.unwrap_or_default();
+            (schedule, clusters) = evaluated.await;
             let is_reported = reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL);
             if clusters.is_empty() && members.is_empty() && is_reported {
                 continue;

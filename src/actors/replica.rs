@@ -20,6 +20,7 @@ use super::runtime_watchdog::RuntimeWatchdog;
 use super::secret_counts::SecretCounts;
 use crate::clock::{self, Clock as _, SystemClock};
 use crate::state::restore::TIME_MARGIN_SECONDS;
+use crate::supervisor::Supervisor;
 
 /// The handle of this process's replica. Cheap to clone.
 #[derive(Clone)]
@@ -45,6 +46,7 @@ struct ReplicaFlags {
     is_draining: AtomicBool,
     expiries: Mutex<Vec<Expiry>>,
     api_watchdog: OnceLock<RuntimeWatchdog>,
+    supervisor: Supervisor,
 }
 
 /// The expiry of a certificate or the license.
@@ -117,10 +119,12 @@ impl Replica {
         code_cipher: ActivationCodeCipher,
         drain_delay: watch::Receiver<Duration>,
         api_port: u16,
+        supervisor: Supervisor,
     ) -> Replica {
         let (id, name, lineage) = (own.group, own.name, own.lineage);
         let identity = Arc::new(ReplicaIdentity { group: id, name, lineage, api_port });
-        Replica { group, identity, flags: Arc::default(), code_cipher, drain_delay }
+        let flags = Arc::new(ReplicaFlags { supervisor, ..ReplicaFlags::default() });
+        Replica { group, identity, flags, code_cipher, drain_delay }
     }
 
     pub fn info(&self) -> ReplicaInfo {
@@ -173,6 +177,7 @@ impl Replica {
         let own = LocalHealth {
             api_tick_age: api_tick_age.unwrap_or_default(),
             is_draining: self.is_draining(),
+            restarted_task: self.flags.supervisor.recently_restarted(),
             is_ready: self.flags.is_ready.load(Ordering::Relaxed),
             license_undecryptable: self
                 .group

@@ -1,70 +1,37 @@
+//! The thread on which the `actix` actors run.
+
 use std::thread;
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
+
+use crate::supervisor::TaskGuard;
 
 /// A thread with an `actix` system. Stops when it is dropped.
 #[derive(Debug)]
 pub struct ActorThread {
     system: actix::System,
-    exited: mpsc::Receiver<&'static str>,
-}
-
-/// Held by an actor; reports the actor's name when it stops for any reason.
-#[derive(Debug)]
-pub(super) struct ActorExitNotifier {
-    name: &'static str,
-    sender: mpsc::Sender<&'static str>,
-}
-
-impl ActorExitNotifier {
-    fn new(name: &'static str, ended: &mpsc::Sender<&'static str>) -> ActorExitNotifier {
-        ActorExitNotifier { name, sender: ended.clone() }
-    }
-}
-
-impl Drop for ActorExitNotifier {
-    fn drop(&mut self) {
-        // If the channel is full, another actor has already been reported.
-        let _ = self.sender.try_send(self.name);
-    }
-}
-
-/// Creates notifiers for the actors on the thread.
-#[derive(Debug)]
-pub struct ActorExitNotifiers(mpsc::Sender<&'static str>);
-
-impl ActorExitNotifiers {
-    pub(super) fn notifier(&self, name: &'static str) -> ActorExitNotifier {
-        ActorExitNotifier::new(name, &self.0)
-    }
 }
 
 impl ActorThread {
     /// Starts the thread and the actors of `build`, and returns their handles.
     pub async fn start<T: Send + 'static>(
-        build: impl FnOnce(&ActorExitNotifiers) -> T + Send + 'static,
+        guard: TaskGuard,
+        build: impl FnOnce() -> T + Send + 'static,
     ) -> std::io::Result<(ActorThread, T)> {
-        let (ended, receiver) = mpsc::channel(1);
         let (built, handles) = oneshot::channel();
         thread::Builder::new().name("actors".to_owned()).spawn(move || {
-            let alarm = ActorExitNotifier::new("actor thread", &ended);
+            let _guard = guard;
             let system = actix::System::new();
-            let result = system.block_on(async { build(&ActorExitNotifiers(ended)) });
+            let result = system.block_on(async { build() });
             if built.send((actix::System::current(), result)).is_ok()
                 && let Err(error) = system.run()
             {
                 tracing::error!(%error, "actor thread failed");
             }
-            drop(alarm);
         })?;
         let stopped = |_| std::io::Error::other("cannot start the actors");
         let (system, handles) = handles.await.map_err(stopped)?;
-        Ok((ActorThread { system, exited: receiver }, handles))
-    }
-
-    /// Waits until an actor stops, which is always an error, and returns its name.
-    pub async fn exited(&mut self) -> &'static str {
-        self.exited.recv().await.unwrap_or("actor thread")
+        Ok((ActorThread { system }, handles))
     }
 }
 
@@ -76,28 +43,46 @@ impl Drop for ActorThread {
 
 #[cfg(test)]
 mod tests {
-    use actix::Actor as _;
+    use std::time::Duration;
+
+    use actix::fut::wrap_future;
+    use actix::{Actor, ActorContext as _, AsyncContext as _, Context};
 
     use super::*;
+    use crate::supervisor::{Supervisor, TaskFailure};
 
-    struct StoppingActor(Option<ActorExitNotifier>);
+    type Fault = fn(&mut Context<FailingActor>);
 
-    impl actix::Actor for StoppingActor {
-        type Context = actix::Context<StoppingActor>;
+    struct FailingActor {
+        fault: Fault,
+        _guard: TaskGuard,
+    }
+
+    impl Actor for FailingActor {
+        type Context = Context<FailingActor>;
 
         fn started(&mut self, context: &mut Self::Context) {
-            use actix::ActorContext as _;
-            self.0 = self.0.take();
-            context.stop();
+            (self.fault)(context);
         }
     }
 
     #[tokio::test]
-    async fn stopped_actors_are_reported_by_name() {
-        let start = |alarms: &ActorExitNotifiers| {
-            drop(StoppingActor(Some(alarms.notifier("fickle"))).start());
-        };
-        let (mut thread, ()) = ActorThread::start(start).await.unwrap();
-        assert_eq!(thread.exited().await, "fickle");
+    async fn an_actor_is_reported_if_it_stops_or_its_timer_or_job_panics() {
+        let faults: [Fault; 3] = [
+            Context::stop,
+            |context| {
+                context.run_interval(Duration::from_millis(1), |_, _| panic!("test"));
+            },
+            |context| {
+                context.spawn(wrap_future(async { panic!("test") }));
+            },
+        ];
+        for fault in faults {
+            let supervisor = Supervisor::default();
+            let actor = FailingActor { fault, _guard: supervisor.guard("failing") };
+            let started = ActorThread::start(supervisor.guard("thread"), || actor.start());
+            let _running = started.await.unwrap();
+            assert_eq!(supervisor.failure().await, TaskFailure("failing"));
+        }
     }
 }

@@ -15,6 +15,7 @@ use super::record::{AgentRecord, LicenseServerCredentials, RecordError, RecordFi
 use super::report::{HeartbeatContent, ReportSettings};
 use crate::clock::{self, Clock};
 use crate::dial::TrustedCertificates;
+use crate::supervisor;
 
 /// The connection timeout while a caller waits.
 pub(super) const INTERACTIVE_DIAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -208,9 +209,7 @@ impl EnterpriseState {
 
     async fn save(&self, record: AgentRecord) -> Result<(), RecordError> {
         let (file, copy) = (self.file.clone(), record.clone());
-        let written = tokio::task::spawn_blocking(move || file.write(&copy)).await;
-        // The task is only cancelled when the process exits.
-        written.unwrap_or(Ok(()))?;
+        supervisor::blocking(move || file.write(&copy)).await?;
         self.record.store(Arc::new(record));
         Ok(())
     }

@@ -139,7 +139,7 @@ pub async fn serve(
         entropy: Arc::clone(&options.entropy),
         limits: options.limits.clone(),
     });
-    let reporting = tokio::spawn(health.follow_readiness(api.replica));
+    let reporting = health.follow_readiness(api.replica);
     let listener = Listener {
         tcp: listener,
         connections: options.connections,
@@ -149,8 +149,10 @@ pub async fn serve(
     };
     // The outermost first. All connections share `receive`, because it has one memory limit.
     let service = measure.layer(entrance.layer(guard.layer(receive.layer(routes))));
-    listener.serve(service, stop).await;
-    reporting.abort();
+    tokio::select! {
+        () = listener.serve(service, stop) => {}
+        _ = reporting => {}
+    }
 }
 
 fn routes(api: &ApiHandles, options: &ApiOptions) -> Routes {

@@ -31,6 +31,7 @@ use crate::actors::{Reader, ServerEvents};
 use crate::clock::Clock;
 use crate::state::audit::AuditLog;
 use crate::state::audit::chain::ChainLink;
+use crate::supervisor::TaskGuard;
 
 /// How often the state is checked for new records.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -122,9 +123,11 @@ impl Sink {
         reader: Reader,
         clock: Arc<dyn Clock>,
         events: ServerEvents,
+        guard: TaskGuard,
     ) -> io::Result<SinkThread> {
         let (stop, stopped) = mpsc::channel();
         let thread = thread::Builder::new().name("audit file".to_owned()).spawn(move || {
+            let _guard = guard;
             loop {
                 let was_failing = self.failing;
                 let wait = self.poll(&reader, clock.as_ref());

@@ -35,6 +35,7 @@ pub struct BackupOptions {
     pub retention: Retention,
 }
 
+#[derive(Clone)]
 pub struct BackupScheduler {
     pub options: BackupOptions,
     pub data_folder: PathBuf,

@@ -25,6 +25,7 @@ use crate::entropy::SystemEntropy;
 use crate::go_duration;
 use crate::state::limits;
 use crate::state::monitoring::attributes::check_report;
+use crate::supervisor::{Supervisor, catch_panic};
 use crate::telemetry::{self, LogFormat, LogOptions};
 
 /// Run the enterprise service of a member cluster, for example if its pachd has none.
@@ -131,15 +132,19 @@ pub(super) struct AgentArgs {
 
 pub(super) async fn run(command: AgentArgs, environment: &Environment) -> Result<(), Failure> {
     let log = LogOptions { format: LogFormat::Text, level: command.log_level.clone() };
-    let (_log, _) = telemetry::start_log(&log)
+    let supervisor = Supervisor::default();
+    let (_log, _) = telemetry::start_log(&log, supervisor.guard("log-writer"))
         .map_err(|error| Failure::new("cannot start").caused_by(&error).exit(Exit::Usage))?;
     let options = command.options(environment)?;
     let agent = agent::Agent::bind(options, Arc::new(SystemClock), Arc::new(SystemEntropy));
-    agent
-        .await
-        .map_err(|error| agent_failure(&error))?
-        .serve(shutdown_signal()?)
-        .await
+    let agent = agent.await.map_err(|error| agent_failure(&error))?;
+    // The API, the registration and the heartbeats are one task.
+    let served = tokio::select! {
+        served = catch_panic("agent", Box::pin(agent.serve(shutdown_signal()?))) => served,
+        failure = supervisor.failure() => Err(failure),
+    };
+    served
+        .map_err(|error| Failure::new("the agent failed").caused_by(&error).exit(Exit::Internal))?
         .map_err(|error| agent_failure(&error))
 }
 

@@ -18,6 +18,7 @@ use crate::state::fleet::Cluster;
 use crate::state::monitoring::evaluation::is_secret_rejected;
 use crate::state::monitoring::status::Status;
 use crate::state::{LogTime, State};
+use crate::supervisor;
 
 /// The least time between two scans.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -35,20 +36,33 @@ const OVERLAYS: [&str; 5] = ["maintenance", "muted", "flapping", "suppressed", "
 /// The states that are notified.
 const ALERTED: [Status; 3] = [Status::Lost, Status::Missing, Status::Pending];
 
-/// Scans the fleet regularly; never returns.
-pub(super) async fn scan_regularly(reader: Reader, clock: Arc<dyn Clock>) -> ! {
-    let mut labels = ScanLabels::default();
-    loop {
-        let started = Instant::now();
-        let (state, now) = (reader.local(), LogTime(clock.now().0));
-        let scan = tokio::task::spawn_blocking(move || {
-            scan(&state, now).publish(&labels);
-            labels.versions.refresh(&state);
-            labels
-        });
-        labels = scan.await.unwrap_or_default();
-        let pause = started.elapsed().saturating_mul(PAUSE_FACTOR);
-        tokio::time::sleep(pause.max(PAUSE_MIN)).await;
+/// Cheap to clone.
+#[derive(Clone)]
+pub struct FleetScanner {
+    reader: Reader,
+    clock: Arc<dyn Clock>,
+    labels: Arc<ScanLabels>,
+}
+
+impl FleetScanner {
+    pub fn new(reader: Reader, clock: Arc<dyn Clock>) -> FleetScanner {
+        FleetScanner { reader, clock, labels: Arc::default() }
+    }
+
+    /// Scans the fleet regularly; never returns.
+    pub async fn run(self) -> ! {
+        loop {
+            let started = Instant::now();
+            let (state, now) = (self.reader.local(), LogTime(self.clock.now().0));
+            let labels = Arc::clone(&self.labels);
+            supervisor::blocking(move || {
+                scan(&state, now).publish(&labels);
+                labels.versions.refresh(&state);
+            })
+            .await;
+            let pause = started.elapsed().saturating_mul(PAUSE_FACTOR);
+            tokio::time::sleep(pause.max(PAUSE_MIN)).await;
+        }
     }
 }
 

@@ -8,4 +8,5 @@ mod group_labels;
 mod server;
 mod version_counts;
 
-pub use server::{Ops, OpsServer, serve};
+pub use fleet_scan::FleetScanner;
+pub use server::{Ops, serve};

@@ -2,15 +2,13 @@ use std::net::TcpListener;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use actix_web::dev::ServerHandle;
+use actix_web::dev::Server;
 use actix_web::rt::net::TcpStream;
 use actix_web::{App, HttpRequest, HttpResponse, HttpServer, Route, guard, web};
 
 use super::fleet_gauges::FleetGauges;
-use super::fleet_scan;
 use super::gauges;
 use crate::actors::{Reader, Replica, RuntimeWatchdog};
-use crate::clock::Clock;
 use crate::connection_limits::Connections;
 
 /// The data behind probes and metrics. Cheap to clone.
@@ -18,27 +16,21 @@ use crate::connection_limits::Connections;
 pub struct Ops {
     joined_group: Arc<OnceLock<(Replica, Reader)>>,
     metrics: Arc<dyn Fn() -> String + Send + Sync>,
-    clock: Arc<dyn Clock>,
     fleet: Arc<FleetGauges>,
     watchdog: RuntimeWatchdog,
 }
 
 impl Ops {
     /// For a replica that has not joined its group yet. `metrics` renders them in Prometheus' text
-    /// format. Must be called on the API's runtime, which it monitors.
-    pub fn new(metrics: Arc<dyn Fn() -> String + Send + Sync>, clock: Arc<dyn Clock>) -> Ops {
-        let watchdog = RuntimeWatchdog::default();
-        tokio::spawn(watchdog.clone().run());
-        Ops { joined_group: Arc::default(), metrics, clock, fleet: Arc::default(), watchdog }
+    /// format. `watchdog` monitors the API's runtime.
+    pub fn new(metrics: Arc<dyn Fn() -> String + Send + Sync>, watchdog: RuntimeWatchdog) -> Ops {
+        Ops { joined_group: Arc::default(), metrics, fleet: Arc::default(), watchdog }
     }
 
-    /// Sets the replica when it has joined its group, and computes metrics on the current runtime.
-    /// Only the first call has an effect.
+    /// Sets the replica when it has joined its group. Only the first call has an effect.
     pub fn joined_group(&self, replica: Replica, reader: Reader) {
         replica.set_api_watchdog(self.watchdog.clone());
-        if self.joined_group.set((replica, reader.clone())).is_ok() {
-            tokio::spawn(fleet_scan::scan_regularly(reader, Arc::clone(&self.clock)));
-        }
+        self.joined_group.get_or_init(|| (replica, reader));
     }
 
     /// All metrics in Prometheus' text format. Takes long with thousands of series.
@@ -55,28 +47,9 @@ impl Ops {
     }
 }
 
-/// The timeout for stopping the server.
-const STOP_TIMEOUT: Duration = Duration::from_millis(250);
-
-#[derive(Debug)]
-pub struct OpsServer {
-    handle: ServerHandle,
-}
-
-impl OpsServer {
-    /// Stops the server without waiting for requests in progress.
-    pub async fn stop(self) {
-        let _ = tokio::time::timeout(STOP_TIMEOUT, self.handle.stop(false)).await;
-    }
-}
-
-/// Serves `/livez`, `/readyz`, `/startupz`, `/leaderz`, `/healthz` and `/metrics` on the current
-/// runtime.
-pub fn serve(
-    listener: TcpListener,
-    ops: Ops,
-    connections: Connections,
-) -> std::io::Result<OpsServer> {
+/// Serves `/livez`, `/readyz`, `/startupz`, `/leaderz`, `/healthz` and `/metrics` while the result
+/// is polled.
+pub fn serve(listener: TcpListener, ops: Ops, connections: Connections) -> std::io::Result<Server> {
     let max = connections.max();
     let server = HttpServer::new(move || {
         App::new()
@@ -102,9 +75,7 @@ pub fn serve(
     .keep_alive(Duration::from_secs(30))
     .listen(listener)?
     .run();
-    let handle = server.handle();
-    tokio::spawn(server);
-    Ok(OpsServer { handle })
+    Ok(server)
 }
 
 /// Matches GET, and HEAD, which many monitoring systems send.

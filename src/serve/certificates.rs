@@ -1,17 +1,17 @@
 //! Reloads the TLS certificates on SIGHUP and when their files change. Existing connections are
 //! kept. If a certificate is invalid, the current one stays in use.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use muster_cluster::net::PeerTls;
 use muster_text::{TextError, pem};
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::Signal;
 use x509_parser::parse_x509_certificate;
 
 use crate::api::ApiTls;
 use crate::config::{self, Config};
+use crate::supervisor;
 
 /// Mounted Kubernetes secrets change without a signal.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -52,19 +52,18 @@ impl CertificateReloader {
     }
 
     /// Reloads changed files; never returns.
-    pub(super) async fn run(mut self) -> io::Result<()> {
-        let mut hangup = signal(SignalKind::hangup())?;
+    pub(super) async fn run(mut self, mut hangup: Signal) -> ! {
         let mut every = tokio::time::interval(CHECK_INTERVAL);
         loop {
             tokio::select! {
                 _ = hangup.recv() => tracing::info!("SIGHUP received, reloading certificates"),
                 _ = every.tick() => {}
             }
-            let checked = tokio::task::spawn_blocking(move || {
+            let checked = supervisor::blocking(move || {
                 self.certificates.iter_mut().for_each(ReloadableCertificate::reload_if_changed);
                 self
             });
-            self = checked.await.map_err(io::Error::other)?;
+            self = checked.await;
         }
     }
 }

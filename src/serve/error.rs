@@ -10,6 +10,7 @@ use muster_text::pem::PemError;
 use crate::activation::KeyError;
 use crate::api::ApiTlsError;
 use crate::audit::SinkError;
+use crate::supervisor::TaskFailure;
 use crate::telemetry::TelemetryError;
 
 /// Why a replica could not start, or stopped.
@@ -60,8 +61,8 @@ pub enum ServeError {
     /// The group stopped on this replica.
     #[error("the replica stopped: {reason}")]
     GroupStopped { exit_code: u8, reason: String },
-    #[error("{0} stopped unexpectedly")]
-    TaskStopped(&'static str),
+    #[error(transparent)]
+    TaskStopped(#[from] TaskFailure),
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }

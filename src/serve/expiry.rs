@@ -24,6 +24,7 @@ const REMINDER_INTERVAL: Duration = Duration::from_hours(24);
 const WARNING_SECONDS: i64 = 30 * 24 * 60 * 60;
 
 /// The certificates with their names in log messages.
+#[derive(Clone)]
 pub(super) struct ExpiryMonitor {
     certificates: Vec<(&'static str, PathBuf)>,
     logged: BTreeMap<&'static str, (bool, Instant)>,

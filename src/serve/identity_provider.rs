@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use actix_web::dev::Server;
 use tokio::net::TcpListener;
 
 use super::ServeError;
@@ -46,7 +47,7 @@ pub(super) fn serve_provider(
     listeners: ProviderListeners,
     parts: ProviderOptions,
     api: &ApiHandles,
-) -> Result<web::WebServer, ServeError> {
+) -> Result<Server, ServeError> {
     let ProviderOptions { connectors, limits, connections } = parts;
     let parts = ProviderParts {
         grants: api.grants.clone(),

@@ -1,4 +1,5 @@
-//! Composes a replica from all modules, runs it and shuts it down.
+//! Composes a replica from all modules, runs it and shuts it down. Its actors, threads and tasks are
+//! started here, each with a name and a policy of the [`Supervisor`].
 
 mod auto_join;
 mod certificates;
@@ -18,12 +19,12 @@ mod systemd;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
 
+use actix_web::dev::{Server, ServerHandle};
 use muster_cluster::group::{Group, GroupExit};
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::task::JoinSet;
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::activation::TrustRoots;
@@ -31,12 +32,12 @@ use crate::actors::{
     ActivationCodeCipher, ActorThread, Auditor, AuditorOptions, AuthCommands, AuthOptions,
     FleetCommands, FleetMonitor, FleetOptions, GrantCommands, GroupClock, Heartbeats,
     LicenseServerLink, LicenseServerLinkOptions, Machine, NotificationSender, Notifier, Proposer,
-    Reader, Replica, ServerEvents,
+    Reader, Replica, RuntimeWatchdog, ServerEvents,
 };
 use crate::api::{
     self, ApiHandles, ApiOptions, ConcurrencyLimits, IdentityFromEnvironment, OwnAddresses,
 };
-use crate::audit::{Sink, SinkThread};
+use crate::audit::Sink;
 use crate::backup::BackupScheduler;
 use crate::client_tls::TrustedRoots;
 use crate::clock::{Clock, SystemClock};
@@ -44,10 +45,11 @@ use crate::config::{Config, Settings};
 use crate::connection_limits::{self, AddressGroup, Connections, Listeners};
 use crate::entropy::{Entropy, SystemEntropy};
 use crate::oidc_client::RelyingParty;
-use crate::ops::{self, Ops};
+use crate::ops::{self, FleetScanner, Ops};
 use crate::provider::connectors::ConnectorOptions;
 use crate::rate_limits::RateLimits;
 use crate::sign_in::{SignIn, SignInOptions, SignInParts};
+use crate::supervisor::{Supervisor, TaskFailure};
 use crate::{telemetry, web};
 
 use certificates::CertificateReloader;
@@ -61,8 +63,6 @@ use systemd::{Phase, SystemdNotifier};
 
 /// The loopback listener of this replica's own identity provider, on any free port.
 const LOOPBACK_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
-/// The timeout for writing the last lines of the audit file.
-const AUDIT_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs one replica until a shutdown is requested. Once per process, on a multi-threaded runtime.
 /// `config` is the validated form of `settings`.
@@ -71,32 +71,47 @@ pub async fn run(
     settings: Settings,
     reread: SettingsReader,
 ) -> Result<(), ServeError> {
-    let (log, log_control) = telemetry::start_log(&config.log)?;
+    let supervisor = Supervisor::default();
+    let (log, log_control) = telemetry::start_log(&config.log, supervisor.guard("log-writer"))?;
     let recorder = telemetry::start_metrics()?;
-    tokio::spawn(telemetry::maintain_metrics(recorder.clone(), &log));
+    supervisor.essential("metrics-upkeep", telemetry::maintain_metrics(recorder.clone(), &log));
     tracing::info!(version = env!("CARGO_PKG_VERSION"), name = config.name, "starting");
     for notice in &config.warnings {
         tracing::warn!("{notice}");
     }
     let mut signals = Signals::listen()?;
     let live = Arc::new(LiveSettings::new(&config, settings, log_control));
-    let systemd = SystemdNotifier::start();
+    let systemd = SystemdNotifier::new();
+    if SystemdNotifier::is_expected() {
+        supervisor.essential("systemd", systemd.clone().report_regularly());
+    }
     // From the start on, as SIGHUP would otherwise terminate the process.
     let hangup = signal(SignalKind::hangup())?;
-    tokio::spawn(reload::reload_on_signal(hangup, Arc::clone(&live), reread, systemd.clone()));
+    let reloading = reload::reload_on_signal(hangup, Arc::clone(&live), reread, systemd.clone());
+    supervisor.essential("config-reload", reloading);
     let limits = live.limits.clone();
     let group: AddressGroup =
         Arc::new(move |address| limits.address_rules().connection_group(address));
     let listeners = Listeners::new(connection_limits::raise_file_limit(), &group);
-    let ops = Ops::new(Arc::new(move || recorder.render()), Arc::new(SystemClock));
+    let watchdog = RuntimeWatchdog::default();
+    supervisor.essential("watchdog", watchdog.clone().run());
+    let ops = Ops::new(Arc::new(move || recorder.render()), watchdog);
     tokio::select! {
         () = signals.next() => {
             tracing::info!("shutdown requested before the group started");
             systemd.enter(Phase::Stopping);
             Ok(())
         }
-        started = start_replica(&config, ops, listeners, live, systemd.clone()) => serve(config, started?, signals).await,
+        failure = supervisor.failure() => Err(task_failed(failure)),
+        started = start_replica(&supervisor, &config, ops, listeners, live, systemd.clone()) => {
+            serve(&supervisor, config, started?, signals).await
+        }
     }
+}
+
+fn task_failed(failure: TaskFailure) -> ServeError {
+    tracing::error!(task = failure.0, "task stopped unexpectedly, exiting: report this bug");
+    failure.into()
 }
 
 /// A replica whose group has started.
@@ -106,7 +121,7 @@ struct StartedReplica {
     group_end: GroupExit,
     replica: Replica,
     reader: Reader,
-    ops_server: ops::OpsServer,
+    ops_server: ServerHandle,
     api_listener: TcpListener,
     login_listener: Option<TcpListener>,
     provider_listeners: identity_provider::ProviderListeners,
@@ -126,6 +141,7 @@ struct StartedReplica {
 
 /// Checks the configuration, opens the data folder and starts or joins the group.
 async fn start_replica(
+    supervisor: &Supervisor,
     config: &Config,
     ops: Ops,
     listeners: Listeners,
@@ -159,6 +175,7 @@ async fn start_replica(
     let mut folder = startup::open_folder(config)?;
     let audit_sink = startup::audit_sink(config)?;
     let ops_server = ops::serve(ops_listener.into_std()?, ops.clone(), listeners.ops.clone())?;
+    let ops_server = start_server(supervisor, "ops", ops_server);
 
     systemd.enter(Phase::WaitingForPeers);
     let bootstrapped =
@@ -174,6 +191,7 @@ async fn start_replica(
         code_cipher.clone(),
         live.drain_delay.subscribe(),
         api_listener.local_addr()?.port(),
+        supervisor.clone(),
     );
     replica.set_status_response(api::report);
     ops.joined_group(replica.clone(), reader.clone());
@@ -205,19 +223,23 @@ async fn start_replica(
 /// Serves requests until a signal arrives or a part of the process fails.
 #[expect(clippy::too_many_lines, reason = "connects all parts of the process")]
 async fn serve(
+    supervisor: &Supervisor,
     config: Config,
     started: StartedReplica,
     mut signals: Signals,
 ) -> Result<(), ServeError> {
     let clock: Arc<dyn Clock> = Arc::new(GroupClock::new(started.group.clone()));
     let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
-    let (mut actors, handles) = start_actors(&config, &started, &clock, &entropy).await?;
+    let (actors, handles) = start_actors(supervisor, &config, &started, &clock, &entropy).await?;
     let ActorHandles { fleet, auth, auditor, heartbeats, grants } = handles;
 
     let (events, event_proposer) = ServerEvents::new(started.replica.info().name);
     let audit_sink = started
         .audit_sink
-        .map(|sink| sink.start(started.reader.clone(), Arc::clone(&clock), events.clone()))
+        .map(|sink| {
+            let guard = supervisor.guard("audit-file");
+            sink.start(started.reader.clone(), Arc::clone(&clock), events.clone(), guard)
+        })
         .transpose()?;
     let sign_in_parts = SignInParts {
         auth: auth.clone(),
@@ -246,6 +268,7 @@ async fn serve(
         web::serve(listener.into_std()?, started.web_tls, sign_in.clone(), limits.clone(), login)
     };
     let pages = started.login_listener.map(login_page).transpose()?;
+    let pages = pages.map(|server| start_server(supervisor, "login-pages", server));
 
     let stop = CancellationToken::new();
     let link_options = license_server_link_options(&config, &clock);
@@ -255,9 +278,6 @@ async fn serve(
         started.replica.clone(),
         link_options,
     );
-    // These tasks never return.
-    let mut watches = JoinSet::new();
-    watches.spawn(license_server_link.clone().send_heartbeats());
     let api = ApiHandles {
         fleet: fleet.clone(),
         license_server_link,
@@ -267,7 +287,7 @@ async fn serve(
         heartbeats,
         grants,
         auditor: auditor.clone(),
-        notifications: notifications.clone(),
+        notifications,
         reader: started.reader.clone(),
         replica: started.replica.clone(),
         diagnostics: started.diagnostics,
@@ -285,47 +305,15 @@ async fn serve(
         provider_parts,
         &api,
     )?;
-    let monitor = FleetMonitor {
-        proposer: proposer.clone(),
-        reader: started.reader.clone(),
-        replica: started.replica.clone(),
-        clock: Arc::clone(&api.clock),
-        grace: started.live.heartbeat_grace.subscribe(),
-    };
-    watches.spawn(monitor.run());
-    watches.spawn(event_proposer.run(proposer.clone(), started.reader.clone()));
-    let notifier = Notifier {
-        proposer: proposer.clone(),
-        reader: started.reader.clone(),
-        replica: started.replica.clone(),
-        clock: Arc::clone(&api.clock),
-        sender: notifications,
-    };
-    watches.spawn(notifier.run());
-    if let Some(options) = config.backups.clone() {
-        let backups = BackupScheduler {
-            options,
-            data_folder: config.data.clone(),
-            reader: started.reader.clone(),
-            replica: started.replica.clone(),
-            clock: Arc::clone(&api.clock),
-            events: events.clone(),
-        };
-        watches.spawn(backups.run());
-    }
-    watches.spawn(clock_skew::watch(started.replica.clone()));
-    watches.spawn(membership_log::watch(started.replica.clone()));
-    watches.spawn(started.expiry.run(
-        started.reader.clone(),
-        started.replica.clone(),
-        Arc::clone(&api.clock),
-        events,
-    ));
+    let provider_server = start_server(supervisor, "identity-provider", provider_server);
+    let mut jobs = start_jobs(supervisor, &config, &api, &started.live, started.expiry, events);
+    let proposing = event_proposer.run(proposer.clone(), started.reader.clone());
+    jobs.push(supervisor.essential("server-events", proposing));
+    let reloading = started.certificates.run(signal(SignalKind::hangup())?);
+    jobs.push(supervisor.essential("certificate-reload", reloading));
     tracing::info!(grpc = %config.grpc_listen, ops = %config.ops_listen, "serving");
     let serving = api::serve(started.api_listener, api, options, stop.clone());
-    let mut api_server = tokio::spawn(serving);
-    let mut certificate_task = tokio::spawn(started.certificates.run());
-    watches.spawn(started.reader.clone().confirm_regularly());
+    let api_server = supervisor.essential("api", serving);
     let parts = startup_config::ConfigTargets {
         fleet,
         auth,
@@ -335,21 +323,18 @@ async fn serve(
         reader: started.reader,
         replica: started.replica.clone(),
     };
-    let config_task = tokio::spawn(startup_config::apply_startup_config(config.clone(), parts));
+    let configuring = startup_config::apply_startup_config(config.clone(), parts);
+    jobs.push(supervisor.once("startup-config", configuring));
 
     started.systemd.enter(Phase::Serving(started.replica.clone()));
     let mut group_end = started.group_end;
     let exit = tokio::select! {
         () = signals.next() => Ok(()),
         end = &mut group_end => Err(ServeError::GroupStopped { exit_code: end.exit_code, reason: end.reason }),
-        _ = &mut certificate_task => Err(ServeError::TaskStopped("the certificate watcher")),
-        name = actors.exited() => Err(ServeError::TaskStopped(name)),
-        _ = &mut api_server => Err(ServeError::TaskStopped("the API server")),
+        failure = supervisor.failure() => Err(task_failed(failure)),
     };
     started.systemd.enter(Phase::Stopping);
-    config_task.abort();
-    watches.abort_all();
-    certificate_task.abort();
+    jobs.iter().for_each(JoinHandle::abort);
     if exit.is_ok() {
         let parts = shutdown::DrainParts {
             replica: started.replica,
@@ -359,23 +344,77 @@ async fn serve(
             stop,
         };
         shutdown::drain(parts, &started.live, &mut signals).await;
+    } else {
+        // Not ready while the servers stop, which may take seconds.
+        started.replica.set_draining();
     }
-    provider_server.stop().await;
-    if let Some(pages) = pages {
-        pages.stop().await;
-    }
-    if let Some(audit_sink) = audit_sink {
-        stop_audit_sink(audit_sink).await;
-    }
-    started.ops_server.stop().await;
+    let web_servers = [provider_server].into_iter().chain(pages);
+    shutdown::stop_servers(web_servers, audit_sink, started.ops_server).await;
     drop(actors);
     exit
 }
 
-/// Its disk may hang. Missing records are written at the next start.
-async fn stop_audit_sink(audit_sink: SinkThread) {
-    let stopped = tokio::task::spawn_blocking(move || audit_sink.stop());
-    drop(tokio::time::timeout(AUDIT_STOP_TIMEOUT, stopped).await);
+/// Starts the periodic jobs, and returns their handles for the shutdown.
+fn start_jobs(
+    supervisor: &Supervisor,
+    config: &Config,
+    api: &ApiHandles,
+    live: &LiveSettings,
+    expiry: ExpiryMonitor,
+    events: ServerEvents,
+) -> Vec<JoinHandle<()>> {
+    let ApiHandles { proposer, reader, replica, clock, .. } = api;
+    let monitor = FleetMonitor {
+        proposer: proposer.clone(),
+        reader: reader.clone(),
+        replica: replica.clone(),
+        clock: Arc::clone(clock),
+        grace: live.heartbeat_grace.subscribe(),
+    };
+    let notifier = Notifier {
+        proposer: proposer.clone(),
+        reader: reader.clone(),
+        replica: replica.clone(),
+        clock: Arc::clone(clock),
+        sender: api.notifications.clone(),
+        supervisor: supervisor.clone(),
+    };
+    let backups = config.backups.clone().map(|options| BackupScheduler {
+        options,
+        data_folder: config.data.clone(),
+        reader: reader.clone(),
+        replica: replica.clone(),
+        clock: Arc::clone(clock),
+        events: events.clone(),
+    });
+    let scanner = FleetScanner::new(reader.clone(), Arc::new(SystemClock));
+    let expiry = (expiry, reader.clone(), replica.clone(), Arc::clone(clock), events);
+    let link = api.license_server_link.clone();
+    let mut jobs = vec![
+        supervisor.restartable("monitor", monitor, FleetMonitor::run),
+        supervisor.restartable("notifier", notifier, Notifier::run),
+        supervisor.restartable("fleet-metrics", scanner, FleetScanner::run),
+        supervisor.restartable("own-heartbeat", link, LicenseServerLink::send_heartbeats),
+        supervisor.restartable("state-freshness", reader.clone(), Reader::confirm_regularly),
+        supervisor.restartable("clock-skew", replica.clone(), clock_skew::watch),
+        supervisor.restartable("membership-log", replica.clone(), membership_log::watch),
+        supervisor.restartable("expiry", expiry, |(expiry, reader, replica, clock, events)| {
+            expiry.run(reader, replica, clock, events)
+        }),
+    ];
+    jobs.extend(backups.map(|it| supervisor.restartable("backup", it, BackupScheduler::run)));
+    jobs
+}
+
+/// Starts an HTTP server as an essential task.
+fn start_server(supervisor: &Supervisor, name: &'static str, server: Server) -> ServerHandle {
+    let handle = server.handle();
+    supervisor.essential(name, async move {
+        if let Err(error) = server.await {
+            tracing::error!(task = name, %error, "HTTP server failed");
+        }
+    });
+    handle
 }
 
 fn license_server_link_options(
@@ -408,6 +447,7 @@ struct ActorHandles {
 }
 
 async fn start_actors(
+    supervisor: &Supervisor,
     config: &Config,
     started: &StartedReplica,
     clock: &Arc<dyn Clock>,
@@ -430,24 +470,27 @@ async fn start_actors(
         clock,
         entropy,
     };
-    let started_actors = ActorThread::start(move |alarms| {
-        let fleet = FleetCommands::start(fleet_options, proposer.clone(), reader.clone(), alarms);
+    let supervisor = supervisor.clone();
+    let started_actors = ActorThread::start(supervisor.guard("actor-thread"), move || {
+        let guard = supervisor.guard("license");
+        let fleet = FleetCommands::start(fleet_options, proposer.clone(), reader.clone(), guard);
         let auditor = Auditor::start(
             auditor_options,
             proposer.clone(),
             reader.clone(),
             replica.clone(),
-            alarms,
+            supervisor.guard("auditor"),
         );
         let grants = GrantCommands::start(
             grant_options,
             proposer.clone(),
             reader.clone(),
             replica.clone(),
-            alarms,
+            supervisor.guard("grants"),
         );
-        let auth = AuthCommands::start(auth_options, proposer.clone(), reader, &replica, alarms);
-        let heartbeats = Heartbeats::start(proposer, alarms);
+        let guard = supervisor.guard("session");
+        let auth = AuthCommands::start(auth_options, proposer.clone(), reader, &replica, guard);
+        let heartbeats = Heartbeats::start(proposer, supervisor.guard("heartbeat"));
         ActorHandles { fleet, auth, auditor, heartbeats, grants }
     });
     Ok(started_actors.await?)

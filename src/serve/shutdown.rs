@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use actix_web::dev::ServerHandle;
 use muster_cluster::group::Group;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -10,13 +11,21 @@ use tokio_util::sync::CancellationToken;
 use super::Signals;
 use super::reload::LiveSettings;
 use crate::actors::{Auditor, Machine, Replica};
+use crate::audit::SinkThread;
 use crate::entropy::{self, SystemEntropy};
+use crate::web;
 
 /// The timeout for stopping the group, including a leadership transfer.
 const GROUP_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for writing the last audit records.
 const AUDIT_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The timeout for writing the last lines of the audit file.
+const AUDIT_STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The timeout for stopping the server of probes and metrics.
+const OPS_STOP_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(super) struct DrainParts {
     pub(super) replica: Replica,
@@ -60,4 +69,21 @@ async fn drain_in_order(parts: DrainParts, settings: &LiveSettings) {
             "the group did not stop in time, exiting anyway: no acknowledged write is lost"
         );
     }
+}
+
+/// Stops what runs until the exit, also after a failure. Probes are served the longest.
+pub(super) async fn stop_servers(
+    web_servers: impl IntoIterator<Item = ServerHandle>,
+    audit_sink: Option<SinkThread>,
+    ops_server: ServerHandle,
+) {
+    for server in web_servers {
+        let _ = timeout(web::SHUTDOWN_TIMEOUT, server.stop(true)).await;
+    }
+    if let Some(audit_sink) = audit_sink {
+        // Its disk may hang. Missing records are written at the next start.
+        let stopped = tokio::task::spawn_blocking(move || audit_sink.stop());
+        drop(timeout(AUDIT_STOP_TIMEOUT, stopped).await);
+    }
+    let _ = timeout(OPS_STOP_TIMEOUT, ops_server.stop(false)).await;
 }

@@ -43,20 +43,20 @@ struct ServiceState {
 }
 
 impl SystemdNotifier {
-    /// Must be called on the API's runtime: the watchdog also expires if that is blocked.
-    pub(super) fn start() -> SystemdNotifier {
-        let notifier = SystemdNotifier(Arc::new(Mutex::new(ServiceState {
+    pub(super) fn new() -> SystemdNotifier {
+        SystemdNotifier(Arc::new(Mutex::new(ServiceState {
             phase: Phase::Loading,
             phase_since: Instant::now(),
             is_started: false,
             status: String::new(),
             reload_note: None,
             has_warned: false,
-        })));
-        if std::env::var_os("NOTIFY_SOCKET").is_some() {
-            tokio::spawn(notifier.clone().report_regularly());
-        }
-        notifier
+        })))
+    }
+
+    /// Whether systemd has started this process and expects reports.
+    pub(super) fn is_expected() -> bool {
+        std::env::var_os("NOTIFY_SOCKET").is_some()
     }
 
     pub(super) fn enter(&self, phase: Phase) {
@@ -86,7 +86,8 @@ impl SystemdNotifier {
         }
     }
 
-    async fn report_regularly(self) -> ! {
+    /// Must run on the API's runtime: the watchdog also expires if that is blocked.
+    pub(super) async fn report_regularly(self) -> ! {
         // A quarter of the timeout, so that a late message is not fatal.
         let watchdog = sd_notify::watchdog_enabled().map(|timeout| timeout / 4);
         let mut last_ping: Option<Instant> = None;

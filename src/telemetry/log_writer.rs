@@ -11,6 +11,7 @@ use tracing_subscriber::fmt::MakeWriter;
 
 use super::recent_lines::RecentLines;
 use crate::escape::escape_log_line;
+use crate::supervisor::TaskGuard;
 
 /// Lines in the queue, and at most as many being written: a few MiB.
 const LINES_MAX: usize = 8192;
@@ -39,10 +40,14 @@ struct LogQueueState {
 
 impl LogQueue {
     /// Starts the writer thread.
-    pub(super) fn start(mut out: impl Write + Send + 'static) -> io::Result<LogQueue> {
+    pub(super) fn start(
+        mut out: impl Write + Send + 'static,
+        guard: TaskGuard,
+    ) -> io::Result<LogQueue> {
         let lines = LogQueue::default();
         let written = lines.clone();
         thread::Builder::new().name("muster-stderr".to_owned()).spawn(move || -> ! {
+            let _guard = guard;
             loop {
                 for line in written.next_batch() {
                     // A failed write to stderr cannot be reported anywhere.
@@ -155,7 +160,11 @@ mod tests {
 
     fn pipe() -> (LogQueue, Receiver<Vec<u8>>) {
         let (near, far) = sync_channel(0);
-        (LogQueue::start(Pipe(near)).unwrap(), far)
+        (
+            LogQueue::start(Pipe(near), crate::supervisor::Supervisor::default().guard("log"))
+                .unwrap(),
+            far,
+        )
     }
 
     #[test]
@@ -179,7 +188,8 @@ mod tests {
 
     #[test]
     fn each_event_is_one_line_without_control_characters() {
-        let lines = LogQueue::start(io::sink()).unwrap();
+        let guard = crate::supervisor::Supervisor::default().guard("log");
+        let lines = LogQueue::start(io::sink(), guard).unwrap();
         let text = "a\nERROR b\r\u{1b}[2J\u{9b}\u{85}\u{2028}\n";
         let log = || {
             let _span = tracing::info_span!("span", field = %text).entered();

@@ -13,6 +13,7 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 
+use crate::supervisor::TaskGuard;
 pub use log_writer::LogGuard;
 use log_writer::LogQueue;
 
@@ -90,9 +91,12 @@ impl LogControl {
 }
 
 /// Sends log events and panics to stderr until the guard is dropped. Once per process.
-pub fn start_log(options: &LogOptions) -> Result<(LogGuard, LogControl), TelemetryError> {
+pub fn start_log(
+    options: &LogOptions,
+    guard: TaskGuard,
+) -> Result<(LogGuard, LogControl), TelemetryError> {
     let (filter, handle) = reload::Layer::new(filter(&options.level)?);
-    let lines = LogQueue::start(std::io::stderr()).map_err(log_error)?;
+    let lines = LogQueue::start(std::io::stderr(), guard).map_err(log_error)?;
     let log = tracing_subscriber::registry().with(filter);
     let layer = fmt::layer().with_writer(lines.clone());
     let started = match options.format {
@@ -226,6 +230,7 @@ fn describe_group() {
     use metrics::{describe_counter, describe_gauge};
     describe_gauge!("muster_build_info", "Always 1; the label has the version");
     describe_counter!("muster_config_reloads_total", "Reloads of the configuration, by result");
+    describe_counter!("muster_task_restarts_total", "Restarts after a panic, by task");
     describe_gauge!("muster_config_restart_needed", "Changed settings that need a restart");
     describe_gauge!("muster_replica_problem", "1 for each problem that this replica has");
     describe_gauge!("muster_state_objects", "Objects in the replicated state, by kind");

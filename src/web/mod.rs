@@ -7,4 +7,4 @@ mod page;
 pub mod provider;
 mod server;
 
-pub use server::{WebServer, WebTls, serve};
+pub use server::{SHUTDOWN_TIMEOUT, WebTls, serve};

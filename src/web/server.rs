@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use actix_tls::accept::rustls_0_23::TlsStream;
 use actix_web::body::MessageBody;
-use actix_web::dev::{Server, ServerHandle, ServiceFactory, ServiceRequest, ServiceResponse};
+use actix_web::dev::{Server, ServiceFactory, ServiceRequest, ServiceResponse};
 use actix_web::rt::net::TcpStream;
 use actix_web::{App, Error, HttpRequest, HttpResponse, HttpServer, web};
 use rustls::ServerConfig;
@@ -26,7 +26,7 @@ pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// so first: otherwise they may send a request on a closing connection.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(75);
 /// For open requests at shutdown.
-const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// TLS settings of the server.
 #[derive(Clone)]
@@ -50,27 +50,14 @@ impl WebTls {
     }
 }
 
-/// A running server.
-#[derive(Debug)]
-pub struct WebServer {
-    handle: ServerHandle,
-}
-
-impl WebServer {
-    /// Stops the server. Open requests may finish within a timeout.
-    pub async fn stop(self) {
-        let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, self.handle.stop(true)).await;
-    }
-}
-
-/// Serves `/authorization-code/callback` on `listener`, on the current Tokio runtime.
+/// Serves `/authorization-code/callback` on `listener`, while the result is polled.
 pub fn serve(
     listener: TcpListener,
     tls: Option<WebTls>,
     sign_in: SignIn,
     limits: RateLimits,
     connections: Connections,
-) -> std::io::Result<WebServer> {
+) -> std::io::Result<Server> {
     let callbacks = web::Data::new(CallbackState::new(sign_in, limits));
     let app = move || {
         App::new()
@@ -92,7 +79,7 @@ pub(super) fn run<F, T, B>(
     listener: Option<TcpListener>,
     plain: Option<TcpListener>,
     tls: Option<WebTls>,
-) -> std::io::Result<WebServer>
+) -> std::io::Result<Server>
 where
     F: Fn() -> App<T> + Send + Clone + 'static,
     T: ServiceFactory<
@@ -128,10 +115,7 @@ where
         (Some(listener), None) => server.listen(listener)?,
         (Some(listener), Some(WebTls(config))) => server.listen_rustls_0_23(listener, config)?,
     };
-    let server: Server = server.run();
-    let handle = server.handle();
-    tokio::spawn(server);
-    Ok(WebServer { handle })
+    Ok(server.run())
 }
 
 fn tcp(io: &dyn Any) -> Option<&TcpStream> {

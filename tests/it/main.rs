@@ -74,6 +74,7 @@ mod stale_reads;
 mod streams;
 mod support;
 mod systemd;
+mod tasks;
 mod tls;
 mod tokens;
 mod upgrade;

@@ -179,6 +179,10 @@ impl<M: StateMachine> PeerEvents for PeerEventHandler<M> {
         self.0.rejected_by.lock().unwrap_or_else(PoisonError::into_inner).insert(peer);
     }
 
+    fn task_panicked(&self, name: &'static str) {
+        self.0.stop(ReplicaExit { exit_code: 70, reason: format!("{name}: panicked") });
+    }
+
     fn superseded(&self, peer: &GroupMember) {
         let name = &peer.name;
         let reason = format!(

@@ -89,6 +89,8 @@ pub trait PeerEvents: Send + Sync + 'static {
     fn newer_incarnation_seen(&self, _peer: ReplicaId) {}
     /// `peer` reports that its group has replaced the group of this replica.
     fn superseded(&self, _peer: &GroupMember) {}
+    /// The task that accepts connections, or one that connects to a peer, has panicked.
+    fn task_panicked(&self, _name: &'static str) {}
 }
 
 pub struct PeerOptions {
@@ -182,7 +184,7 @@ impl Peers {
             inbound: Arc::clone(&callers),
             log_throttle: LogThrottle::default(),
         };
-        tasks.spawn(Arc::new(listener).listen_with_peers(options.listener));
+        book.spawn("peer-listener", Arc::new(listener).listen_with_peers(options.listener));
         let cut = stop.clone().drop_guard();
         Peers {
             shared: Arc::new(PeersInner {

@@ -1,7 +1,9 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
+use futures::FutureExt as _;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -78,6 +80,19 @@ impl PeerConnections {
             configured_addresses: elsewhere,
             peers_added: joined,
         })
+    }
+
+    /// Starts a long-lived task, and reports its panic.
+    pub(super) fn spawn(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let events = Arc::clone(&self.local.events);
+        let task = AssertUnwindSafe(task).catch_unwind();
+        let reported =
+            task.map(move |result| result.unwrap_or_else(|_| events.task_panicked(name)));
+        self.tasks.spawn_on(reported, &self.runtime);
     }
 
     fn read(&self) -> RwLockReadGuard<'_, PeerTable> {
@@ -172,7 +187,7 @@ impl PeerConnections {
             let places = Arc::clone(&places);
             let dialler =
                 Dialler { connections: book, peer, addresses: places, lane, queue, wake, stop };
-            self.tasks.spawn_on(dialler.run(), &self.runtime);
+            self.spawn("peer-dialler", dialler.run());
         }
         Peer { member, unlisted_revision: unheard, addresses: places, lanes, stop }
     }

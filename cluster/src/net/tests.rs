@@ -27,6 +27,7 @@ enum RecordedEvent {
     Down(ReplicaId),
     Superseded(ReplicaId),
     Removed(ReplicaId),
+    Panicked(&'static str),
 }
 
 impl Recorder {
@@ -60,6 +61,9 @@ impl PeerEvents for Recorder {
     }
     fn superseded(&self, peer: &GroupMember) {
         self.push(RecordedEvent::Superseded(peer.id));
+    }
+    fn task_panicked(&self, name: &'static str) {
+        self.push(RecordedEvent::Panicked(name));
     }
     fn removed_from_group(&self, peer: ReplicaId) {
         self.push(RecordedEvent::Removed(peer));
@@ -589,4 +593,13 @@ async fn peers_are_reached_at_the_address_that_they_report() {
         Err("it is running, but does not report its status".to_owned()),
         "requested from {address}"
     );
+}
+
+#[tokio::test]
+async fn a_panic_of_a_long_lived_task_is_reported() {
+    let (a, _b, _) = start_two(ReplicaOptions::new(1, None), ReplicaOptions::new(2, None)).await;
+    a.peers.shared.connections.spawn("returns", async {});
+    a.peers.shared.connections.spawn("panics", async { panic!("test") });
+    until("the report", || a.events.count(|e| *e == RecordedEvent::Panicked("panics")) == 1).await;
+    assert_eq!(a.events.count(|e| matches!(e, RecordedEvent::Panicked(_))), 1);
 }

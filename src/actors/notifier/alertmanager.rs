@@ -15,6 +15,7 @@ use super::sender::SendError;
 use super::{Notifier, Target};
 use crate::state::notifications::name_of;
 use crate::state::{LogTime, State};
+use crate::supervisor;
 
 const TICK: Duration = Duration::from_secs(2);
 /// Between two requests with the same active alert.
@@ -73,8 +74,8 @@ impl AlertmanagerTask {
     ) -> Option<Result<(), SendError>> {
         let (now, settings) = (self.notifier.now(), receiver.settings.clone()?);
         // A large fleet may have many alerts.
-        let active = tokio::task::spawn_blocking(move || alerts::active(&state, &settings, now));
-        let active = active.await.ok()?;
+        let active = supervisor::blocking(move || alerts::active(&state, &settings, now));
+        let active = active.await;
         let changes = self.changes(&active);
         let mut result = None;
         for part in changes.chunks(ALERTS_PER_REQUEST) {

@@ -45,6 +45,7 @@ use crate::clock::Clock;
 use crate::state::level::Feature;
 use crate::state::notifications::{ENCRYPTED_URL_PREFIX, urls_of};
 use crate::state::{LogTime, State};
+use crate::supervisor::Supervisor;
 
 /// Between two searches for new receivers.
 const TICK: Duration = Duration::from_millis(500);
@@ -60,6 +61,8 @@ pub struct Notifier {
     /// The group's time.
     pub clock: Arc<dyn Clock>,
     pub sender: NotificationSender,
+    /// Restarts the task of a URL after a panic.
+    pub supervisor: Supervisor,
 }
 
 /// One URL of a receiver.
@@ -137,10 +140,18 @@ impl Notifier {
     }
 
     fn start(&self, target: Target) -> tokio::task::JoinHandle<()> {
+        let notifier = self.clone();
+        tokio::spawn(async move {
+            let deliver = || notifier.clone().deliver(target.clone());
+            notifier.supervisor.restart_after_panics("delivery", deliver).await;
+        })
+    }
+
+    async fn deliver(self, target: Target) {
         if target.kind == ReceiverKind::Webhook {
-            tokio::spawn(WebhookTask::new(self.clone(), target).run())
+            WebhookTask::new(self, target).run().await;
         } else {
-            tokio::spawn(AlertmanagerTask::new(self.clone(), target).run())
+            AlertmanagerTask::new(self, target).run().await;
         }
     }
 

@@ -23,7 +23,7 @@ use crate::provider::authorization_request::Parameters;
 use crate::provider::issuer::Issuer;
 use crate::provider::{Provider, ProviderView, discovery};
 use crate::rate_limits::{Limit, RateLimits, SecretAttempt};
-use crate::web::server::{REQUEST_TIMEOUT, WebServer, WebTls, client_addresses, run};
+use crate::web::server::{REQUEST_TIMEOUT, WebTls, client_addresses, run};
 
 const FORM_BYTES_MAX: usize = 64 << 10;
 /// For the generation of the first signing key.
@@ -113,7 +113,7 @@ pub fn serve(
     own: TcpListener,
     tls: Option<WebTls>,
     options: ProviderServerOptions,
-) -> std::io::Result<WebServer> {
+) -> std::io::Result<actix_web::dev::Server> {
     let ProviderServerOptions { provider, limits, auditor, entropy, connections } = options;
     let (is_encrypted, warned) = (tls.is_some(), AtomicBool::new(false));
     let server = ProviderServerState { provider, auditor, limits, entropy, is_encrypted, warned };

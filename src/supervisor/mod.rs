@@ -1,0 +1,175 @@
+//! Starts long-lived tasks, each with a name and a policy for its failure.
+//!
+//! | policy | started with | after a failure |
+//! | --- | --- | --- |
+//! | essential | [`Supervisor::essential`], or a [`TaskGuard`] for an actor or thread | the process exits |
+//! | restartable | [`Supervisor::restartable`] | the task starts again, and the replica reports a problem |
+//! | once | [`Supervisor::once`] | the process exits; the task may finish |
+//!
+//! A task that works on the replicated state is restartable: the same state could make it panic on
+//! each replica, and the group must keep serving heartbeats. `src/serve/mod.rs` starts the tasks of a
+//! replica, and `docs/monitoring.md` lists them.
+
+#[cfg(debug_assertions)]
+mod injected_panic;
+#[cfg(test)]
+mod tests;
+
+use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+/// The delay before a restart doubles between these two.
+const RESTART_DELAY_MIN: Duration = Duration::from_secs(1);
+const RESTART_DELAY_MAX: Duration = Duration::from_mins(1);
+/// How long a restart counts as a problem: long enough for an alert.
+const RESTART_REPORT_TIME: Duration = Duration::from_mins(10);
+
+/// A task has ended that the process needs. The log has the message of a panic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the task {0} stopped unexpectedly")]
+pub struct TaskFailure(pub &'static str);
+
+/// Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Supervisor {
+    first_failure: watch::Sender<Option<TaskFailure>>,
+    last_restart: watch::Sender<Option<(&'static str, Instant)>>,
+}
+
+/// Held by an essential actor or thread. Reports a failure when it is dropped.
+#[derive(Debug)]
+pub struct TaskGuard {
+    failure: Option<TaskFailure>,
+    first_failure: watch::Sender<Option<TaskFailure>>,
+}
+
+impl Supervisor {
+    /// Starts a task that must not end before the shutdown.
+    pub fn essential(
+        &self,
+        name: &'static str,
+        task: impl Future + Send + 'static,
+    ) -> JoinHandle<()> {
+        let guard = self.guard(name);
+        tokio::spawn(async move {
+            let _guard = guard;
+            run(name, task).await;
+        })
+    }
+
+    /// Starts a task that may finish, but must not panic.
+    pub fn once(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) -> JoinHandle<()> {
+        let guard = self.guard(name);
+        tokio::spawn(async move {
+            run(name, task).await;
+            guard.release();
+        })
+    }
+
+    /// Starts a task that never returns. After a panic it starts again, with a new clone of `state`.
+    pub fn restartable<S: Clone + Send + 'static, F: Future + Send>(
+        &self,
+        name: &'static str,
+        state: S,
+        task: impl Fn(S) -> F + Send + 'static,
+    ) -> JoinHandle<()> {
+        let (supervisor, guard) = (self.clone(), self.guard(name));
+        tokio::spawn(async move {
+            let _guard = guard;
+            supervisor.restart_after_panics(name, move || task(state.clone())).await;
+        })
+    }
+
+    /// Runs a task until it returns. For tasks that another task starts and stops.
+    pub async fn restart_after_panics<F: Future>(
+        &self,
+        name: &'static str,
+        mut start: impl FnMut() -> F,
+    ) {
+        let restarts = metrics::counter!("muster_task_restarts_total", "task" => name);
+        let mut delay = RESTART_DELAY_MIN;
+        loop {
+            let started = Instant::now();
+            if catch_panic(name, start()).await.is_ok() {
+                return;
+            }
+            if started.elapsed() > RESTART_DELAY_MAX {
+                delay = RESTART_DELAY_MIN;
+            }
+            tracing::error!(task = name, ?delay, "task panicked, restarting it: report this bug");
+            self.last_restart.send_replace(Some((name, Instant::now())));
+            restarts.increment(1);
+            tokio::time::sleep(delay).await;
+            delay = (delay * 2).min(RESTART_DELAY_MAX);
+        }
+    }
+
+    /// Makes an actor or thread essential, which must hold the guard as long as it runs.
+    pub fn guard(&self, name: &'static str) -> TaskGuard {
+        TaskGuard { failure: Some(TaskFailure(name)), first_failure: self.first_failure.clone() }
+    }
+
+    /// Waits for the first failure after which the process must exit. Tasks that a shutdown stops
+    /// count too, so the result has no meaning once a shutdown has started.
+    pub async fn failure(&self) -> TaskFailure {
+        let mut failures = self.first_failure.subscribe();
+        loop {
+            if let Some(failure) = *failures.borrow_and_update() {
+                return failure;
+            }
+            // Cannot fail, as `self` has a sender.
+            let _ = failures.changed().await;
+        }
+    }
+
+    /// The task that panicked last, if that was within [`RESTART_REPORT_TIME`].
+    pub fn recently_restarted(&self) -> Option<&'static str> {
+        let last = *self.last_restart.borrow();
+        last.filter(|(_, time)| time.elapsed() < RESTART_REPORT_TIME).map(|(name, _)| name)
+    }
+}
+
+impl TaskGuard {
+    fn release(mut self) {
+        self.failure = None;
+    }
+}
+
+impl Drop for TaskGuard {
+    fn drop(&mut self) {
+        self.first_failure.send_modify(|first| *first = first.or(self.failure));
+    }
+}
+
+/// Runs a task as a part of the current one, and converts its panic to an error.
+pub async fn catch_panic<F: Future>(name: &'static str, task: F) -> Result<F::Output, TaskFailure> {
+    AssertUnwindSafe(run(name, task)).catch_unwind().await.map_err(|_| TaskFailure(name))
+}
+
+/// Runs `work` on a thread for blocking work. If it panics, the calling task panics too, so that
+/// its policy applies.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(result) => result,
+        Err(Ok(panic)) => resume_unwind(panic),
+        // Cancelled, because the process exits.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}
+
+#[cfg(debug_assertions)]
+use injected_panic::run;
+
+#[cfg(not(debug_assertions))]
+fn run<F: Future>(_name: &'static str, task: F) -> F {
+    task
+}
