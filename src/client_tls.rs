@@ -3,7 +3,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-use muster_text::decode;
 use muster_text::pem::{self, PemError};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
@@ -59,7 +58,7 @@ impl TrustedRoots {
 }
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
-    let text = decode(pem).map_err(PemError::from);
+    let text = pem::decode(pem).map_err(PemError::from);
     text.and_then(|text| pem::certificates(&text)).map_err(|error| error.to_string())
 }
 
@@ -97,7 +96,7 @@ impl ClientTlsOptions {
         let Some((certificate, key)) = &self.client_certificate else {
             return Ok(builder.with_no_client_auth());
         };
-        let key = decode(key).map_err(PemError::from).and_then(|text| pem::private_key(&text));
+        let key = pem::decode(key).map_err(PemError::from).and_then(|text| pem::private_key(&text));
         let key = key.map_err(|error| error.to_string())?;
         let own = builder.with_client_auth_cert(certificates(certificate)?, key);
         own.map_err(|error| error.to_string())

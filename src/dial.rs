@@ -43,7 +43,7 @@ pub enum TrustedCertificates {
 impl TrustedCertificates {
     /// Trusts only the certificates of a PEM file.
     pub fn read(path: &Path) -> Result<TrustedCertificates, PemError> {
-        TrustedCertificates::from_pem(&muster_text::read(path)?)
+        TrustedCertificates::from_pem(&pem::read(path)?)
     }
 
     /// Trusts only the certificates in `text`, which is PEM.
@@ -53,7 +53,7 @@ impl TrustedCertificates {
 
     /// Trusts only a server that presents the first certificate of a PEM file.
     pub fn read_pinned(path: &Path) -> Result<TrustedCertificates, PemError> {
-        pem::certificates_as_pem(&muster_text::read(path)?).map(TrustedCertificates::Pinned)
+        pem::certificates_as_pem(&pem::read(path)?).map(TrustedCertificates::Pinned)
     }
 }
 

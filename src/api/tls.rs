@@ -4,7 +4,6 @@ use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
-use muster_text::decode;
 use muster_text::pem::{self, PemError};
 use rustls::ServerConfig;
 use rustls::crypto::CryptoProvider;
@@ -85,9 +84,9 @@ fn certified_key(
     key: &[u8],
     provider: &CryptoProvider,
 ) -> Result<CertifiedKey, ApiTlsError> {
-    let chain = decode(cert).map_err(PemError::from).and_then(|text| pem::certificates(&text));
+    let chain = pem::decode(cert).map_err(PemError::from).and_then(|text| pem::certificates(&text));
     let chain = chain.map_err(ApiTlsError::Certificate)?;
-    let key = decode(key).map_err(PemError::from).and_then(|text| pem::private_key(&text));
+    let key = pem::decode(key).map_err(PemError::from).and_then(|text| pem::private_key(&text));
     let key = key.map_err(ApiTlsError::Key)?;
     Ok(CertifiedKey::from_der(chain, key, provider)?)
 }

@@ -32,7 +32,7 @@ pub(super) fn client(bucket: &str) -> Result<AmazonS3, String> {
             return Err(format!("{name} must be a URL such as https://s3.example:9000"));
         }
         if name == "AWS_CA_BUNDLE" {
-            ca_bundle = muster_text::read(Path::new(&value))
+            ca_bundle = muster_text::pem::read(Path::new(&value))
                 .map_err(|error| format!("cannot read the file of {name}: {error}"))?;
         } else if let Ok(key) = name.to_ascii_lowercase().parse() {
             builder = builder.with_config(key, value);

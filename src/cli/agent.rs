@@ -282,7 +282,7 @@ fn read_roots(path: Option<&Path>) -> Result<TrustedCertificates, Failure> {
 }
 
 fn read_pem<T>(path: &Path, parse: impl Fn(&str) -> Result<T, PemError>) -> Result<T, Failure> {
-    let text = muster_text::read(path).map_err(PemError::from);
+    let text = pem::read(path).map_err(PemError::from);
     text.and_then(|text| parse(&text)).map_err(|error| {
         Failure::new(format!("cannot read {}", file_name(path)))
             .caused_by(&error)

@@ -124,7 +124,7 @@ fn create_file(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
 }
 
 fn read(path: &Path) -> Result<String, Failure> {
-    muster_text::read(path)
+    muster_text::pem::read(path)
         .map_err(|error| Failure::new(format!("cannot read {}", file_name(path))).caused_by(&error))
 }
 

@@ -54,7 +54,8 @@ impl ActiveSettings {
     /// Reads the key files that the settings name.
     pub fn new(settings: Settings) -> ActiveSettings {
         let digest = |name| {
-            let texts = settings.values(name).iter().map(|path| muster_text::read(path.as_ref()));
+            let texts =
+                settings.values(name).iter().map(|path| muster_text::pem::read(path.as_ref()));
             let add = |hash: Sha256, text: String| hash.chain_update(Sha256::digest(text.trim()));
             (name, texts.flatten().fold(Sha256::new(), add).finalize().into())
         };

@@ -125,10 +125,7 @@ impl ReloadableCertificate {
 }
 
 fn read_files(files: &[PathBuf]) -> Result<Vec<String>, (&Path, TextError)> {
-    files
-        .iter()
-        .map(|file| muster_text::read(file).map_err(|error| (file.as_path(), error)))
-        .collect()
+    files.iter().map(|file| pem::read(file).map_err(|error| (file.as_path(), error))).collect()
 }
 
 /// Ignores certificates that cannot be parsed: the TLS library reports their errors.

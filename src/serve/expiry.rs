@@ -125,7 +125,7 @@ pub fn check_api_certificate(config: &Config) -> Option<ServeError> {
 
 /// The earliest expiry in a certificate chain, in seconds since the Unix epoch.
 fn earliest_expiry(pem: &[u8]) -> Option<i64> {
-    let chain = pem::certificates(&muster_text::decode(pem).ok()?).ok()?;
+    let chain = pem::certificates(&pem::decode(pem).ok()?).ok()?;
     let end = |certificate: &CertificateDer<'_>| {
         let (_, parsed) = parse_x509_certificate(certificate).ok()?;
         Some(parsed.validity().not_after.timestamp())

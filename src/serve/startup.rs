@@ -104,7 +104,7 @@ pub(super) fn load_peer_tls(config: &Config) -> Result<Option<PeerTls>, ServeErr
 }
 
 fn read_file(setting: &'static str, path: &Path) -> Result<String, ServeError> {
-    muster_text::read(path).map_err(|source| ServeError::File {
+    pem::read(path).map_err(|source| ServeError::File {
         setting,
         path: path.to_owned(),
         source: source.into(),

@@ -1,6 +1,7 @@
 //! TLS between replicas and for clients, with certificates of `muster tls init`.
 
 use std::fs;
+use std::path::Path;
 
 use base64::Engine as _;
 use muster_proto::identity_v2::{IdentityServerConfig, SetIdentityServerConfigRequest};
@@ -162,4 +163,67 @@ async fn peer_certificates_are_reloaded_without_a_restart() {
     replicas.client(2).add("pach-1", "grpc://member:1").await.unwrap();
     replicas.wait_same_index().await;
     assert_eq!(replicas.client(1).clusters().await.unwrap().len(), 1);
+}
+
+/// Adds text in Latin-1, as `openssl pkcs12` does, and other bytes around the blocks of a file.
+fn add_other_bytes(path: &Path) {
+    let before: &[u8] = b"Bag Attributes\n    friendlyName: M\xfcller\n";
+    fs::write(path, [before, &fs::read(path).unwrap(), b"\0\xff\n"].concat()).unwrap();
+}
+
+#[tokio::test]
+async fn pem_files_of_a_replica_may_have_any_bytes_outside_their_blocks() {
+    let mut replicas =
+        Replicas::prepare(1, Setup { api_tls: true, peer_tls: true, ..Setup::default() });
+    let client = client_of(&replicas, "tls");
+    replicas.make_certificates("new");
+    let folder = replicas.folder().to_owned();
+    for file in ["peer-ca.crt", "peer.crt", "peer.key", "api.crt", "api.key"] {
+        add_other_bytes(&folder.join("tls/r0").join(file));
+        add_other_bytes(&folder.join("new/r0").join(file));
+    }
+    let ca = folder.join("tls/api-ca.crt");
+    add_other_bytes(&ca);
+    add_other_bytes(&folder.join("license.pub"));
+    let mut command = replicas.command(0);
+    replicas.launch_command(0, command.arg("--issuer-ca").arg(&ca));
+    replicas.wait_ready();
+    client.activate(&code()).await.unwrap();
+    for listener in ["api", "peer"] {
+        let expiry =
+            format!("muster_tls_certificate_expiry_timestamp_seconds{{listener=\"{listener}\"}}");
+        assert!(replicas.metric(0, &expiry).is_some(), "{listener}");
+    }
+
+    let address = format!("grpcs://localhost:{}", replicas.replica(0).grpc);
+    let variable = ("PACH_CA_CERTS".to_owned(), ca.display().to_string());
+    let encoded = base64::engine::general_purpose::STANDARD.encode(fs::read(&ca).unwrap());
+    for (environment, server_cas) in [(vec![variable], ""), (Vec::new(), encoded.as_str())] {
+        let cli = Cli::with_environment(environment);
+        let context = serde_json::json!({"pachd_address": address, "server_cas": server_cas});
+        cli.ok_with(&["config", "set", "context", "es"], &context.to_string());
+        cli.ok(&["config", "set", "active-context", "es"]);
+        assert!(cli.ok(&["license", "get-state"]).contains("ACTIVE"));
+    }
+
+    replace(&replicas, 0, &["api.crt", "api.key"]);
+    replicas.process(0).signal("-HUP");
+    replicas.wait_log_line(0, &["certificate reloaded"]);
+    client_of(&replicas, "new").version().await.unwrap();
+}
+
+#[test]
+fn pem_files_of_authorities_may_have_any_bytes_outside_their_blocks() {
+    let (cli, folder) = (Cli::new(), tempfile::tempdir().unwrap());
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    cli.ok(&["tls", "init", "--out", &path("tls"), "--replica", "a=localhost"]);
+    cli.ok(&["license", "keygen", "--out", &path("authority")]);
+    let files = ["tls/peer-ca.crt", "tls/peer-ca.key", "tls/api-ca.crt", "tls/api-ca.key"];
+    for file in files.into_iter().chain(["authority.key", "authority.pub"]) {
+        add_other_bytes(path(file).as_ref());
+    }
+    cli.ok(&["tls", "add", "--to", &path("tls"), "--replica", "b=localhost"]);
+    let key = path("authority.key");
+    let code = cli.ok(&["license", "issue", "--key", &key, "--expires", "2099-01-31"]);
+    cli.ok_with(&["license", "inspect", "--public-key", &path("authority.pub")], &code);
 }

@@ -172,7 +172,7 @@ fn read<T>(
     path: &Path,
     parse: impl Fn(&str) -> Result<T, PemError>,
 ) -> Result<T, PeerTlsError> {
-    muster_text::read(path)
+    pem::read(path)
         .map_err(PemError::from)
         .and_then(|text| parse(&text))
         .map_err(|source| PeerTlsError::Read { what, path: path.to_owned(), source })

@@ -5,6 +5,8 @@
 //! valid in base64. Most libraries reject such input, with the rejected line in the message: the
 //! whole key.
 
+use std::path::Path;
+
 use base64::Engine as _;
 use base64::alphabet;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
@@ -12,6 +14,7 @@ use rustls_pki_types::pem::{PemObject as _, SectionKind};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::decode::TextError;
+use crate::read::read_bytes;
 
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
@@ -71,6 +74,23 @@ fn list_sections(found: &[String]) -> String {
 struct Section<'a> {
     label: &'a str,
     body: &'a str,
+}
+
+/// Reads a PEM file, as [`decode`] does.
+pub fn read(path: &Path) -> Result<String, TextError> {
+    decode(&read_bytes(path)?)
+}
+
+/// Like [`crate::decode()`], but allows any bytes outside the sections. For example, `openssl pkcs12`
+/// writes the names of certificates in Latin-1.
+pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
+    let decoded = crate::decode(bytes);
+    if decoded.as_ref().is_ok_and(|text| text.contains(BEGIN)) {
+        return decoded;
+    }
+    // Within a section, a replaced byte is invalid base64.
+    let text = String::from_utf8_lossy(bytes);
+    if text.contains(BEGIN) { Ok(text.into_owned()) } else { decoded }
 }
 
 /// Decodes all certificates; at least one.
@@ -306,5 +326,34 @@ mod tests {
         }
         let error = certificates(&key).unwrap_err().to_string();
         assert_eq!(error, "it contains no certificate, only: PRIVATE KEY");
+    }
+
+    #[test]
+    fn any_bytes_may_be_outside_the_sections() {
+        let all: Vec<u8> = (0..=255).collect();
+        let others: [&[u8]; 5] =
+            [b"    friendlyName: M\xfcller", b"\xff\xfe", b"a\0b\0", b"\xe2\x82", &all];
+        let (certificate, key) = (certificate(1), write("PRIVATE KEY", KEY));
+        for other in others {
+            let parts = [other, certificate.as_bytes(), other, key.as_bytes(), other];
+            let text = decode(&parts.join(&b'\n')).unwrap();
+            assert_eq!(certificates_as_pem(&text).unwrap(), certificate);
+            assert_eq!(private_key(&text).unwrap().secret_der(), KEY);
+        }
+        let utf16 = format!("\u{feff}{key}");
+        let utf16: Vec<u8> = utf16.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(decode(&utf16).unwrap(), key);
+    }
+
+    #[test]
+    fn other_bytes_within_a_section_and_binary_files_are_rejected() {
+        for byte in [0, 0xa0, 0xfc] {
+            let mut damaged = certificate(1).into_bytes();
+            damaged.insert(40, byte);
+            let error = certificates(&decode(&damaged).unwrap()).unwrap_err();
+            assert!(matches!(error, PemError::InvalidBase64 { .. }), "{error}");
+        }
+        let der = decode(&[0x30, 0x81, 0x03, 0x30, 0x82, 0xff]).unwrap_err();
+        assert!(der.to_string().contains("binary (DER)"), "{der}");
     }
 }

@@ -11,22 +11,30 @@ pub const TEXT_BYTES_MAX: u64 = 16 << 20;
 
 /// Reads a text file.
 pub fn read(path: &Path) -> Result<String, TextError> {
-    let file = File::open(path)?;
-    // A pipe has no length; `read_from` limits it.
-    if file.metadata()?.len() > TEXT_BYTES_MAX {
-        return Err(TextError::TooLarge { max: TEXT_BYTES_MAX });
-    }
-    read_from(file)
+    decode(&read_bytes(path)?)
 }
 
 /// Reads text from a stream, such as standard input.
 pub fn read_from(stream: impl Read) -> Result<String, TextError> {
+    decode(&read_limited(stream)?)
+}
+
+pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>, TextError> {
+    let file = File::open(path)?;
+    // A pipe has no length; `read_limited` limits it.
+    if file.metadata()?.len() > TEXT_BYTES_MAX {
+        return Err(TextError::TooLarge { max: TEXT_BYTES_MAX });
+    }
+    read_limited(file)
+}
+
+fn read_limited(stream: impl Read) -> Result<Vec<u8>, TextError> {
     let mut bytes = Vec::new();
     stream.take(TEXT_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if u64::try_from(bytes.len()).unwrap_or(u64::MAX) > TEXT_BYTES_MAX {
         return Err(TextError::TooLarge { max: TEXT_BYTES_MAX });
     }
-    decode(&bytes)
+    Ok(bytes)
 }
 
 /// Reads the first line of a stream, without its line break and without waiting for more. `None` if

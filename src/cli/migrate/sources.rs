@@ -63,7 +63,7 @@ impl FromDatabase {
             variables: invocation.environment.postgres.clone(),
             home: invocation.environment.home.clone(),
             password: self.postgres_password_file.as_deref().map(read_file).transpose()?,
-            ca_certificates: self.postgres_ca_cert.as_deref().map(read_file).transpose()?,
+            ca_certificates: self.postgres_ca_cert.as_deref().map(read_pem).transpose()?,
         };
         let connector =
             Connector::new(&options).map_err(|error| postgres_failure(&error.into()))?;
@@ -124,6 +124,11 @@ impl FromApi {
         }
         self.destination.migrate(data, invocation).await
     }
+}
+
+fn read_pem(path: &Path) -> Result<String, Failure> {
+    muster_text::pem::read(path)
+        .map_err(|error| Failure::new(format!("cannot read {}", file_name(path))).caused_by(&error))
 }
 
 /// Errors contain nothing of the file: even a key may be a secret by mistake.

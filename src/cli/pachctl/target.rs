@@ -93,7 +93,7 @@ fn context_roots(context: &Context, address: &Address) -> Result<TrustedCertific
     // The output of `base64` has line breaks.
     let digits: String = context.server_cas.split_whitespace().collect();
     let pem = STANDARD.decode(digits).map_err(|error| invalid(&go_format::base64_error(&error)))?;
-    let pem = muster_text::decode(&pem).map_err(|error| invalid(&error))?;
+    let pem = pem::decode(&pem).map_err(|error| invalid(&error))?;
     TrustedCertificates::from_pem(&pem).map_err(|error| invalid(&error))
 }
 
@@ -115,13 +115,13 @@ fn read_certificates(paths: &str) -> Result<TrustedCertificates, Failure> {
 /// Reads a file or all certificates of a folder, which may contain other files, too.
 fn read_certificates_at(path: &Path) -> Result<String, PemError> {
     if !path.is_dir() {
-        return pem::certificates_as_pem(&muster_text::read(path)?);
+        return pem::certificates_as_pem(&pem::read(path)?);
     }
     let mut found = String::new();
     for entry in fs::read_dir(path).map_err(TextError::from)? {
         let path = entry.map_err(TextError::from)?.path();
         if path.is_file()
-            && let Ok(text) = muster_text::read(&path)
+            && let Ok(text) = pem::read(&path)
         {
             found += &pem::certificates_as_pem(&text).unwrap_or_default();
         }

@@ -121,8 +121,8 @@ impl Add {
             let (certificate, key) =
                 (self.to.join(format!("{name}.crt")), self.to.join(format!("{name}.key")));
             let read = || -> Result<CertificateAuthority, CreateError> {
-                let certificate = muster_text::read(&certificate).map_err(PemError::from)?;
-                let key = muster_text::read(&key).map_err(PemError::from)?;
+                let certificate = pem::read(&certificate).map_err(PemError::from)?;
+                let key = pem::read(&key).map_err(PemError::from)?;
                 let certificate = pem::certificates_as_pem(&certificate)?;
                 Ok(CertificateAuthority::from_pem(certificate, &pem::private_key_as_pem(&key)?)?)
             };

@@ -178,7 +178,7 @@ pub(super) fn decode_pem(text: &str) -> Option<Vec<u8>> {
     }
     let plain: String = text.split_ascii_whitespace().collect();
     let decoded = BASE64_STANDARD.decode(plain).ok()?;
-    muster_text::decode(&decoded).is_ok_and(|text| text.contains(BEGIN)).then_some(decoded)
+    muster_text::pem::decode(&decoded).is_ok_and(|text| text.contains(BEGIN)).then_some(decoded)
 }
 
 #[cfg(test)]
