@@ -1,8 +1,12 @@
-//! Durations in Go's format, as in flags and configuration: `1h30m`, `1.5s`, `300ms`.
+//! The syntax of all durations in flags, settings and documents: Go's format, and `d` for 24 hours.
+//! For example `1h30m`, `1.5s`, `300ms` and `7d`.
 
 use std::time::Duration;
 
-/// Parses a non-negative duration. There is no unit for days. The errors are Go's texts.
+/// Longer durations count as this one, about 584 years, which can be added to any time.
+const LONGEST: Duration = Duration::from_nanos(u64::MAX);
+
+/// Parses a non-negative duration of less than 2^64 seconds. The errors are Go's texts.
 pub fn parse(text: &str) -> Result<Duration, String> {
     let invalid = || format!("time: invalid duration {text:?}");
     if text == "0" {
@@ -12,7 +16,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
     if rest.is_empty() {
         return Err(invalid());
     }
-    let mut nanos: u64 = 0;
+    let mut nanos: u128 = 0;
     while !rest.is_empty() {
         let number_end = rest.find(|c: char| !(c.is_ascii_digit() || c == '.'));
         let (number, tail) = rest.split_at(number_end.unwrap_or(rest.len()));
@@ -25,6 +29,7 @@ pub fn parse(text: &str) -> Result<Duration, String> {
             "s" => 1_000_000_000,
             "m" => 60_000_000_000,
             "h" => 3_600_000_000_000,
+            "d" => 86_400_000_000_000,
             "" if !number.is_empty() => {
                 return Err(format!("time: missing unit in duration {text:?}"));
             }
@@ -35,21 +40,31 @@ pub fn parse(text: &str) -> Result<Duration, String> {
         nanos = nanos.checked_add(part).ok_or_else(invalid)?;
         rest = tail;
     }
-    Ok(Duration::from_nanos(nanos))
+    if nanos > Duration::MAX.as_nanos() {
+        return Err(invalid());
+    }
+    Ok(u64::try_from(nanos).map_or(LONGEST, Duration::from_nanos))
+}
+
+/// The same duration without days, for texts that Pachyderm and older replicas read.
+pub fn without_days(text: String) -> String {
+    let Some(span) = parse(&text).ok().filter(|_| text.contains('d')) else { return text };
+    let hours = span.as_secs() / 3600;
+    if span == Duration::from_hours(hours) { format!("{hours}h") } else { format!("{span:?}") }
 }
 
 /// Multiplies a decimal number by `unit` nanoseconds, rounded down.
-fn scale(number: &str, unit: u64) -> Option<u64> {
+fn scale(number: &str, unit: u128) -> Option<u128> {
     let (integral, fraction) = number.split_once('.').unwrap_or((number, ""));
     if integral.is_empty() && fraction.is_empty() {
         return None;
     }
-    let integer = if integral.is_empty() { 0 } else { integral.parse::<u64>().ok()? };
+    let integer = if integral.is_empty() { 0 } else { integral.parse::<u128>().ok()? };
     let mut nanos = integer.checked_mul(unit)?;
     let mut place = unit;
     for digit in fraction.chars() {
         place /= 10;
-        nanos = nanos.checked_add(u64::from(digit.to_digit(10)?) * place)?;
+        nanos = nanos.checked_add(u128::from(digit.to_digit(10)?) * place)?;
     }
     Some(nanos)
 }
@@ -72,8 +87,27 @@ mod tests {
             assert_eq!(read(bad), Err(format!("time: invalid duration {bad:?}")));
         }
         assert_eq!(read("5"), Err("time: missing unit in duration \"5\"".to_owned()));
-        assert_eq!(read("5d"), Err("time: unknown unit \"d\" in duration \"5d\"".to_owned()));
+        assert_eq!(read("5w"), Err("time: unknown unit \"w\" in duration \"5w\"".to_owned()));
         assert!(read(&format!("{}h", "9".repeat(300))).is_err());
-        assert!(read("9999999999h").is_err());
+    }
+
+    #[test]
+    fn a_day_has_24_hours() {
+        for (days, hours) in [("7d", "168h"), ("1.5d", "36h"), ("1d12h", "36h"), ("1d1s", "86401s")]
+        {
+            assert_eq!(parse(days), parse(hours));
+            assert_eq!(without_days(days.to_owned()), hours);
+        }
+        for text in ["", "90m", "1day"] {
+            assert_eq!(without_days(text.to_owned()), text);
+        }
+    }
+
+    #[test]
+    fn very_long_durations_are_shortened_or_rejected() {
+        for long in ["999999d", "9999999999h", "18446744073709551615s", "18446744073709551615ms"] {
+            assert_eq!(parse(long), Ok(LONGEST), "{long}");
+        }
+        assert!(parse("18446744073709551616s").is_err());
     }
 }

@@ -7,6 +7,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
 use crate::actors::ReadConsistency;
+use crate::go_duration;
 
 /// The metadata key in requests and responses.
 const KEY: &str = "staleness";
@@ -18,9 +19,10 @@ pub(super) fn requested_freshness(metadata: &MetadataMap) -> Result<ReadConsiste
         Duration::ZERO => ReadConsistency::Linearizable,
         _ => ReadConsistency::MaxStaleness(max_age),
     };
-    value.to_str().ok().and_then(duration).map(consistency).ok_or_else(|| {
+    let max_age = value.to_str().ok().and_then(|text| go_duration::parse(text).ok());
+    max_age.map(consistency).ok_or_else(|| {
         Status::invalid_argument(format!(
-            "{KEY} must be a whole number and a unit, such as 500ms, 10s, 5m or 1h"
+            "{KEY} must be a number and a unit, such as 500ms, 10s, 5m or 1h"
         ))
     })
 }
@@ -44,19 +46,6 @@ pub(super) fn too_old(age: Option<Duration>) -> Status {
     ))
 }
 
-fn duration(text: &str) -> Option<Duration> {
-    let unit = text.find(|c: char| !c.is_ascii_digit())?;
-    let (number, unit) = text.split_at_checked(unit)?;
-    let number: u64 = number.parse().ok()?;
-    match unit {
-        "ms" => Some(Duration::from_millis(number)),
-        "s" => Some(Duration::from_secs(number)),
-        "m" => number.checked_mul(60).map(Duration::from_secs),
-        "h" => number.checked_mul(3600).map(Duration::from_secs),
-        _ => None,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -74,7 +63,9 @@ mod tests {
         assert_eq!(of("10s"), within(10_000));
         assert_eq!(of("5m"), within(300_000));
         assert_eq!(of("1h"), within(3_600_000));
-        for wrong in ["", "10", "s", "-1s", "1.5s", "10 s", "any", "99999999999999999999s"] {
+        assert_eq!(of("1.5s"), within(1_500));
+        assert_eq!(of("1d"), within(86_400_000));
+        for wrong in ["", "10", "s", "-1s", "10 s", "any", "99999999999999999999s"] {
             assert_eq!(of(wrong), None, "{wrong}");
         }
         assert_eq!(of("18446744073709551615h"), None);

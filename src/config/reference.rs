@@ -18,8 +18,15 @@ Each setting can be given in three ways. If it is given more than once, the firs
 2. an environment variable: `MUSTER_DATA=/var/lib/muster`; the name in capitals, with `_` for `-`
 3. a TOML file, named by `--config` or `MUSTER_CONFIG`: `data = \"/var/lib/muster\"`
 
-Lists are separated by commas in flags and variables, and are arrays in the file. Durations have a unit: `500ms`, `10s`, `5m`,
-`2h`, `30d`. Muster also reads [environment variables of Pachyderm](clients.md).
+Lists are separated by commas in flags and variables, and are arrays in the file. Muster also reads
+[environment variables of Pachyderm](clients.md).
+
+Durations have the same syntax in settings, in the flags of all commands and in documents: one or more numbers with a unit,
+such as `500ms`, `1.5h`, `1h30m` or `30d`. The units are `ns`, `us`, `ms`, `s`, `m`, `h` and `d` (24 hours), and `0` needs none.
+A duration above 584 years counts as 584 years.
+
+In YAML, a text field keeps its value as it is written, even without quotes: `secret: 00123456` is the text `00123456`. Only
+`null`, `~` and an empty value mean that the field is not set. PEM files may contain any bytes outside their blocks.
 
 `muster serve --check-config` reports all mistakes at once, also in the files that are named, and
 `muster serve --print-config` prints each value and where it comes from.

@@ -4,31 +4,8 @@ use std::time::Duration;
 use crate::go_duration;
 use crate::rate_limits::Rate;
 
-/// Parses a duration: a number with the unit `ms`, `s`, `m`, `h` or `d`, or Go's format, such as
-/// `1h30m`.
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let plain = parse_simple_duration(text);
-    // Go accepts `0` without a unit; these settings do not.
-    if text == "0" {
-        plain
-    } else {
-        plain.or_else(|what| go_duration::parse(text).map_err(|_| what))
-    }
-}
-
-fn parse_simple_duration(text: &str) -> Result<Duration, String> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let wrong = || "is not a duration such as 150ms, 30s or 10m".to_owned();
-    let number: u64 = number.parse().map_err(|_| wrong())?;
-    match unit {
-        "ms" => Ok(Duration::from_millis(number)),
-        "s" => Ok(Duration::from_secs(number)),
-        "m" => number.checked_mul(60).map(Duration::from_secs).ok_or_else(wrong),
-        "h" => number.checked_mul(3600).map(Duration::from_secs).ok_or_else(wrong),
-        "d" => number.checked_mul(86_400).map(Duration::from_secs).ok_or_else(wrong),
-        _ => Err(wrong()),
-    }
+    go_duration::parse(text).map_err(|_| "is not a duration such as 150ms, 30s or 10m".to_owned())
 }
 
 /// Parses `NAME=COUNT/DURATION` or `NAME=off`.
@@ -103,9 +80,7 @@ mod tests {
         assert_eq!(parse_duration("2d"), Ok(Duration::from_hours(48)));
         assert_eq!(parse_duration("1h30m"), Ok(Duration::from_mins(90)));
         assert_eq!(parse_duration("0.5s"), Ok(Duration::from_millis(500)));
-        for bad in
-            ["", "0", "5", "s", "5 s", "-1s", "99999999999999999999s", "18446744073709551615h"]
-        {
+        for bad in ["", "5", "s", "5 s", "-1s", "99999999999999999999s", "18446744073709551615h"] {
             assert!(parse_duration(bad).is_err(), "{bad}");
         }
     }

@@ -49,8 +49,8 @@ pub fn check_settings(given: IdentityServerConfig) -> Result<log::IdentityConfig
     }
     Ok(log::IdentityConfig {
         issuer: given.issuer,
-        id_token_expiry: given.id_token_expiry,
-        rotation_token_expiry: given.rotation_token_expiry,
+        id_token_expiry: go_duration::without_days(given.id_token_expiry),
+        rotation_token_expiry: go_duration::without_days(given.rotation_token_expiry),
     })
 }
 
@@ -315,7 +315,7 @@ mod tests {
         for issuer in ["pachd:1658", "/dex", "ftp://h", "http://h/?a=b", "http://h/#a"] {
             assert_eq!(with(issuer, ""), Err(ValidationError::InvalidIssuer), "{issuer}");
         }
-        for span in ["1d", "soon", "0", "-1h", "5ms"] {
+        for span in ["1w", "soon", "0", "-1h", "5ms"] {
             assert_eq!(
                 with("", span),
                 Err(ValidationError::InvalidDuration("id_token_expiry")),

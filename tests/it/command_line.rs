@@ -94,3 +94,27 @@ fn demo_loses_no_acknowledged_write_at_a_failover() {
     }
     assert!(shown.ends_with("sent a heartbeat: RECOVERING, was LOST\n"), "{shown}");
 }
+
+#[test]
+fn flags_and_settings_have_the_same_duration_syntax() {
+    let replicas = Replicas::start(1);
+    let cli = Cli::connected(&replicas.pachd_address(0));
+    for (duration, is_valid) in [
+        ("7d", true),
+        ("1d12h", true),
+        ("0.5d", true),
+        ("999999d", true),
+        ("7", false),
+        ("1w", false),
+    ] {
+        for command in [
+            &["fleet", "events", "--since"][..],
+            &["fleet", "list", "--staleness"],
+            &["replica", "list", "--timeout"],
+            &["serve", "--check-config", "--data", "d", "--audit-age"],
+        ] {
+            let ran = cli.run(&[command, &[duration]].concat());
+            assert_eq!(ran.code == 0, is_valid, "{command:?} {duration}: {ran:?}");
+        }
+    }
+}

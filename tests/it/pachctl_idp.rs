@@ -8,7 +8,7 @@ use expect_test::expect;
 use crate::support::auth::{ROOT_TOKEN, activate_enterprise, root_cli, start_setup_with_auth};
 use crate::support::cli::Cli;
 use crate::support::identity_admin::setup_with_data_key;
-use crate::support::replicas::Replicas;
+use crate::support::replicas::{Replicas, Setup};
 use crate::support::transcript::Transcript;
 
 const CONNECTOR: &str = "id: a
@@ -36,7 +36,7 @@ async fn idp_output_matches_pachctl() {
         .run_with("idp set-config", "issuer: http://pachd:1658/\nidTokenExpiry: 24h\nother: 1\n")
         .run("idp get-config")
         .run_with("idp set-config --config -", "{\"issuer\": \"http://pachd:1658/\"}")
-        .run_with("idp set-config", "{issuer: 'http://pachd:1658/', id_token_expiry: 1d}")
+        .run_with("idp set-config", "{issuer: 'http://pachd:1658/', id_token_expiry: 1w}")
         .run_with("idp set-config", "")
         .run("idp set-config --config missing")
         .run("idp get-config")
@@ -231,4 +231,13 @@ async fn activation_configures_the_identity_provider() {
     cli.ok_with(&["auth", "deactivate", "--enterprise"], "yes\n");
     cli.ok_with(&activate, &format!("{ROOT_TOKEN}\n"));
     assert_eq!(cli.ok(&["idp", "list-client"]), "pachd\n");
+}
+
+#[tokio::test]
+async fn lifetimes_in_days_are_stored_in_a_form_that_pachyderm_reads() {
+    let replicas = start_setup_with_auth(1, Setup::default()).await;
+    let cli = root_cli(&replicas, 0);
+    cli.ok_with(&["idp", "set-config"], "id_token_expiry: 90m\nrotation_token_expiry: 7d\n");
+    let stored = cli.ok(&["idp", "get-config"]);
+    assert_eq!(stored, "id_token_expiry: 90m\nrotation_token_expiry: 168h\n\n");
 }

@@ -10,8 +10,8 @@ impl Check<'_> {
     /// `None` without a schedule, or if a problem was reported.
     pub(super) fn backups(&mut self) -> Option<BackupOptions> {
         let keep = self.parsed("backup-keep");
-        let max_age = match self.text("backup-max-age").as_deref() {
-            None | Some("0") => Some(Duration::ZERO),
+        let max_age = match self.text("backup-max-age") {
+            None => Some(Duration::ZERO),
             Some(_) => self.read("backup-max-age", values::parse_duration),
         };
         let destination = self.backup_destination();
