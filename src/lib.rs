@@ -41,3 +41,4 @@ pub mod state;
 pub mod supervisor;
 pub mod telemetry;
 pub mod web;
+pub mod yaml;

@@ -295,6 +295,12 @@ fn member_config(text: &str) -> Result<BTreeMap<String, String>, Failure> {
     if let Ok(map) = serde_json::from_str(text) {
         return Ok(map);
     }
+    // An object with values such as `00123456`, without quotes.
+    if text.trim_start().starts_with('{')
+        && let Ok(map) = serde_saphyr::from_str(text)
+    {
+        return Ok(map);
+    }
     let lines = text.lines().map(str::trim).zip(1..);
     lines
         .filter(|(line, _)| !line.is_empty() && !line.starts_with('#') && *line != "---")

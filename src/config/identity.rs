@@ -8,6 +8,35 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
 use crate::parse_error;
+use crate::yaml::{self, Booleans};
+
+/// The numbers and booleans of the documents. All other fields are texts.
+const TYPED_KEYS: &[&str] = &[
+    "version",
+    "config_version",
+    "configVersion",
+    "require_email_verified",
+    "requireEmailVerified",
+    "localhost_issuer",
+    "localhostIssuer",
+];
+
+/// The keys in the `config` of a connector that have a text, or only texts below them. Other keys
+/// keep their type, because Pachyderm's connectors may need it.
+#[rustfmt::skip]
+const CONNECTOR_TEXT_KEYS: &[&str] = &[
+    // All connectors
+    "allowedEmailDomains", "allowedGroups", "groupPrefix", "groupsFilter",
+    // mockPassword
+    "password", "username",
+    // oidc
+    "acrValues", "claimMapping", "clientID", "clientSecret", "issuer", "pkceChallenge",
+    "promptType", "redirectURI", "rootCAs", "scopes", "userIDKey", "userNameKey",
+    // ldap
+    "baseDN", "bindDN", "bindPW", "clientCert", "clientKey", "emailAttr", "emailSuffix", "filter",
+    "groupAttr", "host", "idAttr", "nameAttr", "preferredUsernameAttr", "recursionGroupAttr",
+    "rootCA", "rootCAData", "scope", "userAttr", "usernamePrompt",
+];
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
@@ -59,7 +88,7 @@ struct ConnectorDocument {
     config: Map<String, Value>,
 }
 
-/// Parses YAML or JSON.
+/// Parses YAML or JSON. Text fields keep their text, also if it looks like a number.
 ///
 /// # Errors
 /// The reason and position, never the text itself, which may contain a secret.
@@ -68,11 +97,20 @@ pub fn read(text: &str) -> Result<Value, String> {
         return Err("it is empty".to_owned());
     }
     // A password may be `y` or `no`, which YAML 1.1 reads as booleans.
-    let options = serde_saphyr::options! { strict_booleans: true };
-    // Tabs are valid in JSON, but not in YAML.
-    serde_json::from_str(text)
-        .or_else(|_| serde_saphyr::from_str_with_options(text, options))
+    yaml::read(text, Booleans::Strict, &|path, _| is_text_field(path))
         .map_err(|error| parse_error::yaml(&error))
+}
+
+/// Whether these keys lead to a text in a document of the identity provider or of auth.
+pub fn is_text_field(path: &[String]) -> bool {
+    let is_in = |keys: &[&str], key: &str| keys.iter().any(|it| it.eq_ignore_ascii_case(key));
+    match path {
+        [first, keys @ ..] if first.eq_ignore_ascii_case("config") => {
+            keys.iter().any(|key| is_in(CONNECTOR_TEXT_KEYS, key))
+        }
+        [key] => !is_in(TYPED_KEYS, key),
+        _ => true,
+    }
 }
 
 /// Converts a value to a document type. Fields that are `null` count as missing.
@@ -260,5 +298,27 @@ mod tests {
         assert_eq!(read[0].redirect_uris, ["http://h/cb"]);
         assert_eq!(strings("- a\n- b\n").unwrap(), ["a", "b"]);
         assert!(strings("a").is_none());
+    }
+
+    #[test]
+    fn texts_that_look_like_numbers_are_kept_in_all_variables() {
+        for text in ["00123456", "1e3", "0x1F", "1.10", "true", "12e4567"] {
+            let yaml = format!("- {{id: {text}, secret: {text}, trustedPeers: [{text}]}}");
+            let client = clients(&yaml).unwrap().remove(0);
+            assert_eq!([&client.id, &client.secret, &client.trusted_peers[0]], [text; 3]);
+            assert_eq!(strings(&format!("- {text}")).unwrap(), [text]);
+            assert_eq!(settings(&format!("issuer: {text}")).unwrap().issuer, text);
+
+            let config = format!("{{bindPW: {text}, startTLS: true, port: 1}}");
+            let yaml = format!("- {{id: {text}, configVersion: 0x10, config: {config}}}");
+            let connector = connectors(&yaml).unwrap().remove(0).unwrap();
+            assert_eq!((connector.id.as_str(), connector.config_version), (text, 16));
+            let expected = serde_json::json!({"bindPW": text, "startTLS": true, "port": 1});
+            assert_eq!(connector.json_config, expected.to_string());
+
+            let yaml = format!("{{issuer: i, client_id: c, client_secret: {text}}}");
+            let auth = crate::config::AuthConfig::read(&yaml, None).unwrap();
+            assert_eq!(auth.0.client_secret, text);
+        }
     }
 }

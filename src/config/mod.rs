@@ -20,7 +20,7 @@ pub use auth_config::{AuthConfig, OidcDocument};
 pub use changes::{ActiveSettings, ChangeEffect, SettingChange};
 pub use definitions::Flags;
 pub use identity::{
-    ClientDocument, InvalidConnector, SettingsDocument, document, ignored_keys, read,
+    ClientDocument, InvalidConnector, SettingsDocument, document, ignored_keys, is_text_field, read,
 };
 pub use resolved::{
     ApiTlsFiles, AuditOptions, Config, IdentityEnvironment, InitialMember, JoinOptions,

@@ -71,3 +71,14 @@ fn other_files_are_rejected_without_their_content() {
     }
     assert!(Cli::new().fails(&["migrate", "values", "missing.yaml"]).contains("missing.yaml"));
 }
+
+#[test]
+fn texts_that_look_like_numbers_stay_texts() {
+    let given =
+        "enterpriseServer: {enabled: true, service: {apiGRPCPort: 1650}, podLabels: {v: 1.10}}
+pachd: {rootToken: 00123456, enterpriseSecret: 12e4567, oauthClientSecret: 0x1F, activateAuth: no}
+oidc: {upstreamIDPs: [{id: 1e3, config: {bindPW: 000, startTLS: yes}}]}
+";
+    let converted = Cli::new().ok_with(&["migrate", "values", "-"], given);
+    expect![[""]].assert_eq(&converted);
+}

@@ -3,7 +3,12 @@
 //! Intended differences: integers of a connector are printed as integers; an empty list in the
 //! document of `update-client` empties the list.
 
+use std::fs;
+use std::path::Path;
+
 use expect_test::expect;
+use muster::config::is_text_field;
+use serde_json::{Value, json};
 
 use crate::support::auth::{ROOT_TOKEN, activate_enterprise, root_cli, start_setup_with_auth};
 use crate::support::cli::Cli;
@@ -240,4 +245,57 @@ async fn lifetimes_in_days_are_stored_in_a_form_that_pachyderm_reads() {
     cli.ok_with(&["idp", "set-config"], "id_token_expiry: 90m\nrotation_token_expiry: 7d\n");
     let stored = cli.ok(&["idp", "get-config"]);
     assert_eq!(stored, "id_token_expiry: 90m\nrotation_token_expiry: 168h\n\n");
+}
+
+#[tokio::test]
+async fn texts_that_look_like_numbers_are_stored_as_written() {
+    let (_folder, setup) = setup_with_data_key();
+    let replicas = start_setup_with_auth(1, setup).await;
+    let cli = root_cli(&replicas, 0);
+    // As any other program reads the output.
+    let get = |kind: &str, id: &str| -> Value {
+        serde_saphyr::from_str(&cli.ok(&["idp", &format!("get-{kind}"), id])).unwrap()
+    };
+    for text in ["00123456", "1e3", "0x1F", "1.10", "true", "12e4567"] {
+        let client = format!("id: {text}\nname: {text}\nsecret: {text}\n");
+        let created = cli.ok_with(&["idp", "create-client"], &client);
+        assert_eq!(created, format!("Client secret: \"{text}\"\n"));
+        cli.ok_with(&["idp", "update-client"], &format!("{{id: {text}, trustedPeers: [{text}]}}"));
+        let expected = json!({"id": text, "name": text, "secret": text, "trusted_peers": [text]});
+        assert_eq!(get("client", text), expected);
+
+        let config = format!("{{username: {text}, password: {text}}}");
+        let connector =
+            format!("{{id: {text}, name: {text}, type: mockPassword, config: {config}}}");
+        cli.ok_with(&["idp", "create-connector"], &connector);
+        cli.ok_with(&["idp", "update-connector"], &format!("{{id: {text}, version: 1}}"));
+        assert_eq!(get("connector", text)["Config"], json!({"username": text, "password": text}));
+    }
+}
+
+/// The keys that the sources of the connectors read with one of these methods.
+fn connector_keys(folder: &Path, methods: &[&str]) -> Vec<String> {
+    let mut keys = Vec::new();
+    for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
+        if path.is_dir() {
+            keys.extend(connector_keys(&path, methods));
+        } else if !path.ends_with("config_object.rs") {
+            let source = fs::read_to_string(path).unwrap();
+            let arguments = methods.iter().flat_map(|method| source.split(*method).skip(1));
+            keys.extend(arguments.filter_map(|it| it.split('"').next().map(str::to_owned)));
+        }
+    }
+    keys
+}
+
+#[test]
+fn documents_have_the_types_that_the_connectors_read() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/provider/connectors");
+    let texts = [".string(\"", ".string_or(\"", ".strings(\"", ".pem(\""];
+    for (methods, is_text) in [(&texts[..], true), (&[".boolean(\""], false)] {
+        let mut keys = connector_keys(&folder, methods);
+        assert!(keys.len() > 5, "{keys:?}");
+        keys.retain(|key| is_text_field(&["config".to_owned(), key.clone()]) != is_text);
+        assert!(keys.is_empty(), "correct CONNECTOR_TEXT_KEYS for {keys:?}");
+    }
 }

@@ -11,10 +11,18 @@ use serde_json::{Map, Value};
 
 use crate::cli::output::{self, Failure};
 use crate::escape::escape;
-use crate::parse_error;
+use crate::yaml::{self, Booleans};
+use crate::{config, parse_error};
 
 /// The chart uses the same table for values that were not converted.
 const TABLE: &str = include_str!("../../../deploy/helm/muster/files/pachyderm-values.yaml");
+
+/// Parts of the names of the values in Muster's chart that have numbers or booleans.
+#[rustfmt::skip]
+const TYPED_TARGETS: &[&str] = &[
+    "affinity", "resources", "tolerations", ".ports.", ".enabled", ".https", "fixedUser",
+    "localhostIssuer", "mockConnector", "requireVerifiedEmail", "trustForOutbound",
+];
 
 /// Convert values of Pachyderm's Helm chart to those of Muster's chart and print them. Settings
 /// without an equivalent are listed on standard error.
@@ -53,16 +61,16 @@ impl Values {
             muster_text::read(&self.file)
         };
         let text = text.map_err(|error| failed().caused_by(&error))?;
+        let table: Table = serde_saphyr::from_str(TABLE)
+            .map_err(|error| failed().cause(parse_error::yaml(&error)))?;
         // Like Helm, this reads `yes` and `no` without quotes as booleans.
-        let given: Value = serde_saphyr::from_str(&text)
+        let given = yaml::read(&text, Booleans::Lenient, &|path, value| table.is_text(path, value))
             .map_err(|error| failed().cause(parse_error::yaml(&error)))?;
         if !is_on(&given, "enterpriseServer.enabled") || is_on(&given, "pachd.enabled") {
             return Err(failed()
                 .cause("an enterprise server has enterpriseServer.enabled: true, and no pachd")
                 .hint("the values of member clusters need no conversion"));
         }
-        let table: Table = serde_saphyr::from_str(TABLE)
-            .map_err(|error| failed().cause(parse_error::yaml(&error)))?;
         let Conversion { values, dropped } = table.convert(&given);
         let options = serde_saphyr::ser_options! { compact_list_indent: false };
         let yaml = serde_saphyr::to_string_with_options(&values, options)
@@ -75,6 +83,20 @@ impl Values {
 }
 
 impl Table {
+    /// Whether a value becomes a text in Muster's chart. A setting that is `false` or 0 is not set.
+    fn is_text(&self, path: &[String], value: &Value) -> bool {
+        let mut splits = (1..=path.len()).map(|length| path.split_at(length));
+        let moved = splits.find_map(|(key, below)| Some((self.moved.get(&key.join("."))?, below)));
+        match moved {
+            Some((target, below @ [_, ..])) if target.starts_with("identity.") => {
+                config::is_text_field(below)
+            }
+            Some((_, [])) if is_empty(value) => false,
+            Some((target, _)) => !TYPED_TARGETS.iter().any(|part| target.contains(part)),
+            None => false,
+        }
+    }
+
     fn convert(&self, given: &Value) -> Conversion {
         let mut conversion = Conversion::default();
         for (path, value) in &self.defaults {

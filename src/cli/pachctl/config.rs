@@ -366,12 +366,24 @@ fn document(text: &str) -> Result<Node, String> {
     serde_json::from_str(text).or_else(|error| {
         if text.starts_with('{') {
             // YAML may start with `{`, too. If it is neither, the JSON error is reported.
-            return serde_saphyr::from_str(text).map_err(|_| {
+            return Node::from_yaml(text, &|path, _| is_text_field(path)).map_err(|_| {
                 format!("yaml: line {}: {}", error.line(), parse_error::json(&error))
             });
         }
-        serde_saphyr::from_str(text).map_err(|error| format!("yaml: {}", parse_error::yaml(&error)))
+        Node::from_yaml(text, &|path, _| is_text_field(path))
+            .map_err(|error| format!("yaml: {}", parse_error::yaml(&error)))
     })
+}
+
+fn is_text_field(path: &[String]) -> bool {
+    let path: Vec<&str> = path.iter().map(String::as_str).collect();
+    match path[..] {
+        ["user_id" | "userId"] => true,
+        ["v2", key] => key.starts_with("active"),
+        ["v2", "contexts", _, key] => canonical_key(key)
+            .is_some_and(|key| !["source", "port_forwarders", "enterprise_server"].contains(&key)),
+        _ => false,
+    }
 }
 
 /// Parses the file and converts known keys from `camelCase` to `snake_case`.

@@ -271,6 +271,19 @@ fn yaml_is_read_and_converted_to_json() {
 }
 
 #[test]
+fn texts_in_yaml_may_look_like_numbers() {
+    let home = Home::with(
+        "v2: {active_context: 1.10, metrics: yes, contexts: {1.10: \
+         {session_token: 12e4567, project: no, namespace: 007, source: 3}}}",
+    );
+    let mut file = home.load();
+    let context = file.select(ContextKind::Active, &home.environment).unwrap().context;
+    let texts = [&context.session_token, &context.project, &context.namespace];
+    assert_eq!((texts.map(String::as_str), context.source), (["12e4567", "no", "007"], 3));
+    assert!(file.metrics());
+}
+
+#[test]
 fn invalid_yaml_is_rejected() {
     let home = Home::with("v2:\n  - a\n b: [\n");
     let error = ConfigFile::load(&home.environment).unwrap_err().to_string();

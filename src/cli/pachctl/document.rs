@@ -6,6 +6,9 @@
 use std::fmt::{self, Write as _};
 
 use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde_json::Value;
+
+use crate::yaml::{self, Booleans, IsText};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Node {
@@ -18,6 +21,30 @@ pub(crate) enum Node {
 }
 
 impl Node {
+    /// Parses YAML. Text fields keep their text, also if it looks like a number.
+    pub(crate) fn from_yaml(text: &str, is_text: IsText<'_>) -> Result<Node, serde_saphyr::Error> {
+        let options = yaml::options(Booleans::Lenient);
+        let mut node: Node = serde_saphyr::from_str_with_options(text, options)?;
+        // A `Value` has the texts, but not the order of the keys.
+        node.copy_texts(&yaml::read(text, Booleans::Lenient, is_text)?);
+        Ok(node)
+    }
+
+    fn copy_texts(&mut self, from: &Value) {
+        match (self, from) {
+            (Node::Map(entries), Value::Object(from)) => {
+                for (key, node) in entries {
+                    node.copy_texts(from.get(key).unwrap_or(&Value::Null));
+                }
+            }
+            (Node::List(items), Value::Array(from)) => {
+                items.iter_mut().zip(from).for_each(|(node, from)| node.copy_texts(from));
+            }
+            (node, Value::String(text)) => *node = Node::Text(text.clone()),
+            _ => {}
+        }
+    }
+
     /// The value at `key` of a map; `null` counts as absent.
     pub(crate) fn get(&self, key: &str) -> Option<&Node> {
         let Node::Map(entries) = self else { return None };
