@@ -56,8 +56,8 @@ impl FleetGauges {
         let regions = state.fleet().counts().groups().map(|(region, ..)| (region, [0]));
         let disrupted = disruptions.regions().map(|(region, _)| (region, [1]));
         let regions = regions.chain(disrupted);
-        let regions = regions.map(|(region, number)| ((region.to_owned(), String::new()), number));
-        for ((region, _), [disrupted]) in self.regions.sum(regions) {
+        let regions = regions.map(|(region, number)| (region.to_owned(), number));
+        for (region, [disrupted]) in self.regions.sum_regions(regions) {
             let disrupted = f64::from(u8::from(disrupted > 0));
             gauge!("muster_region_disrupted", "region" => region).set(disrupted);
         }

@@ -77,7 +77,7 @@ struct ScanLabels {
 #[derive(Debug, Default)]
 struct FleetScan {
     /// By region.
-    ages: BTreeMap<Group, [u64; AGES]>,
+    ages: BTreeMap<String, [u64; AGES]>,
     /// In the order of [`OVERLAYS`].
     overlays: [u64; OVERLAYS.len()],
     /// By region and tier, in the order of [`ALERTED`].
@@ -112,7 +112,7 @@ fn scan(state: &State, now: LogTime) -> FleetScan {
             }
         }
     }
-    let ages = ages.into_iter().map(|(region, it)| ((region.to_owned(), String::new()), it));
+    let ages = ages.into_iter().map(|(region, it)| (region.to_owned(), it));
     scan.ages = ages.collect();
     scan
 }
@@ -131,7 +131,7 @@ impl FleetScan {
         let brackets = AGE_BRACKETS.iter().map(ToString::to_string);
         let brackets: Vec<String> =
             brackets.chain(["older".to_owned(), "never".to_owned()]).collect();
-        for ((region, _), ages) in labels.regions.sum(self.ages) {
+        for (region, ages) in labels.regions.sum_regions(self.ages) {
             for (bracket, clusters) in brackets.iter().zip(ages) {
                 let labels = [("bracket", bracket.clone()), ("region", region.clone())];
                 gauge!("muster_cluster_heartbeat_age_clusters", &labels).set(to_f64(clusters));
@@ -206,7 +206,7 @@ mod tests {
             Kind::SetClusterAttributes(attributes),
         ]);
         let scanned = scan(&state, LogTime(2_000_000));
-        let regions = scanned.ages.iter().map(|((region, _), ages)| (region.as_str(), ages[11]));
+        let regions = scanned.ages.iter().map(|(region, ages)| (region.as_str(), ages[11]));
         assert_eq!(regions.collect::<Vec<_>>(), [("", 1), ("eu", 1)]);
         assert_eq!(scanned.overlays, [1, 1, 0, 0, 0]);
         assert_eq!(scan(&state, LogTime(9_000_000)).overlays, [0, 1, 0, 0, 0]);

@@ -1,5 +1,5 @@
 //! Regions and tiers as labels. Clusters report their region, so the number of label values is
-//! limited.
+//! limited. The state allows only letters, digits, `-`, `_` and `.` in them, so they need no escapes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
@@ -28,19 +28,31 @@ impl GroupLabels {
         &self,
         numbers: impl IntoIterator<Item = (Group, [u64; N])>,
     ) -> BTreeMap<Group, [u64; N]> {
+        self.sum_groups(numbers, OTHER)
+    }
+
+    /// As [`GroupLabels::sum`], for a metric without the label `tier`.
+    pub(super) fn sum_regions<const N: usize>(
+        &self,
+        numbers: impl IntoIterator<Item = (String, [u64; N])>,
+    ) -> BTreeMap<String, [u64; N]> {
+        let groups = numbers.into_iter().map(|(region, it)| ((region, String::new()), it));
+        self.sum_groups(groups, "").into_iter().map(|((region, _), it)| (region, it)).collect()
+    }
+
+    fn sum_groups<const N: usize>(
+        &self,
+        numbers: impl IntoIterator<Item = (Group, [u64; N])>,
+        other_tier: &str,
+    ) -> BTreeMap<Group, [u64; N]> {
         let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
         shown.insert(Group::default());
         let mut sums: BTreeMap<Group, [u64; N]> =
             shown.iter().map(|group| (group.clone(), [0; N])).collect();
         for (group, added) in numbers {
-            let group = if shown.contains(&group) {
-                group
-            } else if shown.len() < GROUP_LABELS_MAX {
-                shown.insert(group.clone());
-                group
-            } else {
-                (OTHER.to_owned(), OTHER.to_owned())
-            };
+            let has_label = shown.contains(&group) || shown.len() < GROUP_LABELS_MAX;
+            let group = if has_label { group } else { (OTHER.to_owned(), other_tier.to_owned()) };
+            shown.insert(group.clone());
             let sum = sums.entry(group).or_insert([0; N]);
             sum.iter_mut().zip(added).for_each(|(sum, added)| *sum += added);
         }
@@ -74,5 +86,21 @@ mod tests {
             assert_eq!(sums.values().map(|[count]| count).sum::<u64>(), 400);
             assert!(sums.len() <= GROUP_LABELS_MAX + 1, "{}", sums.len());
         }
+    }
+
+    #[test]
+    fn regions_over_the_limit_do_not_replace_the_numbers_of_a_region_named_other() {
+        let labels = GroupLabels::default();
+        let regions = (0..GROUP_LABELS_MAX).map(|at| (at.to_string(), [1]));
+        let sums = labels.sum_regions([(OTHER.to_owned(), [5])].into_iter().chain(regions));
+        assert_eq!(sums[OTHER], [7]);
+    }
+
+    #[test]
+    fn the_number_of_other_regions_returns_to_zero() {
+        let labels = GroupLabels::default();
+        let regions = (0..GROUP_LABELS_MAX).map(|at| (at.to_string(), [1]));
+        assert_eq!(labels.sum_regions(regions)[OTHER], [1]);
+        assert_eq!(labels.sum_regions::<1>([])[OTHER], [0]);
     }
 }

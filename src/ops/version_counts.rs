@@ -26,8 +26,8 @@ impl VersionLabels {
     pub(super) fn refresh(&self, view: &State) {
         let versions = view.fleet().iter().map(|(_, cluster)| cluster.version.as_ref());
         for (version, count) in self.count(versions) {
-            let version = escape(&version).into_owned();
-            gauge!("muster_cluster_versions", "version" => version).set(to_f64(count));
+            gauge!("muster_cluster_versions", "version" => label_value(&version))
+                .set(to_f64(count));
         }
     }
 
@@ -56,8 +56,18 @@ impl VersionLabels {
     }
 }
 
+/// The label of a version, which can be any text. Different versions get different labels.
+fn label_value(version: &str) -> String {
+    // Otherwise a version could look like the escaped form of another one.
+    let version = version.replace(r"\u{", r"\u{5c}u{");
+    // The exporter takes two backslashes for an escaped one, and drops one before a quote.
+    escape(&version).replace('\\', r"\\")
+}
+
 #[cfg(test)]
 mod tests {
+    use metrics_exporter_prometheus::formatting::sanitize_label_value;
+
     use super::*;
 
     #[test]
@@ -79,6 +89,22 @@ mod tests {
             let counts = versions.count(labels.iter().map(String::as_str));
             assert_eq!(counts.values().sum::<u64>(), 50);
             assert!(counts.len() <= VERSION_LABELS_MAX + 1, "{}", counts.len());
+        }
+    }
+
+    #[test]
+    fn different_versions_are_different_series() {
+        let parts = ["", "\\", "\"", "\n", "n", "\r", "u{d}", "u{5c}"];
+        let extend = |texts: BTreeSet<String>, _| -> BTreeSet<String> {
+            texts.iter().flat_map(|text| parts.map(|part| format!("{text}{part}"))).collect()
+        };
+        let versions = (0..4).fold(BTreeSet::from([String::new()]), extend);
+        let exposed = versions.iter().map(|version| sanitize_label_value(&label_value(version)));
+        let exposed: BTreeSet<String> = exposed.collect();
+        assert_eq!(exposed.len(), versions.len());
+        for label in exposed {
+            let plain = label.replace(r"\\", "").replace("\\\"", "").replace(r"\n", "");
+            assert!(!plain.contains(['\\', '"', '\n', '\r']), "{label}");
         }
     }
 }

@@ -155,3 +155,28 @@ async fn assert_drains(replicas: &mut Replicas, at: usize, exit: i32) {
     replicas.client(at).add(&format!("late-{at}"), "grpc://late:1").await.unwrap();
     assert_eq!(replicas.wait_exit(at).code(), Some(exit), "{}", replicas.log_text(at));
 }
+
+#[tokio::test]
+async fn each_version_has_its_own_series() {
+    let (replicas, client) = Replicas::start_licensed(1).await;
+    let labels = [
+        (r"v\", r"v\\"),
+        (r"v\\", r"v\\\\"),
+        ("v\"", r#"v\""#),
+        ("v\\\"", r#"v\\\""#),
+        ("v\n", r"v\n"),
+        (r"v\n", r"v\\n"),
+        ("v\u{202e}", r"v\\u{202e}"),
+        (r"v\u{202e}", r"v\\u{5c}u{202e}"),
+    ];
+    for (at, (version, _)) in labels.iter().enumerate() {
+        let id = format!("pach-{at}");
+        let secret = client.add(&id, "grpc://member:1").await.unwrap();
+        client.heartbeat(&id, &secret, version).await.unwrap();
+    }
+    for (_, label) in labels {
+        let series = format!("muster_cluster_versions{{version=\"{label}\"}} ");
+        wait::until(&series, || replicas.metric(0, &series).filter(|count| *count == 1));
+        assert_eq!(replicas.metrics(0).matches(&series).count(), 1, "{series}");
+    }
+}
