@@ -311,7 +311,7 @@ mod tests {
         let (health, fleet) = (evaluate(&group), fleet());
         expect![[r#"
             group:    DEGRADED, 2 of 3 voters respond, can lose 0, leader a
-            survives: any one replica
+            survives: no further failure of a voter
             license:  ACTIVE, expires in 212d
             clusters: 10000: 4 lost, 1 late, 9995 healthy, 40 in maintenance
 

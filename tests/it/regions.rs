@@ -55,6 +55,12 @@ fn the_layout_is_shown_and_follows_the_settings() {
     assert_eq!(operator.list()["replicas"][1]["zone"], "z1");
 
     replicas.kill(2);
+    let survives =
+        "survives: no further failure of a voter; region eu: no, it has 1 of 2 available";
+    assert!(wait_output(&operator, &["list"], survives).contains("can lose 0"));
+    let status = Cli::connected(&replicas.pachd_address(0)).run(&["status"]).out;
+    assert!(status.contains(survives), "{status}");
+    assert_eq!(operator.list()["survives"]["replicas"], 0);
     launch(&mut replicas, 2, "ap");
     let list = wait_output(&operator, &["list"], "region ap: yes; region eu: yes; region us: yes");
     assert!(!list.contains("two regions"), "{list}");

@@ -117,7 +117,7 @@ pub(in crate::cli) fn evaluate(group: &GroupStatus) -> HealthReport {
         (Some(_), true) => Health::Healthy,
     };
     let leader = agreed.map(|leader| leader.id.clone());
-    let in_contact = statuses.iter().filter(|status| !is_cut_off(status)).count();
+    let in_contact = group.replicas.iter().filter(|it| it.voter && is_available(it)).count();
     HealthReport {
         level: health,
         problems,
@@ -129,9 +129,10 @@ pub(in crate::cli) fn evaluate(group: &GroupStatus) -> HealthReport {
     }
 }
 
-/// Whether a replica responds to clients, but cannot acknowledge entries.
-fn is_cut_off(status: &ReplicaStatus) -> bool {
-    status.problem_labels.iter().any(|label| matches!(label.as_str(), "superseded" | "unheard"))
+/// Whether a replica responds to clients, and can also acknowledge entries.
+pub(super) fn is_available(report: &Report) -> bool {
+    let is_cut_off = |label: &String| matches!(label.as_str(), "superseded" | "unheard");
+    report.status.as_ref().is_some_and(|status| !status.problem_labels.iter().any(is_cut_off))
 }
 
 fn replica_problem(report: &Report, leader: Option<&ReplicaStatus>) -> Option<String> {

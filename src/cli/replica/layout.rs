@@ -1,16 +1,18 @@
-//! Which failures a group survives with the regions and zones of its voters.
+//! Which failures a group survives now, with the regions and zones of its voters.
 
 use std::collections::BTreeMap;
 
 use muster_proto::muster::v1::{GroupStatus, Report};
 use serde_json::{Value, json};
 
+use super::health::is_available;
 use crate::escape::escape;
 
-/// The failures after which a majority of the voters is left, if all of them run before.
+/// The further failures after which a majority of the voters is still available.
 #[derive(Debug)]
 pub(in crate::cli) struct Layout {
     voters: usize,
+    available: usize,
     /// The regions; the zones, if all voters are in one region. Empty if no voter has either.
     domains: Vec<FailureDomain>,
     /// The names of the voters without a region or zone, while others have one.
@@ -23,62 +25,73 @@ struct FailureDomain {
     kind: &'static str,
     name: String,
     voters: usize,
+    available: usize,
 }
 
 impl Layout {
     pub(in crate::cli) fn of(group: &GroupStatus) -> Layout {
         let voters: Vec<&Report> = group.replicas.iter().filter(|it| it.voter).collect();
         let is_one_region = voters.iter().all(|it| voters.iter().all(|to| to.region == it.region));
-        let mut layout = Layout { voters: voters.len(), domains: Vec::new(), unplaced: Vec::new() };
+        let mut layout = Layout {
+            voters: voters.len(),
+            available: count_available(&voters),
+            domains: Vec::new(),
+            unplaced: Vec::new(),
+        };
         if is_one_region {
-            layout.add_domains("zone", voters.iter().map(|it| (&it.zone, &it.name)));
+            layout.add_domains("zone", voters.iter().map(|it| (&it.zone, *it)));
         }
-        layout.add_domains("region", voters.iter().map(|it| (&it.region, &it.name)));
+        layout.add_domains("region", voters.iter().map(|it| (&it.region, *it)));
         layout
     }
 
     fn add_domains<'a>(
         &mut self,
         kind: &'static str,
-        voters: impl Iterator<Item = (&'a String, &'a String)>,
+        voters: impl Iterator<Item = (&'a String, &'a Report)>,
     ) {
-        let mut by_name: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        let mut by_name: BTreeMap<&str, Vec<&Report>> = BTreeMap::new();
         for (domain, voter) in voters {
-            by_name.entry(domain).or_default().push(voter.clone());
+            by_name.entry(domain).or_default().push(voter);
         }
         let unplaced = by_name.remove("");
         if !by_name.is_empty() {
             let missing = unplaced.into_iter().flatten();
-            self.unplaced.extend(missing.map(|voter| format!("{voter} has no --{kind}")));
+            self.unplaced.extend(missing.map(|voter| format!("{} has no --{kind}", voter.name)));
         }
         self.domains.extend(by_name.into_iter().map(|(name, voters)| FailureDomain {
             kind,
             name: escape(name).into_owned(),
             voters: voters.len(),
+            available: count_available(&voters),
         }));
     }
 
-    fn tolerated_voters(&self) -> usize {
-        self.voters.saturating_sub(1) / 2
+    /// How many more voters may fail; `None` without a quorum.
+    fn tolerated_voters(&self) -> Option<usize> {
+        self.available.checked_sub(self.voters / 2 + 1)
     }
 
     fn survives(&self, domain: &FailureDomain) -> bool {
-        domain.voters <= self.tolerated_voters()
+        self.tolerated_voters().is_some_and(|tolerated| domain.available <= tolerated)
     }
 
     /// Such as `any one replica; region eu: yes; region us: no, it has 2 of 3 voters`.
     pub(in crate::cli) fn text(&self) -> String {
+        let (further, available) =
+            if self.available < self.voters { ("further ", "available ") } else { ("", "") };
         let replicas = match self.tolerated_voters() {
-            0 => "no failure of a voter".to_owned(),
-            1 => "any one replica".to_owned(),
-            count => format!("any {count} replicas"),
+            None => return "nothing, the group has no quorum".to_owned(),
+            Some(0) => format!("no {further}failure of a voter"),
+            Some(1) => format!("any one {further}replica"),
+            Some(count) => format!("any {count} {further}replicas"),
         };
         let domains = self.domains.iter().map(|it| {
-            let FailureDomain { kind, name, voters } = it;
+            let FailureDomain { kind, name, available: own, .. } = it;
             if self.survives(it) {
                 format!("{kind} {name}: yes")
             } else {
-                format!("{kind} {name}: no, it has {voters} of {} voters", self.voters)
+                format!("{kind} {name}: no, it has {own} of {} {available}voters", self.available)
             }
         });
         std::iter::once(replicas).chain(domains).collect::<Vec<_>>().join("; ")
@@ -90,8 +103,12 @@ impl Layout {
                 "kind": it.kind, "name": it.name, "voters": it.voters, "survives": self.survives(it),
             })
         });
-        json!({ "replicas": self.tolerated_voters(), "domains": domains.collect::<Vec<_>>() })
+        json!({ "replicas": self.tolerated_voters().unwrap_or(0), "domains": domains.collect::<Vec<_>>() })
     }
+}
+
+fn count_available(voters: &[&Report]) -> usize {
+    voters.iter().filter(|voter| is_available(voter)).count()
 }
 
 /// Settings of regions and roles that probably do not have the intended effect.
@@ -161,6 +178,38 @@ mod tests {
         ] {
             assert_eq!(Layout::of(&placed(places)).text(), text);
         }
+    }
+
+    #[test]
+    fn voters_that_are_down_count_as_failed() {
+        let mut group = placed(&["eu", "eu", "us", "us", "ap"]);
+        for (down, text) in [
+            (
+                4,
+                "any one further replica; region ap: yes; region eu: no, it has 2 of 4 available \
+                 voters; region us: no, it has 2 of 4 available voters",
+            ),
+            (
+                3,
+                "no further failure of a voter; region ap: yes; region eu: no, it has 2 of 3 \
+                 available voters; region us: no, it has 1 of 3 available voters",
+            ),
+            (2, "nothing, the group has no quorum"),
+        ] {
+            group.replicas[down].status = None;
+            let layout = Layout::of(&group);
+            assert_eq!(layout.text(), text);
+            let can_lose = super::super::health::evaluate(&group).tolerated_failures();
+            assert_eq!(layout.to_json()["replicas"], can_lose);
+        }
+        assert_eq!(Layout::of(&group).to_json()["domains"][0]["survives"], false);
+    }
+
+    #[test]
+    fn a_voter_that_the_leader_does_not_hear_counts_as_failed() {
+        let mut group = placed(&["", "", ""]);
+        group.replicas[2].status.as_mut().unwrap().problem_labels = vec!["unheard".to_owned()];
+        assert_eq!(Layout::of(&group).text(), "no further failure of a voter");
     }
 
     #[test]
