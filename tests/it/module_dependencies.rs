@@ -55,7 +55,7 @@ fn modules_depend_only_on_the_listed_modules() {
     for file in source_files("src") {
         let module = module_of(&file);
         let used = dependencies.entry(module.clone()).or_default();
-        used.extend(code_lines(&file).iter().flat_map(|(_, line)| modules_in(line)));
+        used.extend(code_lines(&read(&file)).iter().flat_map(|(_, line)| modules_in(line)));
         used.remove(&module);
     }
     dependencies.remove("lib");
@@ -121,17 +121,104 @@ fn modules_depend_only_on_the_listed_modules() {
 
 #[test]
 fn modules_do_not_use_forbidden_names() {
+    let files = checked_files().into_iter();
+    let found: Vec<String> = files.flat_map(|file| forbidden_names(&file, &read(&file))).collect();
+    assert!(found.is_empty(), "forbidden names:\n{}", found.join("\n"));
+}
+
+#[test]
+fn a_forbidden_name_is_found_in_the_state_machine_and_the_core() {
+    for (file, function) in
+        [("src/state/mod.rs", "pub fn apply("), ("cluster/src/core/mod.rs", "pub fn step(")]
+    {
+        let file = root().join(file);
+        assert!(checked_files().contains(&file), "{}", file.display());
+        let source = read(&file);
+        let body = source.find(function).unwrap();
+        let body = body + source[body..].find("{\n").unwrap() + 2;
+        for (code, name) in [
+            ("tokio::task::yield_now();", "tokio::"),
+            ("let _ = (\"http://a\", std::env::args());", "std::env"),
+            ("use std::{\n    cmp,\n    fs::{self, File},\n};", "std::fs"),
+        ] {
+            let mutant = format!("{}{code}\n{}", &source[..body], &source[body..]);
+            let found = forbidden_names(&file, &mutant);
+            assert!(found.len() == 1 && found[0].contains(name), "{code}: {found:?}");
+        }
+    }
+}
+
+#[test]
+fn only_comments_and_test_items_are_skipped() {
+    let source = "\
+#[cfg(test)]
+#[path = \"a.rs\"]
+mod tests;
+use a::{b, c::{d, e}}; // comment
+impl A {
+    #[cfg(test)]
+    fn test_only(
+    ) {
+        if a {
+        }
+    }
+    fn product() {}
+}
+#[cfg(test)]
+mod tests {
+    fn test() {
+    }
+}
+fn last() {}
+";
+    let lines = code_lines(source);
+    let lines: Vec<_> = lines.iter().map(|(number, line)| (*number, line.trim())).collect();
+    let expected = [
+        (4, "use a::b a::c::d a::c::e"),
+        (5, "impl A {"),
+        (12, "fn product() {}"),
+        (13, "}"),
+        (19, "fn last() {}"),
+    ];
+    assert_eq!(lines, expected);
+}
+
+/// A task or thread that outlives a request must be started by the supervisor, or its end stays
+/// unnoticed. `UPDATE_EXPECT=1` adds one that is short-lived, or that holds a guard.
+#[test]
+fn only_the_listed_files_start_tasks_and_threads_themselves() {
+    let calls = ["tokio::spawn(", "task::spawn(", "thread::spawn(", "thread::Builder", "JoinSet"];
+    let mut list = String::new();
+    for file in source_files("src").iter().filter(|file| module_of(file) != "cli") {
+        let lines = code_lines(&read(file));
+        if lines.iter().any(|(_, line)| calls.iter().any(|call| line.contains(call))) {
+            list.extend([file.strip_prefix(root()).unwrap().to_str().unwrap(), "\n"]);
+        }
+    }
+    expect![[""]].assert_eq(&list);
+}
+
+fn checked_files() -> BTreeSet<PathBuf> {
+    FORBIDDEN.iter().flat_map(|(folder, ..)| source_files(folder)).collect()
+}
+
+/// The forbidden names in `source`, which is the content of `file`.
+fn forbidden_names(file: &Path, source: &str) -> Vec<String> {
     let mut found = Vec::new();
-    for (folder, texts, reason) in FORBIDDEN {
-        for file in source_files(folder) {
-            for (number, line) in code_lines(&file) {
-                for text in texts.iter().filter(|text| line.contains(**text)) {
-                    found.push(format!("{}:{number}: `{text}`: {reason}", file.display()));
-                }
+    let lines = code_lines(source);
+    let rules = FORBIDDEN.iter().filter(|(folder, ..)| file.starts_with(root().join(folder)));
+    for (_, texts, reason) in rules {
+        for (number, line) in &lines {
+            for text in texts.iter().filter(|text| line.contains(**text)) {
+                found.push(format!("{}:{number}: `{text}`: {reason}", file.display()));
             }
         }
     }
-    assert!(found.is_empty(), "forbidden names:\n{}", found.join("\n"));
+    found
+}
+
+fn read(file: &Path) -> String {
+    fs::read_to_string(file).unwrap()
 }
 
 fn root() -> PathBuf {
@@ -146,9 +233,12 @@ fn source_files(folder: &str) -> Vec<PathBuf> {
         for entry in fs::read_dir(&next).unwrap_or_else(|e| panic!("{}: {e}", next.display())) {
             let path = entry.unwrap().path();
             let stem = path.file_stem().unwrap().to_string_lossy().into_owned();
-            if path.is_dir() && stem != "tests" {
+            if stem == "tests" || stem.ends_with("_tests") {
+                continue;
+            }
+            if path.is_dir() {
                 folders.push(path);
-            } else if path.extension().is_some_and(|end| end == "rs") && !stem.ends_with("tests") {
+            } else if path.extension().is_some_and(|end| end == "rs") {
                 found.push(path);
             }
         }
@@ -164,30 +254,71 @@ fn module_of(file: &Path) -> String {
     first.trim_end_matches(".rs").to_owned()
 }
 
-/// The numbered lines of a file without comments, up to its inline tests.
-fn code_lines(file: &Path) -> Vec<(usize, String)> {
-    let text = fs::read_to_string(file).unwrap();
-    text.lines()
-        .enumerate()
-        .take_while(|(_, line)| !line.trim_start().starts_with("#[cfg(test)]"))
-        .map(|(at, line)| (at + 1, line.split("//").next().unwrap_or_default().to_owned()))
-        .collect()
+/// The numbered lines of formatted code, without comments and without the items for tests. A `use`
+/// is one line with all its paths in full.
+fn code_lines(source: &str) -> Vec<(usize, String)> {
+    let mut lines = (1..).zip(source.lines().map(without_comment));
+    let mut code = Vec::new();
+    while let Some((number, line)) = lines.next() {
+        let mut rest = lines.by_ref().map(|(_, line)| line);
+        if let Some(indent) = line.strip_suffix("#[cfg(test)]") {
+            let is_item = |line: &&str| !line.is_empty() && !line.trim_start().starts_with("#[");
+            if !rest.find(is_item).unwrap().ends_with([';', ',', '}']) {
+                let is_end = |line: &str| ["}", "};", "},", "];", ");"].contains(&line);
+                let end = rest.find(|line| line.strip_prefix(indent).is_some_and(is_end));
+                assert!(end.is_some(), "the item for tests in line {number} has no end");
+            }
+        } else if let Some(start) = use_tree(line) {
+            let mut tree = start.to_owned();
+            while !tree.ends_with(';') {
+                tree.push_str(rest.next().unwrap().trim());
+            }
+            code.push((number, format!("use {}", full_paths(&tree).join(" "))));
+        } else {
+            code.push((number, line.to_owned()));
+        }
+    }
+    code
 }
 
-/// The modules after `crate::` or `muster::` on a line, also within braces.
+/// A comment follows white space; the slashes of a URL do not.
+fn without_comment(line: &str) -> &str {
+    if line.starts_with("//") { "" } else { line.split(" //").next().unwrap().trim_end() }
+}
+
+/// What follows `use`, if the line starts such a declaration.
+fn use_tree(line: &str) -> Option<&str> {
+    let (before, tree) = line.trim_start().split_once("use ")?;
+    let is_public = before == "pub " || before.starts_with("pub(") && before.ends_with(") ");
+    let is_path = tree.split(' ').next()?.contains("::");
+    (is_path && (before.is_empty() || is_public)).then_some(tree)
+}
+
+/// `a::b` and `a::c` for `a::{b, c};`.
+fn full_paths(tree: &str) -> Vec<String> {
+    let (mut paths, mut prefixes) = (Vec::new(), Vec::new());
+    for part in tree.split_inclusive(['{', '}', ',', ';']) {
+        let (name, separator) = part.trim_start().split_at(part.trim_start().len() - 1);
+        if separator == "{" {
+            prefixes.push(name);
+        } else if !name.is_empty() {
+            paths.push(prefixes.concat() + name);
+        }
+        if separator == "}" {
+            prefixes.pop();
+        }
+    }
+    paths
+}
+
+/// The modules after `crate::` or `muster::` on a line.
 fn modules_in(line: &str) -> Vec<String> {
     let mut modules = Vec::new();
     for prefix in ["crate::", "muster::"] {
         for (at, _) in line.match_indices(prefix) {
-            if line[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_' || c == ':') {
-                continue;
+            if !line[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_' || c == ':') {
+                modules.push(first_name(&line[at + prefix.len()..]));
             }
-            let rest = &line[at + prefix.len()..];
-            let names: Vec<&str> = match rest.strip_prefix('{') {
-                Some(list) => list.split('}').next().unwrap_or_default().split(',').collect(),
-                None => vec![rest],
-            };
-            modules.extend(names.into_iter().map(|name| first_name(name.trim())));
         }
     }
     modules.retain(|name| name.starts_with(|c: char| c.is_ascii_lowercase()));
