@@ -13,7 +13,7 @@ use crate::support::authority::code;
 use crate::support::cli::Cli;
 use crate::support::client::Client;
 use crate::support::feature_level::wait_newest_level;
-use crate::support::identity_admin::IdentityAdmin;
+use crate::support::identity_admin::{IdentityAdmin, setup_with_data_key};
 use crate::support::mock_pachd::{MockPachd, MockResponse, fails, responds};
 use crate::support::process::Process;
 use crate::support::provider::{
@@ -260,15 +260,15 @@ async fn a_failed_registration_is_kept_if_the_cluster_has_used_it() {
     let (replicas, client) = Replicas::start_licensed(1).await;
     // It sends the first heartbeat, and then cannot store the registration.
     let folder = tempfile::tempdir().unwrap();
-    let record = folder.path().join("removed");
-    std::fs::create_dir(&record).unwrap();
+    let record = folder.path().join("record");
     let address = format!("127.0.0.1:{}", ports::free());
     let mut command = muster();
-    command.args(["agent", "--listen", &address, "--record"]).arg(record.join("record"));
+    command.args(["agent", "--listen", &address, "--record"]).arg(&record);
     let _agent = Process::spawn("agent", &mut command, &folder.path().join("log"));
     let agent = Client::new(&format!("http://{address}"));
     wait::until_ok("the agent", || agent.version()).await;
-    std::fs::remove_dir_all(&record).unwrap();
+    std::fs::remove_file(&record).unwrap();
+    std::fs::create_dir(&record).unwrap();
 
     let cli = Cli::connected(&format!("grpc://{address}"));
     cli.context("es", &replicas.pachd_address(0));
@@ -281,7 +281,8 @@ async fn a_failed_registration_is_kept_if_the_cluster_has_used_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn activating_a_license_at_a_member_is_reported() {
     let (server, _) = Replicas::start_licensed(1).await;
-    let member = Replicas::start(1);
+    let (_folder, setup) = setup_with_data_key();
+    let member = Replicas::start_with(1, setup);
     let activate = |cli: &Cli| {
         let ran = cli.run_with(&["license", "activate"], &format!("{}\n", code()));
         assert_eq!(ran.code, 0, "{ran:?}");

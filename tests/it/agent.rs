@@ -592,11 +592,11 @@ async fn only_the_rejection_of_its_own_secret_makes_a_cluster_unhealthy() {
     agent.client().enterprise_heartbeat().await.unwrap();
     let [list, describe, status] = outputs();
     for text in [list, describe] {
-        assert!(text.contains("LATE") && text.contains("its secret was replaced"), "{text}");
+        assert!(text.contains("MISSING") && text.contains("its secret was replaced"), "{text}");
     }
-    assert!(status.contains("1 late") && status.contains("pach-7"), "{status}");
+    assert!(status.contains("1 missing") && status.contains("pach-7"), "{status}");
 
     replace_secret("repaired").await;
     pachd_heartbeat(&client, "repaired").await.unwrap();
-    assert_eq!(fleet_cluster(&replicas, "pach-7").await.unwrap().state(), ClusterState::Healthy);
+    wait_fleet_cluster(&replicas, "the recovery", |it| it.state() == ClusterState::Healthy).await;
 }

@@ -54,7 +54,7 @@ impl State {
         let is_same = known.name == requested.name
             && known.redirect_uris == requested.redirect_uris
             && known.trusted_peers.starts_with(&requested.trusted_peers);
-        let is_unused = owner.deployment_id.is_empty() && self.time.0 <= owner.unused_until_us;
+        let is_unused = owner.deployment_id.is_empty() && self.time.0 < owner.unused_until_us;
         let is_released = cluster.is_some_and(|it| *it.client_id != *known.id);
 
         let new = new_owner(requested, self.time);

@@ -97,7 +97,7 @@ impl Monitoring {
         }
         let silence = self.silence(cluster);
         let current = cluster.health.status;
-        let least = if cluster.health.is_locked_out() { Status::Late } else { Status::Healthy };
+        let least = if cluster.health.is_locked_out() { Status::Missing } else { Status::Healthy };
         let status = silence.status(now).max(least);
         // Only a heartbeat ends a problem, not an outage.
         let status = if current >= Status::Late { status.max(current) } else { status };

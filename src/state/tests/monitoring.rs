@@ -586,7 +586,21 @@ fn a_cluster_whose_own_secret_is_rejected_has_a_problem_until_it_is_repaired() {
         (21, "heartbeat a/new"),
         (30, "heartbeat a/pachd"),
     ];
-    check_events(&replaced_secret(&lines, 45), &expect![[r#""#]]);
+    check_events(
+        &replaced_secret(&lines, 45),
+        &expect![[r#"
+            0    LicenseChanged: license changed
+            1    ClusterRegistered: cluster a registered
+            1    ClusterFirstHeartbeat: cluster a sent the first heartbeat
+            2    ClusterUpdated: cluster a updated
+            5    ClusterSecretRejected: cluster a sent a wrong secret, and has disabled its enterprise features [warning]
+            5    ClusterMissing: cluster a is MISSING: its secret was replaced and is rejected: register it again [warning]
+            15   ClusterLost: cluster a is LOST: its secret was replaced and is rejected: register it again [warning]
+            20   ClusterUpdated: cluster a updated
+            20   ClusterUpdated: cluster a updated
+            21   ClusterRecovered: cluster a sent a heartbeat: RECOVERING, was LOST [info]
+        "#]],
+    );
 }
 
 #[test]
@@ -595,7 +609,7 @@ fn a_lockout_ends_if_pachd_sends_no_more_heartbeats() {
         let replica = replaced_secret(&[(5, "heartbeat a/pachd"), (65, "heartbeat a/pachd")], end);
         replica.state.fleet().get("a").unwrap().health.status
     };
-    assert_eq!([5, 139, 145].map(status), [Status::Late, Status::Lost, Status::Healthy]);
+    assert_eq!([5, 139, 145].map(status), [Status::Missing, Status::Lost, Status::Healthy]);
 }
 
 #[test]
@@ -612,7 +626,7 @@ fn wrong_secrets_of_others_do_not_change_the_state() {
 
 #[test]
 fn secrets_that_were_replaced_twice_or_by_an_agent_lock_out() {
-    for (level, expected) in [(level::NEWEST, Status::Late), (2, Status::Healthy)] {
+    for (level, expected) in [(level::NEWEST, Status::Missing), (2, Status::Healthy)] {
         for change in ["update a secret=three", "heartbeat a/two every=60"] {
             let mut replica = ScriptReplica::at_level(level);
             let start =
