@@ -123,7 +123,8 @@ impl Supervisor {
     pub async fn failure(&self) -> TaskFailure {
         let mut failures = self.first_failure.subscribe();
         loop {
-            if let Some(failure) = *failures.borrow_and_update() {
+            let first = *failures.borrow_and_update();
+            if let Some(failure) = first {
                 return failure;
             }
             // Cannot fail, as `self` has a sender.

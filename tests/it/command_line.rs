@@ -110,7 +110,7 @@ fn flags_and_settings_have_the_same_duration_syntax() {
         for command in [
             &["fleet", "events", "--since"][..],
             &["fleet", "list", "--staleness"],
-            &["replica", "list", "--timeout"],
+            &["replica", "list", "--rpc-timeout"],
             &["serve", "--check-config", "--data", "d", "--audit-age"],
         ] {
             let ran = cli.run(&[command, &[duration]].concat());

@@ -80,5 +80,31 @@ pachd: {rootToken: 00123456, enterpriseSecret: 12e4567, oauthClientSecret: 0x1F,
 oidc: {upstreamIDPs: [{id: 1e3, config: {bindPW: 000, startTLS: yes}}]}
 ";
     let converted = Cli::new().ok_with(&["migrate", "values", "-"], given);
-    expect![[""]].assert_eq(&converted);
+    expect![[r#"
+        auth:
+          clientSecret:
+            value: "0x1F"
+          enabled: false
+          rootToken:
+            value: "00123456"
+        identity:
+          connectors:
+            value:
+              - config:
+                  bindPW: "000"
+                  startTLS: true
+                id: "1e3"
+        license:
+          enterpriseSecret:
+            value: "12e4567"
+        podLabels:
+          v: "1.10"
+        service:
+          ports:
+            api: 1650
+        tls:
+          enabled: false
+          plaintextLogin: true
+    "#]]
+    .assert_eq(&converted);
 }

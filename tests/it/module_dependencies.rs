@@ -69,22 +69,23 @@ fn modules_depend_only_on_the_listed_modules() {
     expect![[r#"
         activation:
         actors: activation address client_tls clock data_key dial entropy
-            http_client state
+            http_client state supervisor
         address:
         agent: activation address clock dial entropy heartbeat_metadata parse_error
+            supervisor
         api: activation actors address clock connection_limits data_key dial
-            entropy heartbeat_metadata oidc_client protobuf_struct provider rate_limits reencryption
-            sign_in state
-        audit: actors clock state
+            entropy go_duration heartbeat_metadata oidc_client protobuf_struct provider rate_limits
+            reencryption sign_in state
+        audit: actors clock state supervisor
         backup: actors client_tls clock disaster_recovery
         cli: activation address agent audit backup clock config
             connection_limits data_key dial disaster_recovery entropy escape go_duration
             migration parse_error protobuf_struct redact serve server_certificate state
-            telemetry
+            supervisor telemetry yaml
         client_tls: server_certificate
         clock:
         config: address api backup data_key go_duration parse_error rate_limits
-            redact state telemetry
+            redact state telemetry yaml
         connection_limits:
         data_key:
         dial: address outbound server_certificate
@@ -98,7 +99,7 @@ fn modules_depend_only_on_the_listed_modules() {
         migration: activation actors client_tls clock data_key disaster_recovery entropy
             provider server_certificate sign_in state
         oidc_client: client_tls clock http_client state
-        ops: actors clock connection_limits escape state
+        ops: actors clock connection_limits escape state supervisor
         outbound:
         parse_error:
         protobuf_struct:
@@ -109,12 +110,15 @@ fn modules_depend_only_on_the_listed_modules() {
         reencryption: actors data_key provider sign_in state
         serve: activation actors api audit backup client_tls clock
             config connection_limits data_key dial entropy oidc_client ops
-            provider rate_limits redact sign_in state telemetry web
+            provider rate_limits redact sign_in state supervisor telemetry
+            web
         server_certificate:
         sign_in: actors clock data_key entropy oidc_client state
         state: escape
-        telemetry: escape
+        supervisor:
+        telemetry: escape supervisor
         web: actors connection_limits entropy provider rate_limits sign_in
+        yaml:
     "#]]
     .assert_eq(&list);
 }
@@ -195,7 +199,24 @@ fn only_the_listed_files_start_tasks_and_threads_themselves() {
             list.extend([file.strip_prefix(root()).unwrap().to_str().unwrap(), "\n"]);
         }
     }
-    expect![[""]].assert_eq(&list);
+    expect![[r#"
+        src/actors/heartbeat.rs
+        src/actors/notifier/mod.rs
+        src/actors/thread.rs
+        src/api/fleet/events.rs
+        src/api/fleet/watch.rs
+        src/api/replica.rs
+        src/audit/sink.rs
+        src/migration/postgres.rs
+        src/outbound.rs
+        src/provider/connectors/ldap/connection.rs
+        src/provider/connectors/ldap/mod.rs
+        src/provider/connectors/ldap/transport.rs
+        src/serve/membership_log.rs
+        src/supervisor/mod.rs
+        src/telemetry/log_writer.rs
+    "#]]
+    .assert_eq(&list);
 }
 
 fn checked_files() -> BTreeSet<PathBuf> {

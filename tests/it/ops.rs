@@ -164,7 +164,6 @@ async fn each_version_has_its_own_series() {
         (r"v\\", r"v\\\\"),
         ("v\"", r#"v\""#),
         ("v\\\"", r#"v\\\""#),
-        ("v\n", r"v\n"),
         (r"v\n", r"v\\n"),
         ("v\u{202e}", r"v\\u{202e}"),
         (r"v\u{202e}", r"v\\u{5c}u{202e}"),

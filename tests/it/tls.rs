@@ -196,15 +196,16 @@ async fn pem_files_of_a_replica_may_have_any_bytes_outside_their_blocks() {
     }
 
     let address = format!("grpcs://localhost:{}", replicas.replica(0).grpc);
-    let variable = ("PACH_CA_CERTS".to_owned(), ca.display().to_string());
+    let variables =
+        [("PACHD_ADDRESS", address.clone()), ("PACH_CA_CERTS", ca.display().to_string())];
+    let cli = Cli::with_environment(variables.map(|(name, it)| (name.to_owned(), it)).to_vec());
+    assert!(cli.ok(&["license", "get-state"]).contains("ACTIVE"));
     let encoded = base64::engine::general_purpose::STANDARD.encode(fs::read(&ca).unwrap());
-    for (environment, server_cas) in [(vec![variable], ""), (Vec::new(), encoded.as_str())] {
-        let cli = Cli::with_environment(environment);
-        let context = serde_json::json!({"pachd_address": address, "server_cas": server_cas});
-        cli.ok_with(&["config", "set", "context", "es"], &context.to_string());
-        cli.ok(&["config", "set", "active-context", "es"]);
-        assert!(cli.ok(&["license", "get-state"]).contains("ACTIVE"));
-    }
+    let context = serde_json::json!({"pachd_address": address, "server_cas": encoded});
+    let cli = Cli::new();
+    cli.ok_with(&["config", "set", "context", "es"], &context.to_string());
+    cli.ok(&["config", "set", "active-context", "es"]);
+    assert!(cli.ok(&["license", "get-state"]).contains("ACTIVE"));
 
     replace(&replicas, 0, &["api.crt", "api.key"]);
     replicas.process(0).signal("-HUP");
@@ -225,5 +226,5 @@ fn pem_files_of_authorities_may_have_any_bytes_outside_their_blocks() {
     cli.ok(&["tls", "add", "--to", &path("tls"), "--replica", "b=localhost"]);
     let key = path("authority.key");
     let code = cli.ok(&["license", "issue", "--key", &key, "--expires", "2099-01-31"]);
-    cli.ok_with(&["license", "inspect", "--public-key", &path("authority.pub")], &code);
+    cli.ok_with(&["license", "inspect", "--license-public-key", &path("authority.pub")], &code);
 }

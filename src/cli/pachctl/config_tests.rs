@@ -276,7 +276,7 @@ fn texts_in_yaml_may_look_like_numbers() {
         "v2: {active_context: 1.10, metrics: yes, contexts: {1.10: \
          {session_token: 12e4567, project: no, namespace: 007, source: 3}}}",
     );
-    let mut file = home.load();
+    let file = home.load();
     let context = file.select(ContextKind::Active, &home.environment).unwrap().context;
     let texts = [&context.session_token, &context.project, &context.namespace];
     assert_eq!((texts.map(String::as_str), context.source), (["12e4567", "no", "007"], 3));
