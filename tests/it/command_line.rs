@@ -111,7 +111,7 @@ fn flags_and_settings_have_the_same_duration_syntax() {
             &["fleet", "events", "--since"][..],
             &["fleet", "list", "--staleness"],
             &["replica", "list", "--rpc-timeout"],
-            &["serve", "--check-config", "--data", "d", "--audit-age"],
+            &["serve", "--check-config", "--insecure", "--data", "d", "--audit-age"],
         ] {
             let ran = cli.run(&[command, &[duration]].concat());
             assert_eq!(ran.code == 0, is_valid, "{command:?} {duration}: {ran:?}");

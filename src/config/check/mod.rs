@@ -276,6 +276,10 @@ impl Check<'_> {
         if !HEARTBEAT_GRACE.contains(&config.heartbeat_grace) {
             self.problem("heartbeat-grace", "must be 1s to 1h");
         }
+        // Every request would fail.
+        if config.request_timeout.is_zero() {
+            self.problem("request-timeout", "must be above 0");
+        }
         if config.own_heartbeat_interval.is_zero() {
             self.problem("own-heartbeat-interval", "must be above 0");
         }

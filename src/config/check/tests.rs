@@ -29,6 +29,13 @@ fn only_the_data_folder_is_required_on_loopback() {
 }
 
 #[test]
+fn zero_needs_no_unit_and_is_no_request_timeout() {
+    let zero = |name| check(&[("data", "/d"), ("insecure", "true"), (name, "0")]);
+    assert!(zero("drain-delay").is_ok());
+    assert!(zero("request-timeout").unwrap_err().to_string().contains("must be above 0"));
+}
+
+#[test]
 fn login_callbacks_use_the_host_of_the_api_by_default() {
     let config = check(&[("data", "/d"), ("grpc-listen", "127.0.0.1:1")]).unwrap();
     assert_eq!(config.login_listen.address.to_string(), "127.0.0.1:31657");
