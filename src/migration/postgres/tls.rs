@@ -46,7 +46,7 @@ impl PemFile {
             (None, Some(path)) if path.exists() => (format!("~/.postgresql/{default}"), path),
             (None, _) => return Ok(None),
         };
-        match muster_text::read(&path) {
+        match pem::read(&path) {
             Ok(text) => Ok(Some(PemFile { source, text })),
             Err(error) => Err(SettingError(format!("{source} cannot be read: {error}"))),
         }
