@@ -203,12 +203,11 @@ fn only_the_listed_files_start_tasks_and_threads_themselves() {
         src/actors/heartbeat.rs
         src/actors/notifier/mod.rs
         src/actors/thread.rs
-        src/api/fleet/events.rs
-        src/api/fleet/watch.rs
-        src/api/replica.rs
+        src/api/stream.rs
         src/audit/sink.rs
-        src/migration/postgres.rs
+        src/migration/postgres/connector.rs
         src/outbound.rs
+        src/provider/connectors/ldap/ambiguous_names.rs
         src/provider/connectors/ldap/connection.rs
         src/provider/connectors/ldap/mod.rs
         src/provider/connectors/ldap/transport.rs
