@@ -81,11 +81,16 @@ fn environment_variables_stay() {
     });
     let mut list = list.into_inner();
     // Other code reads the environment directly. The pattern excludes `env!("…")`.
-    let readers = SOURCES.iter().filter(|text| text.contains("env::var"));
-    let names = captures(r#"(?:[^!]\(|[^(])"([A-Z][A-Z0-9_]*[A-Z0-9])""#, readers);
-    // Build scripts read this one.
-    for name in names.iter().filter(|name| *name != "OUT_DIR") {
-        list.add_item(name);
+    let pattern = r#"(?:[^!]\(|[^(])"([A-Z][A-Z0-9_]+[A-Z0-9])""#;
+    let readers = captures(pattern, SOURCES.iter().filter(|text| text.contains("env::var")));
+    let released = List::released("variables");
+    for name in captures(pattern, &*SOURCES) {
+        // A name may also be in a table in another file, as those of PostgreSQL are.
+        let is_in_table = name.starts_with("PG") || released.items().any(|it| it == name);
+        let is_internal = name == "OUT_DIR" || name.starts_with("MUSTER_TEST_");
+        if (readers.contains(&name) || is_in_table) && !is_internal {
+            list.add_item(&name);
+        }
     }
     list.assert_keeps("variables", "Environment variables. Those of flags are in commands.txt.");
 }
