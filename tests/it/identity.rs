@@ -295,7 +295,7 @@ async fn environment_configures_the_provider_at_every_start() {
     let mut command = replicas.command(0);
     command.env("TRUSTED_PEERS", "[console, more]");
     // An entry without a valid ID could be any connector, so none is deleted.
-    command.env("IDP_CONNECTORS", "[{id: 7, name: Test}]");
+    command.env("IDP_CONNECTORS", "[{id: [7], name: Test}]");
     // The chart's example has this key, which Pachyderm ignores.
     command.env("IDP_ADDITIONAL_CLIENTS", "- {id: more, name: More, redirectURIs: ['http://m']}\n");
     replicas.launch_command(0, &mut command);

@@ -159,7 +159,7 @@ fn a_silent_cluster_is_lost_and_recovers() {
         &expect![[r#"
             0    LicenseChanged: license changed
             1    ClusterRegistered: cluster a registered
-            1    ClusterUpdated: cluster a updated
+            1    ClusterUpdated: cluster a updated: tier production
             2    ClusterFirstHeartbeat: cluster a sent the first heartbeat
             77   ClusterLate: cluster a is LATE: one heartbeat is missing
             137  ClusterMissing: cluster a is MISSING: two heartbeats are missing [warning]
@@ -194,8 +194,8 @@ fn problems_in_maintenance_are_notified_at_its_end() {
             1    ClusterRegistered: cluster b registered
             2    ClusterFirstHeartbeat: cluster a sent the first heartbeat
             2    ClusterFirstHeartbeat: cluster b sent the first heartbeat
-            3    ClusterUpdated: cluster b updated
-            9    ClusterUpdated: cluster a updated
+            3    ClusterUpdated: cluster b updated: region eu
+            9    ClusterUpdated: cluster a updated: maintenance for 4h51m
             10   MaintenanceStarted: maintenance upgrade of region=eu started for 4h00m
             10   MaintenanceStarted: maintenance unused of region=us started for 4h00m
             20   MaintenanceEnded: maintenance unused of region=us ended
