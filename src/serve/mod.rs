@@ -284,7 +284,7 @@ async fn serve(
         auth: auth.clone(),
         proposer: proposer.clone(),
         sign_in,
-        heartbeats,
+        heartbeats: heartbeats.clone(),
         grants,
         auditor: auditor.clone(),
         notifications,
@@ -350,7 +350,8 @@ async fn serve(
     }
     let web_servers = [provider_server].into_iter().chain(pages);
     shutdown::stop_servers(web_servers, audit_sink, started.ops_server).await;
-    drop(actors);
+    // Not earlier: an actor stops with its last handle, and would be reported instead of a failed API.
+    drop((actors, heartbeats));
     exit
 }
 

@@ -86,7 +86,9 @@ fn a_panic_of_a_delivery_does_not_restart_the_notifier() {
     let mut replicas = Replicas::start_with(1, Setup { env, ..Setup::default() });
     let receiver = format!("http://127.0.0.1:{}/", replicas.replica(0).ops);
     let cli = Cli::connected(&replicas.pachd_address(0));
-    cli.ok(&["notification", "add", "alertmanager", "alerts", &receiver]);
+    // Fails until the group has raised its feature level.
+    let add = ["notification", "add", "alertmanager", "alerts", &receiver];
+    wait::until("the receiver", || (cli.run(&add).code == 0).then_some(()));
     let restarts = "muster_task_restarts_total{task=\"delivery\"}";
     wait::until("the delivery task", || replicas.metric(0, restarts));
     replicas.process(0).signal("-USR1");
@@ -104,7 +106,8 @@ fn a_replica_exits_after_a_panic_of_an_essential_task() {
         replicas.wait_ready();
         replicas.process(0).signal("-USR1");
         assert_eq!(replicas.wait_exit(0).code(), Some(EXIT_INTERNAL), "{task}");
-        replicas.wait_log_line(0, &[&format!("the task {task} stopped unexpectedly")]);
+        let log = replicas.log_text(0);
+        assert!(log.contains(&format!("the task {task} stopped unexpectedly")), "{log}");
     }
 }
 
