@@ -12,7 +12,6 @@ use crate::support::auth::{ROOT_TOKEN, owned, root_cli};
 use crate::support::authority::code;
 use crate::support::cli::Cli;
 use crate::support::client::Client;
-use crate::support::feature_level::wait_newest_level;
 use crate::support::identity_admin::{IdentityAdmin, setup_with_data_key};
 use crate::support::mock_pachd::{MockPachd, MockResponse, fails, responds};
 use crate::support::process::Process;
@@ -31,7 +30,7 @@ const ACTIVATE_A: &[&str] = &["auth", "activate", "--client-id=a", "--redirect",
 /// A group with an identity provider, and its administrator.
 async fn start_group() -> (Replicas, IdentityAdmin) {
     let replicas = start_provider(1).await;
-    wait_newest_level(&replicas.client(0)).await;
+    replicas.client(0).wait_newest_level().await;
     let admin = IdentityAdmin::new(&replicas.client(0));
     (replicas, admin)
 }

@@ -23,7 +23,6 @@ use crate::support::auth::{
 use crate::support::authority::code;
 use crate::support::cli::Cli;
 use crate::support::client::Client;
-use crate::support::feature_level::wait_newest_level;
 use crate::support::mock_pachd::{MockPachd, responds};
 use crate::support::ports;
 use crate::support::process::{EXIT_DAMAGED, Process, tail};
@@ -487,7 +486,7 @@ async fn start_pachd(state: Option<State>) -> MockPachd {
 /// A group in which pachd has registered `pach-7` with the secret `of-pachd`.
 async fn start_with_registered_pachd() -> (Replicas, Client) {
     let (replicas, client) = Replicas::start_licensed(1).await;
-    wait_newest_level(&client).await;
+    client.wait_newest_level().await;
     let request = license_v2::AddClusterRequest {
         id: "pach-7".to_owned(),
         address: "grpc://pach-7:30650".to_owned(),

@@ -19,6 +19,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
+use super::auth::{ROOT_TOKEN, with_token};
 use super::wait;
 
 pub(crate) const MESSAGE_BYTES_MAX: usize = 20 * 1024 * 1024;
@@ -232,7 +233,9 @@ impl Client {
     /// Waits until a new group uses the rules of this release.
     pub(crate) async fn wait_newest_level(&self) {
         wait::until_ok("the feature level of this release", || async {
-            let level = self.status().await.map_err(|error| error.to_string())?.feature_level;
+            let request = with_token(muster_proto::muster::v1::StatusRequest {}, ROOT_TOKEN);
+            let status = self.replica.clone().status(request).await;
+            let level = status.map_err(|error| error.to_string())?.into_inner().feature_level;
             if level == level::NEWEST { Ok(()) } else { Err(format!("level {level}")) }
         })
         .await;

@@ -6,7 +6,6 @@ pub(crate) mod authority;
 pub(crate) mod bundle;
 pub(crate) mod cli;
 pub(crate) mod client;
-pub(crate) mod feature_level;
 pub(crate) mod http;
 pub(crate) mod identity_admin;
 pub(crate) mod ldap_server;
