@@ -25,7 +25,7 @@ use crate::data_key::DataKey;
 use crate::entropy::{self, Entropy};
 use crate::state::level::Feature;
 use crate::state::monitoring::events::severity_name;
-use crate::state::notifications::{queue_len, urls_of};
+use crate::state::notifications::{audited_resource, queue_len, urls_of};
 use crate::state::{LogTime, State, limits};
 
 const SEVERITIES: [Severity; 3] = [Severity::Info, Severity::Warning, Severity::Critical];
@@ -113,7 +113,7 @@ impl notification_server::Notification for NotificationService {
     ) -> Result<Response<TestReceiverResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let name = request.into_inner().name;
-        call.origin.set_action(format!("notification receiver:{name}"));
+        call.origin.set_action(self.admission.reader.with_local(|it| audited_resource(&name, it)));
         let (state, _) = self.admission.current_state(&call).await?;
         let receiver = state.receivers().require(&name).map_err(CallError::Rejected)?;
         let results = self.sender.send_test(receiver, &state, self.entropy.as_ref()).await;

@@ -94,9 +94,12 @@ impl ClockReset {
             Some(Kind::EndedGrants(it)) => {
                 it.ended.iter_mut().for_each(|grant| self.adjust_expiry(&mut grant.until_us));
             }
+            Some(Kind::Memberships(it)) => {
+                it.memberships.iter_mut().for_each(|it| self.adjust_past(&mut it.claim_reduced_us));
+            }
             Some(Kind::Clients(it)) => {
                 let owners = it.clients.iter_mut().filter_map(|client| client.owner.as_mut());
-                owners.for_each(|owner| owner.unused_until_us = 0);
+                owners.for_each(|owner| (owner.named_us, owner.unused_until_us) = (0, 0));
             }
             Some(Kind::UnusedRootToken(it)) => self.adjust_expiry(&mut it.until_us),
             // Records without times, or whose times must not change: licenses expire at an absolute
@@ -106,7 +109,6 @@ impl ClockReset {
                 | Kind::Server(_)
                 | Kind::AuthConfiguration(_)
                 | Kind::Bindings(_)
-                | Kind::Memberships(_)
                 | Kind::Logins(_)
                 | Kind::AuditRecords(_)
                 | Kind::Revocations(_)

@@ -163,16 +163,21 @@ async fn no_server_gets_the_client_of_another_one() {
 
     one.ok(ACTIVATE);
     assert!(is_refused(&cli, ACTIVATE) && is_refused(&cli, ACTIVATE_OWN));
+    assert!(is_refused(&cli, &["auth", "activate", "--enterprise", "--client-id=pachd"]));
 
     cli.ok(&["idp", "delete-client", "pachd"]);
     cli.ok(ACTIVATE_OWN);
+    // A repetition replaces a client that was deleted by mistake.
+    cli.ok(&["idp", "delete-client", "pachd"]);
+    cli.ok(ACTIVATE_OWN);
+    admin.client("pachd").await.unwrap();
     let clients = admin.clients().await;
     assert!(is_refused(&cli, ACTIVATE));
     let refused = admin.create_client(&pachctl_client("pachd", DEFAULT_REDIRECT)).await;
     assert_eq!(refused.unwrap_err().message(), "ID already exists");
     assert_eq!(admin.clients().await, clients);
     assert!(!two.calls().iter().any(|call| call.starts_with(SET_CONFIGURATION)));
-    assert_eq!(replicas.metric(0, "muster_id_conflicts_total{kind=\"client\"}"), Some(4));
+    assert_eq!(replicas.metric(0, "muster_id_conflicts_total{kind=\"client\"}"), Some(5));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -194,6 +199,14 @@ async fn the_issuer_changes_only_on_request_and_with_a_warning() {
     let refused = admin.set_config(default).await.unwrap_err();
     assert_eq!(refused.code(), Code::FailedPrecondition);
     assert!(refused.message().contains(&settings.issuer), "{refused:?}");
+    // The same with `--issuer`.
+    let same = IdentityServerConfig { issuer: settings.issuer.clone(), ..Default::default() };
+    admin.set_config(same).await.unwrap();
+    let without_issuer = cli.run_with(&["idp", "set-config"], "id_token_expiry: 2h\n");
+    assert!(
+        without_issuer.code == 1 && without_issuer.err.contains("have no issuer"),
+        "{without_issuer:?}"
+    );
     assert_eq!(admin.config().await, settings);
 
     let ran = cli.run(&["auth", "activate", "--enterprise", "--issuer=http://pachd:1658/"]);

@@ -99,6 +99,16 @@ async fn records_and_events_say_what_was_changed() {
 }
 
 #[tokio::test]
+async fn a_url_instead_of_the_name_of_a_receiver_is_not_recorded() {
+    let (_replicas, _, cli, _key) = start(&[]).await;
+    for verb in ["test", "remove", "retry"] {
+        assert_ne!(cli.run(&["notification", verb, "https://chat.example/TOKEN"]).code, 0);
+    }
+    assert_eq!(resources(&cli, "Notification/Test"), ["notification receiver:(not a name)"]);
+    assert!(!cli.ok(&["audit", "export"]).contains("TOKEN"));
+}
+
+#[tokio::test]
 async fn several_settings_are_checked_and_recorded_together() {
     let (_replicas, client, cli, _key) = start(&[]).await;
     let configure = async |request: ConfigureMembershipRequest| {

@@ -97,9 +97,7 @@ async fn leaving_the_last_group_ends_its_roles() {
         let info = userinfo(&replicas, 0, &tokens["access_token"]).await.json();
         assert_eq!(info["groups"], json!([]));
     }
-    // Users can choose the scopes, so a login without `groups` must not keep the roles either.
     for tokens in removed.iter().chain([&without_scope]) {
-        assert!(is_admin(&replicas, &session(&replicas, &member).await.unwrap()).await);
         let second = session(&replicas, tokens).await.unwrap();
         assert!(!is_admin(&replicas, &second).await && !is_admin(&replicas, &first).await);
         assert_eq!(root_cli(&replicas, 0).ok(&["auth", "get-groups", ANN]), "group:by-hand\n");

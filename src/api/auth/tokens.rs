@@ -101,7 +101,11 @@ impl AuthService {
         let number = number_message(removed.number);
         let mut response = Response::new(RevokeAuthTokensForUserResponse { number });
         let refresh_tokens = ends_grants.then_some(removed.refresh_tokens);
-        if let Some(warning) = revocation_warning(&subject, refresh_tokens) {
+        let is_unmatched =
+            subject.starts_with(USER_PREFIX) && number == 0 && refresh_tokens == Some(0);
+        let unmatched =
+            is_unmatched.then(|| "no stored token has this name, whose case matters".to_owned());
+        for warning in unmatched.into_iter().chain(revocation_warning(&subject, refresh_tokens)) {
             let value = MetadataValue::from_bytes(warning.as_bytes());
             response.metadata_mut().append_bin(WARNINGS, value);
         }

@@ -30,8 +30,8 @@ impl IdentityService {
                  environment.",
             ));
         }
-        let config = validation::check_settings(given).map_err(|error| setup_error(&error))?;
-        let changes = check_change(&view, &config)?;
+        let mut config = validation::check_settings(given).map_err(|error| setup_error(&error))?;
+        let changes = check_change(&view, &mut config)?;
         let is_plain = config.issuer.starts_with("http://");
         let command = ConfigureIdentity { config: Some(config) };
         self.proposer.execute(call, Kind::ConfigureIdentity(command)).await?;
@@ -59,18 +59,31 @@ impl IdentityService {
     }
 }
 
-/// The warnings about replacing the settings of a provider that has clients.
+/// The warnings about replacing the settings of a provider that has clients. Settings with only the
+/// current issuer, as of a repeated `pachctl auth activate`, keep the lifetimes.
 ///
 /// # Errors
-/// For the request of a repeated `pachctl auth activate`, which would stop all logins. A warning is
-/// not enough, as pachctl prints none.
-fn check_change(view: &State, new: &IdentityConfig) -> Result<Vec<String>, Status> {
+/// If the issuer would be removed or reset to pachctl's default, which stops all logins. A warning
+/// is not enough, as pachctl prints none.
+fn check_change(view: &State, new: &mut IdentityConfig) -> Result<Vec<String>, Status> {
     let clients = view.identity().clients().len();
     let old = view.identity().config().filter(|old| clients > 0 && !old.issuer.is_empty());
     let Some(old) = old else { return Ok(Vec::new()) };
     let mut warnings = Vec::new();
+    let only = |issuer: &str| IdentityConfig { issuer: issuer.to_owned(), ..Default::default() };
+    if *new == only(&old.issuer) && new != old {
+        new.clone_from(old);
+        warnings.push("the lifetimes of tokens were kept: name one to change them".to_owned());
+    }
+    if new.issuer.is_empty() {
+        return Err(Status::failed_precondition(format!(
+            "the settings replace all previous ones, and have no issuer: add `issuer: {}`, which is \
+             in use",
+            old.issuer
+        )));
+    }
     if old.issuer != new.issuer {
-        if *new == (IdentityConfig { issuer: DEFAULT_ISSUER.to_owned(), ..Default::default() }) {
+        if *new == only(DEFAULT_ISSUER) {
             return Err(Status::failed_precondition(format!(
                 "the issuer {} is in use, and is not reset to the default {DEFAULT_ISSUER}: to \
                  change it anyway, run `idp set-config` with this issuer and `id_token_expiry: 24h`",

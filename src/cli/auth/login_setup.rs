@@ -73,7 +73,12 @@ pub(super) struct LoginSetup<'a> {
 impl LoginSetup<'_> {
     /// `current` are the settings of a completed activation.
     pub(super) async fn run(&self, current: Option<&OidcConfig>) -> Result<(), Failure> {
-        if let Some(current) = current.filter(|_| *self.flags == LoginFlags::default()) {
+        if self.flags.issuer.is_some() && !self.is_own() {
+            write_notice("--issuer is ignored: a member uses the issuer of its enterprise server");
+        }
+        if let Some(current) = current.filter(|_| *self.flags == LoginFlags::default())
+            && !self.has_lost_client(current).await
+        {
             write_notice(&format!(
                 "auth is already active with issuer {} and client {}: the login was not changed",
                 current.issuer, current.client_id
@@ -119,6 +124,12 @@ impl LoginSetup<'_> {
 
     fn is_own(&self) -> bool {
         self.provider.context.name == self.server.context.name
+    }
+
+    /// Whether the login is for this provider, whose client has been deleted.
+    async fn has_lost_client(&self, login: &OidcConfig) -> bool {
+        self.provider_settings().await.is_ok_and(|it| it.issuer == login.issuer)
+            && matches!(self.find_client(&login.client_id).await, Ok(None))
     }
 
     async fn provider_settings(&self) -> Result<IdentityServerConfig, Failure> {
@@ -244,7 +255,7 @@ impl LoginSetup<'_> {
     }
 
     /// Whether a client in the server's own provider is meant for it, although its creation was
-    /// rejected: the operator names it, or the provider is a pachd, which reports no conflict.
+    /// rejected: the provider is a pachd, which reports no conflict.
     fn is_own_client(
         &self,
         known: &OidcClient,
@@ -254,7 +265,7 @@ impl LoginSetup<'_> {
         let is_conflict = rejection.metadata().get_bin(WARNINGS_KEY).is_some();
         self.is_own()
             && requested.redirect_uris.iter().all(|uri| known.redirect_uris.contains(uri))
-            && (self.flags.client_id.is_some() || !is_conflict)
+            && !is_conflict
     }
 
     /// Adds redirect URI and trusted peers to an existing client. Other ones may be in use.

@@ -11,7 +11,7 @@ use crate::state::access::AccessRule;
 use crate::state::auth::principal::{self, Principal};
 use crate::state::command::{DONE, ReplicatedCommand};
 use crate::state::names::check_group_visible;
-use crate::state::{State, limits, rejection};
+use crate::state::{LogTime, State, limits, rejection};
 
 /// Memberships, indexed by principal and by group.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +20,8 @@ pub struct GroupMemberships {
     by_principal: OrdMap<Arc<str>, OrdMap<Arc<str>, MembershipSource>>,
     members: OrdMap<Arc<str>, OrdSet<Arc<str>>>,
     memberships: usize,
+    /// When a groups claim last removed a group of a principal.
+    pub(super) claims_reduced: OrdMap<Arc<str>, LogTime>,
 }
 
 /// Sources of a membership; at least one of both (D-43).
@@ -221,8 +223,25 @@ pub(super) fn check_claim(groups: &GroupMemberships, claim: &GroupsClaim) -> Res
 }
 
 /// Replaces the memberships of the previous claim. Those set by administrators stay.
-pub(super) fn apply_claim(groups: &mut GroupMemberships, principal: &str, claim: &GroupsClaim) {
-    let claimed: BTreeSet<&str> = claim.groups.iter().map(String::as_str).collect();
+/// `issued` is the time of the claim, if the feature level compares these times.
+pub(super) fn apply_claim(
+    groups: &mut GroupMemberships,
+    principal: &str,
+    claim: &GroupsClaim,
+    issued: Option<LogTime>,
+) {
+    let mut claimed: BTreeSet<&str> = claim.groups.iter().map(String::as_str).collect();
+    if let Some(issued) = issued {
+        let is_claimed = |group: &str| groups.source(principal, group).by_claim;
+        let reduced = groups.claims_reduced.get(principal).copied().unwrap_or(LogTime::NEVER);
+        // An ID token from before a removal must not give the group back. Its time has whole seconds.
+        if issued.0 / 1_000_000 < reduced.0 / 1_000_000 {
+            claimed.retain(|group| is_claimed(group));
+        }
+        if groups.of(principal).any(|group| is_claimed(group) && !claimed.contains(&**group)) {
+            groups.claims_reduced.insert(Arc::from(principal), reduced.max(issued));
+        }
+    }
     for group in groups.names_of(principal) {
         let source = groups.source(principal, &group);
         let by_claim = claimed.contains(group.as_ref());

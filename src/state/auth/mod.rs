@@ -245,6 +245,7 @@ impl ReplicatedCommand for IssueUserToken {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let enterprise_state = state.enterprise.state(state.time);
         let at = state.entry();
+        let orders_claims = state.has(Feature::RevokedGrants);
         let auth = &mut state.auth;
         auth.require_on()?;
         principal::check(&self.subject)?;
@@ -281,7 +282,13 @@ impl ReplicatedCommand for IssueUserToken {
         let expires = at.time.plus_seconds(self.ttl_seconds);
         auth.tokens.insert(digest, &self.subject, expires, at.index);
         if let Some(claim) = &claim {
-            groups::apply_claim(&mut auth.groups, &self.subject, claim);
+            let time = if issued.0 > 0 { issued.min(at.time) } else { at.time };
+            groups::apply_claim(
+                &mut auth.groups,
+                &self.subject,
+                claim,
+                orders_claims.then_some(time),
+            );
         }
         if let Some(digest) = &login {
             auth.logins.remove(digest);

@@ -81,6 +81,7 @@ impl AuthState {
         self.groups.iter().flat_map(|(principal, groups)| {
             let own = MembershipRecord {
                 principal: principal.as_ref().to_owned(),
+                claim_reduced_us: self.groups.claims_reduced.get(principal).map_or(0, |it| it.0),
                 ..MembershipRecord::default()
             };
             let memberships = groups.iter().map(|(group, source)| MembershipRecord {
@@ -88,6 +89,7 @@ impl AuthState {
                 group: group.as_ref().to_owned(),
                 by_hand: source.by_hand,
                 by_claim: source.by_claim,
+                claim_reduced_us: 0,
             });
             std::iter::once(own).chain(memberships)
         })
@@ -166,6 +168,10 @@ impl AuthState {
         for record in records.memberships {
             if record.group.is_empty() {
                 self.groups.add_principal(&record.principal);
+                if record.claim_reduced_us > 0 {
+                    let reduced = LogTime(record.claim_reduced_us);
+                    self.groups.claims_reduced.insert(Arc::from(record.principal), reduced);
+                }
             } else {
                 let source =
                     MembershipSource { by_hand: record.by_hand, by_claim: record.by_claim };

@@ -60,7 +60,7 @@ impl ReplicatedCommand for RecordHeartbeats {
                 quarantine.resolve(&heartbeat.id);
             }
             if outcome == BeatOutcome::Recorded && has_owners {
-                identity.clients.record_heartbeat(&heartbeat.client_id, &heartbeat.id);
+                identity.clients.record_heartbeat(&heartbeat.client_id, &heartbeat.id, *time);
             }
             outcome
         };

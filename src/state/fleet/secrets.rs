@@ -75,6 +75,8 @@ impl Cluster {
         self.change_other_secrets(|other| {
             other.retire_previous(has_agent_secrets);
             other.previous = Some(previous);
+            // An agent that shares the cluster's secret must not keep it valid.
+            other.agent.take_if(|agent| secret::is_same(agent, &previous.secret));
         });
     }
 

@@ -25,6 +25,7 @@ pub(super) fn new_owner(requested: &OidcClient, now: LogTime) -> ClientOwner {
     ClientOwner {
         deployment_id: deployment_id(requested).to_owned(),
         cluster_id: String::new(),
+        named_us: 0,
         unused_until_us: now.plus_seconds(seconds).0,
     }
 }
@@ -55,7 +56,9 @@ impl State {
             && known.redirect_uris == requested.redirect_uris
             && known.trusted_peers.starts_with(&requested.trusted_peers);
         let is_unused = owner.deployment_id.is_empty() && self.time.0 < owner.unused_until_us;
-        let is_released = cluster.is_some_and(|it| *it.client_id != *known.id);
+        // A cluster that was registered again has named no client yet, but may still use this one.
+        let is_released = cluster
+            .is_some_and(|it| it.created_at.0 <= owner.named_us && *it.client_id != *known.id);
 
         let new = new_owner(requested, self.time);
         if is_owner || (is_same && is_released) {
@@ -78,13 +81,13 @@ impl OidcClients {
     }
 
     /// Records that the heartbeat of a cluster names the client.
-    pub(in crate::state) fn record_heartbeat(&mut self, id: &str, cluster_id: &str) {
+    pub(in crate::state) fn record_heartbeat(&mut self, id: &str, cluster_id: &str, now: LogTime) {
         let is_new =
             |it: &OidcClient| it.owner.as_ref().is_none_or(|it| it.cluster_id != cluster_id);
         if self.get(id).is_some_and(is_new) {
             self.change_owner(id, |owner| {
                 cluster_id.clone_into(&mut owner.cluster_id);
-                owner.unused_until_us = 0;
+                (owner.named_us, owner.unused_until_us) = (now.0, 0);
             });
         }
     }

@@ -19,16 +19,18 @@ use crate::state::{State, limits, rejection};
 const OPERATOR_CHANGE: AccessRule =
     AccessRule::PermissionIfAuthOn(Permission::ClusterEnterprisePause);
 
-/// The resource in the audit log.
-fn resource(name: &str) -> String {
+/// The resource in the audit log. A URL that was given instead of the name may contain a credential.
+pub fn resource(name: &str, state: &State) -> String {
+    let is_url = name.contains('/') && state.has(Feature::EncryptedReceiverUrls);
+    let name = if is_url { "(not a name)" } else { name };
     format!("notification receiver:{name}")
 }
 
 impl ReplicatedCommand for SetReceiver {
     const ACCESS: AccessRule = OPERATOR_CHANGE;
 
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        Some(resource(self.settings.as_ref().map_or("", |settings| &settings.name)))
+    fn audited_resource(&self, state: &State) -> Option<String> {
+        Some(resource(self.settings.as_ref().map_or("", |settings| &settings.name), state))
     }
 
     fn audited_change(&self, _: &State) -> Option<String> {
@@ -96,8 +98,8 @@ impl ReplicatedCommand for RemoveReceiver {
     const ACCESS: AccessRule = OPERATOR_CHANGE;
     const GROWS_STATE: bool = false;
 
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        Some(resource(&self.name))
+    fn audited_resource(&self, state: &State) -> Option<String> {
+        Some(resource(&self.name, state))
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
@@ -112,8 +114,8 @@ impl ReplicatedCommand for RetryDeliveries {
     const ACCESS: AccessRule = OPERATOR_CHANGE;
     const GROWS_STATE: bool = false;
 
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        Some(resource(&self.name))
+    fn audited_resource(&self, state: &State) -> Option<String> {
+        Some(resource(&self.name, state))
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
@@ -199,8 +201,8 @@ impl ReplicatedCommand for ReencryptReceiver {
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
 
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        Some(resource(&self.name))
+    fn audited_resource(&self, state: &State) -> Option<String> {
+        Some(resource(&self.name, state))
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {

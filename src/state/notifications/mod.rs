@@ -3,6 +3,8 @@
 
 mod commands;
 
+pub use self::commands::resource as audited_resource;
+
 use std::sync::Arc;
 
 use imbl::OrdMap;

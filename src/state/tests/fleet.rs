@@ -356,6 +356,8 @@ fn pachd_and_agent_replace_only_their_own_secrets() {
         assert_eq!(valid_secrets(level::NEWEST, &format!("{start}; {then}")), valid, "{then}");
     }
     assert_eq!(valid_secrets(2, beside), ["a1"]);
+    let shared = "add a x secret=p1; update a agent secret=p1; update a secret=p2; heartbeat a/p2";
+    assert_eq!(valid_secrets(level::NEWEST, shared), ["p2"]);
 }
 
 #[test]

@@ -576,3 +576,22 @@ fn one_entry_revokes_a_limited_number_of_refresh_tokens() {
         assert_eq!(replica.apply(&command("revoke-of user:a as=root")).kind, Some(removed));
     }
 }
+
+#[test]
+fn an_earlier_id_token_does_not_give_a_removed_group_back() {
+    for (level, stale) in [(2, ["dev", "ops"].as_slice()), (3, &["dev"])] {
+        let mut replica = super::ScriptReplica::at_level(level);
+        for line in super::auth_commands::AUTH_ON.lines().filter(|line| !line.is_empty()) {
+            replica.run_line(line);
+        }
+        let mut login = |number: u32, line: &str| {
+            replica.run_line(&format!("user user:a token=t{number} {line} as=internal"));
+            replica.state = super::State::from_records(replica.state.records()).unwrap();
+            replica.state.auth().groups().of("user:a").map(ToString::to_string).collect::<Vec<_>>()
+        };
+        assert_eq!(login(1, "at=10 iat=10 claim=dev,ops"), ["dev", "ops"]);
+        assert_eq!(login(2, "at=20 claim=dev"), ["dev"]);
+        assert_eq!(login(3, "at=30 iat=10 claim=dev,ops"), stale);
+        assert_eq!(login(4, "at=40 iat=35 claim=dev,ops"), ["dev", "ops"]);
+    }
+}

@@ -406,6 +406,8 @@ fn only_interrupted_activations_get_the_secret_of_an_existing_client() {
     let peer = "client-update a peers=console as=root";
     let released = [heartbeat, login, peer, "heartbeat one/s"].join("\n");
     let by_agent = [heartbeat, "heartbeat one/s every=60"].join("\n");
+    let added_again =
+        [heartbeat, "at=5 delete one as=root", "add one x secret=s as=root"].join("\n");
     // The requests, what happens between them, and the results at level 2 and later.
     let table = [
         ("a", "", "a", true, true),
@@ -423,6 +425,7 @@ fn only_interrupted_activations_get_the_secret_of_an_existing_client() {
         ("a", &by_agent, "a", true, false),
         ("a", peer, "a", false, true),
         ("a", &released, "a", false, true),
+        ("a", &added_again, "a", true, false),
     ];
     for (first, between, second, old, new) in table {
         let results = [2, level::NEWEST].map(|level| is_repeated(level, first, between, second));
