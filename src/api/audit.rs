@@ -23,7 +23,7 @@ const MESSAGE_RECORDS: u64 = 500;
 #[derive(Clone)]
 pub(super) struct AuditService {
     pub(super) admission: RequestAdmission,
-    pub(super) watchers: StreamAdmission,
+    pub(super) exports: StreamAdmission,
 }
 
 #[tonic::async_trait]
@@ -46,7 +46,7 @@ impl audit_server::Audit for AuditService {
         &self,
         request: Request<ExportAuditRequest>,
     ) -> Result<Response<Self::ExportStream>, Status> {
-        let (stream, state) = self.watchers.admit(&request).await?;
+        let (stream, state) = self.exports.admit(&request).await?;
         // All messages come from one state: newer records are part of the next export.
         let messages = messages(state.audit().clone(), request.into_inner().after_sequence);
         Ok(stream.respond(|sender| async move {

@@ -20,9 +20,11 @@ pub struct ConcurrencyLimits {
     pub(super) requests: ConcurrencyLimit,
     /// For operator requests, which must work when the other limits are reached.
     pub(super) operators: ConcurrencyLimit,
-    /// For streams of clusters, events and audit records, which may stay open.
+    /// For streams of clusters and events, which may stay open.
     pub(super) watchers: ConcurrencyLimit,
-    /// Limits `watchers` per principal, so that one cannot keep out all others.
+    /// For exports of the audit log, which watchers must not keep out.
+    pub(super) exports: ConcurrencyLimit,
+    /// Limits all streams per principal, so that one cannot keep out all others.
     pub(super) principal_watchers: CallerLimits<String>,
     /// For starting logins: each may wait for the identity provider.
     pub(super) login_starts: ConcurrencyLimit,
@@ -52,6 +54,7 @@ impl Default for ConcurrencyLimits {
             requests: ConcurrencyLimit::new("requests", 2048),
             operators: ConcurrencyLimit::new("operators", 64),
             watchers: ConcurrencyLimit::new("watchers", 256),
+            exports: ConcurrencyLimit::new("exports", 256),
             principal_watchers: CallerLimits::new("watchers-principal", 128),
             login_starts: ConcurrencyLimit::new("login-starts", 512),
             logins: ConcurrencyLimit::new("logins", 16_384),

@@ -62,6 +62,10 @@ const TEXTS: &[(&str, usize)] = &[
     (".muster.v1.ListRequest.id_prefix", limits::TEXT_BYTES_MAX),
 ];
 
+/// Fields of all kinds, also unknown ones and repetitions of single ones: more than the longest lists
+/// need, and decoded in milliseconds.
+const FIELDS_MAX: usize = 1 << 17;
+
 /// The decoder rejects messages that are nested more deeply.
 const DEPTH_MAX: usize = 100;
 
@@ -90,9 +94,12 @@ enum Content {
     Message(String),
 }
 
-/// The items of each row of [`LISTS`] in the whole request: the decoder merges the lists of a
-/// message that occurs several times.
-type ItemCounts = [usize; LISTS.len()];
+/// What a whole request has: the decoder merges the lists of a message that occurs several times.
+struct ItemCounts {
+    /// For each row of [`LISTS`].
+    lists: [usize; LISTS.len()],
+    fields: usize,
+}
 
 impl FieldLimits {
     pub(super) fn of_api() -> &'static FieldLimits {
@@ -131,7 +138,7 @@ impl FieldLimits {
     /// them at the same position.
     pub(super) fn check(&self, path: &str, message: &[u8]) -> Result<(), Status> {
         let Some(name) = self.requests.get(path) else { return Ok(()) };
-        self.check_message(name, message, 0, &mut [0; LISTS.len()])
+        self.check_message(name, message, 0, &mut ItemCounts { lists: [0; LISTS.len()], fields: 0 })
     }
 
     fn check_message(
@@ -145,6 +152,10 @@ impl FieldLimits {
             return Ok(());
         };
         while let Some((number, bytes)) = next_field(&mut message) {
+            counts.fields += 1;
+            if counts.fields > FIELDS_MAX {
+                return Err(CallError::Rejected(rejection::too_many("fields", FIELDS_MAX)).into());
+            }
             let Some(field) = fields.get(&number) else { continue };
             field.count_items(bytes, counts)?;
             match (&field.content, bytes) {
@@ -186,7 +197,7 @@ impl Field {
         if !self.is_repeated {
             return Ok(());
         }
-        let row = self.list.and_then(|row| Some((LISTS.get(row)?, counts.get_mut(row)?)));
+        let row = self.list.and_then(|row| Some((LISTS.get(row)?, counts.lists.get_mut(row)?)));
         let Some(((_, items_max, items), count)) = row else {
             return Err(Status::internal(format!("the list {} has no limit", self.name)));
         };
@@ -301,6 +312,14 @@ mod tests {
         let rpc = rpcs::find("/auth_v2.API/ModifyMembers").unwrap();
         assert!(request.encoded_len() <= rpc.bytes_max);
         assert_eq!(error(rpc.path, &request.encode_to_vec()), None);
+    }
+
+    #[test]
+    fn unknown_and_repeated_single_fields_are_limited() {
+        for field in [[0x0a, 0], [0x78, 0]] {
+            assert_eq!(error(LIST, &field.repeat(FIELDS_MAX)), None);
+            assert!(error(LIST, &field.repeat(FIELDS_MAX + 1)).is_some());
+        }
     }
 
     #[test]

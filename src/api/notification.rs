@@ -49,12 +49,14 @@ impl notification_server::Notification for NotificationService {
     ) -> Result<Response<ListReceiversResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
-        let key = self.data_key.as_ref();
-        let receivers = state.receivers().iter().filter_map(|it| status_message(&state, it, key));
-        let response = ListReceiversResponse {
-            receivers: receivers.collect(),
-            time: state.time().max(self.admission.now()).to_proto(),
-        };
+        let (key, time) =
+            (self.data_key.clone(), state.time().max(self.admission.now()).to_proto());
+        // The length of a queue takes a search of the events.
+        let receivers = self.admission.search(&call, move |search| {
+            let receivers = search.scan(state.receivers().iter());
+            receivers.filter_map(|it| status_message(&state, it, key.as_ref())).collect()
+        });
+        let response = ListReceiversResponse { receivers: receivers.await?, time };
         Ok(response_with_age(response, age))
     }
 

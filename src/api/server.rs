@@ -170,7 +170,6 @@ fn routes(api: &ApiHandles, options: &ApiOptions) -> Routes {
         principals: options.concurrency.principal_watchers.clone(),
         replica: api.replica.clone(),
     };
-    let watchers = streams(admission(&options.concurrency.watchers));
     let license = LicenseService {
         fleet: api.fleet.clone(),
         heartbeats: api.heartbeats.clone(),
@@ -229,8 +228,10 @@ fn routes(api: &ApiHandles, options: &ApiOptions) -> Routes {
         identity: identity.clone(),
     };
     let version = VersionService(options.version.clone());
-    let audit = AuditService { admission: operators.clone(), watchers: watchers.clone() };
+    let exports = streams(admission(&options.concurrency.exports));
+    let audit = AuditService { admission: operators.clone(), exports };
     let notification = notification_service(api, options, operators.clone());
+    let watchers = streams(admission(&options.concurrency.watchers));
     let fleet = FleetService { admission: operators, watchers, proposer: api.proposer.clone() };
     /// Sets the message size limits and the compression of a service.
     macro_rules! tuned {

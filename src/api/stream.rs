@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
-use futures::{FutureExt as _, StreamExt as _};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -39,7 +39,8 @@ pub(super) struct StreamAdmission {
 pub(super) struct AdmittedStream {
     streams: StreamAdmission,
     call: Call,
-    _permits: (RequestPermit, Option<CallerPermit<String>>),
+    _permit: RequestPermit,
+    principal_permit: Option<CallerPermit<String>>,
 }
 
 /// What produces the messages of a stream uses this.
@@ -64,15 +65,17 @@ impl StreamAdmission {
                 Some(self.principals.acquire(principal.name().to_owned())?)
             }
         };
-        let permits = (permit, principal_permit);
-        Ok((AdmittedStream { streams: self.clone(), call, _permits: permits }, state))
+        Ok((
+            AdmittedStream { streams: self.clone(), call, _permit: permit, principal_permit },
+            state,
+        ))
     }
 }
 
 impl AdmittedStream {
     /// Runs `produce` in a task, until it returns or the stream must end.
     pub(super) fn respond<T, F>(
-        self,
+        mut self,
         produce: impl FnOnce(StreamSender<T>) -> F,
     ) -> Response<ResponseStream<T>>
     where
@@ -82,6 +85,8 @@ impl AdmittedStream {
         let (messages, received) = mpsc::channel(1);
         // Separate from the messages, so that a stream that is not read can end.
         let (mut end, ended) = oneshot::channel();
+        // An ended stream keeps its last messages until they are read, so it counts for its principal.
+        let principal_permit = self.principal_permit.take();
         let (streams, call) = (self.streams.clone(), self.call.clone());
         let produced = produce(StreamSender { streams, call, messages });
         tokio::spawn(async move {
@@ -94,7 +99,10 @@ impl AdmittedStream {
             let _sent = end.send(result);
         });
         let aborted = |_| Err(Status::internal("the stream was aborted"));
-        let error = stream::once(ended.map(move |result| result.unwrap_or_else(aborted)));
+        let error = stream::once(async move {
+            let _permit = principal_permit;
+            ended.await.unwrap_or_else(aborted)
+        });
         let error = error.filter_map(|result| std::future::ready(result.err().map(Err)));
         Response::new(ReceiverStream::new(received).map(Ok).chain(error).boxed())
     }

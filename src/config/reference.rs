@@ -26,7 +26,7 @@ such as `500ms`, `1.5h`, `1h30m` or `30d`. The units are `ns`, `us`, `ms`, `s`, 
 A duration above 584 years counts as 584 years.
 
 In YAML, a text field keeps its value as it is written, even without quotes: `secret: 00123456` is the text `00123456`. Only
-`null`, `~` and an empty value mean that the field is not set. PEM files may contain any bytes outside their blocks.
+`null` in any case, `~` and an empty value mean that the field is not set. PEM files may contain any bytes outside their blocks.
 
 `muster serve --check-config` reports all mistakes at once, also in the files that are named, and
 `muster serve --print-config` prints each value and where it comes from.

@@ -4,11 +4,11 @@
 use muster_hooks::mutant;
 use muster_proto::muster::log::v1::{Done, Rejection, command::Kind, reply};
 
-use crate::state::State;
 use crate::state::access::AccessRule;
-use crate::state::audit::command_records::RecordPolicy;
+use crate::state::audit::command_records::{RecordPolicy, sanitized};
 use crate::state::auth::principal::Principal;
 use crate::state::level::Feature;
+use crate::state::{State, limits};
 
 pub(super) const DONE: reply::Kind = reply::Kind::Done(Done {});
 
@@ -67,6 +67,14 @@ pub(super) fn changed_fields(fields: &[(&str, bool)]) -> Option<String> {
     (!names.is_empty()).then(|| format!("sets {}", names.join(", ")))
 }
 
+/// For [`ReplicatedCommand::audited_change`]: a URL without its user name and password.
+pub(super) fn without_credentials(url: &str) -> String {
+    match (url.split_once("://"), url.rsplit_once('@')) {
+        (Some((scheme, _)), Some((_, rest))) => format!("{scheme}://{rest}"),
+        _ => url.to_owned(),
+    }
+}
+
 pub(super) struct AuditedCommand {
     pub(super) name: &'static str,
     pub(super) resource: String,
@@ -86,7 +94,10 @@ fn audited<C: ReplicatedCommand>(
     if state.has(Feature::AttributedAudit)
         && let Some(change) = command.audited_change(state)
     {
-        resource = format!("{resource}: {change}");
+        // A long resource must not cut off the change.
+        let room = limits::AUDIT_RESOURCE_BYTES_MAX - 2;
+        let resource_max = room.saturating_sub(change.len()).max(room / 2);
+        resource = format!("{}: {change}", sanitized(&resource, resource_max));
     }
     Some(AuditedCommand { name, resource, user: command.audited_user(state) })
 }

@@ -194,8 +194,7 @@ pub const AUDIT_PRINCIPAL_KINDS_MAX: usize = 64;
 pub const AUDIT_AUTHENTICATED_KINDS_MAX: usize = 256;
 
 /// Records of one principal and method per window before further ones are aggregated, for commands
-/// that need no role: logging in and revoking own tokens. The same for identical calls that are no
-/// commands, such as reads of one secret.
+/// that need no role: logging in and revoking own tokens. The same for reads of one secret.
 pub const AUDIT_UNPRIVILEGED_MAX: usize = 8;
 
 /// Number of newest records that are searched for these.

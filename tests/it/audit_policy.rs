@@ -96,6 +96,14 @@ async fn records_and_events_say_what_was_changed() {
     assert_eq!(changes[2], "2 clusters: muted; IDs: localhost, payroll");
     let events = cli.ok(&["fleet", "events", "--cluster", "payroll"]);
     assert!(events.contains("cluster payroll updated: muted"), "{events}");
+
+    let long = "x".repeat(600);
+    cli.ok(&["license", "add-cluster", "--id", &long, "--address", "grpc://member:1"]);
+    cli.ok(&["fleet", "set", &long, "--mute"]);
+    assert!(resources(&cli, "SetAttributes")[0].ends_with("xx: muted"));
+    cli.ok_with(&["idp", "set-config"], "issuer: http://user:password@id.example/dex\n");
+    let issuer = ["identity provider: issuer http://id.example/dex"];
+    assert_eq!(resources(&cli, "SetIdentityServerConfig"), issuer);
 }
 
 #[tokio::test]

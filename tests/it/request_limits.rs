@@ -68,6 +68,7 @@ async fn dry_runs_reject_what_the_change_would_reject() {
         (vec!["fleet", "set", "a", "--region", "not valid!"], "invalid region"),
         (vec!["fleet", "set", "a", "--tier", "a/b"], "invalid tier"),
         (vec!["fleet", "set", "a", "--interval", "1000h"], "30 days"),
+        (vec!["fleet", "set", "a", "--interval", "900us"], "100 ms"),
         ([&maintenance[..], &["--until", "2001-01-01"]].concat(), "in the past"),
         ([&maintenance[..], &["--for", "1h", "--reason", &long]].concat(), "longer than 1024"),
     ] {

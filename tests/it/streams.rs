@@ -63,8 +63,8 @@ async fn one_principal_cannot_keep_out_others_and_loses_its_streams_with_its_tok
 
     let revoke = with_token(RevokeAuthTokenRequest { token }, ROOT_TOKEN);
     client.auth.clone().revoke_auth_token(revoke).await.unwrap();
-    wait::until_ok("a free permit", || watch(&channel, &second)).await;
     assert_eq!(error_of(unread.pop().unwrap()).await.message(), TOKEN_UNKNOWN);
+    wait::until_ok("a free permit", || watch(&channel, &second)).await;
 }
 
 #[tokio::test]
@@ -80,6 +80,8 @@ async fn a_stream_that_is_not_read_ends() {
     }
     // The last permit shows when the server has ended the stream.
     let stalled = watch(&channel, "").await.unwrap();
+    let export = ExportAuditRequest::default();
+    AuditClient::new(client.channel.clone()).export(export).await.unwrap();
     let (address, number) = ("x".repeat(4000), std::cell::Cell::new(0));
     wait::until_ok("the end of the stream", || async {
         let ids = (0..16).map(|_| format!("c{}", number.replace(number.get() + 1)));

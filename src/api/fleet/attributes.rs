@@ -130,7 +130,7 @@ pub(super) fn milliseconds(field: &str, duration: &Duration) -> Result<u64, Stat
     let duration = std::time::Duration::try_from(*duration).map_err(|_| {
         Status::invalid_argument(format!("{field} must not be negative, and its nanos below 1e9"))
     })?;
-    Ok(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
+    Ok(u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX))
 }
 
 pub(super) fn log_time(field: &str, time: Option<&Timestamp>) -> Result<Option<LogTime>, Status> {

@@ -6,7 +6,7 @@
 //!
 //! Each successful change has its own record. Rejected calls, commands that change nothing and
 //! repeated reads of a secret are recorded at first and then counted, see `aggregation` and
-//! `command_records`. A record that one of another principal displaces from the chain is kept in
+//! `command_records`. A record that those of other principals displace from the chain is kept in
 //! the `reserve`. So no caller can delete the records of others by repetition.
 
 mod aggregation;
@@ -17,7 +17,7 @@ mod reserve;
 
 use std::sync::Arc;
 
-use imbl::Vector;
+use imbl::{OrdMap, Vector};
 use muster_proto::muster::log::v1::{
     AuditRecord, Caller, ConfigureAudit, Context, RecordCalls, Rejection, RejectionKind,
     ServedCall, caller::Who, reply,
@@ -48,6 +48,8 @@ pub const REUSED: &str = "REUSED";
 pub struct AuditLog {
     /// Oldest first.
     records: Vector<Arc<AuditRecord>>,
+    /// The number of these records by principal, without zeros.
+    counts: OrdMap<String, u64>,
     anchor: ChainLink,
     reserve: Reserve,
     retention: Retention,
@@ -183,8 +185,13 @@ impl AuditLog {
         let mut record = AuditRecord { sequence, time_us: at.time.0, index: at.index, ..event };
         record.hash = chain::hash(&last.hash, &record).to_vec().into();
         let record = Arc::new(record);
-        self.records.push_back(Arc::clone(&record));
+        self.push(Arc::clone(&record));
         self.trim(at, &record.principal);
+    }
+
+    fn push(&mut self, record: Arc<AuditRecord>) {
+        *self.counts.entry(record.principal.clone()).or_default() += 1;
+        self.records.push_back(record);
     }
 
     /// Deletes the oldest records beyond the retention, a limited number per entry. `writer` is the
@@ -200,7 +207,12 @@ impl AuditLog {
                 break;
             }
             self.anchor = ChainLink::of(oldest);
-            if at.has_reserve && oldest.principal != writer {
+            let own = self.counts.remove(&oldest.principal).unwrap_or_default();
+            if own > 1 {
+                self.counts.insert(oldest.principal.clone(), own - 1);
+            }
+            let is_displaced_by_own = oldest.principal == writer && own > len / 2;
+            if at.has_reserve && !is_displaced_by_own {
                 self.reserve.insert(Arc::clone(oldest));
             }
             self.records.pop_front();
@@ -278,7 +290,15 @@ pub fn sanitized(call: &ServedCall) -> ServedCall {
     }
 }
 
-/// Records calls that have no log entry of their own. Repeated successful calls are aggregated.
+/// Whether a method that sends no command only reads. This is a replicated rule, so it cannot use the
+/// table of RPCs, which differs between releases.
+fn is_read(rpc: &str) -> bool {
+    let method = rpc.rsplit('/').next().unwrap_or_default();
+    ["Get", "List", "Extract", "Diagnostics"].iter().any(|verb| method.starts_with(verb))
+}
+
+/// Records calls that have no log entry of their own. Repeated reads, and repeated successful calls of
+/// unauthenticated callers, are aggregated.
 impl ReplicatedCommand for RecordCalls {
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
@@ -316,7 +336,7 @@ impl ReplicatedCommand for RecordCalls {
             if is_served {
                 let policy = if counts && event.principal == ANONYMOUS {
                     RecordPolicy::Limited
-                } else if counts_known {
+                } else if counts_known && is_read(&event.rpc) {
                     RecordPolicy::LimitedPerResource
                 } else {
                     RecordPolicy::Always

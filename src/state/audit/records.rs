@@ -52,7 +52,7 @@ impl AuditLog {
             last = last
                 .verify_next(&record)
                 .map_err(|_| StateLoadError::OrderWrong("audit records"))?;
-            self.records.push_back(Arc::new(record));
+            self.push(Arc::new(record));
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
-//! Audit records that the records of another principal have displaced from the hash chain. When
-//! the reserve is full, the principal with the most records in it loses its oldest one. So a
-//! principal that writes many records deletes only its own.
+//! Audit records that the records of others have displaced from the hash chain. When the reserve is
+//! full, the principal with the most records in it loses its oldest one, so a principal that writes
+//! many records deletes only its own. One caller can create any number of robots, so the kind of
+//! principal with the most records is chosen first.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -16,8 +17,15 @@ pub(super) struct Reserve {
     records: OrdMap<u64, Arc<AuditRecord>>,
     /// The sequence numbers of each principal, oldest first.
     by_principal: OrdMap<String, Vector<u64>>,
+    /// By the prefix of the principal, such as `robot`.
+    by_kind: OrdMap<String, PrincipalKind>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct PrincipalKind {
+    records: usize,
     /// For each principal, its number of records and its oldest one, which decides between equals.
-    by_count: OrdSet<(usize, Reverse<u64>)>,
+    ranks: OrdSet<(usize, Reverse<u64>)>,
 }
 
 impl Reserve {
@@ -41,7 +49,9 @@ impl Reserve {
     pub(super) fn trim(&mut self, records_max: usize, is_expired: impl Fn(&AuditRecord) -> bool) {
         for _ in 0..limits::AUDIT_DELETED_PER_RECORD_MAX {
             let expired = self.records.get_min().filter(|(_, oldest)| is_expired(oldest));
-            let largest = self.by_count.get_max().filter(|_| self.len() > records_max);
+            let kind = self.by_kind.values().max_by_key(|kind| kind.records);
+            let largest =
+                kind.and_then(|it| it.ranks.get_max()).filter(|_| self.len() > records_max);
             let sequence = expired.map(|(it, _)| *it).or(largest.map(|(_, oldest)| oldest.0));
             let Some(record) = sequence.and_then(|it| self.records.remove(&it)) else { return };
             self.change(&record.principal, |numbers| {
@@ -53,12 +63,16 @@ impl Reserve {
     fn change(&mut self, principal: &str, change: impl FnOnce(&mut Vector<u64>)) {
         let rank = |numbers: &Vector<u64>| Some((numbers.len(), Reverse(*numbers.front()?)));
         let mut numbers = self.by_principal.remove(principal).unwrap_or_default();
+        let prefix = principal.split(':').next().unwrap_or_default();
+        let kind = self.by_kind.entry(prefix.to_owned()).or_default();
         if let Some(old) = rank(&numbers) {
-            self.by_count.remove(&old);
+            kind.ranks.remove(&old);
         }
+        kind.records -= numbers.len();
         change(&mut numbers);
+        kind.records += numbers.len();
         if let Some(new) = rank(&numbers) {
-            self.by_count.insert(new);
+            kind.ranks.insert(new);
             self.by_principal.insert(principal.to_owned(), numbers);
         }
     }

@@ -32,7 +32,7 @@ use self::principal::Principal;
 use self::tokens::AuthTokens;
 use self::unused_root_token::UnusedRoot;
 use crate::state::access::AccessRule::{self, Internal, Open, Permission, Token};
-use crate::state::command::{DONE, ReplicatedCommand};
+use crate::state::command::{DONE, ReplicatedCommand, without_credentials};
 use crate::state::level::Feature;
 use crate::state::names::check_principal_visible;
 use crate::state::secret::{self, Digest};
@@ -156,9 +156,9 @@ impl ReplicatedCommand for ConfigureAuth {
     }
 
     fn audited_change(&self, _: &State) -> Option<String> {
-        self.configuration
-            .as_ref()
-            .map(|it| format!("issuer {}, client {}", it.issuer, it.client_id))
+        self.configuration.as_ref().map(|it| {
+            format!("issuer {}, client {}", without_credentials(&it.issuer), it.client_id)
+        })
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {

@@ -246,7 +246,8 @@ impl ReplicatedCommand for UpdateCluster {
                 None => (),
             }
         });
-        state.fleet.record_update(&id, caller.name(), "");
+        let change = self.audited_change(state).filter(|_| state.has(Feature::AttributedAudit));
+        state.fleet.record_update(&id, caller.name(), &change.unwrap_or_default());
         Ok(DONE)
     }
 

@@ -73,10 +73,12 @@ impl Cluster {
             valid_until: now.plus_seconds(limits::PREVIOUS_SECRET_SECONDS_MAX),
         };
         self.change_other_secrets(|other| {
+            // An agent that shares the secret of pachd must not keep it valid. If pachd still has
+            // an older one, this secret was only the agent's.
+            let was_used_by_pachd = other.previous.is_none() && other.retired.is_none();
+            other.agent.take_if(|it| was_used_by_pachd && secret::is_same(it, &previous.secret));
             other.retire_previous(has_agent_secrets);
             other.previous = Some(previous);
-            // An agent that shares the cluster's secret must not keep it valid.
-            other.agent.take_if(|agent| secret::is_same(agent, &previous.secret));
         });
     }
 

@@ -9,7 +9,7 @@ use muster_proto::muster::log::v1::{
 
 use crate::state::access::AccessRule;
 use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
+use crate::state::command::{DONE, ReplicatedCommand, without_credentials};
 use crate::state::level::Feature;
 use crate::state::{State, limits, rejection};
 
@@ -24,7 +24,7 @@ impl ReplicatedCommand for ConfigureIdentity {
         let IdentityConfig { issuer, id_token_expiry, rotation_token_expiry } =
             self.config.as_ref()?;
         let fields = [
-            ("issuer", issuer),
+            ("issuer", &without_credentials(issuer)),
             ("ID token expiry", id_token_expiry),
             ("rotation token expiry", rotation_token_expiry),
         ];

@@ -136,7 +136,12 @@ fn describe_change(change: &SetClusterAttributes, now: LogTime) -> String {
         named("tier", &change.tier),
     ];
     let set = change.set_labels.iter().map(|it| format!("label {}={}", it.key, it.value));
-    let removed = change.remove_labels.iter().map(|key| format!("no label {key}"));
+    // No cluster has an invalid key, whose text could look like other changes.
+    let removed = change
+        .remove_labels
+        .iter()
+        .filter(|key| selector::is_label_key(key))
+        .map(|key| format!("no label {key}"));
     let parts: Vec<String> = fields.into_iter().flatten().chain(set).chain(removed).collect();
     sanitized(&parts.join(", "), limits::ATTRIBUTE_CHANGE_BYTES_MAX)
 }

@@ -25,8 +25,8 @@ use crate::state::{State, limits, rejection};
 #[derive(Clone, Debug, Default)]
 pub struct MaintenanceWindows {
     windows: OrdMap<String, Arc<ParsedWindow>>,
-    /// Their selectors, in the same order.
-    index: Arc<SelectorIndex>,
+    /// Their selectors and ends.
+    index: SelectorIndex<LogTime>,
 }
 
 const _: () = assert!(limits::MAINTENANCE_WINDOWS_MAX <= SELECTORS_MAX);
@@ -35,12 +35,25 @@ const _: () = assert!(limits::MAINTENANCE_WINDOWS_MAX <= SELECTORS_MAX);
 pub struct ParsedWindow {
     pub window: MaintenanceWindow,
     pub selector: Selector,
+    /// In the index.
+    position: usize,
 }
 
 impl MaintenanceWindows {
-    fn new(windows: OrdMap<String, Arc<ParsedWindow>>) -> MaintenanceWindows {
-        let index = Arc::new(SelectorIndex::new(windows.values().map(|it| &it.selector)));
-        MaintenanceWindows { windows, index }
+    /// Adds a window, or replaces the one with its name.
+    fn insert(&mut self, window: MaintenanceWindow, selector: Selector) {
+        self.remove(&window.name);
+        // The index has room for the maximum number of windows.
+        if let Some(position) = self.index.insert(&selector, LogTime(window.end_us)) {
+            self.windows
+                .insert(window.name.clone(), Arc::new(ParsedWindow { window, selector, position }));
+        }
+    }
+
+    fn remove(&mut self, name: &str) -> Option<Arc<ParsedWindow>> {
+        let removed = self.windows.remove(name)?;
+        self.index.remove(&removed.selector, removed.position);
+        Some(removed)
     }
 
     /// Ordered by name.
@@ -53,17 +66,15 @@ impl MaintenanceWindows {
         if self.windows.is_empty() {
             return None;
         }
-        let matches = self.iter().zip(self.index.matches(cluster.selectable_labels()));
-        matches.filter(|(_, matches)| *matches).map(|(it, _)| LogTime(it.window.end_us)).max()
+        self.index.matching(cluster.selectable_labels()).max()
     }
 
     /// Removes the windows that have ended, and returns them.
     pub(super) fn remove_ended(&mut self, now: LogTime) -> Vec<Arc<ParsedWindow>> {
         let ended = self.iter().filter(|it| it.window.end_us <= now.0);
         let ended: Vec<_> = ended.map(Arc::clone).collect();
-        if !ended.is_empty() {
-            let left = self.windows.clone().into_iter().filter(|(_, it)| it.window.end_us > now.0);
-            *self = MaintenanceWindows::new(left.collect());
+        for it in &ended {
+            self.remove(&it.window.name);
         }
         ended
     }
@@ -71,13 +82,13 @@ impl MaintenanceWindows {
     pub(super) fn load(
         windows: &[MaintenanceWindow],
     ) -> Result<MaintenanceWindows, StateLoadError> {
-        let parsed = windows.iter().map(|window| {
+        let mut loaded = MaintenanceWindows::default();
+        for window in windows {
             let selector = Selector::parse(&window.selector)
                 .map_err(|_| StateLoadError::FieldDamaged("selector"))?;
-            let parsed = ParsedWindow { window: window.clone(), selector };
-            Ok((window.name.clone(), Arc::new(parsed)))
-        });
-        Ok(MaintenanceWindows::new(parsed.collect::<Result<_, _>>()?))
+            loaded.insert(window.clone(), selector);
+        }
+        Ok(loaded)
     }
 }
 
@@ -137,10 +148,7 @@ impl ReplicatedCommand for StartMaintenance {
         let selector = check_window(window, state, state.time)?;
 
         let window = MaintenanceWindow { start_us: state.time.0, ..window.clone() };
-        let parsed = Arc::new(ParsedWindow { window: window.clone(), selector });
-        let maintenance = &mut state.fleet.monitoring.maintenance;
-        *maintenance =
-            MaintenanceWindows::new(maintenance.windows.update(window.name.clone(), parsed));
+        state.fleet.monitoring.maintenance.insert(window.clone(), selector);
         state.fleet.monitoring.record_event(FleetEvent {
             kind: FleetEventKind::MaintenanceStarted.into(),
             subject: window.name,
@@ -167,9 +175,8 @@ impl ReplicatedCommand for EndMaintenance {
         limits::check_text("name", &self.name, limits::MAINTENANCE_NAME_BYTES_MAX)?;
         let maintenance = &mut state.fleet.monitoring.maintenance;
         let unknown = || rejection::with_subject(RejectionKind::MaintenanceUnknown, &self.name);
-        let (ended, left) = maintenance.windows.extract(&self.name).ok_or_else(unknown)?;
+        let ended = maintenance.remove(&self.name).ok_or_else(unknown)?;
 
-        *maintenance = MaintenanceWindows::new(left);
         state.fleet.monitoring.record_event(ended_event(&ended, caller.name()));
         state.fleet.all_changed();
         Ok(DONE)

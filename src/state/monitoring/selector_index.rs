@@ -3,6 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use imbl::OrdMap;
+
 use crate::state::monitoring::selector::{Condition, Requirement, Selector};
 
 /// A set of selectors, with one bit for the position of each.
@@ -10,78 +12,99 @@ type Mask = u128;
 
 pub(super) const SELECTORS_MAX: usize = 128;
 
-#[derive(Debug, Default)]
-pub(super) struct SelectorIndex {
-    keys: BTreeMap<String, KeyIndex>,
-    /// For each selector, the number of keys that must be present.
-    required_keys: Vec<usize>,
+/// Selectors, each with a value. Changing one takes time only for its own length. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SelectorIndex<T: Clone> {
+    keys: OrdMap<String, KeyIndex>,
+    /// By position: the number of keys that must be present, and the value.
+    selectors: OrdMap<usize, (usize, T)>,
 }
 
 /// The selectors with a condition for one key.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct KeyIndex {
     requiring: Mask,
     /// They reject each value that does not list them as `allowing`.
     restricting: Mask,
-    values: BTreeMap<String, ValueIndex>,
+    values: OrdMap<String, ValueIndex>,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct ValueIndex {
     allowing: Mask,
     denying: Mask,
 }
 
-impl SelectorIndex {
-    /// Of at most [`SELECTORS_MAX`] selectors.
-    pub(super) fn new<'a>(selectors: impl Iterator<Item = &'a Selector>) -> SelectorIndex {
-        let mut index = SelectorIndex::default();
-        for selector in selectors.take(SELECTORS_MAX) {
-            index.add(selector);
+/// All conditions of one selector for one key.
+#[derive(Default)]
+struct KeyConditions<'a> {
+    is_required: bool,
+    /// `None` = any value.
+    allowed: Option<BTreeSet<&'a String>>,
+    denied: BTreeSet<&'a String>,
+}
+
+fn conditions(selector: &Selector) -> BTreeMap<&String, KeyConditions<'_>> {
+    let mut keys: BTreeMap<_, KeyConditions<'_>> = BTreeMap::new();
+    for Requirement { key, condition } in &selector.requirements {
+        let key = keys.entry(key).or_default();
+        key.is_required |= matches!(condition, Condition::Exists | Condition::In(_));
+        match condition {
+            Condition::Exists => {}
+            Condition::Absent => key.allowed = Some(BTreeSet::new()),
+            Condition::In(values) => {
+                let allowed = key.allowed.get_or_insert_with(|| values.iter().collect());
+                allowed.retain(|value| values.contains(*value));
+            }
+            Condition::NotIn(values) => key.denied.extend(values),
         }
-        index
+    }
+    keys
+}
+
+impl<T: Copy> SelectorIndex<T> {
+    /// Returns the position of the selector; none if there are [`SELECTORS_MAX`] already.
+    pub(super) fn insert(&mut self, selector: &Selector, value: T) -> Option<usize> {
+        let position = (0..SELECTORS_MAX).find(|it| !self.selectors.contains_key(it))?;
+        let required = self.toggle(selector, position);
+        self.selectors.insert(position, (required, value));
+        Some(position)
     }
 
-    fn add(&mut self, selector: &Selector) {
-        let bit: Mask = 1 << self.required_keys.len();
-        let mut required = BTreeSet::new();
-        // A selector may restrict a key several times.
-        let mut allowed: BTreeMap<&String, BTreeSet<String>> = BTreeMap::new();
-        for Requirement { key, condition } in &selector.requirements {
-            let index = self.keys.entry(key.clone()).or_default();
-            match condition {
-                Condition::Exists => {}
-                Condition::Absent => allowed.entry(key).or_default().clear(),
-                Condition::In(values) => {
-                    let allowed = allowed.entry(key).or_insert_with(|| values.clone());
-                    allowed.retain(|value| values.contains(value));
-                }
-                Condition::NotIn(values) => {
-                    for value in values {
-                        index.values.entry(value.clone()).or_default().denying |= bit;
-                    }
-                }
-            }
-            if matches!(condition, Condition::Exists | Condition::In(_)) {
-                index.requiring |= bit;
-                required.insert(key);
-            }
-        }
-        for (key, values) in allowed {
-            let index = self.keys.entry(key.clone()).or_default();
-            index.restricting |= bit;
-            for value in values {
-                index.values.entry(value).or_default().allowing |= bit;
-            }
-        }
-        self.required_keys.push(required.len());
+    pub(super) fn remove(&mut self, selector: &Selector, position: usize) {
+        self.toggle(selector, position);
+        self.selectors.remove(&position);
     }
 
-    /// Whether each selector matches the labels, whose keys must be distinct.
-    pub(super) fn matches<'a>(
+    /// Sets or clears the bits of a selector. Returns the number of keys that it requires.
+    fn toggle(&mut self, selector: &Selector, position: usize) -> usize {
+        let bit = |is_meant: bool| Mask::from(is_meant) << position;
+        let conditions = conditions(selector);
+        for (key, KeyConditions { is_required, allowed, denied }) in &conditions {
+            let mut index = self.keys.remove(*key).unwrap_or_default();
+            index.requiring ^= bit(*is_required);
+            index.restricting ^= bit(allowed.is_some());
+            let allowed = allowed.iter().flatten().map(|value| (*value, true));
+            for (value, is_allowed) in allowed.chain(denied.iter().map(|value| (*value, false))) {
+                let mut masks = index.values.remove(value).unwrap_or_default();
+                masks.allowing ^= bit(is_allowed);
+                masks.denying ^= bit(!is_allowed);
+                if masks != ValueIndex::default() {
+                    index.values.insert(value.clone(), masks);
+                }
+            }
+            if index.requiring | index.restricting != 0 || !index.values.is_empty() {
+                self.keys.insert((*key).clone(), index);
+            }
+        }
+        conditions.values().filter(|it| it.is_required).count()
+    }
+
+    /// The values of the selectors that match the labels, whose keys must be distinct.
+    pub(super) fn matching<'a>(
         &self,
         labels: impl Iterator<Item = (&'a str, &'a str)>,
-    ) -> impl Iterator<Item = bool> {
+    ) -> impl Iterator<Item = T> {
         let (mut rejecting, mut requiring): (Mask, Vec<Mask>) = (0, Vec::new());
         for (key, value) in labels {
             let Some(key) = self.keys.get(key) else { continue };
@@ -89,9 +112,10 @@ impl SelectorIndex {
             rejecting |= (key.restricting & !value.allowing) | value.denying;
             requiring.push(key.requiring);
         }
-        self.required_keys.iter().enumerate().map(move |(position, required)| {
+        self.selectors.iter().filter_map(move |(position, (required, value))| {
             let has = |mask: Mask| (mask >> position) & 1 == 1;
-            !has(rejecting) && requiring.iter().filter(|mask| has(**mask)).count() == *required
+            let is_complete = || requiring.iter().filter(|mask| has(**mask)).count() == *required;
+            (!has(rejecting) && is_complete()).then_some(*value)
         })
     }
 }
@@ -106,15 +130,27 @@ mod tests {
             ["", "a", "!a", "a=1", "a=2", "a!=1", "a in (1,2)", "a notin (2,3)", "a=", "b", "b!=1"];
         let texts = parts.iter().flat_map(|one| parts.map(|other| format!("{one},{other}")));
         let selectors: Vec<Selector> = texts.map(|it| Selector::parse(&it).unwrap()).collect();
-        let index = SelectorIndex::new(selectors.iter());
+        let mut index = SelectorIndex::default();
+        for (number, selector) in selectors.iter().enumerate() {
+            // A removed selector leaves nothing at its position.
+            let removed = &selectors[(number * 7 + 3) % selectors.len()];
+            let position = index.insert(removed, usize::MAX).unwrap();
+            index.remove(removed, position);
+            assert_eq!(index.insert(selector, number), Some(position));
+        }
         let values = [None, Some(""), Some("1"), Some("2"), Some("9")];
         for (a, b) in values.into_iter().flat_map(|a| values.map(|b| (a, b))) {
             let labels = [("a", a), ("b", b), ("c", Some("1"))];
             let labels: BTreeMap<_, _> =
                 labels.into_iter().filter_map(|(key, value)| Some((key, value?))).collect();
-            let expected = selectors.iter().map(|it| it.matches(|key| labels.get(key).copied()));
-            let found = index.matches(labels.iter().map(|(key, value)| (*key, *value)));
+            let value = |key: &str| labels.get(key).copied();
+            let expected = (0..selectors.len()).filter(|it| selectors[*it].matches(value));
+            let found = index.matching(labels.iter().map(|(key, value)| (*key, *value)));
             assert_eq!(found.collect::<Vec<_>>(), expected.collect::<Vec<_>>(), "{labels:?}");
         }
+        for (position, selector) in selectors.iter().enumerate() {
+            index.remove(selector, position);
+        }
+        assert!(index.keys.is_empty());
     }
 }

@@ -3,8 +3,6 @@
 
 mod commands;
 
-pub use self::commands::resource as audited_resource;
-
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -12,6 +10,8 @@ use muster_proto::muster::log::v1::{
     FleetEvent, FleetEventKind, ReceiverKind, ReceiverRecord, ReceiverRecords, ReceiverSettings,
     Rejection, RejectionKind, Severity, record::Kind,
 };
+
+pub use self::commands::resource as audited_resource;
 
 use crate::state::monitoring::attributes::invalid;
 use crate::state::monitoring::events::EventLog;

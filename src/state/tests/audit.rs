@@ -533,7 +533,45 @@ fn displaced_records_are_kept_from_level_3_until_they_expire() {
     let mut replica = flooded(3);
     let counts = listed(&replica);
     assert_eq!(replica.state.audit().len(), 20, "{counts:?}");
-    assert!(counts.contains(&("pach:root".to_owned(), 2)), "{counts:?}");
+    assert!(counts.contains(&("pach:root".to_owned(), 3)), "{counts:?}");
     replica.run_line("at=1001 add late grpc://c secret=s as=a");
     assert_eq!(listed(&replica), [("robot:a".to_owned(), 1)]);
+}
+
+#[test]
+fn neither_many_robots_nor_the_own_next_record_delete_a_displaced_record() {
+    let mut replica = replica_after(super::auth_commands::AUTH_ON);
+    for line in [
+        "robot m token=m as=root",
+        "bind robot:m licenseAdmin,robotUser as=root",
+        "configure-audit records=20 as=internal",
+    ] {
+        replica.run_line(line);
+    }
+    let of_root = |replica: &ScriptReplica| {
+        listed(replica).into_iter().find(|(name, _)| name == "pach:root").map(|it| it.1)
+    };
+    // Root writes while its own records are the oldest.
+    while replica.state.audit().iter().next().is_none_or(|it| it.principal != "pach:root") {
+        replica.run_line(&format!("add c{} grpc://c secret=s as=m", replica.index));
+    }
+    replica.run_line("add own grpc://c secret=s as=root");
+    assert_eq!(of_root(&replica), Some(3));
+    for number in 0..100 {
+        replica.run_line(&format!("robot r{number} token=r{number} as=m"));
+        replica.run_line(&format!("revoke r{number} as=r{number}"));
+    }
+    assert_eq!(of_root(&replica), Some(3));
+}
+
+#[test]
+fn repeated_reads_are_counted_but_repeated_changes_are_not() {
+    for (method, records) in [("GetSecret", 9), ("Configure", 20)] {
+        let mut replica = replica_after(super::auth_commands::AUTH_ON);
+        let before = replica.state.audit().len();
+        for _ in 0..20 {
+            replica.run_line(&format!("record-calls {method} by=root about=x as=internal"));
+        }
+        assert_eq!(replica.state.audit().len() - before, records, "{method}");
+    }
 }

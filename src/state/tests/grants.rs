@@ -580,13 +580,13 @@ fn one_entry_revokes_a_limited_number_of_refresh_tokens() {
 #[test]
 fn an_earlier_id_token_does_not_give_a_removed_group_back() {
     for (level, stale) in [(2, ["dev", "ops"].as_slice()), (3, &["dev"])] {
-        let mut replica = super::ScriptReplica::at_level(level);
-        for line in super::auth_commands::AUTH_ON.lines().filter(|line| !line.is_empty()) {
+        let mut replica = ScriptReplica::at_level(level);
+        for line in AUTH_ON.lines().filter(|line| !line.is_empty()) {
             replica.run_line(line);
         }
         let mut login = |number: u32, line: &str| {
             replica.run_line(&format!("user user:a token=t{number} {line} as=internal"));
-            replica.state = super::State::from_records(replica.state.records()).unwrap();
+            replica.state = State::from_records(replica.state.records()).unwrap();
             replica.state.auth().groups().of("user:a").map(ToString::to_string).collect::<Vec<_>>()
         };
         assert_eq!(login(1, "at=10 iat=10 claim=dev,ops"), ["dev", "ops"]);

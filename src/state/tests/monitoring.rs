@@ -592,12 +592,12 @@ fn a_cluster_whose_own_secret_is_rejected_has_a_problem_until_it_is_repaired() {
             0    LicenseChanged: license changed
             1    ClusterRegistered: cluster a registered
             1    ClusterFirstHeartbeat: cluster a sent the first heartbeat
-            2    ClusterUpdated: cluster a updated
+            2    ClusterUpdated: cluster a updated: sets secret
             5    ClusterSecretRejected: cluster a sent a wrong secret, and has disabled its enterprise features [warning]
             5    ClusterMissing: cluster a is MISSING: its secret was replaced and is rejected: register it again [warning]
             15   ClusterLost: cluster a is LOST: its secret was replaced and is rejected: register it again [warning]
-            20   ClusterUpdated: cluster a updated
-            20   ClusterUpdated: cluster a updated
+            20   ClusterUpdated: cluster a updated: sets secret
+            20   ClusterUpdated: cluster a updated: sets secret
             21   ClusterRecovered: cluster a sent a heartbeat: RECOVERING, was LOST [info]
         "#]],
     );
