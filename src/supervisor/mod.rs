@@ -132,7 +132,7 @@ impl Supervisor {
         }
     }
 
-    /// The task that panicked last, if that was within [`RESTART_REPORT_TIME`].
+    /// The task that panicked last, if that was within the last ten minutes.
     pub fn recently_restarted(&self) -> Option<&'static str> {
         let last = *self.last_restart.borrow();
         last.filter(|(_, time)| time.elapsed() < RESTART_REPORT_TIME).map(|(name, _)| name)
