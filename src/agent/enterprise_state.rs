@@ -13,9 +13,9 @@ use tracing::{error, info, warn};
 use super::heartbeat::{self, AcceptedHeartbeat};
 use super::record::{AgentRecord, LicenseServerCredentials, RecordError, RecordFile};
 use super::report::{HeartbeatContent, ReportSettings};
-use crate::clock::{self, Clock};
-use crate::dial::TrustedCertificates;
-use crate::supervisor;
+use crate::net::dial::TrustedCertificates;
+use crate::runtime::clock::{self, Clock};
+use crate::runtime::supervisor;
 
 /// The connection timeout while a caller waits.
 pub(super) const INTERACTIVE_DIAL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -10,10 +10,10 @@ use tonic::{Request, Status};
 use super::enterprise_state::{EnterpriseState, HeartbeatOutcome};
 use super::record::LicenseServerCredentials;
 use super::report::HeartbeatContent;
-use crate::address::{Address, AddressError};
-use crate::dial::{self, DIAL_TIMEOUT, MESSAGE_BYTES_MAX, TrustedCertificates};
-use crate::entropy::{self, Entropy};
-use crate::heartbeat_metadata;
+use crate::fleet::heartbeat_metadata;
+use crate::net::address::{Address, AddressError};
+use crate::net::dial::{self, DIAL_TIMEOUT, MESSAGE_BYTES_MAX, TrustedCertificates};
+use crate::secrets::entropy::{self, Entropy};
 
 /// The timeout for a heartbeat, including the connection.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(1);
@@ -127,7 +127,7 @@ fn retry_delay(interval: Duration, share: f64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::entropy::SystemEntropy;
+    use crate::secrets::entropy::SystemEntropy;
 
     #[test]
     fn jitter_only_shortens_the_interval() {

@@ -30,10 +30,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::{Identity, Server, ServerTlsConfig};
 use tracing::info;
 
-use crate::clock::Clock;
-use crate::dial::{MESSAGE_BYTES_MAX, TrustedCertificates};
-use crate::entropy::{self, Entropy};
-use crate::heartbeat_metadata;
+use crate::fleet::heartbeat_metadata;
+use crate::net::dial::{MESSAGE_BYTES_MAX, TrustedCertificates};
+use crate::runtime::clock::Clock;
+use crate::secrets::entropy::{self, Entropy};
 use enterprise_state::EnterpriseState;
 use record::{AgentRecord, RecordFile};
 use registration::Registrar;

@@ -19,8 +19,8 @@ use tracing::warn;
 
 use super::format_version;
 use super::record::PachdStatus;
-use crate::address::Address;
-use crate::dial::{self, DialError, TrustedCertificates};
+use crate::net::address::Address;
+use crate::net::dial::{self, DialError, TrustedCertificates};
 
 /// How long connections are retried, as the pachd may just restart.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,11 +7,10 @@ use std::path::{Path, PathBuf};
 
 use muster_cluster::folder::sync_parent;
 use muster_proto::enterprise_v2::{LicenseRecord, State};
+use muster_text::parse_error;
 use prost_types::Timestamp;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
-
-use crate::parse_error;
 
 const FORMAT: u32 = 1;
 

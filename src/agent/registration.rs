@@ -14,10 +14,10 @@ use super::enterprise_state::EnterpriseState;
 use super::heartbeat::random_fraction;
 use super::pachd::PachdIdentity;
 use super::record::LicenseServerCredentials;
-use crate::address::Address;
-use crate::dial::{self, DIAL_TIMEOUT};
-use crate::entropy::{self, Entropy};
-use crate::heartbeat_metadata;
+use crate::fleet::heartbeat_metadata;
+use crate::net::address::Address;
+use crate::net::dial::{self, DIAL_TIMEOUT};
+use crate::secrets::entropy::{self, Entropy};
 
 /// The token for the license server.
 #[derive(Clone)]

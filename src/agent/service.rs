@@ -16,7 +16,7 @@ use tonic::{Request, Response, Status, async_trait};
 
 use super::enterprise_state::{EnterpriseState, HeartbeatOutcome, INTERACTIVE_DIAL_TIMEOUT};
 use super::record::LicenseServerCredentials;
-use crate::activation;
+use crate::license;
 
 #[derive(Clone, Debug)]
 pub(super) struct AgentService {
@@ -61,7 +61,7 @@ impl enterprise::Api for AgentService {
         _: Request<GetStateRequest>,
     ) -> Result<Response<GetStateResponse>, Status> {
         let (state, info, code) = self.state_and_code();
-        let activation_code = activation::redact(&code).unwrap_or_default();
+        let activation_code = license::redact(&code).unwrap_or_default();
         Ok(Response::new(GetStateResponse { state: state.into(), info, activation_code }))
     }
 

@@ -19,7 +19,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status, async_trait};
 
 use super::*;
-use crate::entropy::SystemEntropy;
+use crate::secrets::entropy::SystemEntropy;
 
 /// A mock license server with configurable responses.
 #[derive(Clone, Debug, Default)]

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use muster_proto::muster::log::v1::{Anonymous, Caller, caller::Who};
+use muster_proto::muster::log::v1::caller::Who;
+use muster_proto::muster::log::v1::{Anonymous, Caller};
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::codegen::http::HeaderMap;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
 use super::staleness;
-use crate::actors::{Call, CallOrigin, ResponseIndex};
+use crate::replica::{Call, CallOrigin, ResponseIndex};
 use crate::state::{limits, secret};
 
 pub(super) const TOKEN: &str = "authn-token";

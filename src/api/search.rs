@@ -11,7 +11,7 @@ use tonic::Status;
 
 /// Limits the searches that run at the same time; further ones wait. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(super) struct Searches(Arc<Semaphore>);
+pub(crate) struct Searches(Arc<Semaphore>);
 
 /// A running search, which must pass its items through [`Search::scan`].
 #[derive(Clone, Debug, Default)]

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
+use muster_text::go_duration;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
-use crate::actors::ReadConsistency;
-use crate::go_duration;
+use crate::replica::ReadConsistency;
 
 /// The metadata key in requests and responses.
 const KEY: &str = "staleness";

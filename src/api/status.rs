@@ -13,8 +13,8 @@ use muster_proto::muster::log::v1::{LicenseState, Rejection, RejectionKind};
 use tonic::{Code, Status};
 
 use super::staleness;
-use crate::actors::{CallError, NotDone};
-use crate::rate_limits::retry;
+use crate::net::rate_limits::retry;
+use crate::replica::{CallError, NotDone};
 
 /// [M] Every request that needs a token while auth is off.
 const AUTH_NOT_ACTIVATED: &str = "the auth service is not activated";

@@ -11,10 +11,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
-use super::admission::RequestAdmission;
-use super::concurrency::{CallerLimits, CallerPermit, RequestPermit};
+use super::middleware::admission::RequestAdmission;
+use super::middleware::concurrency::{CallerLimits, CallerPermit, RequestPermit};
 use super::search::Search;
-use crate::actors::{Call, Replica};
+use crate::replica::{Call, Replica};
 use crate::state::State;
 use crate::state::auth::principal::Principal;
 

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::clock;
+use crate::runtime::clock;
 use crate::state::secret::Digest;
 
 /// An audit record with the hash of its predecessor.

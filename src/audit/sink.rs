@@ -27,11 +27,12 @@ use muster_cluster::folder::sync_parent;
 use muster_proto::muster::log::v1::FleetEventKind;
 
 use super::line::AuditLine;
-use crate::actors::{Reader, ServerEvents};
-use crate::clock::Clock;
+use crate::actors::ServerEvents;
+use crate::replica::Reader;
+use crate::runtime::clock::Clock;
+use crate::runtime::supervisor::TaskGuard;
 use crate::state::audit::AuditLog;
 use crate::state::audit::chain::ChainLink;
-use crate::supervisor::TaskGuard;
 
 /// How often the state is checked for new records.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -5,16 +5,15 @@
 //! where the previous one stopped, and of two replicas that write the same backup, one succeeds.
 
 mod destination;
+pub mod disaster_recovery;
 mod name;
 mod retention;
 mod s3;
 mod schedule;
-mod scheduler;
 mod store;
 
 pub use destination::Destination;
-pub use name::{BackupKind, BackupName};
+pub use name::{BackupKind, BackupName, whole_seconds};
 pub use retention::Retention;
 pub use schedule::Schedule;
-pub use scheduler::{BackupOptions, BackupScheduler};
 pub use store::{BackupError, BackupStore, StoredBackup};

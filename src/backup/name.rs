@@ -70,7 +70,7 @@ fn short_id(group: GroupId) -> u64 {
     u64::try_from(group.0 >> 64).unwrap_or_default()
 }
 
-pub(super) fn whole_seconds(time: Timestamp) -> i64 {
+pub fn whole_seconds(time: Timestamp) -> i64 {
     i64::try_from(time.0 / 1_000_000).unwrap_or(i64::MAX)
 }
 

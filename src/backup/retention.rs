@@ -13,7 +13,7 @@ pub struct Retention {
 
 impl Retention {
     /// The backups to delete at `now`. `names` are ordered by time; the newest is always kept.
-    pub(super) fn expired(&self, names: &[BackupName], now: i64) -> Vec<BackupName> {
+    pub(crate) fn expired(&self, names: &[BackupName], now: i64) -> Vec<BackupName> {
         let max_age = i64::try_from(self.max_age.as_secs()).unwrap_or(i64::MAX);
         let is_expired = |newer: usize, name: &BackupName| {
             (self.keep > 0 && newer >= self.keep)

@@ -10,7 +10,7 @@ use object_store::{ClientOptions, RetryConfig};
 use reqwest::Url;
 use reqwest::redirect::Policy;
 
-use crate::client_tls::{ClientTlsOptions, TrustedRoots};
+use crate::net::client_tls::{ClientTlsOptions, TrustedRoots};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// For one request: enough for the largest snapshot at 1 MB/s.

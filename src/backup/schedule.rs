@@ -32,20 +32,20 @@ impl FromStr for Schedule {
 
 impl Schedule {
     /// The first scheduled time after `time`.
-    pub(super) fn after(&self, time: i64) -> Option<i64> {
+    pub(crate) fn after(&self, time: i64) -> Option<i64> {
         let next = self.0.find_next_occurrence(&DateTime::from_timestamp(time, 0)?, false);
         next.ok().map(|next| next.timestamp())
     }
 
     /// The last scheduled time up to and including `time`.
-    pub(super) fn up_to(&self, time: i64) -> Option<i64> {
+    pub(crate) fn up_to(&self, time: i64) -> Option<i64> {
         let last = self.0.find_previous_occurrence(&DateTime::from_timestamp(time, 0)?, true);
         last.ok().map(|last| last.timestamp())
     }
 
     /// The scheduled time of the backup to write at `now`, if any. `newest` is that of the newest
     /// existing backup.
-    pub(super) fn due(&self, newest: Option<i64>, now: i64) -> Option<i64> {
+    pub(crate) fn due(&self, newest: Option<i64>, now: i64) -> Option<i64> {
         let Some(newest) = newest else { return self.up_to(now) };
         let next = self.after(newest).filter(|next| *next <= now)?;
         if now - next <= CATCH_UP_SECONDS { Some(next) } else { self.up_to(now) }

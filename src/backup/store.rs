@@ -17,9 +17,9 @@ use object_store::{ObjectStore, ObjectStoreExt as _, PutMode};
 use tokio::io::AsyncWriteExt as _;
 
 use super::destination::Destination;
+use super::disaster_recovery::{self, RecoveryError, RestorableSnapshot};
 use super::name::BackupName;
 use super::s3;
-use crate::disaster_recovery::{self, RecoveryError, RestorableSnapshot};
 
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
@@ -44,7 +44,7 @@ impl BackupError {
         matches!(self, BackupError::Verification(error) if error.is_damage())
     }
 
-    pub(super) fn io(doing: &'static str) -> impl Fn(io::Error) -> BackupError {
+    pub(crate) fn io(doing: &'static str) -> impl Fn(io::Error) -> BackupError {
         move |source| BackupError::Io { doing, source }
     }
 }
@@ -166,7 +166,7 @@ impl BackupStore {
     }
 
     /// A backup that does not exist is not an error: the previous leader may have deleted it.
-    pub(super) async fn delete(&self, name: BackupName) -> Result<(), BackupError> {
+    pub(crate) async fn delete(&self, name: BackupName) -> Result<(), BackupError> {
         match self.objects.delete(&location(name)).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(error.into()),
@@ -174,7 +174,7 @@ impl BackupStore {
     }
 
     /// Appends `.damaged` to the name, so that the file no longer counts as a backup.
-    pub(super) async fn mark_damaged(&self, name: BackupName) -> Result<(), BackupError> {
+    pub(crate) async fn mark_damaged(&self, name: BackupName) -> Result<(), BackupError> {
         let damaged = ObjectPath::from(format!("{name}.damaged"));
         Ok(self.objects.rename(&location(name), &damaged).await?)
     }

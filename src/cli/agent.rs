@@ -7,26 +7,25 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use muster::agent::{self, AgentError, AgentRegistration, LicenseServerToken, Pachd, RecordError};
+use muster::net::address::{Address, AddressError};
+use muster::net::dial::TrustedCertificates;
+use muster::runtime::clock::SystemClock;
+use muster::runtime::supervisor::{Supervisor, catch_panic};
+use muster::runtime::telemetry::{self, LogFormat, LogOptions};
+use muster::secrets::entropy::SystemEntropy;
+use muster::state::limits;
+use muster::state::monitoring::attributes::check_report;
 use muster_proto::muster::log::v1 as log;
 use muster_proto::muster::v1::AgentReport;
 use muster_proto::versionpb_v2::Version;
-use muster_text::file_name;
 use muster_text::pem::{self, PemError};
+use muster_text::{file_name, go_duration};
 use prost::Message as _;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::environment::Environment;
 use super::output::{Exit, Failure};
-use crate::address::{Address, AddressError};
-use crate::agent::{self, AgentError, AgentRegistration, LicenseServerToken, Pachd, RecordError};
-use crate::clock::SystemClock;
-use crate::dial::TrustedCertificates;
-use crate::entropy::SystemEntropy;
-use crate::go_duration;
-use crate::state::limits;
-use crate::state::monitoring::attributes::check_report;
-use crate::supervisor::{Supervisor, catch_panic};
-use crate::telemetry::{self, LogFormat, LogOptions};
 
 /// Run the enterprise service of a member cluster, for example if its pachd has none.
 ///

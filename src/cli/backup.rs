@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use muster::backup::disaster_recovery::RestorableSnapshot;
+use muster::backup::{BackupError, BackupKind, BackupName, BackupStore, Destination, StoredBackup};
+use muster::runtime::clock::{self, Clock as _, SystemClock};
 use muster_cluster::snapshot;
 use muster_proto::muster::v1::SaveSnapshotRequest;
 use prost_types::Timestamp;
@@ -12,14 +15,11 @@ use tempfile::TempDir;
 use tonic::Status;
 
 use super::output::{self, Exit, Failure};
-use super::pachctl::connect::Invocation;
-use super::relative_time::whole_seconds;
-use super::remote::{Format, Remote, request_failure};
 use super::snapshot::RestoreTarget;
-use super::table::table;
-use crate::backup::{BackupError, BackupKind, BackupName, BackupStore, Destination, StoredBackup};
-use crate::clock::{self, Clock as _, SystemClock};
-use crate::disaster_recovery::RestorableSnapshot;
+use crate::client::connect::Invocation;
+use crate::client::remote::{Format, Remote, request_failure};
+use crate::format::relative_time::whole_seconds;
+use crate::format::table::table;
 
 const LATEST: &str = "latest";
 

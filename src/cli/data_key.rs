@@ -4,10 +4,10 @@ use clap::Subcommand;
 use muster_proto::muster::v1::ReencryptedSecrets;
 use serde_json::{Value, json};
 
-use super::group_settings;
 use super::output::{self, Failure};
-use super::pachctl::connect::Invocation;
-use super::remote::{Format, Remote, request_failure};
+use crate::client::connect::Invocation;
+use crate::client::group_settings;
+use crate::client::remote::{Format, Remote, request_failure};
 
 /// Manage the key that encrypts stored secrets.
 #[derive(Debug, Subcommand)]

@@ -5,7 +5,7 @@ use std::env;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use crate::state::secret::without_line_break;
+use muster::state::secret::without_line_break;
 
 /// Pachyderm's environment variables. `PACHCTL_JSON_LOGS`, `PACH_TRACE`, `PACH_TRACE_DURATION` and
 /// `JAEGER_ENDPOINT` are ignored: the command line writes no request log and sends no traces.

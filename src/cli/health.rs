@@ -5,12 +5,12 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use muster_text::escape::escape;
+use muster_text::go_duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::output::{self, Failure};
-use crate::escape::escape;
-use crate::go_duration;
 
 /// The response of a probe is one line.
 const RESPONSE_BYTES_MAX: u64 = 4096;

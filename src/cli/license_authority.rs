@@ -5,17 +5,17 @@ use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use muster::license::{self, Claims, ISSUED_BITS, Inspection, TrustRoot, TrustRoots};
+use muster::runtime::clock::{self, Clock, SystemClock};
 use muster_text::file_name;
 use prost_types::Timestamp;
 use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 use time::{Date, OffsetDateTime};
 
-use super::go_format;
 use super::output::{self, Failure};
-use super::table::{or_dash, properties};
-use crate::activation::{self, Claims, ISSUED_BITS, Inspection, TrustRoot, TrustRoots};
-use crate::clock::{self, Clock, SystemClock};
+use crate::format::go_format;
+use crate::format::table::{or_dash, properties};
 
 /// Commands that need no server.
 #[derive(Debug, Subcommand)]
@@ -94,7 +94,7 @@ impl Keygen {
                     .hint("use another --out: keys are never overwritten"));
             }
         }
-        let pair = activation::keygen(self.bits)
+        let pair = license::keygen(self.bits)
             .map_err(|error| Failure::new("cannot generate a key pair").caused_by(&error))?;
         create_file(&private, &pair.private, 0o600)?;
         create_file(&public, &pair.public, 0o644)?;
@@ -136,7 +136,7 @@ impl Issue {
             max_clusters: self.max_clusters,
             grace_days: self.grace_days,
         };
-        let code = activation::issue(&read(&self.key)?, &claims).map_err(|error| {
+        let code = license::issue(&read(&self.key)?, &claims).map_err(|error| {
             Failure::new("cannot sign the activation code")
                 .caused_by(&error)
                 .hint("set --key to the .key file that muster license keygen created")
@@ -245,14 +245,14 @@ mod tests {
 
     #[test]
     fn inspect_prints_claims_and_signer() {
-        let pair = activation::keygen(2048).unwrap();
+        let pair = license::keygen(2048).unwrap();
         let claims = Claims {
             expiry: to_message(parse_time("2030-12-31").unwrap()),
             customer: "Acme".to_owned(),
             max_clusters: Some(12),
             grace_days: None,
         };
-        let code = activation::issue(&pair.private, &claims).unwrap();
+        let code = license::issue(&pair.private, &claims).unwrap();
         let now = to_message(parse_time("2030-12-31T00:00:01Z").unwrap());
         let trusting =
             TrustRoots::new(vec![TrustRoot::from_pem("authority.pub", &pair.public).unwrap()]);

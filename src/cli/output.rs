@@ -12,7 +12,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use crate::escape::{escape, escape_controls};
+use muster_text::escape::{escape, escape_controls};
 
 /// Limits printing a failure: the process must exit even if nothing reads its standard error.
 const PRINT_TIMEOUT: Duration = Duration::from_secs(5);

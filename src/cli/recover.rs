@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use muster::backup::disaster_recovery::{self, InspectedReplica, RecoveryError};
 use muster_cluster::types::ReplicaId;
 use serde_json::json;
 
-use super::confirm;
 use super::output::{self, Exit, Failure};
-use super::remote::Format;
-use super::table::{or_dash, table};
-use crate::disaster_recovery::{self, InspectedReplica, RecoveryError};
+use crate::arguments::confirm;
+use crate::client::remote::Format;
+use crate::format::table::{or_dash, table};
 
 /// Recover a group after a permanent loss of quorum.
 #[derive(Debug, Subcommand)]

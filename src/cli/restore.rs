@@ -6,12 +6,12 @@ use muster_proto::muster::v1::{
 };
 use serde_json::{Value, json};
 
-use super::confirm;
-use super::go_format;
 use super::output::{self, Failure};
-use super::pachctl::connect::{Invocation, Server};
-use super::remote::{Format, Remote, request_failure};
-use super::table::{properties, table};
+use crate::arguments::confirm;
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::{Format, Remote, request_failure};
+use crate::format::go_format;
+use crate::format::table::{properties, table};
 
 /// Check and confirm a restored group.
 #[derive(Debug, Subcommand)]

@@ -4,10 +4,10 @@ use std::env;
 use std::sync::Arc;
 
 use clap::Args;
+use muster::config::{Config, Flags, Settings};
+use muster::serve;
 
 use super::output::{self, Exit, Failure};
-use crate::config::{Config, Flags, Settings};
-use crate::serve;
 
 /// Run one replica. Every setting can also be given in a file or as a MUSTER_ variable.
 #[derive(Debug, Args)]

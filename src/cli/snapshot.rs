@@ -4,21 +4,21 @@ use std::io::{self, IsTerminal as _, Seek as _, Write as _};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use muster::backup::disaster_recovery::{self, RestorableSnapshot};
+use muster::runtime::clock;
+use muster::state::State;
 use muster_cluster::snapshot::{self, SnapshotError, SnapshotInfo};
 use muster_proto::muster::log::v1::LicenseState;
 use muster_proto::muster::v1::{SaveSnapshotRequest, SaveSnapshotResponse};
 use serde_json::json;
 use tonic::Status;
 
-use super::go_format;
 use super::output::{self, Exit, Failure};
-use super::pachctl::connect::Invocation;
 use super::recover;
-use super::remote::{Format, Remote, request_failure};
-use super::table::properties;
-use crate::clock;
-use crate::disaster_recovery::{self, RestorableSnapshot};
-use crate::state::State;
+use crate::client::connect::Invocation;
+use crate::client::remote::{Format, Remote, request_failure};
+use crate::format::go_format;
+use crate::format::table::properties;
 
 /// Save, verify and restore snapshots of the whole state.
 #[derive(Debug, Subcommand)]

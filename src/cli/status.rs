@@ -3,26 +3,26 @@
 use std::time::Duration;
 
 use clap::Args;
+use muster::runtime::clock::{self, Clock as _, SystemClock};
 use muster_proto::enterprise_v2::GetStateRequest;
 use muster_proto::muster::v1::{
     ClusterState, FleetCluster, GroupStatus, SummaryRequest, SummaryResponse,
 };
+use muster_text::go_duration;
 use serde_json::{Value, json};
 use tonic::Status;
 
 use super::fleet::cluster::{STATES, cluster_json, state_name};
-use super::group_wait::wait_for_group;
-use super::other_replicas;
 use super::output::{self, Exit, Failure};
-use super::pachctl::connect::{Invocation, Server, with_timeout};
-use super::relative_time::milliseconds_between;
-use super::remote::{Format, Remote, request_failure};
 use super::replica::fetch_group;
 use super::replica::health::{Health, HealthReport, evaluate, license_seconds_left};
 use super::replica::layout::Layout;
-use super::table::{format_duration, properties};
-use crate::clock::{self, Clock as _, SystemClock};
-use crate::go_duration;
+use crate::client::connect::{Invocation, Server, with_timeout};
+use crate::client::group_wait::wait_for_group;
+use crate::client::other_replicas;
+use crate::client::remote::{Format, Remote, request_failure};
+use crate::format::relative_time::milliseconds_between;
+use crate::format::table::{format_duration, properties};
 
 /// For the summary of the fleet, so that the command responds within a few seconds.
 const FLEET_TIMEOUT: Duration = Duration::from_secs(3);

@@ -4,9 +4,8 @@
 use std::fmt;
 
 use muster_proto::auth_v2::OidcConfig;
+use muster_text::parse_error;
 use serde::{Deserialize, Deserializer, Serialize};
-
-use crate::parse_error;
 
 /// The OIDC configuration for logins, with the client secret in clear text.
 #[derive(Clone, PartialEq)]

@@ -3,12 +3,11 @@
 //! and ignores unknown fields.
 
 use muster_proto::identity_v2::{IdentityServerConfig, IdpConnector, OidcClient};
+use muster_text::parse_error;
+use muster_text::yaml::{self, Booleans};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
-
-use crate::parse_error;
-use crate::yaml::{self, Booleans};
 
 /// The numbers and booleans of the documents. All other fields are texts.
 const TYPED_KEYS: &[&str] = &[

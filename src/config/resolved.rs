@@ -8,12 +8,12 @@ use muster_proto::identity_v2::{IdentityServerConfig, IdpConnector, OidcClient};
 use super::auth_config::AuthConfig;
 use super::identity::InvalidConnector;
 use super::secret::Secret;
-use crate::address::Address;
+use crate::actors::BackupOptions;
 use crate::api::CompatVersion;
-use crate::backup::BackupOptions;
-use crate::data_key::DataKey;
-use crate::rate_limits::{AddressRules, RateRules};
-use crate::telemetry::LogOptions;
+use crate::net::address::Address;
+use crate::net::rate_limits::{AddressRules, RateRules};
+use crate::runtime::telemetry::LogOptions;
+use crate::secrets::data_key::DataKey;
 
 /// The validated configuration. The settings are described in `definitions`.
 #[derive(Clone, Debug)]

@@ -6,7 +6,7 @@ use std::fmt;
 use super::definitions::{Flags, SETTINGS, SettingDefinition, ValueKind};
 use super::names;
 use super::secret::Secret;
-use crate::redact;
+use crate::secrets::redact;
 
 /// The source of a value, with the path or name.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,8 +18,8 @@ use tonic::{Code, Status};
 use super::{ServeError, join, startup};
 use crate::api::AutoJoinKey;
 use crate::config::{Config, JoinOptions};
-use crate::dial::{self, DialError, TrustedCertificates};
-use crate::entropy::{self, SystemEntropy};
+use crate::net::dial::{self, DialError, TrustedCertificates};
+use crate::secrets::entropy::{self, SystemEntropy};
 
 /// Also delays the first start of a single replica.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -11,7 +11,7 @@ use x509_parser::parse_x509_certificate;
 
 use crate::api::ApiTls;
 use crate::config::{self, Config};
-use crate::supervisor;
+use crate::runtime::supervisor;
 
 /// Mounted Kubernetes secrets change without a signal.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);

@@ -9,8 +9,8 @@ use tokio::runtime::Handle;
 
 use super::reload::LiveSettings;
 use crate::api::DiagnosticsSource;
-use crate::ops::Ops;
-use crate::redact;
+use crate::secrets::redact;
+use crate::web::ops::Ops;
 
 /// Must be called on the API's runtime, which it describes.
 pub(super) fn source(live: Arc<LiveSettings>, ops: Ops) -> DiagnosticsSource {

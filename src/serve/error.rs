@@ -7,11 +7,11 @@ use muster_cluster::group::StartError;
 use muster_cluster::net::PeerTlsError;
 use muster_text::pem::PemError;
 
-use crate::activation::KeyError;
 use crate::api::ApiTlsError;
 use crate::audit::SinkError;
-use crate::supervisor::TaskFailure;
-use crate::telemetry::TelemetryError;
+use crate::license::KeyError;
+use crate::runtime::supervisor::TaskFailure;
+use crate::runtime::telemetry::TelemetryError;
 
 /// Why a replica could not start, or stopped.
 #[derive(Debug, thiserror::Error)]

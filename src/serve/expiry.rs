@@ -12,9 +12,10 @@ use tokio::time::Instant;
 use x509_parser::parse_x509_certificate;
 
 use super::ServeError;
-use crate::actors::{Expiry, Reader, Replica, ServerEvents};
-use crate::clock::{Clock, SystemClock, to_message};
+use crate::actors::ServerEvents;
 use crate::config::Config;
+use crate::replica::{Expiry, Reader, Replica};
+use crate::runtime::clock::{Clock, SystemClock, to_message};
 use crate::state::license;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);

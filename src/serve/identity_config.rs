@@ -8,10 +8,10 @@ use muster_proto::muster::log::v1::{
 };
 
 use crate::config::{IdentityEnvironment, InvalidConnector};
-use crate::data_key::DataKey;
-use crate::entropy::{self, Entropy};
-use crate::provider::connectors::ConnectorOptions;
-use crate::provider::validation::{self, CheckedConnector};
+use crate::identity::connectors::ConnectorOptions;
+use crate::identity::provider::validation::{self, CheckedConnector};
+use crate::secrets::data_key::DataKey;
+use crate::secrets::entropy::{self, Entropy};
 use crate::state::identity::{IdentityState, clients, connectors};
 use crate::state::limits;
 
@@ -131,9 +131,9 @@ mod tests {
     use muster_proto::identity_v2::{IdentityServerConfig, OidcClient};
 
     use super::*;
-    use crate::client_tls::TrustedRoots;
-    use crate::clock::SystemClock;
-    use crate::entropy::SystemEntropy;
+    use crate::net::client_tls::TrustedRoots;
+    use crate::runtime::clock::SystemClock;
+    use crate::secrets::entropy::SystemEntropy;
 
     fn connector_with(id: &str, kind: &str) -> IdpConnector {
         IdpConnector {

@@ -8,13 +8,13 @@ use tokio::net::TcpListener;
 use super::ServeError;
 use crate::actors::GrantOptions;
 use crate::api::ApiHandles;
-use crate::clock::Clock;
 use crate::config::Config;
-use crate::connection_limits::Connections;
-use crate::entropy::Entropy;
-use crate::provider::connectors;
-use crate::provider::{self, Provider, ProviderParts};
-use crate::rate_limits::RateLimits;
+use crate::identity::connectors;
+use crate::identity::provider::{self, Provider, ProviderParts};
+use crate::net::connection_limits::Connections;
+use crate::net::rate_limits::RateLimits;
+use crate::runtime::clock::Clock;
+use crate::secrets::entropy::Entropy;
 use crate::web;
 
 pub(super) struct ProviderListeners {

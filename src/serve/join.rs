@@ -12,9 +12,9 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::{ServeError, startup};
-use crate::clock::{Clock as _, SystemClock};
 use crate::config::{Config, JoinOptions};
-use crate::dial::{self, TrustedCertificates};
+use crate::net::dial::{self, TrustedCertificates};
+use crate::runtime::clock::{Clock as _, SystemClock};
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);

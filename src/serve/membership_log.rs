@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use muster_cluster::group::GroupStatus;
-use muster_proto::muster::log::v1::{Context, Internal, RecordCalls, ServedCall, command::Kind};
+use muster_proto::muster::log::v1::command::Kind;
+use muster_proto::muster::log::v1::{Context, Internal, RecordCalls, ServedCall};
 use tokio::time::Instant;
 
-use crate::actors::{ATTEMPT_TIMEOUT, Call, RETRY_DELAY, Replica};
+use crate::replica::{ATTEMPT_TIMEOUT, Call, RETRY_DELAY, Replica};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the audit record of a change is retried.

@@ -27,31 +27,34 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::activation::TrustRoots;
 use crate::actors::{
-    ActivationCodeCipher, ActorThread, Auditor, AuditorOptions, AuthCommands, AuthOptions,
-    FleetCommands, FleetMonitor, FleetOptions, GrantCommands, GroupClock, Heartbeats,
-    LicenseServerLink, LicenseServerLinkOptions, Machine, NotificationSender, Notifier, Proposer,
-    Reader, Replica, RuntimeWatchdog, ServerEvents,
+    Auditor, AuditorOptions, AuthCommands, AuthOptions, BackupScheduler, FleetCommands,
+    FleetMonitor, FleetOptions, GrantCommands, Heartbeats, LicenseServerLink,
+    LicenseServerLinkOptions, Notifier, ServerEvents,
 };
 use crate::api::{
     self, ApiHandles, ApiOptions, ConcurrencyLimits, IdentityFromEnvironment, OwnAddresses,
 };
 use crate::audit::Sink;
-use crate::backup::BackupScheduler;
-use crate::client_tls::TrustedRoots;
-use crate::clock::{Clock, SystemClock};
 use crate::config::{Config, Settings};
-use crate::connection_limits::{self, AddressGroup, Connections, Listeners};
-use crate::entropy::{Entropy, SystemEntropy};
-use crate::oidc_client::RelyingParty;
-use crate::ops::{self, FleetScanner, Ops};
-use crate::provider::connectors::ConnectorOptions;
-use crate::rate_limits::RateLimits;
-use crate::sign_in::{SignIn, SignInOptions, SignInParts};
-use crate::supervisor::{Supervisor, TaskFailure};
-use crate::{telemetry, web};
-
+use crate::fleet::gauges::FleetScanner;
+use crate::fleet::notifications::NotificationSender;
+use crate::identity::connectors::ConnectorOptions;
+use crate::identity::login::{SignIn, SignInOptions, SignInParts};
+use crate::identity::oidc_client::RelyingParty;
+use crate::license::{ActivationCodeCipher, TrustRoots};
+use crate::net::client_tls::TrustedRoots;
+use crate::net::connection_limits::{self, AddressGroup, Connections, Listeners};
+use crate::net::rate_limits::RateLimits;
+use crate::replica::{GroupClock, Machine, Proposer, Reader, Replica};
+use crate::runtime::actor_thread::ActorThread;
+use crate::runtime::clock::{Clock, SystemClock};
+use crate::runtime::supervisor::{Supervisor, TaskFailure};
+use crate::runtime::telemetry;
+use crate::runtime::watchdog::RuntimeWatchdog;
+use crate::secrets::entropy::{Entropy, SystemEntropy};
+use crate::web::ops::{self, Ops};
+use crate::web::{self};
 use certificates::CertificateReloader;
 pub use error::ServeError;
 use expiry::ExpiryMonitor;

@@ -10,9 +10,9 @@ use tokio::sync::watch;
 use super::startup;
 use super::systemd::SystemdNotifier;
 use crate::config::{ActiveSettings, ChangeEffect, Config, SettingChange, Settings};
-use crate::entropy::{self, SystemEntropy};
-use crate::rate_limits::RateLimits;
-use crate::telemetry::{LogControl, RELOAD_TARGET};
+use crate::net::rate_limits::RateLimits;
+use crate::runtime::telemetry::{LogControl, RELOAD_TARGET};
+use crate::secrets::entropy::{self, SystemEntropy};
 
 /// Reads flags, environment and file again.
 pub type SettingsReader = Arc<dyn Fn() -> Settings + Send + Sync>;

@@ -10,9 +10,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::Signals;
 use super::reload::LiveSettings;
-use crate::actors::{Auditor, Machine, Replica};
+use crate::actors::Auditor;
 use crate::audit::SinkThread;
-use crate::entropy::{self, SystemEntropy};
+use crate::replica::{Machine, Replica};
+use crate::secrets::entropy::{self, SystemEntropy};
 use crate::web;
 
 /// The timeout for stopping the group, including a leadership transfer.

@@ -1,12 +1,11 @@
 //! The startup steps from the configuration to a running group.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use muster_cluster::bootstrap::{
     self, BootstrapOptions, BootstrapSettings, BootstrappedReplica, TokenDigest,
@@ -19,16 +18,16 @@ use muster_text::pem;
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::{ServeError, auto_join, join};
-use crate::activation::{TrustRoot, TrustRoots};
-use crate::actors::Machine;
 use crate::api::ApiTls;
 use crate::audit::{Sink, SinkOptions};
-use crate::client_tls::TrustedRoots;
-use crate::clock::{Clock as _, SystemClock};
 use crate::config::{Config, ListenAddress};
-use crate::entropy::{self, SystemEntropy};
-use crate::oidc_client::RelyingParty;
-use crate::provider::connectors::ConnectorOptions;
+use crate::identity::connectors::ConnectorOptions;
+use crate::identity::oidc_client::RelyingParty;
+use crate::license::{TrustRoot, TrustRoots};
+use crate::net::client_tls::TrustedRoots;
+use crate::replica::Machine;
+use crate::runtime::clock::{Clock as _, SystemClock};
+use crate::secrets::entropy::{self, SystemEntropy};
 
 /// The listen backlog: large enough for a fleet that connects at once. Further clients retry after
 /// a second.

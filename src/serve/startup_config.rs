@@ -6,23 +6,20 @@
 use std::time::Duration;
 
 use muster_proto::auth_v2::{OidcConfig, ResourceType};
-use muster_proto::muster::log::v1::{
-    Internal, ModifyRoleBinding, RejectionKind, Resource, command::Kind,
-};
+use muster_proto::muster::log::v1::command::Kind;
+use muster_proto::muster::log::v1::{Internal, ModifyRoleBinding, RejectionKind, Resource};
 use tokio::time::Instant;
 
 use super::identity_config::{self, SetupContext};
 use super::startup;
-use crate::actors::{
-    Auditor, AuthCommands, Call, CallError, ClusterRegistration, FleetCommands, Proposer, Reader,
-    Replica,
-};
+use crate::actors::{Auditor, AuthCommands, ClusterRegistration, FleetCommands};
 use crate::config::{AuthConfig, Config, Secret};
-use crate::data_key::DataKey;
-use crate::entropy::SystemEntropy;
-use crate::provider::connectors::ConnectorOptions;
-use crate::provider::secrets::decrypt_client_secret;
-use crate::sign_in::{DecryptedOidcConfig, encrypt_oidc_config};
+use crate::identity::connectors::ConnectorOptions;
+use crate::identity::login::{DecryptedOidcConfig, encrypt_oidc_config};
+use crate::identity::provider::secrets::decrypt_client_secret;
+use crate::replica::{Call, CallError, Proposer, Reader, Replica};
+use crate::secrets::data_key::DataKey;
+use crate::secrets::entropy::SystemEntropy;
 use crate::state::State;
 use crate::state::audit::Retention;
 use crate::state::auth::{bindings, principal};

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use muster_cluster::group::RaftRole;
 use sd_notify::NotifyState;
 
-use crate::actors::Replica;
+use crate::replica::Replica;
 
 /// How long the start waits for other replicas. An election takes a fraction of it.
 const PEER_WAIT: Duration = Duration::from_secs(10);

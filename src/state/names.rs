@@ -3,8 +3,8 @@
 //! providers are not checked.
 
 use muster_proto::muster::log::v1::{Rejection, RejectionKind};
+use muster_text::escape;
 
-use crate::escape;
 use crate::state::auth::bindings::Resource;
 use crate::state::{State, rejection};
 

@@ -9,9 +9,9 @@ use tokio::sync::Semaphore;
 
 use super::page::{Page, html_response, text_response};
 use super::server::client_addresses;
-use crate::actors::CallError;
-use crate::rate_limits::{Limit, RateLimits};
-use crate::sign_in::{AuthorizationResponse, LoginOutcome, SignIn, SignInError};
+use crate::identity::login::{AuthorizationResponse, LoginOutcome, SignIn, SignInError};
+use crate::net::rate_limits::{Limit, RateLimits};
+use crate::replica::CallError;
 
 /// The same path as in Pachyderm.
 pub(super) const PATH: &str = "/authorization-code/callback";

@@ -3,6 +3,7 @@
 //! replica can serve them, because pending logins are replicated or stored in a cookie.
 
 mod callback;
+pub mod ops;
 mod page;
 pub mod provider;
 mod server;

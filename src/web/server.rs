@@ -14,9 +14,9 @@ use rustls::ServerConfig;
 use rustls::server::ResolvesServerCert;
 
 use super::callback::{self, CallbackState};
-use crate::connection_limits::Connections;
-use crate::rate_limits::RateLimits;
-use crate::sign_in::SignIn;
+use crate::identity::login::SignIn;
+use crate::net::connection_limits::Connections;
+use crate::net::rate_limits::RateLimits;
 
 /// Long operations run on other threads.
 const WORKERS: usize = 2;

@@ -50,7 +50,7 @@ def main():
     code = "\n".join(path.read_text() for folder in ("src", "cluster/src") for path in (ROOT / folder).rglob("*.rs"))
     used = set(re.findall(r'\b(?:counter|gauge|histogram)!\(\s*"(muster_\w+)"', code))
     described = set(re.findall(r'\bdescribe_\w+!\(\s*"(muster_\w+)"', code))
-    missing("metrics without a description in src/telemetry/mod.rs", used, described)
+    missing("metrics without a description in src/runtime/telemetry/mod.rs", used, described)
     missing("metrics without a row in docs/monitoring.md", used, documented)
     missing("documented metrics that do not exist", documented, described)
 

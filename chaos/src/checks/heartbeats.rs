@@ -3,10 +3,12 @@
 //! state.
 
 use bytes::Bytes;
-use muster::actors::{CallError, check_heartbeat_locally, heartbeat_results};
+use muster::actors::{check_heartbeat_locally, heartbeat_results};
+use muster::replica::CallError;
 use muster::state::State;
+use muster_proto::muster::log::v1::command::Kind;
 use muster_proto::muster::log::v1::{
-    BeatOutcome, Command, RecordHeartbeats, RejectionKind, Reply, command::Kind, reply,
+    BeatOutcome, Command, RecordHeartbeats, RejectionKind, Reply, reply,
 };
 use prost::Message as _;
 

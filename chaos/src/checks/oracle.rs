@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use muster::actors::Machine;
+use muster::replica::Machine;
 use muster::state::invariants::first_broken;
 use muster_cluster::client_sessions::{Envelope, next_log_time};
 use muster_cluster::log::LogEntry;

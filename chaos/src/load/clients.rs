@@ -2,7 +2,7 @@
 //! of unknown outcome are often retried with the same request id at another replica.
 
 use bytes::Bytes;
-use muster::actors::{CallError, NotDone};
+use muster::replica::{CallError, NotDone};
 use muster_cluster::core::Input;
 use muster_cluster::group::{MayBeDone, NotDone as GroupNotDone, ProposeError};
 use muster_cluster::state_machine::StateMachine as _;
@@ -11,8 +11,7 @@ use muster_cluster::types::RequestId;
 use crate::checks::Violation;
 use crate::checks::growth::is_proposed_as_growing;
 use crate::checks::heartbeats::{check_heartbeat_responses, check_local_rejections};
-use crate::load::commands;
-use crate::load::enterprise_cycle;
+use crate::load::{commands, enterprise_cycle};
 use crate::simulation::event_queue::MILLIS;
 use crate::simulation::network::NodeIndex;
 use crate::simulation::replica::{PendingOperation, replica_id};

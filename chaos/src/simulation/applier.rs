@@ -1,7 +1,7 @@
 //! The applier of a process: applies committed entries to the state machine, sends responses to
 //! clients and reports progress to the core.
 
-use muster::actors::Machine;
+use muster::replica::Machine;
 use muster_cluster::client_sessions::{AppliedResponse, ReplicatedState};
 use muster_cluster::core::Input;
 use muster_cluster::log::LogEntry;

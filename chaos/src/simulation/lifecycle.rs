@@ -1,7 +1,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
-use muster::actors::Machine;
+use muster::replica::Machine;
 use muster_cluster::client_sessions::ReplicatedState;
 use muster_cluster::core::{Core, CoreConfig, CoreError, Leadership, SnapshotPolicy, reconcile};
 use muster_cluster::disk::{DiskSpaceMonitor, DiskThresholds};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use muster::actors::Machine;
+use muster::replica::Machine;
 use muster_cluster::client_sessions::{Envelope, ReplicatedState};
 use muster_cluster::core::{Core, Input, Leadership, Proposal};
 use muster_cluster::disk::{DiskSpace, DiskSpaceMonitor};

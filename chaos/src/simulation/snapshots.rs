@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use muster::actors::Machine;
+use muster::replica::Machine;
 use muster_cluster::client_sessions::{ReplicatedState, StateSnapshot};
 use muster_cluster::core::Input;
 use muster_cluster::core::message::PeerMessage;

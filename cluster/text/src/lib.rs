@@ -1,12 +1,17 @@
-//! Reads text from files and standard input, and decodes PEM.
+//! Reads text from files and standard input, parses PEM, YAML and durations, and escapes text for
+//! output.
 //!
 //! Supports the encodings that editors, shells and secret stores produce. The input may contain
 //! secrets, so errors contain nothing of its content.
 
 mod decode;
+pub mod escape;
+pub mod go_duration;
 mod name;
+pub mod parse_error;
 pub mod pem;
 mod read;
+pub mod yaml;
 
 pub use decode::{BinaryFormat, TextError, decode};
 pub use name::{file_name, is_content};

@@ -9,13 +9,13 @@ use muster_proto::muster::log::v1::{DeliveryResult, ReceiverRecord, RecordDelive
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::alerts::{self, Alert, Labels, VALID_SECONDS};
 use super::delivery_batch::with_jitter;
-use super::sender::SendError;
 use super::{Notifier, Target};
+use crate::fleet::notifications::alerts::{self, Alert, Labels, VALID_SECONDS};
+use crate::fleet::notifications::sender::SendError;
+use crate::runtime::supervisor;
 use crate::state::notifications::name_of;
 use crate::state::{LogTime, State};
-use crate::supervisor;
 
 const TICK: Duration = Duration::from_secs(2);
 /// Between two requests with the same active alert.

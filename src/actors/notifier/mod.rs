@@ -11,41 +11,33 @@
 //! leader, the last events may be sent again, with the same IDs.
 
 mod alertmanager;
-mod alerts;
-mod cloud_event;
 mod delivery_batch;
-pub mod receiver_url;
-mod sender;
 mod webhook;
-mod webhook_secret;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use muster_cluster::group::RaftRole;
-use muster_proto::muster::log::v1::{
-    Internal, ReceiverKind, ReceiverRecord, RecordDeliveries, command::Kind,
-};
+use muster_proto::muster::log::v1::command::Kind;
+use muster_proto::muster::log::v1::{Internal, ReceiverKind, ReceiverRecord, RecordDeliveries};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-pub use sender::{NotificationSender, TestResult, check_receiver_url};
-pub use webhook_secret::{encrypt_webhook_secret, is_webhook_secret, reencrypt_webhook_secrets};
-
 use self::alertmanager::AlertmanagerTask;
-use self::sender::SendError;
 use self::webhook::WebhookTask;
-use super::call::{Call, CallError};
-use super::proposer::Proposer;
-use super::reader::Reader;
-use super::replica::Replica;
-use super::secret_counts::is_key_of_group;
-use crate::clock::Clock;
+use crate::fleet::notifications::sender::SendError;
+use crate::fleet::notifications::{NotificationSender, receiver_url};
+use crate::replica::Replica;
+use crate::replica::call::{Call, CallError};
+use crate::replica::proposer::Proposer;
+use crate::replica::reader::Reader;
+use crate::replica::secret_counts::is_key_of_group;
+use crate::runtime::clock::Clock;
+use crate::runtime::supervisor::Supervisor;
 use crate::state::level::Feature;
 use crate::state::notifications::{ENCRYPTED_URL_PREFIX, urls_of};
 use crate::state::{LogTime, State};
-use crate::supervisor::Supervisor;
 
 /// Between two searches for new receivers.
 const TICK: Duration = Duration::from_millis(500);

@@ -5,10 +5,10 @@ use std::time::Duration;
 use muster_proto::muster::log::v1::{ReceiverRecord, RecordDeliveries};
 use tokio::time::Instant;
 
-use super::cloud_event::CloudEvent;
 use super::delivery_batch::{Delivery, DeliveryBatch, RETRY_DELAYS, with_jitter};
-use super::sender::SendError;
 use super::{Notifier, Target};
+use crate::fleet::notifications::cloud_event::CloudEvent;
+use crate::fleet::notifications::sender::SendError;
 use crate::state::monitoring::events::EventLog;
 use crate::state::{LogTime, State};
 

@@ -1,15 +1,15 @@
 //! Streams all audit records of a server in order.
 
+use muster::audit::AuditLine;
+use muster::state::audit::chain::ChainLink;
+use muster::state::secret::Digest;
 use muster_proto::muster::log::v1 as log;
 use muster_proto::muster::v1::{AuditAnchor, AuditRecord, ExportAuditRequest, ExportAuditResponse};
 use tonic::Streaming;
 
-use crate::audit::AuditLine;
-use crate::cli::output::Failure;
-use crate::cli::pachctl::connect::Server;
-use crate::cli::remote::request_failure;
-use crate::state::audit::chain::ChainLink;
-use crate::state::secret::Digest;
+use crate::client::connect::Server;
+use crate::client::remote::request_failure;
+use crate::output::Failure;
 
 pub(super) struct ExportStream {
     stream: Streaming<ExportAuditResponse>,

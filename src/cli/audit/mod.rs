@@ -4,17 +4,17 @@ mod export_stream;
 mod verify;
 
 use clap::{Args, Subcommand, ValueEnum};
+use muster::audit::AuditLine;
 use muster_proto::muster::v1::{AuditOutcome, AuditRecord, ListAuditRequest, ListAuditResponse};
 use serde_json::{Value, json};
 
 use self::export_stream::ExportStream;
-use super::go_format;
 use super::output::{self, Failure};
-use super::pachctl::connect::{Invocation, Server};
-use super::past_time::PastTime;
-use super::remote::{Format, Remote, request_failure};
-use super::table::{or_dash, table};
-use crate::audit::AuditLine;
+use crate::arguments::past_time::PastTime;
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::{Format, Remote, request_failure};
+use crate::format::go_format;
+use crate::format::table::{or_dash, table};
 
 /// List, verify and export the audit log.
 #[derive(Debug, Subcommand)]

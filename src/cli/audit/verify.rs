@@ -6,18 +6,18 @@ use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use muster::audit::{self, AuditLine};
+use muster::state::audit::chain::ChainLink;
+use muster::state::secret::Digest;
 use serde_json::{Value, json};
 
 use super::export_stream::ExportStream;
-use crate::audit::{self, AuditLine};
-use crate::cli::output::{self, Exit, Failure};
-use crate::cli::pachctl::connect::Invocation;
-use crate::cli::remote::{Format, Remote};
-use crate::state::audit::chain::ChainLink;
-use crate::state::secret::Digest;
+use crate::client::connect::Invocation;
+use crate::client::remote::{Format, Remote};
+use crate::output::{self, Exit, Failure};
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Verify {
+pub(crate) struct Verify {
     /// Verify this file, from `muster audit export` or `--audit-file`, instead of a server.
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,

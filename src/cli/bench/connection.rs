@@ -8,6 +8,9 @@ use std::task::Poll;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use h2::client::SendRequest;
+use muster::net::address::Address;
+use muster::net::dial::{self, TrustedCertificates};
+use muster::net::server_certificate::ServerVerifier;
 use prost::Message;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -18,10 +21,6 @@ use tonic::codegen::http::uri::{Authority, PathAndQuery, Scheme};
 use tonic::codegen::http::{HeaderMap, Request, Uri, header};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Code, Status};
-
-use crate::address::Address;
-use crate::dial::{self, TrustedCertificates};
-use crate::server_certificate::ServerVerifier;
 
 /// The flow-control window in bytes, larger than all responses here.
 const WINDOW: u32 = 4 << 20;

@@ -5,11 +5,11 @@ use tonic::Status;
 
 use super::connection::Connection;
 use super::load::{Load, LoadClient, Measurement};
-use crate::cli::output::Failure;
+use crate::output::Failure;
 
 /// Measure writes to etcd with the same clients, for comparison.
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Etcd {
+pub(crate) struct Etcd {
     #[command(flatten)]
     pub(super) load: Load,
     /// Number of keys, which are written in turn.

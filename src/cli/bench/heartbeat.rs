@@ -1,6 +1,7 @@
 //! Benchmark of heartbeats.
 
 use clap::Args;
+use muster::secrets::entropy::{self, SystemEntropy};
 use muster_proto::license_v2::api_client::ApiClient;
 use muster_proto::license_v2::{AddClusterRequest, HeartbeatRequest};
 use tonic::metadata::{Ascii, MetadataValue};
@@ -9,15 +10,14 @@ use tonic::{Request, Status};
 
 use super::connection::Connection;
 use super::load::{Load, LoadClient, Measurement, in_parallel};
-use crate::cli::output::{self, Failure};
-use crate::entropy::{self, SystemEntropy};
+use crate::output::{self, Failure};
 
 const REGISTRATIONS_IN_FLIGHT: usize = 256;
 
 /// Measure heartbeats: register clusters, which are not deleted, then send their heartbeats. The
 /// servers need a license.
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Heartbeat {
+pub(crate) struct Heartbeat {
     #[command(flatten)]
     pub(super) load: Load,
     /// Number of clusters, which send heartbeats in turn.

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use clap::Args;
 use hdrhistogram::Histogram;
+use muster::net::address::Address;
+use muster::net::dial::{self, TrustedCertificates};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::connection::Connection;
-use crate::address::Address;
-use crate::cli::output::Failure;
-use crate::dial::{self, TrustedCertificates};
+use crate::output::Failure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);

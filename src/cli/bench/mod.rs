@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clap::Subcommand;
+use muster::net::connection_limits;
 use serde_json::json;
 use tracing::subscriber::NoSubscriber;
 
 use super::output::{self, Exit, Failure};
-use crate::connection_limits;
 
 mod connection;
 mod etcd;

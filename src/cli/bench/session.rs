@@ -4,6 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use muster::runtime::clock::{Clock as _, SystemClock};
+use muster::secrets::entropy::{self, SystemEntropy};
+use muster::state::secret;
 use muster_proto::auth_v2::api_client::ApiClient as AuthClient;
 use muster_proto::auth_v2::{
     AuthorizeRequest, DeleteExpiredAuthTokensRequest, ModifyRoleBindingRequest, Permission,
@@ -18,10 +21,7 @@ use tonic::{Request, Status};
 use super::connection::Connection;
 use super::heartbeat::{BenchClusters, HeartbeatClient};
 use super::load::{Load, LoadClient, Measurement, in_parallel};
-use crate::cli::output::{self, Failure};
-use crate::clock::{Clock as _, SystemClock};
-use crate::entropy::{self, SystemEntropy};
-use crate::state::secret;
+use crate::output::{self, Failure};
 
 const REQUESTS_IN_FLIGHT: usize = 512;
 /// The lifetime of the permanent tokens. The server deletes them after their expiration.
@@ -32,7 +32,7 @@ const RESTORE_TIME_MAX: Duration = Duration::from_millis(1);
 /// Measure `WhoAmI` and `Authorize` requests, compared with heartbeats, after restoring tokens and
 /// binding roles. The servers need auth.
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Session {
+pub(crate) struct Session {
     #[command(flatten)]
     pub(super) load: Load,
     /// File with a token that has clusterAdmin.

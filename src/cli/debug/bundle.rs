@@ -4,11 +4,11 @@ use std::io;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use muster::secrets::redact;
+use muster_text::escape::escape;
 
-use crate::cli::output::Failure;
-use crate::cli::table::table;
-use crate::escape::escape;
-use crate::redact;
+use crate::format::table::table;
+use crate::output::Failure;
 
 #[derive(Debug, Default)]
 pub(super) struct Bundle {

@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use muster::runtime::clock::{self, Clock as _, SystemClock};
+use muster_text::go_duration;
 use tempfile::NamedTempFile;
 
 use super::output::{self, Failure};
-use super::pachctl::connect::Invocation;
-use super::remote::Connection;
-use crate::clock::{self, Clock as _, SystemClock};
-use crate::go_duration;
+use crate::client::connect::Invocation;
+use crate::client::remote::Connection;
 
 /// Collect data for the analysis of a problem.
 #[derive(Debug, Subcommand)]

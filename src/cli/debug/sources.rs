@@ -12,14 +12,15 @@ use muster_proto::muster::v1::{
 use tonic::{Code, Status};
 
 use super::bundle::Bundle;
-use crate::cli::fleet::event::event_json;
-use crate::cli::output::{self, Failure};
-use crate::cli::pachctl::connect::{Invocation, Server, with_timeout};
-use crate::cli::pachctl::target::Target;
-use crate::cli::remote::{Connection, request_failure};
-use crate::cli::replica::fetch_group;
-use crate::cli::replica::health::{Health, evaluate, license_seconds_left};
-use crate::cli::{other_replicas, status};
+use crate::client::connect::{Invocation, Server, with_timeout};
+use crate::client::other_replicas;
+use crate::client::remote::{Connection, request_failure};
+use crate::client::target::Target;
+use crate::fleet::event::event_json;
+use crate::output::{self, Failure};
+use crate::replica::fetch_group;
+use crate::replica::health::{Health, evaluate, license_seconds_left};
+use crate::status;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The newest events of the fleet.

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::replicas::Replicas;
 use super::simulated_clusters::SimulatedClusters;
-use crate::cli::output::{self, Failure};
+use crate::output::{self, Failure};
 
 const INTERVAL: Duration = Duration::from_millis(20);
 /// Heartbeats of all clusters together, before the kill and again after it.

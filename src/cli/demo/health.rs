@@ -9,7 +9,7 @@ use tonic::Status;
 
 use super::replicas::{Replicas, RootChannel};
 use super::simulated_clusters::SimulatedClusters;
-use crate::cli::output::{self, Failure};
+use crate::output::{self, Failure};
 
 /// LOST takes ten times the grace period of the replicas.
 const TIMEOUT: Duration = Duration::from_secs(45);

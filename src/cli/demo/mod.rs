@@ -7,15 +7,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use muster::license;
+use muster::runtime::clock::{self, Clock, SystemClock};
+use muster::secrets::entropy::{self, SystemEntropy};
 use time::format_description::well_known::Iso8601;
 use time::{Duration as Days, OffsetDateTime};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
 use super::output::{self, Exit, Failure};
-use crate::activation;
-use crate::clock::{self, Clock, SystemClock};
-use crate::entropy::{self, SystemEntropy};
 
 mod failover_test;
 mod health;
@@ -179,7 +179,7 @@ impl DemoSecrets {
     fn load(folder: &Path) -> io::Result<DemoSecrets> {
         let key = folder.join("license.key");
         if !key.try_exists()? {
-            let pair = activation::keygen(LICENSE_BITS).map_err(io::Error::other)?;
+            let pair = license::keygen(LICENSE_BITS).map_err(io::Error::other)?;
             fs::write(folder.join("license.pub"), &pair.public)?;
             write_secret(&folder.join("bootstrap-token"), &entropy::uuid(&SystemEntropy))?;
             write_secret(&folder.join("fleet-secret"), &entropy::url_secret(&SystemEntropy))?;

@@ -22,7 +22,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
-use crate::cli::output::{self, Failure};
+use crate::output::{self, Failure};
 
 const NAMES: [&str; 3] = ["muster-0", "muster-1", "muster-2"];
 /// The distance between the ports of two replicas.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use muster::license::{self, Claims};
 use muster_proto::auth_v2::ActivateRequest as ActivateAuthRequest;
 use muster_proto::enterprise_v2::ActivateRequest as ActivateEnterpriseRequest;
 use muster_proto::license_v2::{ActivateRequest, AddClusterRequest};
@@ -12,8 +13,7 @@ use tonic::Status;
 use super::DemoSecrets;
 use super::replicas::Replicas;
 use super::simulated_clusters::ID_NOT_UNIQUE;
-use crate::activation::{self, Claims};
-use crate::cli::output::Failure;
+use crate::output::Failure;
 
 const SETUP_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -35,7 +35,7 @@ pub(super) async fn set_up(
         max_clusters: None,
         grace_days: None,
     };
-    let code = activation::issue(&secrets.private_key, &claims)
+    let code = license::issue(&secrets.private_key, &claims)
         .map_err(|error| Failure::new("cannot issue a license").caused_by(&error))?;
     retry_on_replicas("activate the license", None, replicas.licenses(), async |mut api| {
         let request = ActivateRequest { activation_code: code.clone(), expires: None };

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use super::replicas::RootChannel;
-use crate::cli::output::Failure;
+use crate::output::Failure;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(20);

@@ -7,10 +7,10 @@ use muster_proto::muster::v1::{ClusterFilter, SetAttributesRequest};
 use serde_json::json;
 
 use super::fleet_failure;
-use crate::cli::confirm;
-use crate::cli::output::{self, Exit, Failure};
-use crate::cli::pachctl::connect::Server;
-use crate::cli::remote::{Format, Remote};
+use crate::arguments::confirm;
+use crate::client::connect::Server;
+use crate::client::remote::{Format, Remote};
+use crate::output::{self, Exit, Failure};
 
 /// IDs in a plan for people.
 const SHOWN_MAX: usize = 10;

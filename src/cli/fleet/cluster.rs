@@ -4,11 +4,11 @@ use muster_proto::muster::v1::{ClusterState, FleetCluster, IntervalSource};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
-use crate::cli::go_format;
-use crate::cli::table::format_duration;
+use crate::format::go_format;
+use crate::format::table::format_duration;
 
 /// The most severe one first, as the server orders clusters.
-pub(in crate::cli) const STATES: [ClusterState; 6] = [
+pub(crate) const STATES: [ClusterState; 6] = [
     ClusterState::Lost,
     ClusterState::Missing,
     ClusterState::Late,
@@ -18,7 +18,7 @@ pub(in crate::cli) const STATES: [ClusterState; 6] = [
 ];
 
 /// Such as `LATE`; empty for an older release, which does not evaluate the health.
-pub(in crate::cli) fn state_name(state: ClusterState) -> &'static str {
+pub(crate) fn state_name(state: ClusterState) -> &'static str {
     if state == ClusterState::Unspecified {
         return "";
     }
@@ -76,7 +76,7 @@ pub(super) fn time_json(time: Option<&Timestamp>) -> Option<String> {
     time.map(|time| go_format::rfc3339_or_nil(Some(time)))
 }
 
-pub(in crate::cli) fn cluster_json(cluster: &FleetCluster) -> Value {
+pub(crate) fn cluster_json(cluster: &FleetCluster) -> Value {
     let state = |state| Some(state_name(state)).filter(|name| !name.is_empty());
     json!({
         "id": cluster.id,
@@ -110,18 +110,18 @@ pub(in crate::cli) fn cluster_json(cluster: &FleetCluster) -> Value {
 }
 
 #[cfg(test)]
-pub(in crate::cli) mod tests {
+pub(crate) mod tests {
     use super::*;
 
-    pub(in crate::cli) const NOW: Timestamp = Timestamp { seconds: 1_621_626_000, nanos: 0 };
+    pub(crate) const NOW: Timestamp = Timestamp { seconds: 1_621_626_000, nanos: 0 };
 
     /// A time in seconds before [`NOW`].
     #[expect(clippy::unnecessary_wraps, reason = "the type of the fields")]
-    pub(in crate::cli) fn ago(seconds: i64) -> Option<Timestamp> {
+    pub(crate) fn ago(seconds: i64) -> Option<Timestamp> {
         Some(Timestamp { seconds: NOW.seconds - seconds, nanos: 0 })
     }
 
-    pub(in crate::cli) fn healthy(id: &str) -> FleetCluster {
+    pub(crate) fn healthy(id: &str) -> FleetCluster {
         FleetCluster {
             id: id.to_owned(),
             address: format!("grpc://{id}:30650"),
@@ -138,7 +138,7 @@ pub(in crate::cli) mod tests {
         }
     }
 
-    pub(in crate::cli) fn late(id: &str) -> FleetCluster {
+    pub(crate) fn late(id: &str) -> FleetCluster {
         FleetCluster {
             last_heartbeat: ago(4_860),
             state: ClusterState::Late.into(),
@@ -157,7 +157,7 @@ pub(in crate::cli) mod tests {
         }
     }
 
-    pub(in crate::cli) fn lost(id: &str) -> FleetCluster {
+    pub(crate) fn lost(id: &str) -> FleetCluster {
         FleetCluster {
             last_heartbeat: ago(21_840),
             state: ClusterState::Lost.into(),

@@ -1,6 +1,6 @@
 //! Comma-separated values (RFC 4180) for spreadsheets.
 
-use crate::escape::escape;
+use muster_text::escape::escape;
 
 /// Characters with which a spreadsheet starts a formula, which could send data to others.
 const FORMULA_STARTS: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];

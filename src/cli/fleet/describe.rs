@@ -13,15 +13,15 @@ use super::event::{self, event_json};
 use super::fleet_failure;
 use super::format::{FleetFormat, format_csv, yaml};
 use super::list::fetch_page;
-use crate::cli::go_format;
-use crate::cli::output::{self, Failure};
-use crate::cli::pachctl::connect::{Invocation, Server};
-use crate::cli::relative_time::{ago, in_future, whole_seconds};
-use crate::cli::remote::Connection;
-use crate::cli::table::{or_dash, properties, table};
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::Connection;
+use crate::format::go_format;
+use crate::format::relative_time::{ago, in_future, whole_seconds};
+use crate::format::table::{or_dash, properties, table};
+use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Describe {
+pub(crate) struct Describe {
     /// ID of the cluster.
     id: String,
     #[command(flatten)]

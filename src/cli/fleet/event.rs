@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::cluster::time_json;
 use super::csv;
-use crate::cli::relative_time::whole_seconds;
-use crate::cli::table::or_dash;
+use crate::format::relative_time::whole_seconds;
+use crate::format::table::or_dash;
 
 pub(super) const COLUMNS: [&str; 4] = ["TIME", "TYPE", "NOTIFICATION", "EVENT"];
 pub(super) const WIDE_COLUMNS: [&str; 8] =
@@ -54,7 +54,7 @@ pub(super) fn csv_line(event: &FleetEvent) -> String {
     csv::line(cells.iter().map(String::as_str))
 }
 
-pub(in crate::cli) fn event_json(event: &FleetEvent) -> Value {
+pub(crate) fn event_json(event: &FleetEvent) -> Value {
     json!({
         "id": event.id,
         "time": time_json(event.time.as_ref()),
@@ -79,9 +79,9 @@ pub(super) mod tests {
 
     use super::super::cluster::tests::ago;
     use super::*;
-    use crate::cli::table::table;
+    use crate::format::table::table;
 
-    pub(in crate::cli::fleet) fn event(kind: &str, message: &str) -> FleetEvent {
+    pub(in crate::fleet) fn event(kind: &str, message: &str) -> FleetEvent {
         FleetEvent {
             id: "01F66XKZ000000000000000007".to_owned(),
             time: ago(360),

@@ -3,6 +3,7 @@
 use std::ops::ControlFlow;
 
 use clap::Args;
+use muster::state::monitoring::events::{all_kinds, kind_name};
 use muster_proto::muster::v1::{EventsRequest, EventsResponse, FleetEvent};
 use serde_json::{Value, json};
 use tonic::{Status, Streaming};
@@ -11,12 +12,11 @@ use super::event::{self, event_json};
 use super::follow::{Subscription, follow};
 use super::format::{FleetFormat, yaml, yaml_documents};
 use super::{csv, fleet_failure};
-use crate::cli::output::{self, Failure};
-use crate::cli::pachctl::connect::{Invocation, Server};
-use crate::cli::past_time::PastTime;
-use crate::cli::remote::Connection;
-use crate::cli::table::GrowingTable;
-use crate::state::monitoring::events::{all_kinds, kind_name};
+use crate::arguments::past_time::PastTime;
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::Connection;
+use crate::format::table::GrowingTable;
+use crate::output::{self, Failure};
 
 /// The default of `--last`.
 const LAST: u32 = 100;
@@ -24,7 +24,7 @@ const LAST: u32 = 100;
 const FAILED: &str = "cannot list the events of";
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Events {
+pub(crate) struct Events {
     /// Continue with new events until interrupted. With `-o json`, each event is one line.
     #[arg(short, long, visible_alias = "watch", visible_short_alias = 'w')]
     follow: bool,

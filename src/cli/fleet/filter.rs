@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use muster_proto::muster::v1::{ClusterFilter, ClusterState};
-
-use crate::go_duration;
+use muster_text::go_duration;
 
 // Not doc comments: clap would print them as descriptions of the commands.
 

@@ -3,16 +3,16 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use muster::net::address::Address;
+use muster::secrets::entropy::{self, SystemEntropy};
+use muster_text::escape::escape;
 use tokio::time::{sleep, sleep_until, timeout};
 use tonic::{Code, Status, Streaming};
 
 use super::fleet_failure;
-use crate::address::Address;
-use crate::cli::output::{self, Failure};
-use crate::cli::pachctl::connect::{Invocation, Server};
-use crate::cli::remote::Connection;
-use crate::entropy::{self, SystemEntropy};
-use crate::escape::escape;
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::Connection;
+use crate::output::{self, Failure};
 
 const TICK: Duration = Duration::from_secs(1);
 /// The limits of the time before the next attempt, which doubles with each one.

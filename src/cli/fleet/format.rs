@@ -10,9 +10,9 @@ use super::cluster::{
     time_json,
 };
 use super::csv;
-use crate::cli::output::{self, Exit, Failure};
-use crate::cli::relative_time::{ago, in_future};
-use crate::cli::table::{GrowingTable, or_dash};
+use crate::format::relative_time::{ago, in_future};
+use crate::format::table::{GrowingTable, or_dash};
+use crate::output::{self, Exit, Failure};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum FleetFormat {

@@ -5,11 +5,11 @@ use muster_proto::muster::v1::SetAttributesRequest;
 
 use super::change::{ChangeOptions, targets};
 use super::filter::Filter;
-use crate::cli::output::{Exit, Failure};
-use crate::cli::pachctl::connect::Invocation;
+use crate::client::connect::Invocation;
+use crate::output::{Exit, Failure};
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Label {
+pub(crate) struct Label {
     /// IDs of the clusters, then the changes: `KEY=VALUE` sets a label, `KEY-` removes it. Instead
     /// of IDs, a filter can select the clusters.
     #[arg(required = true, value_name = "ID|KEY=VALUE|KEY-")]

@@ -6,15 +6,14 @@ use muster_proto::muster::v1::{
 };
 
 use super::filter::Filter;
-use super::fleet_failure;
 use super::format::{FleetFormat, ListFormatter};
-use super::watch;
-use crate::cli::output::{self, Failure};
-use crate::cli::pachctl::connect::{Invocation, Server};
-use crate::cli::remote::Connection;
+use super::{fleet_failure, watch};
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::Connection;
+use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct List {
+pub(crate) struct List {
     /// Only clusters whose ID starts with this text.
     #[arg(long, default_value = "", hide_default_value = true)]
     prefix: String,

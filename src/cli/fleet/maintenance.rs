@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use muster::state::monitoring::selector::is_label_value;
 use muster_proto::muster::v1::{
     ClusterFilter, EndMaintenanceRequest, ListRequest, MaintenanceWindow, SetAttributesRequest,
     StartMaintenanceRequest, SummaryRequest, SummaryResponse,
 };
+use muster_text::go_duration;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 use time::OffsetDateTime;
@@ -15,20 +17,18 @@ use super::change::{ChangeOptions, Plan};
 use super::cluster::time_json;
 use super::fleet_failure;
 use super::list::fetch_page;
-use crate::cli::license_authority::{parse_time, to_message};
-use crate::cli::output::{self, Exit, Failure};
-use crate::cli::pachctl::connect::{Invocation, Server};
-use crate::cli::relative_time::{in_future, whole_seconds};
-use crate::cli::remote::{Format, Remote};
-use crate::cli::table::{or_dash, table};
-use crate::go_duration;
-use crate::state::monitoring::selector::is_label_value;
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::{Format, Remote};
+use crate::format::relative_time::{in_future, whole_seconds};
+use crate::format::table::{or_dash, table};
+use crate::license_authority::{parse_time, to_message};
+use crate::output::{self, Exit, Failure};
 
 /// IDs of a plan that are requested from the server.
 const PLAN_IDS: u32 = 100;
 
 #[derive(Debug, Subcommand)]
-pub(in crate::cli) enum Maintenance {
+pub(crate) enum Maintenance {
     /// Start a maintenance of the clusters that a selector matches, now or later, or of single
     /// clusters. Their states still change, but problems are only notified if they remain after
     /// the end. An existing maintenance with the same name is replaced.
@@ -40,7 +40,7 @@ pub(in crate::cli) enum Maintenance {
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Start {
+pub(crate) struct Start {
     /// Name of the maintenance, to end it.
     name: String,
     /// IDs of single clusters, instead of a selector. Their maintenance is stored with each cluster,
@@ -73,7 +73,7 @@ pub(in crate::cli) struct Start {
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct End {
+pub(crate) struct End {
     /// Name of the maintenance.
     #[arg(required_unless_present = "cluster")]
     name: Option<String>,

@@ -21,8 +21,8 @@ use clap::Subcommand;
 use tonic::{Code, Status};
 
 use super::output::{Exit, Failure};
-use super::pachctl::connect::{Invocation, Server};
-use super::remote::request_failure;
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::request_failure;
 
 /// List the registered clusters, their health and events, and change their attributes.
 #[derive(Debug, Subcommand)]

@@ -6,14 +6,14 @@ use serde_json::json;
 
 use super::cluster::time_json;
 use super::fleet_failure;
-use crate::cli::output::{self, Failure};
-use crate::cli::pachctl::connect::Invocation;
-use crate::cli::past_time::PastTime;
-use crate::cli::relative_time::whole_seconds;
-use crate::cli::remote::{Format, Remote};
+use crate::arguments::past_time::PastTime;
+use crate::client::connect::Invocation;
+use crate::client::remote::{Format, Remote};
+use crate::format::relative_time::whole_seconds;
+use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Outage {
+pub(crate) struct Outage {
     /// Start of the outage: RFC 3339, or an age such as `70m`.
     #[arg(long, value_name = "TIME", value_parser = PastTime::parse)]
     from: PastTime,

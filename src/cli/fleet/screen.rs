@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal as _};
 
-use crate::escape::escape;
+use muster_text::escape::escape;
 
 /// For terminals that do not report their size.
 const ROWS_DEFAULT: u16 = 24;

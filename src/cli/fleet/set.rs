@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use clap::Args;
 use muster_proto::muster::v1::SetAttributesRequest;
+use muster_text::go_duration;
 
 use super::change::{ChangeOptions, targets};
 use super::filter::HealthFilter;
-use crate::cli::output::Failure;
-use crate::cli::pachctl::connect::Invocation;
-use crate::go_duration;
+use crate::client::connect::Invocation;
+use crate::output::Failure;
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Set {
+pub(crate) struct Set {
     /// IDs of the clusters. Instead, a filter can select them.
     #[arg(value_name = "ID")]
     ids: Vec<String>,

@@ -21,10 +21,10 @@ use super::format::{
 };
 use super::list::{List, Order, fetch_page};
 use super::screen::ScreenSize;
-use crate::cli::output::{self, Failure};
-use crate::cli::pachctl::connect::{Invocation, Server};
-use crate::cli::relative_time::whole_seconds;
-use crate::cli::table::{GrowingTable, table};
+use crate::client::connect::{Invocation, Server};
+use crate::format::relative_time::whole_seconds;
+use crate::format::table::{GrowingTable, table};
+use crate::output::{self, Failure};
 
 /// How often the visible clusters are requested again: a heartbeat alone is not reported as a
 /// change.

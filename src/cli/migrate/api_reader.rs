@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use muster::state::auth::principal::USER_PREFIX;
 use muster_proto::admin_v2::InspectClusterRequest;
 use muster_proto::auth_v2::{
     ExtractAuthTokensRequest, GetConfigurationRequest, GetGroupsForPrincipalRequest,
@@ -16,12 +17,11 @@ use muster_proto::license_v2::{
 };
 use tonic::{Code, Status};
 
-use crate::cli::go_format;
-use crate::cli::output::Failure;
-use crate::cli::pachctl::connect::Server;
-use crate::cli::pachctl::failures::is_auth_inactive;
-use crate::migration::{OWN_ID, ServerData};
-use crate::state::auth::principal::USER_PREFIX;
+use super::server_data::{OWN_ID, ServerData};
+use crate::client::connect::Server;
+use crate::client::failures::is_auth_inactive;
+use crate::format::go_format;
+use crate::output::Failure;
 
 /// Everything except the secrets of clusters, the tokens of root and of users, and the groups of
 /// users. `token_hint` says which token is needed.

@@ -3,17 +3,18 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use muster::license::{TrustRoot, TrustRoots};
+use muster::secrets::data_key::{DataKey, KEY_TEXT_BYTES_MIN};
 use muster_proto::enterprise_v2::LicenseRecord;
 use muster_text::file_name;
 
+use super::plan::{Plan, PlanError, Target};
+use super::server_data::ServerData;
 use super::{api_reader, import, plan_format};
-use crate::activation::{TrustRoot, TrustRoots};
-use crate::cli::confirm;
-use crate::cli::output::{self, Failure};
-use crate::cli::pachctl::connect::Invocation;
-use crate::cli::remote::{Format, Remote};
-use crate::data_key::{DataKey, KEY_TEXT_BYTES_MIN};
-use crate::migration::{self, Plan, PlanError, ServerData, Target};
+use crate::arguments::confirm;
+use crate::client::connect::Invocation;
+use crate::client::remote::{Format, Remote};
+use crate::output::{self, Failure};
 
 // Not a doc comment: clap would print it as the description of each command.
 #[derive(Debug, Args)]
@@ -72,7 +73,7 @@ impl Destination {
         if self.dry_run {
             return Ok(());
         }
-        let written = migration::write_snapshot(plan.state, file);
+        let written = super::snapshot::write_snapshot(plan.state, file);
         written.map_err(|error| cannot_write().caused_by(&error))?;
         print_root_token(plan.generated_root_token.as_deref());
         output::write_stderr_line(&format!(

@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
+use muster::secrets::entropy::{self, SystemEntropy};
 use muster_proto::auth_v2::{self, TokenInfo};
 use muster_proto::muster::v1::StatusRequest;
 use muster_proto::{enterprise_v2, identity_v2, license_v2};
 use tonic::{Code, Request, Status};
 
 use super::api_reader::cluster_resource;
-use crate::cli::go_format;
-use crate::cli::output::Failure;
-use crate::cli::pachctl::connect::Server;
-use crate::cli::remote::request_failure;
-use crate::entropy::{self, SystemEntropy};
-use crate::migration::Step;
+use super::step::Step;
+use crate::client::connect::Server;
+use crate::client::remote::request_failure;
+use crate::format::go_format;
+use crate::output::Failure;
 
 /// Together with the delay, enough for an election.
 const ATTEMPTS_MAX: u32 = 20;

@@ -1,16 +1,26 @@
 //! `muster migrate …`: migration from Pachyderm's enterprise server.
+//!
+//! `ServerData` is what a server has, read from its databases or its API. A `Plan` is the list of
+//! `Step`s that reproduce it, and of what is left out. Each step is executed on an empty state while
+//! the plan is made: so the plan follows the rules of a real group, and that state is the snapshot.
 
 mod api_reader;
 mod destination;
 mod import;
+mod plan;
 mod plan_format;
+mod postgres;
+mod server_data;
+mod snapshot;
 mod sources;
+mod state_builder;
+mod step;
 mod values;
 
 use clap::Subcommand;
 
 use super::output::Failure;
-use super::pachctl::connect::Invocation;
+use crate::client::connect::Invocation;
 
 /// Migrate from Pachyderm's enterprise server.
 #[derive(Debug, Subcommand)]

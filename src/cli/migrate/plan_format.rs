@@ -1,10 +1,11 @@
 //! The plan of a migration as text and as JSON. Neither contains secrets.
 
+use muster_text::escape::escape_line;
 use serde_json::{Value, json};
 
-use crate::cli::table::{or_dash, table};
-use crate::escape::escape_line;
-use crate::migration::{Plan, Step};
+use super::plan::Plan;
+use super::step::Step;
+use crate::format::table::{or_dash, table};
 
 /// Names in one row of the text; JSON has all.
 const NAMES_MAX: usize = 8;

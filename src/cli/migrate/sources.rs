@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use muster::state::auth::principal::ROOT;
+use muster::state::secret::token_digest;
 use muster_proto::auth_v2::{TokenInfo, WhoAmIRequest};
 use muster_text::file_name;
 
 use super::api_reader;
 use super::destination::{Destination, read_file};
-use crate::cli::output::{self, Exit, Failure};
-use crate::cli::pachctl::connect::Invocation;
-use crate::cli::remote::{Connection, request_failure};
-use crate::migration::ServerData;
-use crate::migration::postgres::{self, Connector, PostgresError, PostgresOptions};
-use crate::state::auth::principal::ROOT;
-use crate::state::secret::token_digest;
+use super::postgres::{self, Connector, PostgresError, PostgresOptions};
+use super::server_data::ServerData;
+use crate::client::connect::Invocation;
+use crate::client::remote::{Connection, request_failure};
+use crate::output::{self, Exit, Failure};
 
 #[derive(Debug, Args)]
 pub(crate) struct FromDatabase {

@@ -5,14 +5,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use muster_text::file_name;
+use muster::config;
+use muster_text::escape::escape;
+use muster_text::yaml::{self, Booleans};
+use muster_text::{file_name, parse_error};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use crate::cli::output::{self, Failure};
-use crate::escape::escape;
-use crate::yaml::{self, Booleans};
-use crate::{config, parse_error};
+use crate::output::{self, Failure};
 
 /// The chart uses the same table for values that were not converted.
 const TABLE: &str = include_str!("../../../deploy/helm/muster/files/pachyderm-values.yaml");
@@ -27,7 +27,7 @@ const TYPED_TARGETS: &[&str] = &[
 /// Convert values of Pachyderm's Helm chart to those of Muster's chart and print them. Settings
 /// without an equivalent are listed on standard error.
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Values {
+pub(crate) struct Values {
     /// Values of an enterprise server, or `-` for standard input. `helm get values RELEASE -o yaml`
     /// prints them.
     file: PathBuf,
@@ -52,7 +52,7 @@ struct Conversion {
 }
 
 impl Values {
-    pub(in crate::cli) fn run(&self) -> Result<(), Failure> {
+    pub(crate) fn run(&self) -> Result<(), Failure> {
         let name = file_name(&self.file);
         let failed = || Failure::new(format!("cannot convert {name}"));
         let text = if self.file == Path::new("-") {

@@ -7,9 +7,9 @@ use muster_proto::muster::v1::{
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
-use crate::cli::go_format;
-use crate::cli::relative_time::{ago, in_future};
-use crate::cli::table::{or_dash, table};
+use crate::format::go_format;
+use crate::format::relative_time::{ago, in_future};
+use crate::format::table::{or_dash, table};
 
 pub(super) fn receivers_text(response: &ListReceiversResponse) -> String {
     if response.receivers.is_empty() {

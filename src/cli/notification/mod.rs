@@ -13,8 +13,8 @@ use muster_text::file_name;
 use serde_json::json;
 
 use super::output::{self, Failure};
-use super::pachctl::connect::Invocation;
-use super::remote::{Format, Remote, request_failure};
+use crate::client::connect::Invocation;
+use crate::client::remote::{Format, Remote, request_failure};
 
 /// Manage the receivers of notifications about the fleet.
 #[derive(Debug, Subcommand)]

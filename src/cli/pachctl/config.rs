@@ -9,13 +9,12 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use muster_text::TextError;
+use muster::net::address::Address;
+use muster_text::{TextError, parse_error};
 
 use super::context::{Context, canonical_key};
 use super::document::Node;
-use crate::address::Address;
-use crate::cli::environment::Environment;
-use crate::parse_error;
+use crate::environment::Environment;
 
 /// Why the config file cannot be used. Most texts are pachctl's.
 #[derive(Debug, thiserror::Error)]

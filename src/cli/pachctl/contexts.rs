@@ -4,17 +4,17 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use muster::net::address::Address;
 use muster_proto::enterprise_v2::{GetStateRequest, State};
 
 use super::config::{ConfigError, ConfigFile, ContextKind};
-use super::connect::{Invocation, Server, with_timeout};
 use super::context::{Context, canonical_key};
 use super::create_context::{self, ImportKube};
 use super::document::Node;
-use super::failures::raw;
-use crate::address::Address;
-use crate::cli::environment::Environment;
-use crate::cli::output::{self, Failure};
+use crate::client::connect::{Invocation, Server, with_timeout};
+use crate::client::failures::raw;
+use crate::environment::Environment;
+use crate::output::{self, Failure};
 
 /// Manage contexts: the known servers, and which one commands connect to.
 #[derive(Debug, Subcommand)]

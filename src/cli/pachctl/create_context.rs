@@ -1,14 +1,14 @@
 //! Creates contexts from a Kubernetes context or from an address.
 
 use clap::Args;
+use muster::net::address::Address;
 
 use super::config::ConfigFile;
 use super::context::{Context, IMPORTED};
 use super::contexts::require_unused_name;
 use super::kube;
-use crate::address::Address;
-use crate::cli::environment::Environment;
-use crate::cli::output::{self, Failure};
+use crate::environment::Environment;
+use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportKube {

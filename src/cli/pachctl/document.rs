@@ -5,10 +5,9 @@
 
 use std::fmt::{self, Write as _};
 
+use muster_text::yaml::{self, Booleans, IsText};
 use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::Value;
-
-use crate::yaml::{self, Booleans, IsText};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Node {

@@ -1,9 +1,10 @@
 //! `muster enterprise …`: the registration of a cluster with the enterprise server.
 
 use clap::{Args, Subcommand};
+use muster_proto::enterprise_v2::pause_status_response::PauseStatus;
 use muster_proto::enterprise_v2::{
     ActivateRequest, DeactivateRequest, GetStateRequest, GetStateResponse, HeartbeatRequest,
-    PauseRequest, PauseStatusRequest, State, UnpauseRequest, pause_status_response::PauseStatus,
+    PauseRequest, PauseStatusRequest, State, UnpauseRequest,
 };
 use muster_proto::license_v2::{
     AddClusterRequest, DeleteClusterRequest, ListUserClustersRequest, UserClusterInfo,
@@ -11,12 +12,12 @@ use muster_proto::license_v2::{
 use muster_proto::muster::v1::DescribeRequest;
 
 use super::config::{ConfigFile, ContextKind};
-use super::connect::{Invocation, Server};
 use super::context::{Context, IMPORTED};
 use super::contexts::IgnoredArgs;
-use super::failures::raw;
-use crate::cli::go_format;
-use crate::cli::output::{self, Failure};
+use crate::client::connect::{Invocation, Server};
+use crate::client::failures::raw;
+use crate::format::go_format;
+use crate::output::{self, Failure};
 
 /// Manage the registration of a cluster with the enterprise server.
 #[derive(Debug, Subcommand)]
@@ -137,7 +138,7 @@ impl Register {
     /// Registers the cluster with the server, then activates the cluster. Deletes the registration
     /// if the activation fails before the cluster has used it.
     async fn run(self, cluster: &Server, server: &Server) -> Result<(), Failure> {
-        let or = |given: String, address: &crate::address::Address| {
+        let or = |given: String, address: &muster::net::address::Address| {
             if given.is_empty() { address.to_string() } else { given }
         };
         let cluster_deployment_id = if self.cluster_deployment_id.is_empty() {
@@ -246,7 +247,7 @@ mod tests {
     use muster_proto::enterprise_v2::TokenInfo;
 
     use super::*;
-    use crate::cli::environment::Environment;
+    use crate::environment::Environment;
 
     #[test]
     fn a_missing_expiration_is_the_epoch() {

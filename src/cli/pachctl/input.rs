@@ -5,7 +5,8 @@ use std::path::Path;
 
 use muster_text::TextError;
 
-use crate::cli::{go_format, output};
+use crate::format::go_format;
+use crate::output;
 
 /// Warns about keys that are ignored. pachctl ignores them silently.
 pub(crate) fn warn_of_ignored(keys: &[String]) {

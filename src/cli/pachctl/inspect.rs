@@ -4,10 +4,10 @@ use clap::Subcommand;
 use muster_proto::admin_v2::ClusterInfo;
 
 use super::config::ContextKind;
-use super::connect::{Invocation, Server};
 use super::document::Node;
 use super::raw::{Raw, flag, text};
-use crate::cli::output::{self, Failure};
+use crate::client::connect::{Invocation, Server};
+use crate::output::{self, Failure};
 
 /// Print information about a server.
 #[derive(Debug, Subcommand)]

@@ -3,12 +3,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use muster_text::TextError;
+use muster_text::{TextError, parse_error};
 use serde::Deserialize;
 
-use crate::cli::environment::Environment;
-use crate::cli::output::Failure;
-use crate::parse_error;
+use crate::environment::Environment;
+use crate::output::Failure;
 
 /// A Kubernetes context; unset fields are empty.
 #[derive(Clone, Debug, Default, Deserialize, PartialEq, Eq)]

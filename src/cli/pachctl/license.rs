@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::io::{self, BufRead, IsTerminal};
 
 use clap::{Args, Subcommand};
+use muster::license::{CODE_BYTES_MAX, TrustRoots};
 use muster_proto::enterprise_v2::{
     ActivateRequest as EnterpriseActivateRequest, GetStateRequest, State,
 };
@@ -14,13 +15,12 @@ use muster_proto::license_v2::{
 use muster_text::TextError;
 
 use super::config::ContextKind;
-use super::connect::{Invocation, Server};
 use super::contexts::IgnoredArgs;
-use super::failures::{failure_without_code, raw};
-use crate::activation::{CODE_BYTES_MAX, TrustRoots};
-use crate::cli::go_format;
-use crate::cli::license_authority::LicenseAuthority;
-use crate::cli::output::{self, Failure};
+use crate::client::connect::{Invocation, Server};
+use crate::client::failures::{failure_without_code, raw};
+use crate::format::go_format;
+use crate::license_authority::LicenseAuthority;
+use crate::output::{self, Failure};
 
 /// Manage the license and the registered clusters.
 #[derive(Debug, Subcommand)]

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use clap::{Args, ValueEnum};
 
 use super::document::Node;
-use crate::cli::output::Failure;
+use crate::output::Failure;
 
 #[derive(Debug, Args)]
 pub(crate) struct Raw {

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use clap::Args;
 use muster_proto::versionpb_v2::Version;
+use muster_text::go_duration;
 use tokio::time::Instant;
 
 use super::config::ContextKind;
-use super::connect::{Invocation, Server, with_timeout};
 use super::document::Node;
 use super::raw::{Raw, number, text};
-use crate::cli::output::{self, Failure};
-use crate::go_duration;
+use crate::client::connect::{Invocation, Server, with_timeout};
+use crate::output::{self, Failure};
 
 /// The Pachyderm version whose commands and protocol Muster's client implements.
 pub(crate) fn compatible_version() -> Version {

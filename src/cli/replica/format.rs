@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use super::health::{HealthReport, evaluate};
 use super::layout::Layout;
 use super::regions;
-use crate::cli::go_format;
-use crate::cli::table::{format_duration, or_dash, properties, table};
+use crate::format::go_format;
+use crate::format::table::{format_duration, or_dash, properties, table};
 
 /// `leader` for `ROLE_LEADER`.
 fn role_text(role: Role) -> String {

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use muster_proto::muster::v1::{Disk, Expiry, GroupStatus, ReplicaStatus, Report, Role};
 
-use crate::cli::output::Exit;
-use crate::cli::table::format_duration;
+use crate::format::table::format_duration;
+use crate::output::Exit;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cli) enum Health {
+pub(crate) enum Health {
     /// The group has a quorum, and there are no problems.
     Healthy,
     /// The group has a quorum, but there are problems.
@@ -18,7 +18,7 @@ pub(in crate::cli) enum Health {
 }
 
 impl Health {
-    pub(in crate::cli) fn label(self) -> &'static str {
+    pub(crate) fn label(self) -> &'static str {
         match self {
             Health::Healthy => "healthy",
             Health::Degraded => "degraded",
@@ -27,7 +27,7 @@ impl Health {
     }
 
     /// The exit code of commands that report it; none if it is healthy.
-    pub(in crate::cli) fn exit(self) -> Option<Exit> {
+    pub(crate) fn exit(self) -> Option<Exit> {
         match self {
             Health::Healthy => None,
             Health::Degraded => Some(Exit::Degraded),
@@ -37,27 +37,27 @@ impl Health {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::cli) struct HealthReport {
-    pub(in crate::cli) level: Health,
+pub(crate) struct HealthReport {
+    pub(crate) level: Health,
     /// Why the group is not healthy.
-    pub(in crate::cli) problems: Vec<String>,
+    pub(crate) problems: Vec<String>,
     /// What will become a problem soon, or after a failure.
-    pub(in crate::cli) notices: Vec<String>,
+    pub(crate) notices: Vec<String>,
     /// The ID of the leader that a majority of the voters follows.
-    pub(in crate::cli) leader: Option<String>,
-    pub(in crate::cli) voters: usize,
-    pub(in crate::cli) responding: usize,
+    pub(crate) leader: Option<String>,
+    pub(crate) voters: usize,
+    pub(crate) responding: usize,
     /// The responding voters whose messages reach the leader.
     in_contact: usize,
 }
 
 impl HealthReport {
-    pub(in crate::cli) fn quorum(&self) -> usize {
+    pub(crate) fn quorum(&self) -> usize {
         self.voters / 2 + 1
     }
 
     /// How many more voters may fail.
-    pub(in crate::cli) fn tolerated_failures(&self) -> usize {
+    pub(crate) fn tolerated_failures(&self) -> usize {
         self.in_contact.saturating_sub(self.quorum())
     }
 }
@@ -71,7 +71,7 @@ const EXPIRY_NOTICE_SECONDS: i64 = 30 * 24 * 60 * 60;
 /// The license in [`Expiry`].
 const LICENSE: &str = "the license";
 
-pub(in crate::cli) fn evaluate(group: &GroupStatus) -> HealthReport {
+pub(crate) fn evaluate(group: &GroupStatus) -> HealthReport {
     let voters = group.replicas.iter().filter(|report| report.voter);
     let statuses: Vec<&ReplicaStatus> =
         voters.clone().filter_map(|it| it.status.as_ref()).collect();
@@ -212,7 +212,7 @@ fn expiries(group: &GroupStatus) -> (Vec<String>, Vec<String>) {
 }
 
 /// Seconds until the license expires; none if there is no license.
-pub(in crate::cli) fn license_seconds_left(group: &GroupStatus) -> Option<i64> {
+pub(crate) fn license_seconds_left(group: &GroupStatus) -> Option<i64> {
     let expiries = group.replicas.iter().flat_map(|it| &it.status).flat_map(|it| &it.expiries);
     expiries.filter(|it| it.what == LICENSE).map(|it| it.seconds_left).min()
 }
@@ -235,14 +235,14 @@ fn license_key_problems(group: &GroupStatus) -> Vec<String> {
 }
 
 #[cfg(test)]
-pub(in crate::cli) mod tests {
+pub(crate) mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::actors::Problem;
+    use muster::replica::Problem;
 
     /// A replica that follows `leader` in term 3, or does not respond.
-    pub(in crate::cli) fn report(name: &str, leader: Option<&str>) -> Report {
+    pub(crate) fn report(name: &str, leader: Option<&str>) -> Report {
         let role = if leader == Some(name) { Role::Leader } else { Role::Follower };
         let status = leader.map(|leader| ReplicaStatus {
             id: name.to_owned(),
@@ -278,7 +278,7 @@ pub(in crate::cli) mod tests {
         report
     }
 
-    pub(in crate::cli) fn group(replicas: Vec<Report>) -> GroupStatus {
+    pub(crate) fn group(replicas: Vec<Report>) -> GroupStatus {
         GroupStatus { group: "ab".repeat(16), replicas, ..GroupStatus::default() }
     }
 

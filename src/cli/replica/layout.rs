@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use muster_proto::muster::v1::{GroupStatus, Report};
+use muster_text::escape::escape;
 use serde_json::{Value, json};
 
 use super::health::is_available;
-use crate::escape::escape;
 
 /// The further failures after which a majority of the voters is still available.
 #[derive(Debug)]
-pub(in crate::cli) struct Layout {
+pub(crate) struct Layout {
     voters: usize,
     available: usize,
     /// The regions; the zones, if all voters are in one region. Empty if no voter has either.
@@ -29,7 +29,7 @@ struct FailureDomain {
 }
 
 impl Layout {
-    pub(in crate::cli) fn of(group: &GroupStatus) -> Layout {
+    pub(crate) fn of(group: &GroupStatus) -> Layout {
         let voters: Vec<&Report> = group.replicas.iter().filter(|it| it.voter).collect();
         let is_one_region = voters.iter().all(|it| voters.iter().all(|to| to.region == it.region));
         let mut layout = Layout {
@@ -77,7 +77,7 @@ impl Layout {
     }
 
     /// Such as `any one replica; region eu: yes; region us: no, it has 2 of 3 voters`.
-    pub(in crate::cli) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         let (further, available) =
             if self.available < self.voters { ("further ", "available ") } else { ("", "") };
         let replicas = match self.tolerated_voters() {
@@ -97,7 +97,7 @@ impl Layout {
         std::iter::once(replicas).chain(domains).collect::<Vec<_>>().join("; ")
     }
 
-    pub(in crate::cli) fn to_json(&self) -> Value {
+    pub(crate) fn to_json(&self) -> Value {
         let domains = self.domains.iter().map(|it| {
             json!({
                 "kind": it.kind, "name": it.name, "voters": it.voters, "survives": self.survives(it),

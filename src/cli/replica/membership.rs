@@ -7,28 +7,28 @@ use muster_proto::muster::v1::{
     AbandonRequest, ConfigureMembershipRequest, GroupStatus, MintJoinTokenRequest,
     MintJoinTokenResponse, PromoteRequest, RemoveRequest, ReplaceRequest, Report,
 };
+use muster_text::go_duration;
 use serde_json::json;
 use time::OffsetDateTime;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::{fetch_group, find_replica};
-use crate::cli::confirm;
-use crate::cli::go_format;
-use crate::cli::group_settings;
-use crate::cli::license_authority::{parse_time, to_message};
-use crate::cli::output::{self, Failure};
-use crate::cli::pachctl::connect::{Invocation, Server};
-use crate::cli::remote::{Format, Remote, request_failure};
-use crate::cli::tls::replica_name;
-use crate::go_duration;
+use crate::arguments::confirm;
+use crate::client::connect::{Invocation, Server};
+use crate::client::group_settings;
+use crate::client::remote::{Format, Remote, request_failure};
+use crate::format::go_format;
+use crate::license_authority::{parse_time, to_message};
+use crate::output::{self, Failure};
+use crate::tls::replica_name;
 
 /// How long and how often to check whether a removal succeeded, if its response was lost.
 const REMOVAL_CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_millis(300);
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Token {
+pub(crate) struct Token {
     /// Validity of the token, such as `30m`.
     #[arg(long, value_name = "SPAN", default_value = "1h", value_parser = go_duration::parse)]
     ttl: Duration,
@@ -37,7 +37,7 @@ pub(in crate::cli) struct Token {
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Add {
+pub(crate) struct Add {
     /// Name of the new replica.
     #[arg(value_parser = replica_name)]
     name: String,
@@ -46,7 +46,7 @@ pub(in crate::cli) struct Add {
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Promote {
+pub(crate) struct Promote {
     /// Name or ID of an observer. Two are promoted in one membership change.
     #[arg(required = true, num_args = 1..=2, value_name = "REPLICA")]
     replicas: Vec<String>,
@@ -57,7 +57,7 @@ pub(in crate::cli) struct Promote {
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Remove {
+pub(crate) struct Remove {
     /// Name or ID of a replica. Two are removed in one membership change.
     #[arg(required = true, num_args = 1..=2, value_name = "REPLICA")]
     replicas: Vec<String>,
@@ -68,7 +68,7 @@ pub(in crate::cli) struct Remove {
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Replace {
+pub(crate) struct Replace {
     /// Name or ID of the voter to remove.
     old: String,
     /// Name or ID of the observer to promote.
@@ -80,7 +80,7 @@ pub(in crate::cli) struct Replace {
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Abandon {
+pub(crate) struct Abandon {
     /// Skip the confirmation that a partly applied change requires.
     #[arg(long)]
     yes: bool,
@@ -89,7 +89,7 @@ pub(in crate::cli) struct Abandon {
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Configure {
+pub(crate) struct Configure {
     /// Promote observers automatically up to this number of voters; 0: the maximum of a group.
     #[arg(long, value_name = "COUNT")]
     voters: Option<u32>,

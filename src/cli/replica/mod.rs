@@ -12,8 +12,8 @@ use serde_json::json;
 
 use self::health::evaluate;
 use super::output::{self, Exit, Failure};
-use super::pachctl::connect::{Invocation, Server};
-use super::remote::{Format, Remote, request_failure};
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::{Format, Remote, request_failure};
 
 /// Show and change the replicas of the group.
 #[derive(Debug, Subcommand)]
@@ -88,7 +88,7 @@ async fn print_group(
     let server = remote.connect(invocation).await;
     let server = server.map_err(|failure| failure.exit_if_unreached(Exit::Down))?;
     let group = fetch_group(&server).await?;
-    super::other_replicas::remember(invocation, &server, &group).await;
+    crate::client::other_replicas::remember(invocation, &server, &group).await;
     output::data(&match remote.output {
         Format::Table => table(&group),
         Format::Json => format!("{:#}\n", format::group_json(&group)),

@@ -4,20 +4,20 @@ use std::time::Duration;
 
 use clap::Args;
 use muster_proto::muster::v1::{GroupStatus, LeaderPreference, RaftTimeouts, Report};
+use muster_text::escape::escape;
+use muster_text::go_duration;
 use serde_json::json;
 use tonic::Status;
 
 use super::fetch_group;
-use crate::cli::group_settings;
-use crate::cli::output::{self, Failure};
-use crate::cli::pachctl::connect::{Invocation, Server};
-use crate::cli::remote::{Format, Remote, request_failure};
-use crate::cli::table::format_duration;
-use crate::escape::escape;
-use crate::go_duration;
+use crate::client::connect::{Invocation, Server};
+use crate::client::group_settings;
+use crate::client::remote::{Format, Remote, request_failure};
+use crate::format::table::format_duration;
+use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Prefer {
+pub(crate) struct Prefer {
     /// Regions, the most preferred one first.
     #[arg(value_name = "REGION,…", value_delimiter = ',', required_unless_present = "none")]
     regions: Vec<String>,
@@ -32,7 +32,7 @@ pub(in crate::cli) struct Prefer {
 }
 
 #[derive(Debug, Args)]
-pub(in crate::cli) struct Timeouts {
+pub(crate) struct Timeouts {
     /// Start an election after this time without a leader, from 100ms to 7s.
     #[arg(long, value_name = "SPAN", value_parser = parse_timeout, requires = "heartbeat")]
     election: Option<Duration>,
@@ -188,7 +188,7 @@ pub(super) fn round_trips_text(report: &Report) -> String {
         .filter_map(|it| Some(format!("{} {}", it.name, format_round_trip(it.round_trip_us?))))
         .collect();
     times.sort();
-    crate::cli::table::or_dash(&times.join(", "))
+    crate::format::table::or_dash(&times.join(", "))
 }
 
 fn round_trip_lines(group: &GroupStatus) -> String {

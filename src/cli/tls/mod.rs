@@ -12,6 +12,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use muster::runtime::clock::{Clock, SystemClock};
 use muster_cluster::types::is_valid_replica_name;
 use muster_text::pem::{self, PemError};
 use rustls::pki_types::ServerName;
@@ -19,7 +20,6 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Iso8601;
 
 use super::output::{self, Exit, Failure};
-use crate::clock::{Clock, SystemClock};
 use ca::{CERTIFICATE_VALIDITY, CertificateAuthority, CertificateUse};
 
 /// Create certificates for replicas and their API.

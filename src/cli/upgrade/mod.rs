@@ -8,8 +8,8 @@ use clap::Subcommand;
 use muster_proto::muster::v1::{GroupStatus, Report};
 
 use super::output::{Exit, Failure};
-use super::pachctl::connect::Invocation;
 use super::replica::health::evaluate;
+use crate::client::connect::Invocation;
 
 /// Upgrade or restart the replicas without an outage.
 #[derive(Debug, Subcommand)]

@@ -5,24 +5,24 @@ use std::time::Duration;
 
 use clap::Args;
 use muster_proto::muster::v1::{GroupStatus, Report};
+use muster_text::escape::escape;
+use muster_text::go_duration;
 use tokio::process::Command;
 use tokio::time::Instant;
 
 use super::{not_healthy, obstacles};
-use crate::cli::group_wait::wait_for_group;
-use crate::cli::output::{self, Exit, Failure};
-use crate::cli::pachctl::connect::Invocation;
-use crate::cli::remote::Connection;
-use crate::cli::replica::health::evaluate;
-use crate::escape::escape;
-use crate::go_duration;
+use crate::client::connect::Invocation;
+use crate::client::group_wait::wait_for_group;
+use crate::client::remote::Connection;
+use crate::output::{self, Exit, Failure};
+use crate::replica::health::evaluate;
 
 /// Run a command for each replica that upgrades and restarts it: first observers, then followers, the
 /// leader last, each only when all replicas are ready. It stops at the first failure.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  muster upgrade run -- \
                         ssh {host} 'sudo apt-get install -y muster && sudo systemctl restart muster'")]
-pub(in crate::cli) struct Run {
+pub(crate) struct Run {
     /// A restarted replica must stay ready for this time before the next one is stopped.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = go_duration::parse)]
     min_ready: Duration,
@@ -117,7 +117,7 @@ fn substitute(word: &str, replica: &Report) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::replica::health::tests::{group, report};
+    use crate::replica::health::tests::{group, report};
 
     #[test]
     fn observers_are_first_and_the_leader_is_last() {

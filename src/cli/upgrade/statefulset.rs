@@ -4,24 +4,24 @@
 use std::time::Duration;
 
 use clap::Args;
+use muster::state::level::NEWEST;
 use muster_proto::muster::v1::{GroupStatus, TransferLeaderRequest};
+use muster_text::escape::escape;
+use muster_text::go_duration;
 
 use super::{not_healthy, obstacles};
-use crate::cli::group_wait::wait_for_any_replica;
-use crate::cli::output::{self, Exit, Failure};
-use crate::cli::pachctl::connect::{Invocation, Server};
-use crate::cli::remote::{Connection, request_failure};
-use crate::cli::replica::health::evaluate;
-use crate::escape::escape;
-use crate::go_duration;
-use crate::state::level::NEWEST;
+use crate::client::connect::{Invocation, Server};
+use crate::client::group_wait::wait_for_any_replica;
+use crate::client::remote::{Connection, request_failure};
+use crate::output::{self, Exit, Failure};
+use crate::replica::health::evaluate;
 
 #[derive(Debug, Args)]
 #[command(
     about = "Check that a StatefulSet can be updated to this release, and make its pod 0 the \
                    leader, which is replaced last. The Helm chart runs this before each upgrade"
 )]
-pub(in crate::cli) struct Prepare {
+pub(crate) struct Prepare {
     /// Its name: the replicas are NAME-0, NAME-1 and so on.
     #[arg(long, value_name = "NAME")]
     statefulset: String,
@@ -121,7 +121,7 @@ fn check_feature_level(group: &GroupStatus) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::replica::health::tests::{group, report};
+    use crate::replica::health::tests::{group, report};
 
     #[test]
     fn a_downgrade_below_the_feature_level_is_refused() {

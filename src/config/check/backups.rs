@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use super::Check;
-use crate::backup::{BackupOptions, BackupStore, Destination, Retention};
+use crate::actors::BackupOptions;
+use crate::backup::{BackupStore, Destination, Retention};
 use crate::config::values;
 
 impl Check<'_> {

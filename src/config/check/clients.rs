@@ -6,7 +6,7 @@ use super::Check;
 use crate::config::resolved::ApiTlsFiles;
 use crate::config::settings::SettingSource;
 use crate::config::values;
-use crate::rate_limits::{AddressRules, Network, RateRules};
+use crate::net::rate_limits::{AddressRules, Network, RateRules};
 
 /// The replicated state has the same limit.
 const LOGIN_LIFETIME_MAX: Duration = Duration::from_mins(10);

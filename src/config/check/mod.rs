@@ -25,9 +25,9 @@ use super::definitions::SETTINGS;
 use super::resolved::{Config, ListenAddress};
 use super::settings::{FILE, SettingSource, Settings};
 use super::{ConfigError, values};
-use crate::address::Address;
 use crate::api::CompatVersion;
-use crate::redact;
+use crate::net::address::Address;
+use crate::secrets::redact;
 
 /// The default port for login callbacks, as in Pachyderm's Helm chart.
 const LOGIN_PORT: u16 = 31657;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::Check;
 use crate::config::resolved::AuditOptions;
 use crate::config::values;
+use crate::runtime::telemetry::{LogFormat, LogOptions};
 use crate::state::limits::AUDIT_RECORDS_MAX;
-use crate::telemetry::{LogFormat, LogOptions};
 
 impl Check<'_> {
     pub(super) fn audit(&mut self) -> Option<AuditOptions> {

@@ -7,7 +7,7 @@ use muster_text::TextError;
 
 use super::Check;
 use crate::config::secret::Secret;
-use crate::data_key::{DataKey, KEY_TEXT_BYTES_MIN};
+use crate::secrets::data_key::{DataKey, KEY_TEXT_BYTES_MIN};
 
 /// The file mode bit for reading by other users.
 const OTHERS_READ: u32 = 0o004;

@@ -3,8 +3,8 @@ use std::time::Duration;
 use clap::{Args as _, FromArgMatches as _};
 
 use crate::config::{Config, ConfigError, Flags, IdentityEnvironment, Settings};
-use crate::data_key::DataKey;
-use crate::rate_limits::RateRules;
+use crate::net::rate_limits::RateRules;
+use crate::secrets::data_key::DataKey;
 
 fn none(_name: &str) -> Option<String> {
     None

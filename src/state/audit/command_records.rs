@@ -1,6 +1,7 @@
-use muster_proto::muster::log::v1::{AuditRecord, Command, caller::Who, reply};
+use muster_proto::muster::log::v1::caller::Who;
+use muster_proto::muster::log::v1::{AuditRecord, Command, reply};
+use muster_text::escape::escape;
 
-use crate::escape::escape;
 use crate::state::level::Feature;
 use crate::state::{State, command, limits};
 

@@ -340,7 +340,7 @@ fn new_names_with_invisible_characters_are_rejected() {
         let refused = replica.run_line(line);
         assert!(refused.starts_with("rejected: FIELD_HAS_CONTROL_CHARACTERS"), "{line}: {refused}");
         let record = replica.state.audit().iter().next_back().unwrap();
-        assert!(!record.resource.chars().any(crate::escape::is_invisible), "{record:?}");
+        assert!(!record.resource.chars().any(muster_text::escape::is_invisible), "{record:?}");
         let done = replica_after(OLD_LEVEL, SECURED).run_line(line);
         assert!(!done.starts_with("rejected"), "{line}: {done}");
     }

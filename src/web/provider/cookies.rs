@@ -3,7 +3,7 @@
 
 use actix_web::http::header::{COOKIE, HeaderMap};
 
-use crate::provider::issuer::Issuer;
+use crate::identity::provider::issuer::Issuer;
 
 const PREFIX: &str = "muster-login-";
 /// Additional prefix, with which browsers restrict a cookie to this host and to HTTPS.

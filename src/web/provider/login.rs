@@ -5,7 +5,8 @@ use std::time::Duration;
 use actix_web::http::header::{HeaderName, LOCATION, RETRY_AFTER, SET_COOKIE};
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpRequest, HttpResponse};
-use muster_proto::muster::log::v1::{Anonymous, Caller, ServedCall, caller::Who};
+use muster_proto::muster::log::v1::caller::Who;
+use muster_proto::muster::log::v1::{Anonymous, Caller, ServedCall};
 use openidconnect::url::{Url, form_urlencoded};
 use tokio::time::Instant;
 
@@ -14,11 +15,13 @@ use super::cookies;
 use super::pages::{self, PasswordForm};
 use super::server::ProviderServerState;
 use crate::actors::LoginProblem;
-use crate::provider::authorization_request::{AuthorizationRejection, Parameters, RequestError};
-use crate::provider::{
+use crate::identity::provider::authorization_request::{
+    AuthorizationRejection, Parameters, RequestError,
+};
+use crate::identity::provider::{
     CallbackOutcome, LoginError, PendingLogin, ProviderView, StartedTransaction,
 };
-use crate::rate_limits::Limit;
+use crate::net::rate_limits::Limit;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");

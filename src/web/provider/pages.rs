@@ -2,14 +2,13 @@
 
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
-
 use muster_proto::muster::log::v1::RejectionKind;
 
 use super::super::page::{ANY_FORMS, NO_FORMS, document};
-use crate::actors::CallError;
-use crate::provider::authorization_request::{AuthorizationRejection, RequestError};
-use crate::provider::connectors::ConnectorError;
-use crate::provider::{ConnectorChoice, LoginError};
+use crate::identity::connectors::ConnectorError;
+use crate::identity::provider::authorization_request::{AuthorizationRejection, RequestError};
+use crate::identity::provider::{ConnectorChoice, LoginError};
+use crate::replica::CallError;
 
 /// A page with a message.
 #[derive(Clone, Copy)]

@@ -5,14 +5,14 @@ use std::time::Duration;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{AUTHORIZATION, HeaderMap, RETRY_AFTER, WWW_AUTHENTICATE};
 use actix_web::{HttpRequest, HttpResponse};
-use muster_proto::muster::log::v1::{Anonymous, Caller, ServedCall, caller::Who};
+use muster_proto::muster::log::v1::caller::Who;
+use muster_proto::muster::log::v1::{Anonymous, Caller, ServedCall};
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::server::ProviderServerState;
-use crate::provider::TokenError;
-use crate::provider::authorization_request::Parameters;
-use crate::provider::{Provider, TokenRequest};
+use crate::identity::provider::authorization_request::Parameters;
+use crate::identity::provider::{Provider, TokenError, TokenRequest};
 
 /// For one request. Shorter than the timeout of applications, which is 3.5 s for some, so that they
 /// receive the error and can retry.

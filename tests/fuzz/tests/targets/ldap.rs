@@ -3,7 +3,7 @@
 use bolero::check;
 use bytes::BytesMut;
 use ldap3::asn1::{PL, StructureTag, TagClass, parse_tag};
-use muster::provider::connectors::MessageDecoder;
+use muster::identity::connectors::MessageDecoder;
 use muster_fuzz::Mutation;
 use tokio_util::codec::Decoder as _;
 

@@ -2,7 +2,7 @@
 
 use bolero::{TypeGenerator, check};
 use bytes::Bytes;
-use muster::actors::Machine;
+use muster::replica::Machine;
 use muster::state::invariants::first_broken;
 use muster_cluster::client_sessions::{AppliedResponse, Envelope, ReplicatedState, encode_context};
 use muster_cluster::log::LogEntry;

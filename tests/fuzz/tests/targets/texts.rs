@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bolero::check;
-use muster::address::Address;
-use muster::client_tls::TrustedRoots;
-use muster::clock::SystemClock;
 use muster::config::OidcDocument;
-use muster::provider::connectors::{Connector, ConnectorOptions, parse_config};
+use muster::identity::connectors::{Connector, ConnectorOptions, parse_config};
+use muster::net::address::Address;
+use muster::net::client_tls::TrustedRoots;
+use muster::runtime::clock::SystemClock;
 use muster_fuzz::Mutation;
 
 fn texts(of: &[&str]) -> Vec<Vec<u8>> {

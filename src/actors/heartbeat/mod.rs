@@ -1,0 +1,456 @@
+//! Batches the heartbeats that this replica receives into log entries: while one entry is being
+//! committed, the next batch fills. An entry costs the group far more than a heartbeat in it. So
+//! after a batch of several heartbeats, the next one waits up to [`BATCH_DELAY_MAX`] to reach the
+//! same size. A single heartbeat is proposed immediately by its caller; the actor proposes those
+//! that arrive meanwhile.
+//!
+//! Between regions, waiting for the previous entry would double the latency. There, the next batch
+//! is proposed after a small part of the round-trip time.
+//!
+//! in:  [`Heartbeats::record`], from `api::license`
+//! out: [`Proposer::propose`] with `RecordHeartbeats`
+
+mod queue;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use actix::fut::ActorFutureExt as _;
+use actix::{Actor, AsyncContext as _, Context, Handler, Message, WrapFuture as _};
+use muster_hooks::mutant;
+use muster_proto::muster::log::v1::{
+    Beat, BeatOutcome, Internal, License, RecordHeartbeats, Rejection, RejectionKind, command,
+    reply,
+};
+use tokio::sync::{Notify, Semaphore, oneshot};
+use tokio::time::Instant;
+
+use self::queue::HeartbeatQueue;
+use crate::replica::call::{Call, CallError, NotDone};
+use crate::replica::proposer::{CommittedReply, Proposer};
+use crate::runtime::supervisor::TaskGuard;
+use crate::state::{State, fleet, limits, rejection};
+
+/// Heartbeats that wait for the next entry. If a hundred thousand clusters reconnect within a
+/// second, the rest is rejected and must retry, as it would time out in the queue.
+const PENDING_MAX: usize = 65_536;
+
+/// The longest time that a batch waits to reach the size of the previous one.
+const BATCH_DELAY_MAX: Duration = Duration::from_millis(1);
+
+/// How long the size of the previous batch is used to predict that of the next one.
+const BATCH_SIZE_TTL: Duration = Duration::from_millis(50);
+
+/// Between regions, this many entries start in each round-trip time.
+const ENTRIES_PER_ROUND_TRIP: u32 = 32;
+
+/// Entries that may be in progress at the same time. With more, the group is not committing.
+const CONCURRENT_ENTRIES_MAX: usize = 4 * 32;
+
+/// The timeout for one entry; clusters time out after a minute.
+const ENTRY_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The actor's handle. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Heartbeats(Arc<HeartbeatsInner>);
+
+#[derive(Debug)]
+struct HeartbeatsInner {
+    actor: actix::Addr<HeartbeatActor>,
+    proposer: Proposer,
+    pending: Arc<PendingHeartbeats>,
+}
+
+/// A heartbeat was committed.
+#[derive(Clone, Debug)]
+pub struct HeartbeatAck {
+    /// The license at that entry, shared by all heartbeats of the entry.
+    pub license: Arc<License>,
+}
+
+type HeartbeatResult = Result<HeartbeatAck, CallError>;
+
+/// The result of a heartbeat and its log index; 0 if unknown.
+type IndexedHeartbeatResult = (u64, HeartbeatResult);
+
+/// The heartbeats of one entry, and their callers.
+type Batch = (Vec<Beat>, Vec<oneshot::Sender<IndexedHeartbeatResult>>);
+
+impl Heartbeats {
+    /// Starts the actor on the current actor thread.
+    pub fn start(proposer: Proposer, guard: TaskGuard) -> Heartbeats {
+        let gather = HeartbeatQueue::new(PENDING_MAX, limits::HEARTBEATS_PER_COMMAND_MAX);
+        let idle = NextBatch {
+            queue: gather,
+            first_arrival: None,
+            is_in_progress: false,
+            expected_size: 0,
+            last_finished: None,
+        };
+        let waiting = Mutex::new(idle);
+        let pending = Arc::new(PendingHeartbeats {
+            batch: waiting,
+            is_complete: Notify::new(),
+            concurrent_entries: Arc::new(Semaphore::new(CONCURRENT_ENTRIES_MAX)),
+        });
+        let mine = HeartbeatActor {
+            proposer: proposer.clone(),
+            pending: Arc::clone(&pending),
+            _guard: guard,
+        };
+        Heartbeats(Arc::new(HeartbeatsInner { actor: mine.start(), proposer, pending }))
+    }
+
+    /// Records a cluster's heartbeat and returns when it is committed.
+    ///
+    /// # Errors
+    /// An invalid id or secret is reported only after the command was committed.
+    pub async fn record(&self, beat: Beat, call: &Call) -> HeartbeatResult {
+        self.0.proposer.group().with_local(|state| check_heartbeat_locally(&beat, state))?;
+        let id = beat.id.clone();
+        let (sender, receiver) = oneshot::channel();
+        self.enqueue(beat, sender)?;
+        match tokio::time::timeout_at(call.deadline, receiver).await {
+            Ok(Ok((index, result))) => {
+                call.response_index.set(index);
+                result.map_err(|error| with_cluster_id(error, id))
+            }
+            // Timed out, or the actor stopped, possibly after it had proposed the heartbeat.
+            Ok(Err(_)) | Err(_) => Err(CallError::MayBeDone),
+        }
+    }
+}
+
+impl Heartbeats {
+    fn enqueue(
+        &self,
+        beat: Beat,
+        sender: oneshot::Sender<IndexedHeartbeatResult>,
+    ) -> Result<(), CallError> {
+        let HeartbeatsInner { actor, pending, .. } = &*self.0;
+        let mut waiting = pending.lock();
+        if waiting.queue.add(beat, sender).is_some() {
+            return Err(NotDone::Overloaded.into());
+        }
+        if waiting.is_in_progress {
+            waiting.first_arrival.get_or_insert_with(Instant::now);
+            if waiting.queue.len() == waiting.expected_size {
+                pending.is_complete.notify_one();
+            }
+            return Ok(());
+        }
+        if !actor.connected() {
+            waiting.queue.clear();
+            return Err(NotDone::Stopping.into());
+        }
+        waiting.is_in_progress = true;
+        if waiting.last_finished.is_none_or(|ended| ended.elapsed() > BATCH_SIZE_TTL) {
+            waiting.expected_size = 0;
+        }
+        if waiting.expected_size > 1 {
+            waiting.first_arrival = Some(Instant::now());
+            drop(waiting);
+            self.notify_actor();
+            return Ok(());
+        }
+        // No other heartbeat can be in the queue, as the lock is still held.
+        let (beats, senders) = waiting.queue.take_batch();
+        drop(waiting);
+        let turn = DirectEntry(self.clone());
+        // In a separate task, as the request may be cancelled.
+        tokio::spawn(async move {
+            let inner = Arc::clone(&turn.0.0);
+            inner.pending.commit(&inner.proposer, (beats, senders), || drop(turn)).await;
+        });
+        Ok(())
+    }
+
+    /// Lets the actor propose the waiting heartbeats.
+    fn notify_actor(&self) {
+        if self.0.actor.try_send(Propose).is_err() {
+            // The actor stopped, and so will the replica.
+            let mut waiting = self.0.pending.lock();
+            waiting.queue.clear();
+            waiting.is_in_progress = false;
+        }
+    }
+}
+
+/// An entry that was proposed without the actor. It counts as finished when this is dropped.
+struct DirectEntry(Heartbeats);
+
+impl Drop for DirectEntry {
+    fn drop(&mut self) {
+        if self.0.0.pending.finish_entry(1) {
+            self.0.notify_actor();
+        }
+    }
+}
+
+/// Rejects malformed heartbeats, so that they take no space in the log. Whether the cluster exists
+/// must not be decided here: `local` may lack its registration, most likely on a distant observer,
+/// and that rejection disables the cluster's enterprise features.
+pub fn check_heartbeat_locally(beat: &Beat, local: &State) -> Result<(), CallError> {
+    if mutant!(RejectFromLocalState) && local.fleet().get(&beat.id).is_none() {
+        return Err(CallError::Rejected(rejection::new(RejectionKind::IdOrSecretInvalid)));
+    }
+    limits::check_text("id", &beat.id, limits::TEXT_BYTES_MAX)
+        .and_then(|()| fleet::check_heartbeat(beat))
+        .map_err(CallError::Rejected)
+}
+
+/// Adds the cluster id to the rejection of one heartbeat.
+fn with_cluster_id(error: CallError, id: String) -> CallError {
+    let CallError::Rejected(rejection) = error else { return error };
+    let of_one =
+        matches!(rejection.kind(), RejectionKind::IdOrSecretInvalid | RejectionKind::Quarantined);
+    CallError::Rejected(if of_one { Rejection { subject: id, ..rejection } } else { rejection })
+}
+
+/// Heartbeats that wait for the next entry. Callers add them directly, so that the actor is woken
+/// once per entry instead of once per heartbeat.
+#[derive(Debug)]
+struct PendingHeartbeats {
+    batch: Mutex<NextBatch>,
+    /// Notified when the batch has the expected size.
+    is_complete: Notify,
+    /// Permits for entries that continue while the next batch is proposed.
+    concurrent_entries: Arc<Semaphore>,
+}
+
+#[derive(Debug)]
+struct NextBatch {
+    queue: HeartbeatQueue<IndexedHeartbeatResult>,
+    /// When the first of them arrived.
+    first_arrival: Option<Instant>,
+    /// An entry is being proposed, or the actor was notified; it takes the waiting heartbeats
+    /// afterwards.
+    is_in_progress: bool,
+    /// The expected size of the next batch: the heartbeats in the last entry and those that arrived
+    /// meanwhile.
+    expected_size: usize,
+    /// When the last entry finished.
+    last_finished: Option<Instant>,
+}
+
+impl PendingHeartbeats {
+    fn lock(&self) -> MutexGuard<'_, NextBatch> {
+        self.batch.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes the next batch when it has the expected size, or after [`BATCH_DELAY_MAX`].
+    async fn next_batch(&self) -> Batch {
+        let is_complete = || {
+            let waiting = self.lock();
+            waiting.queue.len() >= waiting.expected_size
+        };
+        let all = async {
+            while !is_complete() {
+                self.is_complete.notified().await;
+            }
+        };
+        // Later heartbeats go into the next entry.
+        let _late = tokio::time::timeout(BATCH_DELAY_MAX, all).await;
+        let mut waiting = self.lock();
+        if let Some(since) = waiting.first_arrival.take() {
+            metrics::histogram!("muster_heartbeat_batch_wait_seconds").record(since.elapsed());
+        }
+        waiting.queue.take_batch()
+    }
+
+    /// Proposes a batch and responds to its callers. Calls `finish` when the next batch may follow,
+    /// and returns its result.
+    async fn commit<T>(&self, proposer: &Proposer, batch: Batch, finish: impl FnOnce() -> T) -> T {
+        let (beats, senders) = batch;
+        let pause = proposer.group().round_trip() / ENTRIES_PER_ROUND_TRIP;
+        if !pause.is_zero()
+            && let Ok(permit) = Arc::clone(&self.concurrent_entries).acquire_owned().await
+        {
+            let proposer = proposer.clone();
+            tokio::spawn(async move {
+                send_results(record(&proposer, beats).await, senders);
+                drop(permit);
+            });
+            tokio::time::sleep(pause).await;
+            return finish();
+        }
+        let outcome = record(proposer, beats).await;
+        // Before the responses, so that the next heartbeats of these clusters count for the next
+        // batch.
+        let finished = finish();
+        send_results(outcome, senders);
+        finished
+    }
+
+    /// Finishes an entry with this many heartbeats. Returns whether another entry is needed.
+    fn finish_entry(&self, beats: usize) -> bool {
+        let mut waiting = self.lock();
+        waiting.expected_size =
+            (beats + waiting.queue.len()).min(limits::HEARTBEATS_PER_COMMAND_MAX);
+        waiting.last_finished = Some(Instant::now());
+        waiting.is_in_progress = !waiting.queue.is_empty();
+        waiting.is_in_progress
+    }
+}
+
+/// Heartbeats are waiting and no entry is in progress.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Propose;
+
+#[derive(Debug)]
+struct HeartbeatActor {
+    proposer: Proposer,
+    pending: Arc<PendingHeartbeats>,
+    _guard: TaskGuard,
+}
+
+impl Actor for HeartbeatActor {
+    type Context = Context<HeartbeatActor>;
+}
+
+impl Handler<Propose> for HeartbeatActor {
+    type Result = ();
+
+    fn handle(&mut self, _propose: Propose, context: &mut Self::Context) {
+        self.propose(context);
+    }
+}
+
+impl HeartbeatActor {
+    /// Proposes the waiting heartbeats until there are none.
+    fn propose(&mut self, context: &mut Context<HeartbeatActor>) {
+        let (proposer, pending) = (self.proposer.clone(), Arc::clone(&self.pending));
+        let entry = async move {
+            let (beats, senders) = pending.next_batch().await;
+            if beats.is_empty() {
+                return pending.finish_entry(0);
+            }
+            let count = beats.len();
+            pending.commit(&proposer, (beats, senders), || pending.finish_entry(count)).await
+        };
+        context.spawn(entry.into_actor(self).map(|continues, this, context| {
+            if continues {
+                this.propose(context);
+            }
+        }));
+    }
+}
+
+/// Proposes heartbeats as one entry.
+async fn record(proposer: &Proposer, beats: Vec<Beat>) -> Result<CommittedReply, CallError> {
+    metrics::histogram!("muster_heartbeat_batch_size").record(metrics_count(beats.len()));
+    let call = Call::internal(Internal::LicenseServer, Instant::now() + ENTRY_TIMEOUT);
+    proposer.propose(call, command::Kind::RecordHeartbeats(RecordHeartbeats { beats })).await
+}
+
+fn metrics_count(count: usize) -> f64 {
+    u32::try_from(count).map_or(f64::MAX, f64::from)
+}
+
+/// Sends each caller the result of its heartbeat.
+fn send_results(
+    outcome: Result<CommittedReply, CallError>,
+    senders: Vec<oneshot::Sender<IndexedHeartbeatResult>>,
+) {
+    let index = outcome.as_ref().map_or(0, |committed| committed.index);
+    let verdicts = heartbeat_results(outcome.map(|committed| committed.reply), senders.len());
+    for (verdict, sender) in verdicts.into_iter().zip(senders) {
+        drop(sender.send((index, verdict)));
+    }
+}
+
+/// The result of each heartbeat of a batch. Only a committed reply can report an invalid id or
+/// secret.
+pub fn heartbeat_results(
+    outcome: Result<reply::Kind, CallError>,
+    count: usize,
+) -> Vec<Result<HeartbeatAck, CallError>> {
+    let all = |error: CallError| vec![Err(error); count];
+    let recorded = match outcome {
+        Ok(reply::Kind::HeartbeatsRecorded(recorded)) => recorded,
+        Ok(_) => return all(CallError::UnexpectedReply),
+        Err(CallError::MayBeDone) if mutant!(BeatAckedEarly) => {
+            return vec![Ok(HeartbeatAck { license: Arc::default() }); count];
+        }
+        Err(CallError::NotDone(_)) if mutant!(FatalWhenUnsure) => {
+            return all(CallError::Rejected(rejection::new(RejectionKind::IdOrSecretInvalid)));
+        }
+        Err(error) => return all(error),
+    };
+    if recorded.outcomes.len() != count {
+        return all(CallError::UnexpectedReply);
+    }
+    let license = recorded.license.map(Arc::new);
+    let outcomes = recorded.outcomes.iter();
+    let outcomes =
+        outcomes.map(|it| BeatOutcome::try_from(*it).unwrap_or(BeatOutcome::Unspecified));
+    outcomes.map(|outcome| heartbeat_result(outcome, license.as_ref())).collect()
+}
+
+fn heartbeat_result(outcome: BeatOutcome, license: Option<&Arc<License>>) -> HeartbeatResult {
+    let rejected = |rejection: Rejection| Err(CallError::Rejected(rejection));
+    match outcome {
+        BeatOutcome::Recorded => match license {
+            Some(license) => Ok(HeartbeatAck { license: Arc::clone(license) }),
+            None => Err(CallError::UnexpectedReply),
+        },
+        BeatOutcome::IdOrSecretInvalid => {
+            rejected(rejection::new(RejectionKind::IdOrSecretInvalid))
+        }
+        BeatOutcome::Quarantined => rejected(rejection::new(RejectionKind::Quarantined)),
+        BeatOutcome::LicenseAbsent => rejected(rejection::new(RejectionKind::LicenseAbsent)),
+        BeatOutcome::FieldInvalid => {
+            rejected(rejection::with_subject(RejectionKind::FieldTooLong, "heartbeat"))
+        }
+        BeatOutcome::Unspecified => Err(CallError::UnexpectedReply),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_cluster::types::Timestamp;
+    use muster_proto::muster::log::v1::HeartbeatsRecorded;
+
+    use super::*;
+
+    fn reply(outcomes: &[BeatOutcome]) -> CommittedReply {
+        let recorded = HeartbeatsRecorded {
+            outcomes: outcomes.iter().map(|outcome| i32::from(*outcome)).collect(),
+            license: Some(License { activation_code: "code".into(), ..License::default() }),
+        };
+        let reply = reply::Kind::HeartbeatsRecorded(recorded);
+        CommittedReply { reply, index: 1, time: Timestamp(1) }
+    }
+
+    fn results(outcome: Result<CommittedReply, CallError>, count: usize) -> Vec<HeartbeatResult> {
+        let (senders, receivers): (Vec<_>, Vec<_>) = (0..count).map(|_| oneshot::channel()).unzip();
+        send_results(outcome, senders);
+        receivers.into_iter().map(|mut receiver| receiver.try_recv().unwrap().1).collect()
+    }
+
+    #[test]
+    fn each_caller_gets_its_own_result() {
+        let results =
+            results(Ok(reply(&[BeatOutcome::Recorded, BeatOutcome::IdOrSecretInvalid])), 2);
+        assert_eq!(results[0].as_ref().unwrap().license.activation_code, "code");
+        let Err(CallError::Rejected(rejection)) = &results[1] else { panic!("{results:?}") };
+        assert_eq!(rejection.kind(), RejectionKind::IdOrSecretInvalid);
+    }
+
+    #[test]
+    fn a_failed_batch_rejects_no_cluster() {
+        for error in [CallError::MayBeDone, NotDone::NoLeader.into()] {
+            for result in results(Err(error.clone()), 3) {
+                assert_eq!(result.unwrap_err(), error);
+            }
+        }
+    }
+
+    #[test]
+    fn replies_of_unexpected_length_are_errors() {
+        for result in results(Ok(reply(&[BeatOutcome::IdOrSecretInvalid])), 2) {
+            assert_eq!(result.unwrap_err(), CallError::UnexpectedReply);
+        }
+    }
+}

@@ -1,0 +1,359 @@
+//! Audit middleware around all methods. It adds the [`Rpc`] and the audit [`Context`] to each request,
+//! and records calls that did not write a log entry. Log entries carry the context themselves.
+
+use std::error::Error as _;
+use std::sync::Arc;
+use std::task::{self, Poll};
+
+use futures::future::BoxFuture;
+use muster_proto::auth_v2::ResourceType;
+use muster_proto::muster::log::v1::caller::Who;
+use muster_proto::muster::log::v1::{Caller, Context, Rejection, ServedCall};
+use tonic::body::Body;
+use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
+use tonic::transport::server::TcpConnectInfo;
+use tonic::{Code, Status};
+use tower::{Layer, Service};
+
+use crate::actors::Auditor;
+use crate::api::caller::{REQUEST_ID, TOKEN};
+use crate::api::status::RejectionSource;
+use crate::net::rate_limits::{RateLimits, peer_name};
+use crate::replica::CallOrigin;
+use crate::secrets::entropy::{self, Entropy};
+use crate::state::audit::rejection_name;
+use crate::state::rpcs::{self, AuditPolicy, Rpc};
+use crate::state::{limits, secret};
+
+/// Cheap to clone, because it is cloned for each request.
+#[derive(Clone)]
+pub(crate) struct AuditLayer(Arc<AuditLayerOptions>);
+
+pub(crate) struct AuditLayerOptions {
+    pub(crate) auditor: Auditor,
+    pub(crate) entropy: Arc<dyn Entropy>,
+    /// Knows the trusted proxies.
+    pub(crate) limits: RateLimits,
+}
+
+impl<S> Layer<S> for AuditLayer {
+    type Service = AuditedService<S>;
+
+    fn layer(&self, inner: S) -> AuditedService<S> {
+        AuditedService { inner, layer: self.clone() }
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct AuditedService<S> {
+    inner: S,
+    layer: AuditLayer,
+}
+
+impl<S> Service<Request<Body>> for AuditedService<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>> + Send,
+    S::Future: Send + 'static,
+    S::Error: Send,
+{
+    type Response = Response<Body>;
+    type Error = S::Error;
+    type Future = BoxFuture<'static, Result<Response<Body>, S::Error>>;
+
+    fn poll_ready(&mut self, context: &mut task::Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(context)
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let Some(rpc) = rpcs::find(request.uri().path()) else {
+            return Box::pin(self.inner.call(request));
+        };
+        let origin = CallOrigin::new(Context {
+            rpc: rpc.path.to_owned(),
+            peer: self.layer.0.peer(&request),
+            request_id: self.layer.0.request_id(request.headers()),
+        });
+        let token = request.headers().get(TOKEN).cloned();
+        request.extensions_mut().insert(origin.clone());
+        request.extensions_mut().insert(rpc);
+        let layer = self.layer.clone();
+        let mut audited = AuditedRequest { layer, rpc, origin, token, is_finished: false };
+        let response = self.inner.call(request);
+        Box::pin(async move {
+            let response = response.await;
+            if let Some(call) = response.as_ref().ok().and_then(|response| audited.finish(response))
+            {
+                audited.record(call).await;
+            }
+            response
+        })
+    }
+}
+
+/// A request that has no response yet.
+struct AuditedRequest {
+    layer: AuditLayer,
+    rpc: &'static Rpc,
+    origin: CallOrigin,
+    token: Option<HeaderValue>,
+    is_finished: bool,
+}
+
+impl AuditedRequest {
+    fn auditor(&self) -> &Auditor {
+        &self.layer.0.auditor
+    }
+
+    /// The audit record of the request, if it needs one and no log entry has it.
+    fn finish(&mut self, response: &Response<Body>) -> Option<ServedCall> {
+        self.is_finished = true;
+        if self.origin.is_logged() {
+            return None;
+        }
+        let noteworthy = needed_record(self.rpc.audit, &self.origin, self.token.as_ref(), response);
+        if noteworthy.is_none() && is_served(response) && self.uses_new_root_token() {
+            return Some(call_record(
+                &self.origin,
+                self.token.as_ref(),
+                String::new(),
+                String::new(),
+            ));
+        }
+        noteworthy
+    }
+
+    /// Whether this is the first use of the root token. It must be recorded even for a read: after
+    /// it, a repeated activation of auth must not replace the token.
+    fn uses_new_root_token(&self) -> bool {
+        let Some(token) = &self.token else { return false };
+        self.auditor().is_unused_root_token(|| secret::token_digest(token.as_bytes()))
+    }
+
+    /// Records changes and reads of secrets before the response. Denied reads and denials of
+    /// unauthenticated callers are recorded asynchronously, within a second.
+    async fn record(&self, call: ServedCall) {
+        if self.is_recorded_before_response(&call) {
+            self.auditor().record(call).await;
+        } else {
+            self.auditor().enqueue(&call);
+        }
+    }
+
+    fn is_recorded_before_response(&self, call: &ServedCall) -> bool {
+        let knows = |caller: &Caller| self.auditor().is_token_known(caller);
+        let is_unsure = TRANSIENT_CODES.iter().any(|code| call.refusal == code_name(*code));
+        let is_served = call.refusal.is_empty();
+        match self.rpc.audit {
+            AuditPolicy::Deferred => false,
+            AuditPolicy::Denials => is_served,
+            AuditPolicy::Always => {
+                is_served || (!is_unsure && call.caller.as_ref().is_some_and(knows))
+            }
+        }
+    }
+}
+
+impl Drop for AuditedRequest {
+    /// Records a change whose client disconnected before the response: it may have been made.
+    fn drop(&mut self) {
+        if !self.is_finished && !self.origin.is_logged() && self.origin.action().is_some() {
+            let refusal = code_name(Code::Cancelled);
+            self.auditor().enqueue(&call_record(
+                &self.origin,
+                self.token.as_ref(),
+                refusal,
+                String::new(),
+            ));
+        }
+    }
+}
+
+/// Codes of transient failures. The outcome of the request is unknown.
+const TRANSIENT_CODES: [Code; 3] = [Code::Unavailable, Code::DeadlineExceeded, Code::Cancelled];
+
+impl AuditLayer {
+    pub(crate) fn new(way: AuditLayerOptions) -> AuditLayer {
+        AuditLayer(Arc::new(way))
+    }
+}
+
+impl AuditLayerOptions {
+    /// The request ID from the client, or a random one that is used only in the audit record, not
+    /// as an idempotency key.
+    fn request_id(&self, headers: &HeaderMap) -> String {
+        let given = headers.get(REQUEST_ID).and_then(|name| name.to_str().ok());
+        let usable = given.filter(|name| (1..=limits::REQUEST_ID_BYTES_MAX).contains(&name.len()));
+        usable.map_or_else(|| entropy::uuid(self.entropy.as_ref()), ToOwned::to_owned)
+    }
+
+    /// `host:port` of the client, with port 0 if a trusted proxy names the host; empty if it is
+    /// unknown.
+    fn peer(&self, request: &Request<Body>) -> String {
+        let info = request.extensions().get::<TcpConnectInfo>();
+        let connection = info.and_then(TcpConnectInfo::remote_addr);
+        let from =
+            self.limits.address_rules().client_address(request.extensions(), request.headers());
+        match (connection, from) {
+            (Some(connection), Some(from)) => peer_name(connection, from),
+            (Some(connection), None) => connection.to_string(),
+            (None, _) => String::new(),
+        }
+    }
+}
+
+fn is_served(response: &Response<Body>) -> bool {
+    response.extensions().get::<Status>().is_none_or(|status| status.code() == Code::Ok)
+}
+
+/// The audit record of a call without a log entry: every denial, and every success that the
+/// policy requires. Transient failures are recorded only for changes, which may have been made.
+fn needed_record(
+    policy: AuditPolicy,
+    origin: &CallOrigin,
+    token: Option<&HeaderValue>,
+    response: &Response<Body>,
+) -> Option<ServedCall> {
+    let status = response.extensions().get::<Status>();
+    let (refusal, resource) = match status.map(Status::code) {
+        None | Some(Code::Ok) if policy == AuditPolicy::Denials || origin.is_plain_read() => {
+            return None;
+        }
+        None | Some(Code::Ok) => (String::new(), String::new()),
+        Some(code) if TRANSIENT_CODES.contains(&code) && origin.action().is_none() => return None,
+        Some(code) => match status.and_then(rejection).cloned().or_else(|| origin.rejection()) {
+            Some(rejection) => (denial_reason(&rejection), rejected_resource(&rejection)),
+            None => (code_name(code), String::new()),
+        },
+    };
+    Some(call_record(origin, token, refusal, resource))
+}
+
+/// The record of a call. Changes and reads of secrets set the resource themselves.
+fn call_record(
+    origin: &CallOrigin,
+    token: Option<&HeaderValue>,
+    refusal: String,
+    resource: String,
+) -> ServedCall {
+    let who =
+        token.map(|token| Who::TokenDigest(secret::token_digest(token.as_bytes()).to_vec().into()));
+    ServedCall {
+        caller: Some(Caller { who }),
+        context: origin.context().cloned(),
+        resource: origin.resource().unwrap_or(resource),
+        refusal,
+        count: 1,
+    }
+}
+
+/// The rejection that caused a status. The decoder of request messages drops it.
+pub(crate) fn rejection(status: &Status) -> Option<&Rejection> {
+    status.source()?.downcast_ref::<RejectionSource>().map(|refused| &refused.0)
+}
+
+fn denial_reason(rejection: &Rejection) -> String {
+    rejection_name(rejection.kind()).to_owned()
+}
+
+/// The resource of a denied permission, or the cluster of an invalid secret.
+fn rejected_resource(rejection: &Rejection) -> String {
+    use muster_proto::muster::log::v1::RejectionKind;
+    if let Ok(kind @ (ResourceType::Cluster | ResourceType::Project | ResourceType::Repo)) =
+        ResourceType::try_from(rejection.resource_type)
+    {
+        return format!("{} {}", kind.as_str_name(), rejection.resource_name).trim_end().to_owned();
+    }
+    if rejection.kind() == RejectionKind::IdOrSecretInvalid {
+        return format!("cluster:{}", rejection.subject);
+    }
+    String::new()
+}
+
+/// The gRPC name of a code, such as `PERMISSION_DENIED`.
+fn code_name(code: Code) -> String {
+    let mut name = String::new();
+    for c in format!("{code:?}").chars() {
+        if c.is_ascii_uppercase() && !name.is_empty() {
+            name.push('_');
+        }
+        name.push(c.to_ascii_uppercase());
+    }
+    name
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_proto::muster::log::v1::RejectionKind;
+
+    use super::*;
+    use crate::replica::CallError;
+    use crate::state::rejection;
+
+    fn needed_record_of(path: &str, status: Option<Status>) -> Option<ServedCall> {
+        let origin = CallOrigin::new(Context { rpc: path.to_owned(), ..Context::default() });
+        let response = match status {
+            Some(status) => status.into_http(),
+            None => Response::new(Body::empty()),
+        };
+        needed_record(rpcs::find(path).unwrap().audit, &origin, None, &response)
+    }
+
+    #[test]
+    fn a_denial_is_recorded_with_its_rule_or_code() {
+        let no = rejection::with_subject(RejectionKind::IdOrSecretInvalid, "c1");
+        let refused = Status::from(CallError::Rejected(no));
+        let call = needed_record_of("/license_v2.API/Heartbeat", Some(refused)).unwrap();
+        assert_eq!(
+            (call.refusal.as_str(), call.resource.as_str()),
+            ("ID_OR_SECRET_INVALID", "cluster:c1")
+        );
+        let call =
+            needed_record_of("/auth_v2.API/WhoAmI", Some(Status::failed_precondition(""))).unwrap();
+        assert_eq!(call.refusal, "FAILED_PRECONDITION");
+    }
+
+    #[test]
+    fn successful_reads_and_transient_failures_are_not_recorded() {
+        assert_eq!(needed_record_of("/license_v2.API/ListClusters", None), None);
+        assert_eq!(
+            needed_record_of("/license_v2.API/ListClusters", Some(Status::unavailable(""))),
+            None
+        );
+        assert!(needed_record_of("/license_v2.API/GetActivationCode", None).is_some());
+        assert!(needed_record_of("/muster.v1.Replica/TransferLeader", None).is_some());
+    }
+
+    #[test]
+    fn changes_are_recorded_with_their_resource_and_result() {
+        let origin = CallOrigin::new(Context { rpc: "/x".to_owned(), ..Context::default() });
+        let about =
+            |status: Status| needed_record(AuditPolicy::Always, &origin, None, &status.into_http());
+        assert_eq!(about(Status::deadline_exceeded("")), None);
+        origin.set_action("replica a".to_owned());
+        for (status, refusal) in [
+            (Status::deadline_exceeded(""), "DEADLINE_EXCEEDED"),
+            (Status::unavailable(""), "UNAVAILABLE"),
+            (Status::not_found(""), "NOT_FOUND"),
+        ] {
+            let call = about(status).unwrap();
+            assert_eq!((call.refusal.as_str(), call.resource.as_str()), (refusal, "replica a"));
+        }
+        let done = needed_record(AuditPolicy::Always, &origin, None, &Response::new(Body::empty()))
+            .unwrap();
+        assert_eq!((done.refusal.as_str(), done.resource.as_str()), ("", "replica a"));
+    }
+
+    #[test]
+    fn reads_of_secrets_are_recorded_with_their_resource() {
+        let origin = CallOrigin::new(Context { rpc: "/x".to_owned(), ..Context::default() });
+        origin.set_secret_read("client:a");
+        let about =
+            |status: Status| needed_record(AuditPolicy::Always, &origin, None, &status.into_http());
+        assert_eq!(about(Status::unavailable("")), None);
+        assert_eq!(about(Status::permission_denied("")).unwrap().resource, "client:a");
+        let given =
+            needed_record(AuditPolicy::Always, &origin, None, &Response::new(Body::empty()))
+                .unwrap();
+        assert_eq!((given.refusal.as_str(), given.resource.as_str()), ("", "client:a"));
+    }
+}

@@ -1,0 +1,42 @@
+//! Limits the size of a request's metadata. pachctl sends its whole command line in it, which may be
+//! long; Muster does not use it.
+
+use std::convert::Infallible;
+
+use futures::future::{Either, ready};
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::{Request, Response};
+use tower::{Service, ServiceExt as _};
+
+/// All metadata while it is received, as HTTP/2 counts it.
+pub(crate) const RECEIVED_BYTES_MAX: u32 = 256 * 1024;
+/// The metadata that is kept during a request. A connection has up to a thousand requests.
+const KEPT_BYTES_MAX: usize = 16 * 1024;
+/// The size that HTTP/2 adds for each field.
+const FIELD_OVERHEAD: usize = 32;
+/// The key of pachctl's command line.
+const COMMAND: &str = "command";
+
+/// Calls `service` without the command line, unless the remaining metadata is too large.
+pub(crate) fn call_within_limit<S>(
+    service: &S,
+    mut request: Request<Body>,
+) -> impl Future<Output = Result<Response<Body>, Infallible>> + Send + use<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>, Error = Infallible>,
+    S: Clone + Send,
+    S::Future: Send,
+{
+    request.headers_mut().remove(COMMAND);
+    let fields = request.headers().iter();
+    let fields: usize =
+        fields.map(|(name, value)| name.as_str().len() + value.len() + FIELD_OVERHEAD).sum();
+    let uri = request.uri();
+    let path = uri.path_and_query().map_or(0, |path| path.as_str().len());
+    if fields + path + uri.authority().map_or(0, |host| host.as_str().len()) > KEPT_BYTES_MAX {
+        let text = format!("the metadata of the request has more than {KEPT_BYTES_MAX} bytes");
+        return Either::Left(ready(Ok(Status::resource_exhausted(text).into_http())));
+    }
+    Either::Right(service.clone().oneshot(request))
+}

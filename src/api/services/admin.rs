@@ -1,0 +1,98 @@
+//! `admin_v2.API`: the first call of every client. It never fails and works without a leader.
+
+use std::sync::Arc;
+
+use muster_proto::admin_v2::api_server::Api;
+use muster_proto::admin_v2::{ClusterInfo, InspectClusterRequest, WebResource};
+use muster_proto::versionpb_v2::Version;
+use tonic::{Request, Response, Status};
+
+use super::version::CompatVersion;
+use crate::replica::Reader;
+use crate::runtime::clock::Clock;
+use crate::state::license::is_in_grace;
+use crate::state::server_info::ServerInfo;
+use crate::state::{LogTime, State};
+
+#[derive(Clone)]
+pub(crate) struct AdminService {
+    pub(crate) reader: Reader,
+    pub(crate) clock: Arc<dyn Clock>,
+    pub(crate) version: CompatVersion,
+}
+
+#[tonic::async_trait]
+impl Api for AdminService {
+    async fn inspect_cluster(
+        &self,
+        request: Request<InspectClusterRequest>,
+    ) -> Result<Response<ClusterInfo>, Status> {
+        let view = self.reader.local();
+        let server = view.server();
+        let client = request.into_inner().client_version;
+        Ok(Response::new(ClusterInfo {
+            id: server.cluster_id.clone(),
+            deployment_id: deployment_id(server),
+            warnings_ok: true,
+            warnings: version_warning(client.as_ref(), &self.version)
+                .into_iter()
+                .chain(grace_warning(&view, LogTime(self.clock.now().0)))
+                .collect(),
+            // Empty: this server has no archives and no pipelines.
+            web_resources: Some(WebResource::default()),
+            ..ClusterInfo::default()
+        }))
+    }
+}
+
+/// The configured deployment ID, or else the cluster ID, which is also the same on all replicas and
+/// never changes.
+fn deployment_id(server: &ServerInfo) -> String {
+    let configured = Some(&server.deployment_id).filter(|id| !id.is_empty());
+    configured.unwrap_or(&server.cluster_id).clone()
+}
+
+/// A warning during the grace period of an expired license, when everything still works.
+fn grace_warning(view: &State, now: LogTime) -> Option<String> {
+    let license = view.licensing().record().filter(|license| is_in_grace(license, now))?;
+    let days = license.grace_days.unwrap_or(0);
+    Some(format!(
+        "WARNING: the enterprise license has expired and stays valid for a grace period of {days} \
+         days after its expiry: renew it"
+    ))
+}
+
+/// A warning about the client's version. Only a different major version is reported, because one
+/// server serves clusters of many versions.
+fn version_warning(client: Option<&Version>, own: &CompatVersion) -> Option<String> {
+    let client = client?;
+    let released = client.major != 0 || client.minor != 0 || client.micro != 0;
+    (released && client.major != own.major).then(|| {
+        format!(
+            "WARNING: this server implements the API of Pachyderm {}.x, but the client has version \
+             {}.{}.{}: use a client of version {}.x",
+            own.major, client.major, client.minor, client.micro, own.major
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn is_warned(client: Option<(u32, u32)>) -> bool {
+        let own = CompatVersion { major: 2, minor: 11, micro: 6, additional: String::new() };
+        let client = client.map(|(major, minor)| Version { major, minor, ..Version::default() });
+        version_warning(client.as_ref(), &own).is_some()
+    }
+
+    #[test]
+    fn d81_d82_only_another_major_version_causes_a_warning() {
+        assert!(!is_warned(None));
+        assert!(!is_warned(Some((0, 0))));
+        assert!(!is_warned(Some((2, 0))));
+        assert!(!is_warned(Some((2, 12))));
+        assert!(is_warned(Some((1, 13))));
+        assert!(is_warned(Some((3, 0))));
+    }
+}

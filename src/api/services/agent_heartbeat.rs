@@ -1,0 +1,161 @@
+//! Heartbeats of `muster agent`: the report that they contain, and the interval that the server
+//! recommends in its response.
+
+use std::time::Duration;
+
+use muster_proto::muster::log::v1::{AgentReport, Label};
+use muster_proto::muster::v1::AgentReport as WireReport;
+use tokio::time::Instant;
+use tonic::metadata::MetadataMap;
+use tracing::debug;
+
+use crate::fleet::heartbeat_metadata;
+use crate::replica::Reader;
+use crate::state::State;
+use crate::state::fleet::Cluster;
+use crate::state::level::Feature;
+use crate::state::monitoring::attributes::check_report;
+
+/// Heartbeats per second of a fleet whose clusters all have agents: a replica with two cores
+/// accepts far more.
+const HEARTBEATS_PER_SECOND: usize = 50;
+
+/// The shortest interval that is recommended, if operators do not configure another one.
+const INTERVAL_MIN: Duration = Duration::from_mins(1);
+
+#[derive(Debug)]
+pub(crate) struct AgentHeartbeat {
+    /// `None` if it is invalid, or if the group does not support reports.
+    pub(crate) report: Option<AgentReport>,
+    /// The recommended time until the next heartbeat.
+    pub(crate) interval: Duration,
+}
+
+impl AgentHeartbeat {
+    /// `None` if the heartbeat has no report, like those of Pachyderm clusters. An invalid report
+    /// is ignored, because a failed heartbeat could disable the cluster.
+    pub(crate) async fn read(
+        metadata: &MetadataMap,
+        id: &str,
+        reader: &Reader,
+        deadline: Instant,
+    ) -> Option<Self> {
+        let report = heartbeat_metadata::report(metadata)?;
+        if !reader.has_caught_up() {
+            // After a start, the local state may not have the cluster yet. Without a quorum, the
+            // heartbeat fails, too.
+            drop(reader.read_linearizable(deadline).await);
+        }
+        Some(reader.with_local(|state| AgentHeartbeat::new(report, id, state)))
+    }
+
+    fn new(report: Result<WireReport, &str>, id: &str, state: &State) -> Self {
+        let interval = recommended_interval(state, id);
+        let report = report
+            .map_err(str::to_owned)
+            .and_then(|report| checked(report, interval))
+            .inspect_err(|reason| debug!(id, reason, "report of an agent ignored"));
+        let report = report.ok().filter(|_| state.has(Feature::FleetMonitoring));
+        let report = report.map(|report| with_known_region(report, id, state));
+        AgentHeartbeat { report, interval }
+    }
+}
+
+/// The interval that operators configured for the cluster, or one that limits the heartbeats of the
+/// whole fleet.
+fn recommended_interval(state: &State, id: &str) -> Duration {
+    let cluster = state.fleet().get(id);
+    let configured = cluster.and_then(|it| it.attributes.as_ref()).map_or(0, |it| it.interval_ms);
+    if configured > 0 {
+        return Duration::from_millis(configured);
+    }
+    let seconds = state.fleet().len().div_ceil(HEARTBEATS_PER_SECOND);
+    Duration::from_secs(u64::try_from(seconds).unwrap_or(u64::MAX)).max(INTERVAL_MIN)
+}
+
+/// The report as it is stored, or why it is invalid.
+fn checked(report: WireReport, recommended: Duration) -> Result<AgentReport, String> {
+    let interval = match report.interval {
+        None => recommended,
+        Some(interval) => {
+            Duration::try_from(interval).map_err(|_| "the interval is negative".to_owned())?
+        }
+    };
+    let labels = report.labels.into_iter().map(|(key, value)| Label { key, value });
+    let report = AgentReport {
+        region: report.region,
+        labels: labels.collect(),
+        interval_ms: u64::try_from(interval.as_millis()).unwrap_or(u64::MAX),
+        problem: report.problem,
+    };
+    check_report(&report).map_err(|rejection| rejection.subject)?;
+    Ok(report)
+}
+
+/// Removes the region if there are too many already.
+fn with_known_region(report: AgentReport, id: &str, state: &State) -> AgentReport {
+    let tier = state.fleet().get(id).map_or("", Cluster::tier);
+    if state.fleet().counts().check_group(&report.region, tier).is_ok() {
+        return report;
+    }
+    debug!(id, region = report.region, "region of an agent ignored, as there are too many");
+    AgentReport { region: String::new(), ..report }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::level;
+
+    fn monitored() -> State {
+        let mut state = State::default();
+        state.raise_level(level::NEWEST);
+        state
+    }
+
+    fn report() -> WireReport {
+        WireReport {
+            region: "eu".to_owned(),
+            labels: [("team".to_owned(), "data".to_owned())].into(),
+            interval: Some(prost_types::Duration { seconds: 2, nanos: 0 }),
+            problem: "pachd does not respond".to_owned(),
+        }
+    }
+
+    #[test]
+    fn reports_are_stored_if_the_group_supports_them() {
+        let agent = AgentHeartbeat::new(Ok(report()), "a", &monitored());
+        assert_eq!(agent.interval, INTERVAL_MIN);
+        let stored = agent.report.unwrap();
+        assert_eq!((stored.region.as_str(), stored.interval_ms), ("eu", 2000));
+        assert_eq!(stored.problem, "pachd does not respond");
+        let label = Label { key: "team".to_owned(), value: "data".to_owned() };
+        assert_eq!(stored.labels, [label]);
+        let older = AgentHeartbeat::new(Ok(report()), "a", &State::default());
+        assert_eq!((older.report, older.interval), (None, INTERVAL_MIN));
+    }
+
+    #[test]
+    fn agents_without_an_own_interval_use_the_recommended_one() {
+        let report = WireReport { interval: None, ..report() };
+        let agent = AgentHeartbeat::new(Ok(report), "a", &monitored());
+        assert_eq!(agent.report.unwrap().interval_ms, 60_000);
+    }
+
+    #[test]
+    fn invalid_reports_are_ignored() {
+        let negative = prost_types::Duration { seconds: -1, nanos: 0 };
+        for invalid in [
+            WireReport { region: "a b".to_owned(), ..report() },
+            WireReport { labels: [("region".to_owned(), "eu".to_owned())].into(), ..report() },
+            WireReport { interval: Some(negative), ..report() },
+            WireReport { problem: "x".repeat(513), ..report() },
+            WireReport { problem: "two\nlines".to_owned(), ..report() },
+        ] {
+            let agent = AgentHeartbeat::new(Ok(invalid.clone()), "a", &monitored());
+            assert_eq!(agent.report, None, "{invalid:?}");
+        }
+        let agent = AgentHeartbeat::new(Err("it is too large"), "a", &monitored());
+        assert_eq!((agent.report, agent.interval), (None, INTERVAL_MIN));
+    }
+}

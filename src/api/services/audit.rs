@@ -1,0 +1,235 @@
+//! `muster.v1.Audit`: reads the audit log. Requires the permission to read the server's logs.
+
+use muster_proto::muster::log::v1 as log;
+use muster_proto::muster::v1::{
+    AuditAnchor, AuditOutcome, AuditRecord, ExportAuditRequest, ExportAuditResponse,
+    ListAuditRequest, ListAuditResponse, audit_server,
+};
+use tonic::{Request, Response, Status};
+
+use crate::api::middleware::admission::RequestAdmission;
+use crate::api::search::Search;
+use crate::api::stream::{ResponseStream, StreamAdmission};
+use crate::state::LogTime;
+use crate::state::audit::AuditLog;
+use crate::state::audit::chain::ChainLink;
+
+/// Maximum and default page size.
+const PAGE_MAX: usize = 1000;
+
+const MESSAGE_RECORDS: u64 = 500;
+
+#[derive(Clone)]
+pub(crate) struct AuditService {
+    pub(crate) admission: RequestAdmission,
+    pub(crate) exports: StreamAdmission,
+}
+
+#[tonic::async_trait]
+impl audit_server::Audit for AuditService {
+    async fn list(
+        &self,
+        request: Request<ListAuditRequest>,
+    ) -> Result<Response<ListAuditResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let (state, _) = self.admission.current_state(&call).await?;
+        let request = request.into_inner();
+        let page =
+            self.admission.search(&call, move |search| page(search, state.audit(), &request));
+        Ok(Response::new(page.await?))
+    }
+
+    type ExportStream = ResponseStream<ExportAuditResponse>;
+
+    async fn export(
+        &self,
+        request: Request<ExportAuditRequest>,
+    ) -> Result<Response<Self::ExportStream>, Status> {
+        let (stream, state) = self.exports.admit(&request).await?;
+        // All messages come from one state: newer records are part of the next export.
+        let messages = messages(state.audit().clone(), request.into_inner().after_sequence);
+        Ok(stream.respond(|sender| async move {
+            for message in messages {
+                sender.send(message).await?;
+            }
+            Ok(())
+        }))
+    }
+}
+
+fn messages(audit: AuditLog, after: u64) -> impl Iterator<Item = ExportAuditResponse> + Send {
+    let last = audit.last().sequence;
+    let mut next = after.max(audit.anchor().sequence).saturating_add(1);
+    let mut anchor = Some(anchor_message(audit.anchor()));
+    std::iter::from_fn(move || {
+        if next > last && anchor.is_none() {
+            return None;
+        }
+        let end = next.saturating_add(MESSAGE_RECORDS).min(last.saturating_add(1));
+        let records = (next..end).filter_map(|number| audit.get(number).map(|it| audit_record(it)));
+        let message = ExportAuditResponse { anchor: anchor.take(), records: records.collect() };
+        next = end.max(next);
+        Some(message)
+    })
+}
+
+fn page(search: &Search, audit: &AuditLog, request: &ListAuditRequest) -> ListAuditResponse {
+    let size = match usize::try_from(request.page_size) {
+        Ok(0) | Err(_) => PAGE_MAX,
+        Ok(size) => size.min(PAGE_MAX),
+    };
+    let before = if request.page_token == 0 { u64::MAX } else { request.page_token };
+    let mut matching = search
+        .scan(audit.newest_before(before))
+        .take_while(|record| is_recent_enough(record, request))
+        .filter(|record| matches_filters(record, request));
+    let records: Vec<AuditRecord> = matching.by_ref().take(size).map(audit_record).collect();
+    let next_page_token = match (matching.next(), records.last()) {
+        (Some(_), Some(last)) => last.sequence,
+        _ => 0,
+    };
+    ListAuditResponse {
+        records,
+        next_page_token,
+        total: u64::try_from(audit.len()).unwrap_or(u64::MAX),
+        anchor: Some(anchor_message(audit.anchor())),
+    }
+}
+
+/// Whether a record is not older than `since`. Times increase with the sequence number.
+fn is_recent_enough(record: &log::AuditRecord, request: &ListAuditRequest) -> bool {
+    let Some(since) = &request.since else { return true };
+    let time = LogTime(record.time_us).to_proto().unwrap_or_default();
+    (time.seconds, time.nanos) >= (since.seconds, since.nanos)
+}
+
+fn matches_filters(record: &log::AuditRecord, request: &ListAuditRequest) -> bool {
+    let is_outcome = match request.outcome() {
+        AuditOutcome::Unspecified => true,
+        AuditOutcome::Ok => record.refusal.is_empty(),
+        AuditOutcome::Refused => !record.refusal.is_empty(),
+    };
+    is_outcome
+        && (request.principal.is_empty() || record.principal == request.principal)
+        && (request.request_id.is_empty() || record.request_id == request.request_id)
+        && record.rpc.contains(&request.rpc)
+        && record.resource.contains(&request.resource)
+        && !request.until.as_ref().is_some_and(|until| LogTime(record.time_us).is_after(until))
+}
+
+fn anchor_message(anchor: ChainLink) -> AuditAnchor {
+    AuditAnchor { sequence: anchor.sequence, hash: anchor.hash.to_vec() }
+}
+
+fn audit_record(record: &log::AuditRecord) -> AuditRecord {
+    AuditRecord {
+        sequence: record.sequence,
+        time: LogTime(record.time_us).to_proto(),
+        index: record.index,
+        principal: record.principal.clone(),
+        peer: record.peer.clone(),
+        rpc: record.rpc.clone(),
+        resource: record.resource.clone(),
+        refusal: record.refusal.clone(),
+        request_id: record.request_id.clone(),
+        count: record.count,
+        hash: record.hash.to_vec(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_proto::muster::log::v1::{
+        ActivateLicense, AddCluster, Command, DeleteCluster, License, command::Kind,
+    };
+    use prost_types::Timestamp;
+
+    use super::*;
+    use crate::state::State;
+
+    /// A state with one record per index: odd indexes activate a license, even ones delete a
+    /// cluster.
+    fn state(acts: u64) -> State {
+        let mut state = State::default();
+        for index in 1..=acts {
+            let id = format!("c{index}");
+            let kind = match index % 2 {
+                0 => Kind::DeleteCluster(DeleteCluster { id }),
+                _ => Kind::ActivateLicense(ActivateLicense {
+                    license: Some(License {
+                        activation_code: id,
+                        expires: Some(Timestamp { seconds: 9, nanos: 0 }),
+                        ..License::default()
+                    }),
+                }),
+            };
+            state.apply(
+                &Command { kind: Some(kind), ..Command::default() },
+                index,
+                LogTime(index * 1_000_000),
+            );
+        }
+        state
+    }
+
+    fn sequences(response: &ListAuditResponse) -> Vec<u64> {
+        response.records.iter().map(|record| record.sequence).collect()
+    }
+
+    #[test]
+    fn pages_are_in_descending_order_without_gaps_or_duplicates() {
+        let state = state(7);
+        let mut request = ListAuditRequest { page_size: 3, ..ListAuditRequest::default() };
+        let mut seen = Vec::new();
+        loop {
+            let response = page(&Search::default(), state.audit(), &request);
+            seen.extend(sequences(&response));
+            assert_eq!(response.total, 7);
+            request.page_token = response.next_page_token;
+            if request.page_token == 0 {
+                break;
+            }
+        }
+        assert_eq!(seen, [7, 6, 5, 4, 3, 2, 1]);
+    }
+
+    #[test]
+    fn filters_are_combined() {
+        let mut state = state(7);
+        let add = AddCluster { id: String::new(), ..AddCluster::default() };
+        let command = Command { kind: Some(Kind::AddCluster(add)), ..Command::default() };
+        state.apply(&command, 8, LogTime(8_000_000));
+        let list = |change: fn(&mut ListAuditRequest)| {
+            let mut request = ListAuditRequest::default();
+            change(&mut request);
+            sequences(&page(&Search::default(), state.audit(), &request))
+        };
+        assert_eq!(list(|it| it.rpc = "DeleteCluster".into()), [6, 4, 2]);
+        assert_eq!(list(|it| it.resource = "c4".into()), [4]);
+        assert_eq!(list(|it| it.set_outcome(AuditOutcome::Refused)), [8]);
+        assert!(list(|it| it.principal = "root".into()).is_empty());
+        assert_eq!(list(|it| it.principal = "anonymous".into()).len(), 8);
+        assert_eq!(
+            list(|it| {
+                it.since = Some(Timestamp { seconds: 3, nanos: 0 });
+                it.until = Some(Timestamp { seconds: 5, nanos: 0 });
+            }),
+            [5, 4, 3]
+        );
+    }
+
+    #[test]
+    fn an_export_starts_with_the_anchor_and_has_every_record_once() {
+        let state = state(1201);
+        let all: Vec<ExportAuditResponse> = messages(state.audit().clone(), 0).collect();
+        assert!(all[0].anchor.is_some() && all[1].anchor.is_none());
+        let numbers: Vec<u64> =
+            all.iter().flat_map(|it| &it.records).map(|record| record.sequence).collect();
+        assert_eq!(numbers, (1..=1201).collect::<Vec<_>>());
+        let rest: Vec<_> =
+            messages(state.audit().clone(), 1200).flat_map(|it| it.records).collect();
+        assert_eq!(rest.len(), 1);
+        let none: Vec<_> = messages(AuditLog::default(), 0).collect();
+        assert_eq!(none.len(), 1, "the anchor alone");
+    }
+}

@@ -1,0 +1,72 @@
+//! Role bindings.
+
+use muster_proto::auth_v2::{
+    GetRoleBindingRequest, GetRoleBindingResponse, ModifyRoleBindingRequest,
+    ModifyRoleBindingResponse, Resource as WireResource, RoleBinding, Roles,
+};
+use muster_proto::muster::log::v1::{self as log, ModifyRoleBinding};
+use tonic::{Request, Status};
+
+use super::{AuthService, required};
+use crate::api::search::Search;
+use crate::replica::Call;
+use crate::state::auth::bindings::{Binding, Resource};
+
+/// The metadata key of requests that belong to a client's transaction.
+const TRANSACTION: &str = "pach-transaction";
+
+impl AuthService {
+    pub(super) async fn modify_binding(
+        &self,
+        call: Call,
+        request: Request<ModifyRoleBindingRequest>,
+    ) -> Result<ModifyRoleBindingResponse, Status> {
+        if request.metadata().contains_key(TRANSACTION) {
+            let wrong =
+                Status::invalid_argument("role bindings cannot be changed in a transaction");
+            return self.reject_if_authorized(&call, wrong).await;
+        }
+        let request = request.into_inner();
+        let Some(resource) = request.resource else {
+            let wrong = required("ModifyRoleBindingRequest", "Resource");
+            return self.reject_if_authorized(&call, wrong).await;
+        };
+        let binding = ModifyRoleBinding {
+            resource: Some(resource_record(&resource)),
+            principal: request.principal,
+            roles: request.roles,
+        };
+        self.commands.modify_role_binding(call, binding).await?;
+        Ok(ModifyRoleBindingResponse {})
+    }
+
+    /// Returns an empty binding for a resource that has none.
+    pub(super) async fn binding(
+        &self,
+        call: Call,
+        request: Request<GetRoleBindingRequest>,
+    ) -> Result<GetRoleBindingResponse, Status> {
+        let (view, _) = self.admission.current_state(&call).await?;
+        let resource = request.into_inner().resource;
+        let resource = resource.ok_or_else(|| required("GetRoleBindingRequest", "Resource"))?;
+        let resource = Resource::from_proto(&resource_record(&resource)).ok();
+        let binding = self.admission.search(&call, move |search| {
+            let found = resource.and_then(|resource| view.auth().bindings().get(&resource));
+            found.map(|binding| binding_message(search, binding)).unwrap_or_default()
+        });
+        Ok(GetRoleBindingResponse { binding: Some(binding.await?) })
+    }
+}
+
+/// Converts a resource to the form that commands use.
+pub(super) fn resource_record(resource: &WireResource) -> log::Resource {
+    log::Resource { r#type: resource.r#type, name: resource.name.clone() }
+}
+
+fn binding_message(search: &Search, binding: &Binding) -> RoleBinding {
+    let entries = search.scan(binding.iter()).map(|(principal, roles)| {
+        let roles = roles.iter().map(|role| (role.name.to_owned(), true)).collect();
+        (principal.to_string(), Roles { roles })
+    });
+    RoleBinding { entries: entries.collect() }
+}

@@ -1,0 +1,93 @@
+//! Login through an OIDC provider.
+
+use muster_proto::auth_v2::{
+    AuthenticateRequest, AuthenticateResponse, GetOidcLoginRequest, GetOidcLoginResponse,
+};
+use muster_proto::muster::log::v1::RejectionKind;
+use tonic::{Code, Request, Status};
+
+use super::{AuthService, with_context};
+use crate::api::middleware::rate_limit::ClientAddress;
+use crate::identity::login::SignInError;
+use crate::identity::oidc_client::OidcError;
+use crate::net::rate_limits::display_network;
+use crate::replica::{Call, CallError};
+use crate::state::rejection;
+
+impl AuthService {
+    pub(super) async fn start_login(
+        &self,
+        call: Call,
+        request: Request<GetOidcLoginRequest>,
+    ) -> Result<GetOidcLoginResponse, Status> {
+        let client = request.extensions().get::<ClientAddress>().and_then(|origin| origin.0);
+        let address = client.map(display_network).unwrap_or_default();
+        let login = self.sign_in.start_login(address, call.deadline).await;
+        let login = login.map_err(|error| {
+            let is_configured = !matches!(error, SignInError::NotConfigured);
+            let status = error.into();
+            if is_configured {
+                with_context("could not create OIDC login session", &status)
+            } else {
+                status
+            }
+        })?;
+        Ok(GetOidcLoginResponse { login_url: login.url, state: login.state })
+    }
+
+    pub(super) async fn sign_in(
+        &self,
+        call: Call,
+        request: Request<AuthenticateRequest>,
+    ) -> Result<AuthenticateResponse, Status> {
+        let deadline = call.deadline.min(self.short_deadline());
+        let view = self.reader.read_linearizable(deadline).await?;
+        if !view.auth().is_on() {
+            let off = rejection::new(RejectionKind::AuthNotActivated);
+            return Err(CallError::Rejected(off).into());
+        }
+        let client = request.extensions().get::<ClientAddress>().and_then(|origin| origin.0);
+        let request = request.into_inner();
+        let token = if !request.oidc_state.is_empty() {
+            let site = client.and_then(|client| self.limits.address_key(client));
+            let _share = site.map(|site| self.login_address_limits.acquire(site)).transpose()?;
+            self.sign_in
+                .issue_token_for_login(&request.oidc_state, &call.origin, call.deadline)
+                .await
+        } else if !request.id_token.is_empty() {
+            self.sign_in.issue_token_for_id_token(&request.id_token, &call.origin, deadline).await
+        } else {
+            return Err(Status::invalid_argument(
+                "unrecognized authentication mechanism (old pachd?)",
+            ));
+        };
+        Ok(AuthenticateResponse { pach_token: token? })
+    }
+}
+
+/// These texts contain nothing from a provider or a token: clients search error texts for
+/// substrings that deactivate their enterprise features.
+impl From<SignInError> for Status {
+    fn from(error: SignInError) -> Status {
+        let text = error.to_string();
+        let code = match error {
+            SignInError::Call(error) => return error.into(),
+            SignInError::NotConfigured => Code::Unknown,
+            SignInError::SecretEncryption(_) | SignInError::NoKeyForVerifier => {
+                Code::FailedPrecondition
+            }
+            SignInError::Pending => Code::Unavailable,
+            SignInError::Oidc(error) => match error {
+                OidcError::RequestFailed(_) | OidcError::Timeout => Code::Unavailable,
+                OidcError::Discovery(_) | OidcError::InvalidUrl(_) => Code::FailedPrecondition,
+                OidcError::CodeRejected
+                | OidcError::ClientRejected
+                | OidcError::IssuerMismatch
+                | OidcError::InvalidToken(_)
+                | OidcError::InvalidClaims(_)
+                | OidcError::EmailUnverified => Code::Unauthenticated,
+            },
+        };
+        Status::new(code, text)
+    }
+}

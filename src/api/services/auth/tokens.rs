@@ -1,0 +1,261 @@
+//! Auth tokens: activation of auth, the root token, robot tokens, revocation, extract and restore.
+
+use muster_proto::auth_v2::{
+    ActivateRequest, ActivateResponse, DeactivateRequest, DeactivateResponse,
+    DeleteExpiredAuthTokensRequest, DeleteExpiredAuthTokensResponse, ExtractAuthTokensRequest,
+    ExtractAuthTokensResponse, GetRobotTokenRequest, GetRobotTokenResponse,
+    RestoreAuthTokenRequest, RestoreAuthTokenResponse, RevokeAuthTokenRequest,
+    RevokeAuthTokenResponse, RevokeAuthTokensForUserRequest, RevokeAuthTokensForUserResponse,
+    RotateRootTokenRequest, RotateRootTokenResponse, TokenInfo,
+};
+use muster_proto::muster::log::v1::{RejectionKind, RestoreToken};
+use prost_types::Timestamp;
+use tonic::metadata::MetadataValue;
+use tonic::{Request, Response, Status};
+
+use super::super::identity::WARNINGS;
+use super::{AuthService, pagination, required};
+use crate::api::times::{check_time, check_ttl};
+use crate::replica::{Call, CallError};
+use crate::state::auth::principal::USER_PREFIX;
+use crate::state::level::Feature;
+use crate::state::limits;
+
+/// Shorter root tokens may be guessed.
+const ROOT_TOKEN_BYTES_SAFE: usize = 22;
+
+impl AuthService {
+    pub(super) async fn activate_auth(
+        &self,
+        call: Call,
+        request: Request<ActivateRequest>,
+    ) -> Result<ActivateResponse, Status> {
+        let given = request.into_inner().root_token;
+        check_root_token(&given)?;
+        let pach_token = self.commands.activate(call, given).await?;
+        tracing::info!("auth activated");
+        Ok(ActivateResponse { pach_token })
+    }
+
+    pub(super) async fn deactivate_auth(
+        &self,
+        call: Call,
+        _request: Request<DeactivateRequest>,
+    ) -> Result<DeactivateResponse, Status> {
+        self.commands.deactivate(call).await?;
+        tracing::info!("auth deactivated");
+        Ok(DeactivateResponse {})
+    }
+
+    pub(super) async fn rotate_root(
+        &self,
+        call: Call,
+        request: Request<RotateRootTokenRequest>,
+    ) -> Result<RotateRootTokenResponse, Status> {
+        let given = request.into_inner().root_token;
+        if self.root_token_from_environment {
+            let wrong = Status::failed_precondition(
+                "RotateRootToken() is disabled when the root token is configured in the \
+                 environment",
+            );
+            return self.reject_if_authorized(&call, wrong).await;
+        }
+        if let Err(wrong) = check_root_token(&given) {
+            return self.reject_if_authorized(&call, wrong).await;
+        }
+        let root_token = self.commands.rotate_root(call, given).await.map_err(rotation_error)?;
+        Ok(RotateRootTokenResponse { root_token })
+    }
+
+    pub(super) async fn issue_robot_token(
+        &self,
+        call: Call,
+        request: Request<GetRobotTokenRequest>,
+    ) -> Result<GetRobotTokenResponse, Status> {
+        let request = request.into_inner();
+        if let Err(wrong) = check_ttl(request.ttl) {
+            return self.reject_if_authorized(&call, wrong).await;
+        }
+        let issued = self.commands.issue_robot_token(call, request.robot, request.ttl).await;
+        Ok(GetRobotTokenResponse { token: issued? })
+    }
+
+    pub(super) async fn revoke(
+        &self,
+        call: Call,
+        request: Request<RevokeAuthTokenRequest>,
+    ) -> Result<RevokeAuthTokenResponse, Status> {
+        let token = request.into_inner().token;
+        let number = self.commands.revoke(call, &token).await?;
+        Ok(RevokeAuthTokenResponse { number: number_message(number) })
+    }
+
+    pub(super) async fn revoke_user_tokens(
+        &self,
+        call: Call,
+        request: Request<RevokeAuthTokensForUserRequest>,
+    ) -> Result<Response<RevokeAuthTokensForUserResponse>, Status> {
+        let subject = request.into_inner().username;
+        let removed = self.commands.revoke_all_of(call, subject.clone()).await?;
+        let ends_grants = self.reader.local().has(Feature::RevokedGrants);
+        let number = number_message(removed.number);
+        let mut response = Response::new(RevokeAuthTokensForUserResponse { number });
+        let refresh_tokens = ends_grants.then_some(removed.refresh_tokens);
+        let is_unmatched =
+            subject.starts_with(USER_PREFIX) && number == 0 && refresh_tokens == Some(0);
+        let unmatched =
+            is_unmatched.then(|| "no stored token has this name, whose case matters".to_owned());
+        for warning in unmatched.into_iter().chain(revocation_warning(&subject, refresh_tokens)) {
+            let value = MetadataValue::from_bytes(warning.as_bytes());
+            response.metadata_mut().append_bin(WARNINGS, value);
+        }
+        Ok(response)
+    }
+
+    pub(super) async fn delete_expired_tokens(
+        &self,
+        call: Call,
+        _request: Request<DeleteExpiredAuthTokensRequest>,
+    ) -> Result<DeleteExpiredAuthTokensResponse, Status> {
+        self.commands.delete_expired(call).await?;
+        Ok(DeleteExpiredAuthTokensResponse {})
+    }
+
+    pub(super) async fn extract(
+        &self,
+        call: Call,
+        request: Request<ExtractAuthTokensRequest>,
+    ) -> Result<Response<ExtractAuthTokensResponse>, Status> {
+        call.origin.set_secret_read("auth tokens");
+        let (view, _) = self.admission.current_state(&call).await?;
+        let extract =
+            move |search: &_| pagination::extract(search, view.auth().tokens(), request.metadata());
+        self.admission.search(&call, extract).await?
+    }
+
+    pub(super) async fn restore(
+        &self,
+        call: Call,
+        request: Request<RestoreAuthTokenRequest>,
+    ) -> Result<RestoreAuthTokenResponse, Status> {
+        match restore_command(request.into_inner().token) {
+            Ok(token) => self.commands.restore(call, token).await?,
+            Err(wrong) => {
+                return self.reject_if_authorized(&call, wrong).await;
+            }
+        }
+        Ok(RestoreAuthTokenResponse {})
+    }
+}
+
+/// What the revocation of a principal's tokens has not ended. `refresh_tokens` is the number of
+/// revoked ones; none if the feature level does not revoke them.
+fn revocation_warning(subject: &str, refresh_tokens: Option<u64>) -> Option<String> {
+    const CLUSTERS: &str = "tokens that Pachyderm clusters have issued stay valid: run pachctl \
+                            auth revoke --user at each cluster";
+    if !subject.contains(':') {
+        return Some("this name has no prefix: use user:ADDRESS or robot:NAME".to_owned());
+    }
+    subject.starts_with(USER_PREFIX).then(|| match refresh_tokens {
+        Some(1) => format!("1 refresh token of applications revoked too, but {CLUSTERS}"),
+        Some(count) => {
+            format!("{count} refresh tokens of applications revoked too, but {CLUSTERS}")
+        }
+        None => format!(
+            "refresh tokens of applications stay valid: repeat this command when all replicas are \
+             upgraded; {CLUSTERS}"
+        ),
+    })
+}
+
+/// A root token chosen by the caller must fit into the metadata of a request.
+fn check_root_token(token: &str) -> Result<(), Status> {
+    if token.len() > limits::SECRET_BYTES_MAX || !token.chars().all(|c| c.is_ascii_graphic()) {
+        return Err(Status::invalid_argument(format!(
+            "a root token must have at most {} visible ASCII characters",
+            limits::SECRET_BYTES_MAX
+        )));
+    }
+    if !token.is_empty() && token.len() < ROOT_TOKEN_BYTES_SAFE {
+        tracing::warn!("the given root token is short and may be guessed: rotate it");
+    }
+    Ok(())
+}
+
+fn rotation_error(error: CallError) -> Status {
+    let is_taken =
+        matches!(&error, CallError::Rejected(no) if no.kind() == RejectionKind::TokenTaken);
+    if is_taken {
+        Status::unknown("cannot overwrite existing token with same hash")
+    } else {
+        error.into()
+    }
+}
+
+fn restore_command(token: Option<TokenInfo>) -> Result<RestoreToken, Status> {
+    let token = token.ok_or_else(|| required("RestoreAuthTokenRequest", "Token"))?;
+    check_time("expiration", token.expiration.as_ref())?;
+    let digest = hex::decode(&token.hashed_token).unwrap_or_default();
+    if digest.len() != 32 {
+        return Err(Status::invalid_argument("hashed_token must have 64 hexadecimal digits"));
+    }
+    Ok(RestoreToken {
+        subject: token.subject,
+        token_digest: digest.into(),
+        expires_us: token.expiration.as_ref().map_or(0, micros),
+    })
+}
+
+/// The time in microseconds. Times before the epoch become 1, because 0 means that a token never
+/// expires.
+fn micros(time: &Timestamp) -> u64 {
+    let seconds = u64::try_from(time.seconds).unwrap_or(0);
+    let micros = u64::try_from(time.nanos / 1000).unwrap_or(0);
+    seconds.saturating_mul(1_000_000).saturating_add(micros).max(1)
+}
+
+fn number_message(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_expiry_before_the_epoch_does_not_mean_never() {
+        assert_eq!(micros(&Timestamp { seconds: 0, nanos: 0 }), 1);
+        assert_eq!(micros(&Timestamp { seconds: -5, nanos: 0 }), 1);
+        assert_eq!(micros(&Timestamp { seconds: 2, nanos: 3_000 }), 2_000_003);
+    }
+
+    #[test]
+    fn a_restored_token_needs_a_complete_hash() {
+        let token = |hash: &str| {
+            let hashed_token = hash.to_owned();
+            restore_command(Some(TokenInfo { hashed_token, ..TokenInfo::default() }))
+        };
+        assert!(token(&"ab".repeat(32)).is_ok());
+        for bad in ["", "ab", &"zz".repeat(32), &"ab".repeat(33)] {
+            assert!(token(bad).is_err(), "{bad}");
+        }
+        assert_eq!(
+            restore_command(None).unwrap_err().message(),
+            "validate request: invalid RestoreAuthTokenRequest.Token: value is required"
+        );
+    }
+
+    #[test]
+    fn a_revocation_during_an_upgrade_must_be_repeated() {
+        assert!(revocation_warning("user:a", None).unwrap().contains("repeat this command"));
+        assert_eq!(revocation_warning("robot:a", None), None);
+    }
+
+    #[test]
+    fn d51_root_tokens_must_fit_into_metadata() {
+        assert!(check_root_token("iamroot").is_ok());
+        for bad in ["a b", "a\nb", "ä", &"x".repeat(5000)] {
+            assert!(check_root_token(bad).is_err(), "{bad}");
+        }
+    }
+}

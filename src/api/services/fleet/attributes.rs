@@ -1,0 +1,161 @@
+//! Changes of attributes.
+
+use muster_proto::muster::log::v1::command::Kind;
+use muster_proto::muster::log::v1::{Label, SetClusterAttributes};
+use muster_proto::muster::v1::{ClusterFilter, SetAttributesRequest};
+use prost_types::{Duration, Timestamp};
+use tonic::Status;
+
+use super::query::Query;
+use crate::api::search::Search;
+use crate::api::status::{id_without_spaces, partly_done};
+use crate::api::times::check_time;
+use crate::replica::{Call, CallError, Proposer};
+use crate::state::level::Feature;
+use crate::state::monitoring::attributes::AttributeChange;
+use crate::state::{LogTime, State, limits};
+
+/// Bytes of the IDs in one command, which must fit into a log entry.
+const COMMAND_BYTES: usize = 512 << 10;
+
+/// IDs in a response.
+pub(super) const SHOWN_MAX: usize = 100;
+
+/// The command without the IDs of the clusters.
+pub(super) fn command(
+    request: &SetAttributesRequest,
+    state: &State,
+) -> Result<SetClusterAttributes, Status> {
+    let labels = request.set_labels.iter();
+    let until = log_time("maintenance_until", request.maintenance_until.as_ref())?;
+    let filter = request.filter.as_ref().filter(|_| state.has(Feature::AttributedAudit));
+    Ok(SetClusterAttributes {
+        clusters: Vec::new(),
+        region: request.region.clone(),
+        tier: request.tier.clone(),
+        set_labels: labels.map(|(key, value)| label(key, value)).collect(),
+        remove_labels: request.remove_labels.clone(),
+        interval_ms: request
+            .interval
+            .as_ref()
+            .map(|it| milliseconds("interval", it))
+            .transpose()?,
+        maintenance_until_us: until.map(|it| it.0),
+        muted: request.muted,
+        filter: filter.map(describe_filter).unwrap_or_default(),
+    })
+}
+
+/// The conditions of a filter except its IDs, for the audit log.
+fn describe_filter(filter: &ClusterFilter) -> String {
+    let states = filter.states().map(|it| it.as_str_name().trim_start_matches("CLUSTER_STATE_"));
+    let conditions = [
+        ("state", states.collect::<Vec<_>>().join(",")),
+        ("region", filter.regions.join(",")),
+        ("tier", filter.tiers.join(",")),
+        ("selector", filter.selector.clone()),
+        ("version", filter.version.clone()),
+        ("text", filter.text.clone()),
+        ("silent for", filter.silent_for.map(|it| it.to_string()).unwrap_or_default()),
+    ];
+    let given = conditions.iter().filter(|(_, value)| !value.is_empty());
+    let text = given.map(|(name, value)| format!("{name} {value}")).collect::<Vec<_>>().join(", ");
+    text.chars().take(limits::AUDIT_RESOURCE_BYTES_MAX).collect()
+}
+
+fn label(key: &str, value: &str) -> Label {
+    Label { key: key.to_owned(), value: value.to_owned() }
+}
+
+/// The IDs of all clusters that match, if the command can be applied to each of them.
+pub(super) fn select(
+    search: &Search,
+    state: &State,
+    now: LogTime,
+    query: &Query,
+    command: &SetClusterAttributes,
+) -> Result<Vec<String>, Status> {
+    let change = AttributeChange::new(command).map_err(CallError::Rejected)?;
+    let clusters = search.scan(state.fleet().iter());
+    let matching = clusters.filter(|(id, cluster)| query.matches(id, cluster, now));
+    let checked = matching.map(|(id, cluster)| match change.apply_to(cluster, state.fleet()) {
+        Ok(_) => Ok(id.to_owned()),
+        Err(rejection) => {
+            let status = Status::from(CallError::Rejected(rejection));
+            let (problem, id) = (status.message(), id_without_spaces(id));
+            let text = format!("{problem} for the cluster with {id}, nothing was changed");
+            Err(Status::new(status.code(), text))
+        }
+    });
+    checked.collect()
+}
+
+/// Applies the command to all clusters, in several log entries if there are many.
+pub(super) async fn apply(
+    proposer: &Proposer,
+    call: &Call,
+    command: &SetClusterAttributes,
+    ids: &[String],
+) -> Result<(), Status> {
+    let longest = ids.iter().map(String::len).max().unwrap_or(0).max(1);
+    let mut changed = 0;
+    for clusters in ids.chunks((COMMAND_BYTES / longest).clamp(1, limits::CLUSTERS_PER_COMMAND_MAX))
+    {
+        let mut call = call.clone();
+        if changed > 0 {
+            // The request ID belongs to the first entry. Repeating the others changes nothing.
+            call.request_id = String::new();
+        }
+        let command = SetClusterAttributes { clusters: clusters.to_vec(), ..command.clone() };
+        let executed = proposer.execute(call, Kind::SetClusterAttributes(command)).await;
+        executed.map_err(|error| partial_failure(error.into(), changed, ids.len()))?;
+        changed += clusters.len();
+    }
+    Ok(())
+}
+
+/// The error of a log entry, after earlier ones have changed some of the clusters.
+fn partial_failure(status: Status, changed: usize, total: usize) -> Status {
+    if changed == 0 {
+        return status;
+    }
+    let text = format!(
+        "the first {changed} of {total} clusters, in the order of their IDs, were changed; repeat \
+         the request for the others, which failed with: {}",
+        status.message()
+    );
+    partly_done(&status, text)
+}
+
+pub(super) fn milliseconds(field: &str, duration: &Duration) -> Result<u64, Status> {
+    let duration = std::time::Duration::try_from(*duration).map_err(|_| {
+        Status::invalid_argument(format!("{field} must not be negative, and its nanos below 1e9"))
+    })?;
+    Ok(u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX))
+}
+
+pub(super) fn log_time(field: &str, time: Option<&Timestamp>) -> Result<Option<LogTime>, Status> {
+    check_time(field, time)?;
+    Ok(time.map(|time| {
+        let seconds = u64::try_from(time.seconds).unwrap_or(0);
+        let micros = u64::try_from(time.nanos).unwrap_or(0) / 1000;
+        LogTime(seconds.saturating_mul(1_000_000).saturating_add(micros))
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Code;
+
+    use super::*;
+
+    #[test]
+    fn a_failure_after_the_first_entry_says_what_was_changed() {
+        let no_leader = || Status::unavailable("no leader");
+        assert_eq!(partial_failure(no_leader(), 0, 1500).code(), Code::Unavailable);
+        let partial = partial_failure(no_leader(), 1000, 1500);
+        assert_eq!(partial.code(), Code::DeadlineExceeded);
+        assert!(partial.message().starts_with("the first 1000 of 1500 clusters"), "{partial:?}");
+        assert!(partial.message().ends_with("no leader"), "{partial:?}");
+    }
+}

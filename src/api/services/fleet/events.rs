@@ -1,0 +1,147 @@
+//! Streams of fleet events.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use muster_proto::muster::log::v1 as log;
+use muster_proto::muster::v1::{EventsRequest, EventsResponse, FleetEvent};
+use tonic::Status;
+
+use super::attributes::log_time;
+use crate::api::search::Search;
+use crate::api::stream::StreamSender;
+use crate::state::monitoring::events::{
+    EventLog, all_kinds, event_id, kind_name, parse_event_id, severity_name,
+};
+use crate::state::monitoring::sentences::event_sentence;
+use crate::state::{LogTime, State};
+
+/// Events in one message.
+const MESSAGE_EVENTS_MAX: usize = 500;
+
+pub(crate) fn event_message(event: &log::FleetEvent) -> FleetEvent {
+    FleetEvent {
+        id: event_id(event),
+        time: LogTime(event.time_us).to_proto(),
+        r#type: kind_name(event.kind()),
+        subject: event.subject.clone(),
+        region: event.region.clone(),
+        tier: event.tier.clone(),
+        previous: event.previous.clone(),
+        current: event.current.clone(),
+        principal: event.principal.clone(),
+        severity: severity_name(event.severity()).to_owned(),
+        suppressed: event.suppressed.clone(),
+        count: event.count,
+        message: event_sentence(event),
+        index: event.index,
+    }
+}
+
+/// A checked request for events.
+#[derive(Debug)]
+pub(super) struct EventFilter {
+    /// `None` = all. Names that this release does not know match no event.
+    kinds: Option<BTreeSet<i32>>,
+    /// Empty = all.
+    cluster: String,
+    since: LogTime,
+    /// The time in milliseconds and the number of the last event that the client has.
+    after: Option<(u64, u64)>,
+    /// Only this number of the newest events; 0 = all.
+    last: usize,
+    follow: bool,
+}
+
+impl EventFilter {
+    pub(super) fn new(request: EventsRequest) -> Result<EventFilter, Status> {
+        let names: BTreeSet<String> = request.types.iter().map(|it| it.to_lowercase()).collect();
+        let kinds = all_kinds().filter(|kind| names.contains(&kind_name(*kind).to_lowercase()));
+        let invalid = || Status::invalid_argument("after_id is not the ID of an event");
+        let after = Some(&request.after_id).filter(|id| !id.is_empty());
+        Ok(EventFilter {
+            kinds: (!names.is_empty()).then(|| kinds.map(i32::from).collect()),
+            since: log_time("since", request.since.as_ref())?.unwrap_or(LogTime::NEVER),
+            after: after.map(|id| parse_event_id(id).ok_or_else(invalid)).transpose()?,
+            cluster: request.cluster,
+            last: usize::try_from(request.last).unwrap_or(usize::MAX),
+            follow: request.follow,
+        })
+    }
+
+    fn matches(&self, event: &log::FleetEvent) -> bool {
+        self.kinds.as_ref().is_none_or(|kinds| kinds.contains(&event.kind))
+            && (self.cluster.is_empty() || event.subject == self.cluster)
+    }
+}
+
+/// Sends the requested events, and with `follow` also new ones until the stream ends.
+pub(super) async fn send(
+    sender: StreamSender<EventsResponse>,
+    mut state: State,
+    filter: EventFilter,
+) -> Result<(), Status> {
+    let filter = Arc::new(filter);
+    // The number of the last event that was searched; none before the first message.
+    let mut position = None;
+    loop {
+        let events = state.fleet().monitoring().events();
+        while position.is_none_or(|position| position < events.last()) {
+            let (events, filter) = (events.clone(), Arc::clone(&filter));
+            let next = sender.search(move |search| {
+                let start = position.unwrap_or_else(|| first_position(search, &events, &filter));
+                next_message(search, &events, start, &filter)
+            });
+            let (message, end) = next.await?;
+            position = Some(end);
+            sender.send(message).await?;
+        }
+        if !filter.follow {
+            return Ok(());
+        }
+        state = sender.next_state().await?;
+    }
+}
+
+/// The number of the event before the first requested one.
+fn first_position(search: &Search, events: &EventLog, filter: &EventFilter) -> u64 {
+    let position = filter.after.map_or(0, |(time, sequence)| {
+        let is_known = events.get(sequence).is_none_or(|event| event.time_us / 1000 == time);
+        // After a restore of an older state, the numbers are of other events.
+        if is_known && sequence <= events.last() { sequence } else { position_at(events, time) }
+    });
+    let position = position.max(position_before(events, filter.since));
+    let matching = search.scan(events.after(position).rev()).filter(|event| filter.matches(event));
+    matching.take(filter.last).last().map_or(position, |first| first.sequence - 1)
+}
+
+fn position_at(events: &EventLog, milliseconds: u64) -> u64 {
+    position_before(events, LogTime(milliseconds.saturating_add(1).saturating_mul(1000)))
+}
+
+/// The number of the last event before `time`.
+fn position_before(events: &EventLog, time: LogTime) -> u64 {
+    let newer = events.after(0).rev().take_while(|event| event.time_us >= time.0);
+    newer.last().map_or(events.last(), |event| event.sequence - 1)
+}
+
+/// The next events after `position`, and the number of the last event that was searched.
+fn next_message(
+    search: &Search,
+    events: &EventLog,
+    position: u64,
+    filter: &EventFilter,
+) -> (EventsResponse, u64) {
+    let (mut found, mut last) = (Vec::new(), None);
+    for event in search.scan(events.after(position)) {
+        last = Some(event);
+        if filter.matches(event) {
+            found.push(event_message(event));
+        }
+        if found.len() >= MESSAGE_EVENTS_MAX {
+            break;
+        }
+    }
+    let last_id = last.map(|event| event_id(event)).unwrap_or_default();
+    (EventsResponse { events: found, last_id }, last.map_or(events.last(), |event| event.sequence))
+}

@@ -1,0 +1,214 @@
+//! `muster.v1.Fleet`: the registered clusters, their health, attributes and events.
+
+mod attributes;
+mod cluster;
+mod events;
+mod query;
+mod watch;
+
+use muster_proto::muster::log::v1 as log;
+use muster_proto::muster::v1::{
+    DeclareOutageRequest, DeclareOutageResponse, DescribeRequest, DescribeResponse,
+    EndMaintenanceRequest, EndMaintenanceResponse, EventsRequest, EventsResponse, ListRequest,
+    ListResponse, SetAttributesRequest, SetAttributesResponse, StartMaintenanceRequest,
+    StartMaintenanceResponse, SummaryRequest, SummaryResponse, WatchRequest, WatchResponse,
+    fleet_server,
+};
+use tonic::{Request, Response, Status};
+
+use self::events::EventFilter;
+pub(crate) use self::events::event_message;
+use self::query::Query;
+use crate::api::middleware::admission::RequestAdmission;
+use crate::api::staleness::response_with_age;
+use crate::api::status::required;
+use crate::api::stream::{ResponseStream, StreamAdmission};
+use crate::replica::{Call, CallError, Proposer, StateRead};
+use crate::state::level::Feature;
+use crate::state::monitoring::maintenance::check_window;
+use crate::state::{LogTime, State};
+
+#[derive(Clone)]
+pub(crate) struct FleetService {
+    pub(crate) admission: RequestAdmission,
+    pub(crate) watchers: StreamAdmission,
+    pub(crate) proposer: Proposer,
+}
+
+#[tonic::async_trait]
+impl fleet_server::Fleet for FleetService {
+    async fn list(&self, request: Request<ListRequest>) -> Result<Response<ListResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let StateRead { state, age } = self.admission.requested_state(&call).await?;
+        let now = self.admission.now();
+        let request = request.into_inner();
+        let query = Query::new(request.filter.as_ref(), &request.id_prefix)?;
+        let page = move |search: &_| query::page(search, &state, now, &query, &request);
+        Ok(response_with_age(self.admission.search(&call, page).await??, age))
+    }
+
+    async fn describe(
+        &self,
+        request: Request<DescribeRequest>,
+    ) -> Result<Response<DescribeResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let StateRead { state, age } = self.admission.requested_state(&call).await?;
+        let now = time(&state, self.admission.now());
+        let id = request.into_inner().id;
+        let describe = move |search: &_| cluster::describe(search, &state, &id, now);
+        Ok(response_with_age(self.admission.search(&call, describe).await??, age))
+    }
+
+    async fn summary(
+        &self,
+        request: Request<SummaryRequest>,
+    ) -> Result<Response<SummaryResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let StateRead { state, age } = self.admission.requested_state(&call).await?;
+        let now = time(&state, self.admission.now());
+        let summary = move |search: &_| query::summary(search, &state, now);
+        Ok(response_with_age(self.admission.search(&call, summary).await?, age))
+    }
+
+    type WatchStream = ResponseStream<WatchResponse>;
+
+    async fn watch(
+        &self,
+        request: Request<WatchRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        let (stream, state) = self.watchers.admit(&request).await?;
+        let request = request.into_inner();
+        let query = Query::new(request.filter.as_ref(), "")?;
+        let index = request.resume_token.parse().ok();
+        Ok(stream.respond(|sender| watch::send(sender, state, query, index)))
+    }
+
+    type EventsStream = ResponseStream<EventsResponse>;
+
+    async fn events(
+        &self,
+        request: Request<EventsRequest>,
+    ) -> Result<Response<Self::EventsStream>, Status> {
+        let (stream, state) = self.watchers.admit(&request).await?;
+        let filter = EventFilter::new(request.into_inner())?;
+        Ok(stream.respond(|sender| events::send(sender, state, filter)))
+    }
+
+    async fn set_attributes(
+        &self,
+        request: Request<SetAttributesRequest>,
+    ) -> Result<Response<SetAttributesResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let state = self.monitored_state(&call).await?;
+        let request = request.into_inner();
+        let command = attributes::command(&request, &state)?;
+        let query = Query::new(request.filter.as_ref(), "")?;
+        if query.is_unrestricted() {
+            return Err(required("SetAttributesRequest", "filter"));
+        }
+        let now = time(&state, self.admission.now());
+        let change = command.clone();
+        let select = move |search: &_| attributes::select(search, &state, now, &query, &change);
+        let ids = self.admission.search(&call, select).await??;
+        if request.dry_run {
+            call.origin.set_plain_read();
+        } else {
+            attributes::apply(&self.proposer, &call, &command, &ids).await?;
+        }
+        Ok(Response::new(SetAttributesResponse {
+            changed: u64::try_from(ids.len()).unwrap_or(u64::MAX),
+            ids: ids.into_iter().take(attributes::SHOWN_MAX).collect(),
+        }))
+    }
+
+    async fn start_maintenance(
+        &self,
+        request: Request<StartMaintenanceRequest>,
+    ) -> Result<Response<StartMaintenanceResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let state = self.monitored_state(&call).await?;
+        let request = request.into_inner();
+        let window = request.window.ok_or_else(|| required("StartMaintenanceRequest", "window"))?;
+        let end = attributes::log_time("end", window.end.as_ref())?
+            .ok_or_else(|| required("MaintenanceWindow", "end"))?;
+        let window = log::MaintenanceWindow {
+            name: window.name,
+            selector: window.selector,
+            start_us: 0,
+            end_us: end.0,
+            reason: window.reason,
+        };
+        let now = time(&state, self.admission.now());
+        let selector = check_window(&window, &state, now).map_err(CallError::Rejected)?;
+        let clusters = self.admission.search(&call, move |search| {
+            let clusters = search.scan(state.fleet().iter());
+            clusters.filter(|(_, cluster)| cluster.matches(&selector)).count()
+        });
+        let clusters = clusters.await?;
+        if request.dry_run {
+            call.origin.set_plain_read();
+        } else {
+            let command = log::StartMaintenance { window: Some(window) };
+            self.proposer.execute(call, log::command::Kind::StartMaintenance(command)).await?;
+        }
+        Ok(Response::new(StartMaintenanceResponse {
+            clusters: u64::try_from(clusters).unwrap_or(u64::MAX),
+        }))
+    }
+
+    async fn end_maintenance(
+        &self,
+        request: Request<EndMaintenanceRequest>,
+    ) -> Result<Response<EndMaintenanceResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        self.monitored_state(&call).await?;
+        let command = log::EndMaintenance { name: request.into_inner().name };
+        self.proposer.execute(call, log::command::Kind::EndMaintenance(command)).await?;
+        Ok(Response::new(EndMaintenanceResponse {}))
+    }
+
+    async fn declare_outage(
+        &self,
+        request: Request<DeclareOutageRequest>,
+    ) -> Result<Response<DeclareOutageResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        self.monitored_state(&call).await?;
+        let outage = request.into_inner().outage;
+        let outage = outage.ok_or_else(|| required("DeclareOutageRequest", "outage"))?;
+        let field = |name: &str, time: Option<&prost_types::Timestamp>| {
+            attributes::log_time(name, time)?.ok_or_else(|| required("Outage", name))
+        };
+        let outage = log::Outage {
+            start_us: field("start", outage.start.as_ref())?.0,
+            end_us: field("end", outage.end.as_ref())?.0,
+            region: outage.region,
+        };
+        let command = log::DeclareOutage { outage: Some(outage) };
+        self.proposer.execute(call, log::command::Kind::DeclareOutage(command)).await?;
+        Ok(Response::new(DeclareOutageResponse {}))
+    }
+}
+
+impl FleetService {
+    /// The current state, if the caller may use the RPC and the group supports changes of the fleet.
+    async fn monitored_state(&self, call: &Call) -> Result<State, Status> {
+        let (state, _) = self.admission.current_state(call).await?;
+        require_monitoring(&state)?;
+        Ok(state)
+    }
+}
+
+/// Replicas of the previous release would not execute the commands.
+pub(crate) fn require_monitoring(state: &State) -> Result<(), Status> {
+    if state.has(Feature::FleetMonitoring) {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(
+        "fleet monitoring starts when all voters run this release: retry later",
+    ))
+}
+
+/// The time of a response: log time does not advance without writes, but ages grow.
+fn time(state: &State, now: LogTime) -> LogTime {
+    state.time().max(now)
+}

@@ -1,0 +1,306 @@
+//! Searches for clusters.
+
+use std::collections::BTreeSet;
+
+use muster_proto::muster::v1::{
+    ClusterCount, ClusterFilter, Disruption, FleetCluster, ListOrder, ListRequest, ListResponse,
+    MaintenanceWindow, Outage, SummaryResponse,
+};
+use prost::Message as _;
+use tonic::Status;
+
+use super::attributes::milliseconds;
+use super::cluster::{fleet_cluster, state_message};
+use crate::api::search::Search;
+use crate::replica::CallError;
+use crate::state::fleet::Cluster;
+use crate::state::monitoring::selector::Selector;
+use crate::state::monitoring::status::Status as Health;
+use crate::state::{LogTime, State};
+
+/// Maximum and default page size.
+const PAGE_MAX: usize = 5000;
+/// A message ends with the cluster that exceeds this size. gRPC clients accept 4 MiB by default.
+pub(super) const MESSAGE_BYTES_TARGET: usize = 3 << 20;
+/// Problems and outages in a summary.
+const SUMMARY_MAX: usize = 10;
+
+/// A checked filter.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Query {
+    id_prefix: String,
+    ids: BTreeSet<String>,
+    /// Empty = all.
+    states: BTreeSet<Health>,
+    regions: BTreeSet<String>,
+    tiers: BTreeSet<String>,
+    selector: Selector,
+    version: String,
+    /// In lower case.
+    text: String,
+    silent_for_us: u64,
+}
+
+impl Query {
+    pub(super) fn new(filter: Option<&ClusterFilter>, id_prefix: &str) -> Result<Query, Status> {
+        let Some(filter) = filter else {
+            return Ok(Query { id_prefix: id_prefix.to_owned(), ..Query::default() });
+        };
+        let states = filter.states.iter().map(|state| {
+            let found = Health::ALL.into_iter().find(|it| i32::from(state_message(*it)) == *state);
+            found.ok_or_else(|| Status::invalid_argument("unknown state of clusters in the filter"))
+        });
+        let silent_for = filter.silent_for.as_ref();
+        Ok(Query {
+            id_prefix: id_prefix.to_owned(),
+            ids: filter.ids.iter().cloned().collect(),
+            states: states.collect::<Result<_, _>>()?,
+            regions: filter.regions.iter().cloned().collect(),
+            tiers: filter.tiers.iter().cloned().collect(),
+            selector: Selector::parse(&filter.selector).map_err(CallError::Rejected)?,
+            version: filter.version.clone(),
+            text: filter.text.to_lowercase(),
+            silent_for_us: silent_for
+                .map_or(Ok(0), |it| milliseconds("silent_for", it))?
+                .saturating_mul(1000),
+        })
+    }
+
+    /// Whether it matches all clusters.
+    pub(super) fn is_unrestricted(&self) -> bool {
+        let lists = [&self.regions, &self.tiers];
+        let texts = [&self.id_prefix, &self.version, &self.text];
+        self.ids.is_empty()
+            && self.states.is_empty()
+            && lists.iter().all(|list| list.is_empty())
+            && texts.iter().all(|text| text.is_empty())
+            && self.selector.is_empty()
+            && self.silent_for_us == 0
+    }
+
+    pub(super) fn matches(&self, id: &str, cluster: &Cluster, now: LogTime) -> bool {
+        let is_in = |set: &BTreeSet<String>, value: &str| set.is_empty() || set.contains(value);
+        id.starts_with(&self.id_prefix)
+            && is_in(&self.ids, id)
+            && (self.states.is_empty() || self.states.contains(&cluster.health.status))
+            && is_in(&self.regions, cluster.region())
+            && is_in(&self.tiers, cluster.tier())
+            && cluster.matches(&self.selector)
+            && self.matches_version(&cluster.version)
+            && (self.text.is_empty() || self.matches_text(id, cluster))
+            && self.is_silent(cluster, now)
+    }
+
+    fn matches_version(&self, version: &str) -> bool {
+        self.version.is_empty()
+            || version
+                .strip_prefix(&self.version)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '-', '+']))
+    }
+
+    fn matches_text(&self, id: &str, cluster: &Cluster) -> bool {
+        let texts = [id, &cluster.address, &cluster.user_address, &cluster.deployment_id];
+        texts.iter().any(|text| text.to_lowercase().contains(&self.text))
+    }
+
+    fn is_silent(&self, cluster: &Cluster, now: LogTime) -> bool {
+        let since = cluster.last_heartbeat.max(cluster.created_at);
+        self.silent_for_us == 0 || now.0.saturating_sub(since.0) >= self.silent_for_us
+    }
+}
+
+pub(super) fn page(
+    search: &Search,
+    state: &State,
+    now: LogTime,
+    query: &Query,
+    request: &ListRequest,
+) -> Result<ListResponse, Status> {
+    let now = super::time(state, now);
+    let size = match usize::try_from(request.page_size) {
+        Ok(0) | Err(_) => PAGE_MAX,
+        Ok(size) => size.min(PAGE_MAX),
+    };
+    let (clusters, next_page_token) = if request.order() == ListOrder::Severity {
+        page_by_severity(search, state, now, query, &request.page_token, size)?
+    } else {
+        let after = state.fleet().iter_after(&request.page_token, &request.id_prefix);
+        let mut matching =
+            search.scan(after).filter(|(id, cluster)| query.matches(id, cluster, now));
+        let (clusters, _) = take_page(state, now, &mut matching, size);
+        let token = match (matching.next(), clusters.last()) {
+            (Some(_), Some(last)) => last.id.clone(),
+            _ => String::new(),
+        };
+        (clusters, token)
+    };
+    Ok(ListResponse {
+        clusters,
+        next_page_token,
+        total: u64::try_from(state.fleet().len()).unwrap_or(u64::MAX),
+        index: state.index(),
+        time: now.to_proto(),
+        counts: counts(state),
+    })
+}
+
+/// The page token is the name of the last state, `/`, and the last ID.
+fn page_by_severity(
+    search: &Search,
+    state: &State,
+    now: LogTime,
+    query: &Query,
+    token: &str,
+    size: usize,
+) -> Result<(Vec<FleetCluster>, String), Status> {
+    let position = if token.is_empty() {
+        None
+    } else {
+        let (name, id) = token.split_once('/').unwrap_or_default();
+        let status = Health::ALL.into_iter().find(|status| status.name() == name);
+        let invalid = || Status::invalid_argument("the page token is of another order");
+        Some((status.ok_or_else(invalid)?, id))
+    };
+    let fleet = state.fleet();
+    let after = |status: Health| match position {
+        Some((last, id)) if last == status => Some(id),
+        // This state is on a previous page.
+        Some((last, _)) if last.rank() > status.rank() => None,
+        _ => Some(""),
+    };
+    // Of the other states, there is no list.
+    let all_of = |status: Health| {
+        let exists = fleet.counts().groups().any(|(.., group)| group.of(status) > 0);
+        let is_wanted = query.states.is_empty() || query.states.contains(&status);
+        let after = after(status).filter(|_| exists && is_wanted);
+        let clusters = after.into_iter().flat_map(|id| fleet.iter_after(id, &query.id_prefix));
+        search.scan(clusters).filter(move |(_, cluster)| cluster.health.status == status)
+    };
+    let is_listed = position.is_none_or(|(status, _)| status > Health::Healthy);
+    let unhealthy = fleet.counts().unhealthy_after(position.filter(|_| is_listed));
+    let unhealthy = search
+        .scan(unhealthy)
+        .take_while(|_| is_listed)
+        .filter_map(|(_, id)| Some((id.as_ref(), fleet.get(id)?)));
+    let mut matching = unhealthy
+        .chain(all_of(Health::Pending))
+        .chain(all_of(Health::Healthy))
+        .filter(|(id, cluster)| query.matches(id, cluster, now));
+    let (clusters, status) = take_page(state, now, &mut matching, size);
+    let token = match (matching.next(), status, clusters.last()) {
+        (Some(_), Some(status), Some(last)) => format!("{}/{}", status.name(), last.id),
+        _ => String::new(),
+    };
+    Ok((clusters, token))
+}
+
+/// The next clusters up to `size` or the size of a message, and the state of the last one.
+fn take_page<'a>(
+    state: &State,
+    now: LogTime,
+    matching: &mut impl Iterator<Item = (&'a str, &'a Cluster)>,
+    size: usize,
+) -> (Vec<FleetCluster>, Option<Health>) {
+    let (mut clusters, mut bytes, mut status) = (Vec::new(), 0, None);
+    while clusters.len() < size
+        && bytes < MESSAGE_BYTES_TARGET
+        && let Some((id, cluster)) = matching.next()
+    {
+        let message = fleet_cluster(state, id, cluster, now);
+        bytes += message.encoded_len();
+        clusters.push(message);
+        status = Some(cluster.health.status);
+    }
+    (clusters, status)
+}
+
+fn counts(state: &State) -> Vec<ClusterCount> {
+    let groups = state.fleet().counts().groups();
+    let by_status = groups.flat_map(|(region, tier, group)| {
+        let counts = group.by_status().filter(|(_, clusters)| *clusters > 0);
+        counts.map(move |(status, clusters)| ClusterCount {
+            state: state_message(status).into(),
+            region: region.to_owned(),
+            tier: tier.to_owned(),
+            clusters,
+        })
+    });
+    by_status.collect()
+}
+
+pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryResponse {
+    let fleet = state.fleet();
+    let monitoring = fleet.monitoring();
+    let count = |is_counted: &dyn Fn(&Cluster) -> bool| {
+        let clusters = search.scan(fleet.iter()).filter(|(_, cluster)| is_counted(cluster)).count();
+        u64::try_from(clusters).unwrap_or(u64::MAX)
+    };
+    let problems = fleet.counts().unhealthy_after(None);
+    let problems = problems.take_while(|(status, _)| *status >= Health::Late).take(SUMMARY_MAX);
+    let disruptions = monitoring.disruptions();
+    let all = disruptions.fleet().map(|since| ("", since));
+    let disruptions = if all.is_some() {
+        all.into_iter().collect()
+    } else {
+        disruptions.regions().collect::<Vec<_>>()
+    };
+    let mut outages: Vec<_> = monitoring.outages().iter().collect();
+    outages.sort_by_key(|(_, outage)| std::cmp::Reverse(outage.end));
+    let is_known =
+        |outage: &crate::state::monitoring::outages::Outage| outage.start != LogTime::NEVER;
+    SummaryResponse {
+        total: u64::try_from(fleet.len()).unwrap_or(u64::MAX),
+        counts: counts(state),
+        problems: problems
+            .filter_map(|(_, id)| Some(fleet_cluster(state, id, fleet.get(id)?, now)))
+            .collect(),
+        in_maintenance: count(&|it| monitoring.maintenance_end(it, now).is_some()),
+        suppressed: count(&|it| it.health.status >= Health::Missing && !it.health.alerted),
+        disruptions: disruptions
+            .into_iter()
+            .map(|(region, since)| Disruption {
+                region: region.to_owned(),
+                since: since.to_proto(),
+            })
+            .collect(),
+        maintenance: monitoring.maintenance().iter().map(|it| window_message(&it.window)).collect(),
+        outages: outages
+            .into_iter()
+            .filter(|(_, outage)| is_known(outage))
+            .take(SUMMARY_MAX)
+            .map(|(region, outage)| Outage {
+                start: outage.start.to_proto(),
+                end: outage.end.to_proto(),
+                region: region.to_owned(),
+            })
+            .collect(),
+        time: now.to_proto(),
+    }
+}
+
+fn window_message(window: &muster_proto::muster::log::v1::MaintenanceWindow) -> MaintenanceWindow {
+    MaintenanceWindow {
+        name: window.name.clone(),
+        selector: window.selector.clone(),
+        start: LogTime(window.start_us).to_proto(),
+        end: LogTime(window.end_us).to_proto(),
+        reason: window.reason.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_response_time_is_never_before_log_time() {
+        let mut state = State::default();
+        let time = |state: &State, now| {
+            let request = ListRequest::default();
+            page(&Search::default(), state, LogTime(now), &Query::default(), &request).unwrap().time
+        };
+        state.apply(&muster_proto::muster::log::v1::Command::default(), 1, LogTime(5_000_000));
+        assert_eq!(time(&state, 9_000_000).unwrap().seconds, 9);
+        assert_eq!(time(&state, 1_000_000).unwrap().seconds, 5);
+    }
+}

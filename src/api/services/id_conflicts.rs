@@ -1,0 +1,125 @@
+//! Warnings about two clusters with the same ID, such as the default of Pachyderm's chart.
+//!
+//! At each start, a member first tries to create its registration and its OIDC clients, and replaces
+//! those that exist. The rejected attempt is the only sign before another cluster is locked out. The
+//! replacement is not refused: a cluster that is installed again sends the same requests, and does
+//! not start after an error.
+
+use muster_proto::identity_v2::OidcClient;
+use muster_proto::muster::log::v1::RejectionKind;
+use tonic::Status;
+use tonic::metadata::{MetadataMap, MetadataValue};
+
+use super::identity::WARNINGS;
+use crate::actors::ClusterRegistration;
+use crate::fleet::heartbeat_metadata;
+use crate::replica::CallError;
+use crate::state::State;
+use crate::state::fleet::Cluster;
+use crate::state::level::Feature;
+use crate::state::secret::cluster_secret_digest;
+
+const CLUSTER_CONFLICT: &str = "cluster ID belongs to another cluster, which loses its license if \
+                                the registration is replaced: give each cluster its own ID";
+const CLUSTER_TAKEN_OVER: &str =
+    "cluster registration taken over by another deployment: give each cluster its own ID";
+const CLIENT_CONFLICT: &str = "OIDC client ID belongs to another application, whose logins fail if \
+                               the client is replaced: give each cluster its own client IDs";
+
+/// The status of a failed registration, with a warning if another cluster has the ID. It tells an
+/// agent whether it can have a secret of its own.
+pub(crate) fn registration_error(
+    error: CallError,
+    new: &ClusterRegistration,
+    view: &State,
+) -> Status {
+    let known = view.fleet().get(&new.id).filter(|_| is(&error, RejectionKind::ClusterIdTaken));
+    let mut status = Status::from(error);
+    if new.by_agent && view.has(Feature::AgentBesidePachd) {
+        heartbeat_metadata::insert_agent_secret(status.metadata_mut());
+    }
+    if let Some(known) = known.filter(|known| is_other_cluster(known, new)) {
+        metrics::counter!("muster_id_conflicts_total", "kind" => "cluster").increment(1);
+        tracing::warn!(
+            id = new.id,
+            address = %known.address,
+            deployment = %known.deployment_id,
+            new_address = new.address,
+            new_deployment = new.deployment_id,
+            "{CLUSTER_CONFLICT}"
+        );
+        add_warning(status.metadata_mut(), CLUSTER_CONFLICT);
+    }
+    status
+}
+
+/// Warns after another deployment has taken over a registration: the previous one is deactivated as
+/// soon as its secret becomes invalid.
+pub(crate) fn warn_if_taken_over(
+    previous: &Cluster,
+    new: &ClusterRegistration,
+    response: &mut MetadataMap,
+) {
+    if has_other_deployment(previous, new) == Some(true) {
+        tracing::warn!(
+            id = new.id,
+            previous = %previous.deployment_id,
+            current = new.deployment_id,
+            "{CLUSTER_TAKEN_OVER}"
+        );
+        add_warning(response, CLUSTER_TAKEN_OVER);
+    }
+}
+
+/// The status of a failed creation of a client, with a warning if another application has the ID.
+/// `known` is the stored client. The secret of `new` is empty if the caller chose none.
+pub(crate) fn client_error(
+    error: CallError,
+    new: &OidcClient,
+    known: Option<OidcClient>,
+) -> Status {
+    let known = known.filter(|_| is(&error, RejectionKind::IdentityIdTaken));
+    let mut status = Status::from(error);
+    if let Some(known) = known.filter(|known| is_other_application(known, new)) {
+        metrics::counter!("muster_id_conflicts_total", "kind" => "client").increment(1);
+        tracing::warn!(
+            id = new.id,
+            redirect_uris = ?known.redirect_uris,
+            new_redirect_uris = ?new.redirect_uris,
+            "{CLIENT_CONFLICT}"
+        );
+        add_warning(status.metadata_mut(), CLIENT_CONFLICT);
+    }
+    status
+}
+
+/// Whether the logins of the known client would fail. With the defaults of the chart or of
+/// `auth activate`, only the secrets differ.
+fn is_other_application(known: &OidcClient, new: &OidcClient) -> bool {
+    new.secret != known.secret
+        || !known.redirect_uris.iter().all(|uri| new.redirect_uris.contains(uri))
+}
+
+/// Deployment IDs decide; without them, the addresses.
+fn is_other_cluster(known: &Cluster, new: &ClusterRegistration) -> bool {
+    has_other_deployment(known, new).unwrap_or_else(|| *known.address != *new.address)
+}
+
+/// `None` if one of the deployment IDs is unknown.
+fn has_other_deployment(known: &Cluster, new: &ClusterRegistration) -> Option<bool> {
+    // An agent with a valid secret is the registered one, also if it corrects the deployment ID.
+    let secret = cluster_secret_digest(&new.id, &new.secret);
+    if new.by_agent && known.accepts_secret(&secret, known.last_heartbeat) {
+        return Some(false);
+    }
+    let (known, new) = (known.deployment_id.as_ref(), new.deployment_id.as_str());
+    (!known.is_empty() && !new.is_empty()).then_some(known != new)
+}
+
+fn is(error: &CallError, kind: RejectionKind) -> bool {
+    matches!(error, CallError::Rejected(rejection) if rejection.kind() == kind)
+}
+
+fn add_warning(metadata: &mut MetadataMap, warning: &str) {
+    metadata.append_bin(WARNINGS, MetadataValue::from_bytes(warning.as_bytes()));
+}

@@ -1,0 +1,61 @@
+//! Checks a stored or a planned connector against its identity provider.
+
+use muster_proto::muster::v1::check_connector_response::{Step, User};
+use muster_proto::muster::v1::{CheckConnectorRequest, CheckConnectorResponse};
+use tonic::Status;
+
+use super::connectors::{issuer, warnings};
+use super::{ID_NOT_FOUND, IdentityService, RpcResult, required, with_warnings};
+use crate::identity::connectors::CheckReport;
+use crate::identity::provider::validation;
+use crate::replica::{Call, CallError};
+use crate::state::identity::connectors as stored;
+
+impl IdentityService {
+    pub(in crate::api) async fn check_connector(
+        &self,
+        call: Call,
+        request: CheckConnectorRequest,
+    ) -> RpcResult<CheckConnectorResponse> {
+        let (view, _) = self.admission.current_state(&call).await?;
+        let given = request.connector;
+        let given = given.ok_or_else(|| required("CheckConnectorRequest", "Connector"))?;
+        let has_config = validation::config_text(&given).is_some();
+        // A caller that cannot create connectors must not make the server contact other hosts.
+        if has_config && self.from_environment.connectors {
+            let reason = "connectors are set via environment: only stored ones can be checked";
+            return Err(Status::failed_precondition(reason));
+        }
+        let complete = match view.identity().connectors().get(&given.id) {
+            Some(current) => self.merge(given, current)?,
+            None if given.r#type.is_empty() && !has_config => {
+                return Err(Status::not_found(ID_NOT_FOUND));
+            }
+            None => given,
+        };
+        let checked = self.validate(complete)?;
+        stored::check(&checked.record).map_err(CallError::Rejected)?;
+        let user = Some(request.user.as_str()).filter(|user| !user.is_empty());
+        if user.is_some() && !checked.connector.can_search_users() {
+            return Err(Status::invalid_argument("only ldap connectors can search a user"));
+        }
+        let source = if has_config { " (not stored)" } else { "" };
+        let searched = user.map(|user| format!(" user:{user}")).unwrap_or_default();
+        call.origin.set_action(format!("connector:{}{source}{searched}", checked.record.id));
+        let mut warnings = warnings(&view, &checked);
+        let callback = validation::callback_url(issuer(&view));
+        let report = checked.connector.check(callback.as_deref(), user).await;
+        let id = &checked.record.id;
+        warnings.extend(report.warnings.iter().map(|it| format!("connector {id}: {it}")));
+        Ok(with_warnings(response(report), warnings))
+    }
+}
+
+fn response(report: CheckReport) -> CheckConnectorResponse {
+    let steps = report.steps.into_iter().map(|step| Step {
+        action: step.action,
+        error: step.error.map(|error| error.to_string()).unwrap_or_default(),
+    });
+    let user = report.user.map(|user| User { email: user.email, groups: user.groups });
+    CheckConnectorResponse { steps: steps.collect(), user }
+}

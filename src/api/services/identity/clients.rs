@@ -1,0 +1,232 @@
+//! OIDC clients: applications that may request tokens from the identity provider.
+
+use bytes::Bytes;
+use muster_proto::identity_v2::{
+    CreateOidcClientRequest, CreateOidcClientResponse, DeleteOidcClientRequest,
+    DeleteOidcClientResponse, GetOidcClientRequest, GetOidcClientResponse, ListOidcClientsRequest,
+    ListOidcClientsResponse, OidcClient, UpdateOidcClientRequest, UpdateOidcClientResponse,
+};
+use muster_proto::muster::log::v1::command::Kind;
+use muster_proto::muster::log::v1::{self as log, reply};
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Status};
+
+use super::{ID_NOT_FOUND, IdentityService, decryption_error, required, setup_error};
+use crate::api::services::id_conflicts;
+use crate::identity::provider::{secrets, validation};
+use crate::replica::{Call, CallError};
+use crate::secrets::entropy;
+use crate::state::State;
+use crate::state::level::Feature;
+
+/// The metadata key with the names of the fields to update, separated by commas. Without it, empty
+/// fields are not updated (D-62).
+const FIELD_MASK: &str = "muster-fields";
+/// The metadata key with the deployment ID of the cluster for which a client is created.
+const DEPLOYMENT_ID: &str = "muster-deployment-id-bin";
+const UPDATABLE_FIELDS: [&str; 4] = ["name", "redirect_uris", "trusted_peers", "secret"];
+
+impl IdentityService {
+    pub(super) async fn create_client(
+        &self,
+        call: Call,
+        request: Request<CreateOidcClientRequest>,
+    ) -> Result<CreateOidcClientResponse, Status> {
+        let (view, _) = self.admission.current_state(&call).await?;
+        let owner = owner(request.metadata()).filter(|_| view.has(Feature::CompletedActivations));
+        let given = request.into_inner().client;
+        let asked = given.ok_or_else(|| required("CreateOIDCClientRequest", "Client"))?;
+        let mut given = asked.clone();
+        let is_generated = given.secret.is_empty();
+        if is_generated {
+            given.secret = entropy::client_secret(self.entropy.as_ref());
+        }
+        let stored = validation::check_client(given, self.data_key.as_ref());
+        let mut stored = stored.map_err(|error| setup_error(&error))?;
+        stored.owner = owner;
+        let command =
+            log::CreateClient { client: Some(stored.clone()), secret_generated: is_generated };
+        // A repeated request gets the secret that was generated for the first one.
+        let proposed = self.proposer.propose(call, Kind::CreateClient(command)).await;
+        let explain = |error| {
+            let known = self.admission.reader.local().identity().clients().get(&asked.id).cloned();
+            let known = known.and_then(|known| self.with_secret(&known).ok());
+            id_conflicts::client_error(error, &asked, known)
+        };
+        let reply = proposed.map_err(explain)?.reply;
+        let reply::Kind::ClientCreated(created) = reply else {
+            return Err(CallError::UnexpectedReply.into());
+        };
+        if stored.secret_sealed != created.secret_sealed {
+            tracing::warn!(
+                id = stored.id,
+                "creation of an OIDC client was repeated, returning its secret: if another cluster \
+                 did it, give that cluster its own client ID"
+            );
+        }
+        stored.secret_sealed = created.secret_sealed;
+        Ok(CreateOidcClientResponse { client: Some(self.with_secret(&stored)?) })
+    }
+
+    pub(super) async fn update_client(
+        &self,
+        call: Call,
+        request: Request<UpdateOidcClientRequest>,
+    ) -> Result<UpdateOidcClientResponse, Status> {
+        self.admission.current_state(&call).await?;
+        let fields = FieldMask::from_metadata(request.metadata())?;
+        let given = request.into_inner().client;
+        let given = given.ok_or_else(|| required("UpdateOIDCClientRequest", "Client"))?;
+        if given.id.is_empty() {
+            return Err(Status::invalid_argument("update client: no client ID supplied"));
+        }
+        // pachctl always sends a secret, so it is updated only if the metadata names it.
+        let secret_sealed = if fields.includes("secret", true) {
+            if given.secret.is_empty() {
+                return Err(Status::invalid_argument("update client: no client secret supplied"));
+            }
+            let sealed =
+                secrets::encrypt_client_secret(&given.id, &given.secret, self.data_key.as_ref());
+            sealed.map_err(|error| setup_error(&error.into()))?
+        } else {
+            Bytes::new()
+        };
+        let change = log::UpdateClient {
+            name: Some(given.name)
+                .filter(|it| fields.includes("name", it.is_empty()))
+                .unwrap_or_default(),
+            redirect_uris: fields.list("redirect_uris", given.redirect_uris),
+            trusted_peers: fields.list("trusted_peers", given.trusted_peers),
+            id: given.id,
+            secret_sealed,
+        };
+        let id = change.id.clone();
+        self.proposer.execute(call, Kind::UpdateClient(change)).await?;
+        self.warn_if_own_client(&id, "changed");
+        Ok(UpdateOidcClientResponse {})
+    }
+
+    pub(super) async fn client(
+        &self,
+        call: Call,
+        request: Request<GetOidcClientRequest>,
+    ) -> Result<GetOidcClientResponse, Status> {
+        call.origin.set_secret_read(format!("client:{}", request.get_ref().id));
+        let (view, _) = self.admission.current_state(&call).await?;
+        let found = view.identity().clients().get(&request.get_ref().id);
+        let found = found.ok_or_else(|| Status::internal(ID_NOT_FOUND))?;
+        Ok(GetOidcClientResponse { client: Some(self.with_secret(found)?) })
+    }
+
+    pub(super) async fn list_clients(
+        &self,
+        call: Call,
+        _request: Request<ListOidcClientsRequest>,
+    ) -> Result<ListOidcClientsResponse, Status> {
+        call.origin.set_secret_read("clients");
+        let (view, _) = self.admission.current_state(&call).await?;
+        let service = self.clone();
+        let clients = self.admission.search(&call, move |search| {
+            let clients = search.scan(view.identity().clients().iter());
+            clients.map(|it| service.with_secret(it)).collect::<Result<_, _>>()
+        });
+        Ok(ListOidcClientsResponse { clients: clients.await?? })
+    }
+
+    pub(super) async fn delete_client(
+        &self,
+        call: Call,
+        request: Request<DeleteOidcClientRequest>,
+    ) -> Result<DeleteOidcClientResponse, Status> {
+        let id = request.into_inner().id;
+        let command = log::DeleteClient { id: id.clone() };
+        self.proposer.execute(call, Kind::DeleteClient(command)).await?;
+        self.warn_if_own_client(&id, "deleted");
+        Ok(DeleteOidcClientResponse {})
+    }
+
+    /// Warns if the client for logins to this server is changed: another cluster with the same
+    /// client ID, such as pachctl's default, replaces it in this way.
+    fn warn_if_own_client(&self, id: &str, what: &'static str) {
+        let is_own = |view: &State| {
+            view.auth().configuration().is_some_and(|it| it.localhost_issuer && it.client_id == id)
+        };
+        if self.admission.reader.with_local(is_own) {
+            tracing::warn!(
+                id,
+                what,
+                "OIDC client for logins to this server was modified: if another cluster did it, \
+                 give that cluster its own client ID and run `muster auth set-config` again"
+            );
+        }
+    }
+
+    fn with_secret(&self, client: &log::OidcClient) -> Result<OidcClient, Status> {
+        Ok(OidcClient {
+            id: client.id.clone(),
+            redirect_uris: client.redirect_uris.clone(),
+            trusted_peers: client.trusted_peers.clone(),
+            name: client.name.clone(),
+            secret: secrets::decrypt_client_secret(client, self.decryption_key()?)
+                .map_err(decryption_error)?,
+        })
+    }
+}
+
+fn owner(metadata: &MetadataMap) -> Option<log::ClientOwner> {
+    let bytes = metadata.get_bin(DEPLOYMENT_ID)?.to_bytes().ok()?;
+    let deployment_id = String::from_utf8(bytes.into()).ok()?;
+    Some(log::ClientOwner { deployment_id, ..log::ClientOwner::default() })
+}
+
+/// The fields to update, if the client named them.
+struct FieldMask(Option<Vec<String>>);
+
+impl FieldMask {
+    fn from_metadata(metadata: &MetadataMap) -> Result<FieldMask, Status> {
+        let Some(given) = metadata.get(FIELD_MASK) else { return Ok(FieldMask(None)) };
+        let named = given.to_str().unwrap_or("?").split(',').map(|name| name.trim().to_owned());
+        let named: Vec<String> = named.collect();
+        if named.iter().any(|name| !UPDATABLE_FIELDS.contains(&name.as_str())) {
+            let known = UPDATABLE_FIELDS.join(", ");
+            return Err(Status::invalid_argument(format!(
+                "{FIELD_MASK} may only have the fields {known}"
+            )));
+        }
+        Ok(FieldMask(Some(named)))
+    }
+
+    /// Without a mask, all fields that are not empty are updated.
+    fn includes(&self, field: &str, is_empty: bool) -> bool {
+        match &self.0 {
+            Some(named) => named.iter().any(|name| name == field),
+            None => !is_empty,
+        }
+    }
+
+    fn list(&self, field: &str, texts: Vec<String>) -> Option<log::Texts> {
+        self.includes(field, texts.is_empty()).then_some(log::Texts { texts })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fields(named: &'static str) -> Result<FieldMask, Status> {
+        let mut metadata = MetadataMap::new();
+        metadata.insert(FIELD_MASK, named.parse().unwrap());
+        FieldMask::from_metadata(&metadata)
+    }
+
+    #[test]
+    fn d62_an_empty_list_is_applied_only_if_the_mask_names_it() {
+        let unnamed = FieldMask(None);
+        assert!(unnamed.list("redirect_uris", Vec::new()).is_none());
+        assert!(unnamed.list("redirect_uris", vec!["a".to_owned()]).is_some());
+        let named = fields("redirect_uris, name").unwrap();
+        assert_eq!(named.list("redirect_uris", Vec::new()), Some(log::Texts::default()));
+        assert!(named.list("trusted_peers", vec!["a".to_owned()]).is_none());
+        assert!(fields("id").is_err());
+    }
+}

@@ -1,0 +1,214 @@
+//! Connectors to external identity providers and directories.
+
+use muster_proto::identity_v2::{
+    CreateIdpConnectorRequest, CreateIdpConnectorResponse, DeleteIdpConnectorRequest,
+    DeleteIdpConnectorResponse, GetIdpConnectorRequest, GetIdpConnectorResponse, IdpConnector,
+    ListIdpConnectorsRequest, ListIdpConnectorsResponse, UpdateIdpConnectorRequest,
+    UpdateIdpConnectorResponse,
+};
+use muster_proto::muster::log::v1::command::Kind;
+use muster_proto::muster::log::v1::{Connector, CreateConnector, DeleteConnector, UpdateConnector};
+use tonic::metadata::MetadataMap;
+use tonic::{Request, Response, Status};
+
+use super::{
+    ID_NOT_FOUND, IdentityService, decryption_error, required, setup_error, with_warnings,
+};
+use crate::identity::provider::secrets;
+use crate::identity::provider::validation::{self, CheckedConnector};
+use crate::identity::{connectors, protobuf_struct};
+use crate::replica::{Call, CallError};
+use crate::secrets::data_key::DataKey;
+use crate::state::State;
+
+/// pachctl reads the configuration as an object since version 2.3, which uses this or a later minor
+/// version of grpc-go. Older versions use grpc-go 1.40 or earlier and read only the text (D-66).
+const GRPC_GO_MINOR_WITH_OBJECTS: u32 = 48;
+
+impl IdentityService {
+    pub(super) async fn create_connector(
+        &self,
+        call: Call,
+        request: Request<CreateIdpConnectorRequest>,
+    ) -> Result<Response<CreateIdpConnectorResponse>, Status> {
+        let (view, _) = self.admission.current_state(&call).await?;
+        let given = request.into_inner().connector;
+        let given = given.ok_or_else(|| required("CreateIDPConnectorRequest", "Connector"))?;
+        self.reject_if_set_by_environment("Create")?;
+        let checked = self.validate(given)?;
+        let connector = Some(checked.record.clone());
+        let command = Kind::CreateConnector(CreateConnector { connector });
+        self.proposer.execute(call, command).await?;
+        Ok(with_warnings(CreateIdpConnectorResponse {}, warnings(&view, &checked)))
+    }
+
+    /// Fields that are missing in the request keep their values. The merged connector is validated.
+    pub(super) async fn update_connector(
+        &self,
+        call: Call,
+        request: Request<UpdateIdpConnectorRequest>,
+    ) -> Result<Response<UpdateIdpConnectorResponse>, Status> {
+        let (view, _) = self.admission.current_state(&call).await?;
+        let given = request.into_inner().connector;
+        let given = given.ok_or_else(|| required("UpdateIDPConnectorRequest", "Connector"))?;
+        self.reject_if_set_by_environment("Update")?;
+        let (id, version) = (given.id.clone(), given.config_version);
+        let stored = view.identity().connectors();
+        let current = stored.require(&id).map_err(CallError::Rejected)?;
+        let checked = match self.merge(given, current).and_then(|it| self.validate(it)) {
+            Ok(checked) => checked,
+            Err(wrong) => {
+                // A version conflict takes precedence over other errors.
+                stored.require_version(&id, version).map_err(CallError::Rejected)?;
+                return Err(wrong);
+            }
+        };
+        let connector = Some(checked.record.clone());
+        let command = Kind::UpdateConnector(UpdateConnector { connector });
+        self.proposer.execute(call, command).await?;
+        Ok(with_warnings(UpdateIdpConnectorResponse {}, warnings(&view, &checked)))
+    }
+
+    pub(super) async fn list_connectors(
+        &self,
+        call: Call,
+        request: Request<ListIdpConnectorsRequest>,
+    ) -> Result<ListIdpConnectorsResponse, Status> {
+        call.origin.set_secret_read("connectors");
+        let (view, _) = self.admission.current_state(&call).await?;
+        let knows_objects = supports_config_object(request.metadata());
+        let shown = view.identity().connectors().iter().map(|it| self.decrypted(it, knows_objects));
+        Ok(ListIdpConnectorsResponse { connectors: shown.collect::<Result<_, _>>()? })
+    }
+
+    pub(super) async fn connector(
+        &self,
+        call: Call,
+        request: Request<GetIdpConnectorRequest>,
+    ) -> Result<GetIdpConnectorResponse, Status> {
+        call.origin.set_secret_read(format!("connector:{}", request.get_ref().id));
+        let (view, _) = self.admission.current_state(&call).await?;
+        let knows_objects = supports_config_object(request.metadata());
+        let found = view.identity().connectors().get(&request.get_ref().id);
+        let found = found.ok_or_else(|| Status::internal(ID_NOT_FOUND))?;
+        Ok(GetIdpConnectorResponse { connector: Some(self.decrypted(found, knows_objects)?) })
+    }
+
+    pub(super) async fn delete_connector(
+        &self,
+        call: Call,
+        request: Request<DeleteIdpConnectorRequest>,
+    ) -> Result<DeleteIdpConnectorResponse, Status> {
+        self.admission.current_state(&call).await?;
+        self.reject_if_set_by_environment("Delete")?;
+        let id = request.into_inner().id;
+        self.proposer.execute(call, Kind::DeleteConnector(DeleteConnector { id })).await?;
+        Ok(DeleteIdpConnectorResponse {})
+    }
+
+    fn reject_if_set_by_environment(&self, verb: &str) -> Result<(), Status> {
+        if !self.from_environment.connectors {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(format!(
+            "identity.{verb}IDPConnector() is disabled when the Identity Connectors are set via \
+             environment."
+        )))
+    }
+
+    pub(super) fn validate(&self, given: IdpConnector) -> Result<CheckedConnector, Status> {
+        validation::check_connector(given, &self.connectors, self.data_key.as_ref())
+            .map_err(|error| setup_error(&error))
+    }
+
+    /// The request with its missing fields taken from the current connector.
+    pub(super) fn merge(
+        &self,
+        given: IdpConnector,
+        current: &Connector,
+    ) -> Result<IdpConnector, Status> {
+        let or = |given: String, current: &str| {
+            if given.is_empty() { current.to_owned() } else { given }
+        };
+        let json_config = match validation::config_text(&given) {
+            Some(config) => config,
+            None => decrypt_config(current, self.decryption_key()?)?,
+        };
+        Ok(IdpConnector {
+            name: or(given.name, &current.name),
+            r#type: or(given.r#type, &current.r#type),
+            json_config,
+            config: None,
+            ..given
+        })
+    }
+
+    fn decrypted(
+        &self,
+        connector: &Connector,
+        knows_objects: bool,
+    ) -> Result<IdpConnector, Status> {
+        let text = decrypt_config(connector, self.decryption_key()?)?;
+        let config = match connectors::parse_config(&text) {
+            Ok(serde_json::Value::Object(object)) => protobuf_struct::from_json(object),
+            _ => return Err(Status::data_loss("the stored configuration is not a JSON object")),
+        };
+        Ok(IdpConnector {
+            id: connector.id.clone(),
+            name: connector.name.clone(),
+            r#type: connector.r#type.clone(),
+            config_version: connector.version,
+            json_config: if knows_objects { String::new() } else { text },
+            config: Some(config).filter(|_| knows_objects),
+        })
+    }
+}
+
+/// Warnings for the administrator about a connector and its combination with others.
+pub(super) fn warnings(view: &State, checked: &CheckedConnector) -> Vec<String> {
+    let id = &checked.record.id;
+    let has_others = view.identity().connectors().iter().any(|other| other.id != *id);
+    let warnings = checked.warnings(issuer(view), has_others).into_iter();
+    warnings.map(|warning| format!("connector {id}: {warning}")).collect()
+}
+
+/// This server's issuer; empty if none is set.
+pub(super) fn issuer(view: &State) -> &str {
+    view.identity().config().map_or("", |config| config.issuer.as_str())
+}
+
+fn decrypt_config(connector: &Connector, key: &DataKey) -> Result<String, Status> {
+    secrets::decrypt_connector_config(connector, key).map_err(decryption_error)
+}
+
+/// Whether the client reads the configuration as an object: all clients except old versions of
+/// pachctl.
+fn supports_config_object(metadata: &MetadataMap) -> bool {
+    let agent = metadata.get("user-agent").and_then(|agent| agent.to_str().ok());
+    let version =
+        agent.and_then(|agent| agent.split(' ').find_map(|it| it.strip_prefix("grpc-go/1.")));
+    let minor = version.and_then(|version| version.split('.').next()?.parse::<u32>().ok());
+    minor.is_none_or(|minor| minor >= GRPC_GO_MINOR_WITH_OBJECTS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn d66_only_old_clients_get_the_text() {
+        for (agent, knows) in [
+            ("grpc-go/1.29.1", false),
+            ("grpc-go/1.40.0", false),
+            ("pachctl grpc-go/1.40.0", false),
+            ("grpc-go/1.48.0", true),
+            ("grpc-go/1.64.1", true),
+            ("grpc-python/1.40.0 grpc-c/18.0.0 (linux; chttp2)", true),
+            ("", true),
+        ] {
+            let mut metadata = MetadataMap::new();
+            metadata.insert("user-agent", agent.parse().unwrap());
+            assert_eq!(supports_config_object(&metadata), knows, "{agent}");
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! `identity_v2.API`: configuration of the identity provider. This file maps the RPCs to their
+//! handlers.
+
+mod check;
+mod clients;
+mod connectors;
+mod settings;
+
+use std::sync::Arc;
+
+use muster_proto::identity_v2::api_server::Api;
+use muster_proto::identity_v2::{
+    CreateIdpConnectorRequest, CreateIdpConnectorResponse, CreateOidcClientRequest,
+    CreateOidcClientResponse, DeleteAllRequest, DeleteAllResponse, DeleteIdpConnectorRequest,
+    DeleteIdpConnectorResponse, DeleteOidcClientRequest, DeleteOidcClientResponse,
+    GetIdentityServerConfigRequest, GetIdentityServerConfigResponse, GetIdpConnectorRequest,
+    GetIdpConnectorResponse, GetOidcClientRequest, GetOidcClientResponse, ListIdpConnectorsRequest,
+    ListIdpConnectorsResponse, ListOidcClientsRequest, ListOidcClientsResponse,
+    SetIdentityServerConfigRequest, SetIdentityServerConfigResponse, UpdateIdpConnectorRequest,
+    UpdateIdpConnectorResponse, UpdateOidcClientRequest, UpdateOidcClientResponse,
+};
+use muster_proto::muster::log::v1::DeleteIdentity;
+use muster_proto::muster::log::v1::command::Kind;
+use tonic::metadata::MetadataValue;
+use tonic::{Request, Response, Status};
+
+use crate::api::middleware::admission::RequestAdmission;
+use crate::api::status::required;
+use crate::identity::connectors::ConnectorOptions;
+use crate::identity::provider::validation::ValidationError;
+use crate::replica::{Call, Proposer};
+use crate::secrets::data_key::{DataKey, EncryptionError, SecretEncryptionError};
+use crate::secrets::entropy::Entropy;
+
+/// [M] Unknown connector or client.
+const ID_NOT_FOUND: &str = "ID does not exist";
+
+/// Which settings come from the environment of this replica, so that the API cannot change them.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FromEnvironment {
+    /// The settings of the provider.
+    pub settings: bool,
+    pub connectors: bool,
+    /// Whether the port of the identity provider uses TLS, which the issuer URL must match.
+    pub uses_tls: bool,
+}
+
+#[derive(Clone)]
+pub(crate) struct IdentityService {
+    pub(crate) proposer: Proposer,
+    pub(crate) admission: RequestAdmission,
+    pub(crate) entropy: Arc<dyn Entropy>,
+    /// Encrypts secrets.
+    pub(crate) data_key: Option<DataKey>,
+    /// Used to validate connectors.
+    pub(crate) connectors: ConnectorOptions,
+    pub(crate) from_environment: FromEnvironment,
+}
+
+type RpcResult<T> = Result<Response<T>, Status>;
+
+/// The metadata key for warnings in a response: one value for each, in UTF-8.
+pub(crate) const WARNINGS: &str = "muster-warning-bin";
+/// All warnings of one response. Clients accept about 8 KiB of metadata.
+const WARNING_BYTES_MAX: usize = 4096;
+
+/// A response with warnings for the administrator in its metadata, because the messages have no
+/// field for them.
+fn with_warnings<T>(message: T, warnings: impl IntoIterator<Item = String>) -> Response<T> {
+    let mut response = Response::new(message);
+    let mut bytes_left = WARNING_BYTES_MAX;
+    for warning in warnings {
+        tracing::warn!("identity provider: {warning}");
+        if let Some(left) = bytes_left.checked_sub(warning.len()) {
+            bytes_left = left;
+            let value = MetadataValue::from_bytes(warning.as_bytes());
+            response.metadata_mut().append_bin(WARNINGS, value);
+        }
+    }
+    response
+}
+
+impl IdentityService {
+    /// The key that decrypts secrets.
+    fn decryption_key(&self) -> Result<&DataKey, Status> {
+        self.data_key.as_ref().ok_or_else(|| undecryptable(SecretEncryptionError::NoKeyToDecrypt))
+    }
+
+    async fn delete_everything(
+        &self,
+        call: Call,
+        _request: Request<DeleteAllRequest>,
+    ) -> RpcResult<DeleteAllResponse> {
+        let clients = self.admission.reader.with_local(|view| view.identity().clients().len());
+        self.proposer.execute(call, Kind::DeleteIdentity(DeleteIdentity {})).await?;
+        let warning = (clients > 0).then(|| {
+            format!("all connectors and OIDC clients ({clients}) were deleted: their logins fail")
+        });
+        Ok(with_warnings(DeleteAllResponse {}, warning))
+    }
+}
+
+/// This replica cannot decrypt a secret; another replica may be able to.
+fn undecryptable(error: SecretEncryptionError) -> Status {
+    Status::unavailable(error.to_string())
+}
+
+fn decryption_error(error: EncryptionError) -> Status {
+    undecryptable(SecretEncryptionError::NotDecrypted(error))
+}
+
+fn setup_error(error: &ValidationError) -> Status {
+    match error {
+        ValidationError::Secret(_) => Status::failed_precondition(error.to_string()),
+        ValidationError::InvalidIssuer
+        | ValidationError::InvalidDuration(_)
+        | ValidationError::MissingField(_)
+        | ValidationError::Connector(_) => Status::invalid_argument(error.to_string()),
+    }
+}
+
+/// Implements each RPC: acquires a concurrency permit, reads the metadata and calls the handler.
+macro_rules! methods {
+    ($($method:ident($request:ident) -> $response:ident: $handler:ident;)*) => {
+        #[tonic::async_trait]
+        impl Api for IdentityService {
+            $(async fn $method(&self, request: Request<$request>) -> RpcResult<$response> {
+                let (_permit, call) = self.admission.admit(&request)?;
+                self.$handler(call, request).await.map(Into::into)
+            })*
+        }
+    };
+}
+
+methods! {
+    set_identity_server_config(SetIdentityServerConfigRequest) -> SetIdentityServerConfigResponse:
+        configure;
+    get_identity_server_config(GetIdentityServerConfigRequest) -> GetIdentityServerConfigResponse:
+        configuration;
+    create_idp_connector(CreateIdpConnectorRequest) -> CreateIdpConnectorResponse: create_connector;
+    update_idp_connector(UpdateIdpConnectorRequest) -> UpdateIdpConnectorResponse:
+        update_connector;
+    list_idp_connectors(ListIdpConnectorsRequest) -> ListIdpConnectorsResponse: list_connectors;
+    get_idp_connector(GetIdpConnectorRequest) -> GetIdpConnectorResponse: connector;
+    delete_idp_connector(DeleteIdpConnectorRequest) -> DeleteIdpConnectorResponse:
+        delete_connector;
+    create_oidc_client(CreateOidcClientRequest) -> CreateOidcClientResponse: create_client;
+    update_oidc_client(UpdateOidcClientRequest) -> UpdateOidcClientResponse: update_client;
+    get_oidc_client(GetOidcClientRequest) -> GetOidcClientResponse: client;
+    list_oidc_clients(ListOidcClientsRequest) -> ListOidcClientsResponse: list_clients;
+    delete_oidc_client(DeleteOidcClientRequest) -> DeleteOidcClientResponse: delete_client;
+    delete_all(DeleteAllRequest) -> DeleteAllResponse: delete_everything;
+}

@@ -1,0 +1,109 @@
+//! The issuer URL and the token lifetimes of the identity provider.
+
+use muster_proto::identity_v2::{
+    GetIdentityServerConfigRequest, GetIdentityServerConfigResponse, IdentityServerConfig,
+    SetIdentityServerConfigRequest, SetIdentityServerConfigResponse,
+};
+use muster_proto::muster::log::v1::command::Kind;
+use muster_proto::muster::log::v1::{ConfigureIdentity, IdentityConfig};
+use tonic::{Request, Response, Status};
+
+use super::{IdentityService, required, setup_error, with_warnings};
+use crate::identity::provider::validation;
+use crate::replica::Call;
+use crate::state::State;
+
+/// What `pachctl auth activate` sets without `--issuer`, also when it is repeated.
+const DEFAULT_ISSUER: &str = "http://pachd:1658/";
+
+impl IdentityService {
+    pub(super) async fn configure(
+        &self,
+        call: Call,
+        request: Request<SetIdentityServerConfigRequest>,
+    ) -> Result<Response<SetIdentityServerConfigResponse>, Status> {
+        let (view, _) = self.admission.current_state(&call).await?;
+        let given = request.into_inner().config;
+        let given = given.ok_or_else(|| required("SetIdentityServerConfigRequest", "Config"))?;
+        if self.from_environment.settings {
+            return Err(Status::failed_precondition(
+                "identity.SetIdentityServerConfig() is disable when the Identity Config is set via \
+                 environment.",
+            ));
+        }
+        let mut config = validation::check_settings(given).map_err(|error| setup_error(&error))?;
+        let changes = check_change(&view, &mut config)?;
+        let is_plain = config.issuer.starts_with("http://");
+        let command = ConfigureIdentity { config: Some(config) };
+        self.proposer.execute(call, Kind::ConfigureIdentity(command)).await?;
+        let warning = (is_plain && self.from_environment.uses_tls).then(|| {
+            "the issuer URL starts with http://, but the identity port uses TLS: logins fail \
+             unless a proxy in front of it accepts HTTP"
+                .to_owned()
+        });
+        Ok(with_warnings(SetIdentityServerConfigResponse {}, changes.into_iter().chain(warning)))
+    }
+
+    pub(super) async fn configuration(
+        &self,
+        call: Call,
+        _request: Request<GetIdentityServerConfigRequest>,
+    ) -> Result<GetIdentityServerConfigResponse, Status> {
+        let (view, _) = self.admission.current_state(&call).await?;
+        let stored = view.identity().config().cloned().unwrap_or_default();
+        let config = IdentityServerConfig {
+            issuer: stored.issuer,
+            id_token_expiry: stored.id_token_expiry,
+            rotation_token_expiry: stored.rotation_token_expiry,
+        };
+        Ok(GetIdentityServerConfigResponse { config: Some(config) })
+    }
+}
+
+/// The warnings about replacing the settings of a provider that has clients. Settings with only the
+/// current issuer, as of a repeated `pachctl auth activate`, keep the lifetimes.
+///
+/// # Errors
+/// If the issuer would be removed or reset to pachctl's default, which stops all logins. A warning
+/// is not enough, as pachctl prints none.
+fn check_change(view: &State, new: &mut IdentityConfig) -> Result<Vec<String>, Status> {
+    let clients = view.identity().clients().len();
+    let old = view.identity().config().filter(|old| clients > 0 && !old.issuer.is_empty());
+    let Some(old) = old else { return Ok(Vec::new()) };
+    let mut warnings = Vec::new();
+    let only = |issuer: &str| IdentityConfig { issuer: issuer.to_owned(), ..Default::default() };
+    if *new == only(&old.issuer) && new != old {
+        new.clone_from(old);
+        warnings.push("the lifetimes of tokens were kept: name one to change them".to_owned());
+    }
+    if new.issuer.is_empty() {
+        return Err(Status::failed_precondition(format!(
+            "the settings replace all previous ones, and have no issuer: add `issuer: {}`, which is \
+             in use",
+            old.issuer
+        )));
+    }
+    if old.issuer != new.issuer {
+        if *new == only(DEFAULT_ISSUER) {
+            return Err(Status::failed_precondition(format!(
+                "the issuer {} is in use, and is not reset to the default {DEFAULT_ISSUER}: to \
+                 change it anyway, run `idp set-config` with this issuer and `id_token_expiry: 24h`",
+                old.issuer
+            )));
+        }
+        warnings.push(format!(
+            "the issuer changed from {:?} to {:?} while there are OIDC clients ({clients}): logins \
+             at clusters and applications fail until they have the new issuer",
+            old.issuer, new.issuer
+        ));
+    }
+    for (name, old, new) in [
+        ("id_token_expiry", &old.id_token_expiry, &new.id_token_expiry),
+        ("rotation_token_expiry", &old.rotation_token_expiry, &new.rotation_token_expiry),
+    ] {
+        if new.is_empty() && !old.is_empty() {
+            warnings.push(format!("{name} was reset from {old} to its default"));
+        }
+    }
+    Ok(warnings)
+}

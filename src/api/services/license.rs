@@ -1,0 +1,334 @@
+//! `license_v2.API`: the registered clusters and the license that they share.
+
+use std::sync::OnceLock;
+use std::time::Instant;
+
+use metrics::{Counter, Histogram};
+use muster_proto::enterprise_v2::{LicenseRecord, State as WireState, TokenInfo};
+use muster_proto::license_v2::api_server::Api;
+use muster_proto::license_v2::{
+    ActivateRequest, ActivateResponse, AddClusterRequest, AddClusterResponse, ClusterStatus,
+    DeleteAllRequest, DeleteAllResponse, DeleteClusterRequest, DeleteClusterResponse,
+    GetActivationCodeRequest, GetActivationCodeResponse, HeartbeatRequest, HeartbeatResponse,
+    ListClustersRequest, ListClustersResponse, ListUserClustersRequest, ListUserClustersResponse,
+    UpdateClusterRequest, UpdateClusterResponse, UserClusterInfo,
+};
+use muster_proto::muster::log::v1::{Beat, RejectionKind};
+use prost::Message;
+use tonic::{Request, Response, Status};
+
+use super::agent_heartbeat::AgentHeartbeat;
+use super::id_conflicts;
+use crate::actors::{ClusterRegistration, FleetCommands, HeartbeatAck, Heartbeats};
+use crate::api::middleware::admission::RequestAdmission;
+use crate::api::middleware::rate_limit::ClientAddress;
+use crate::api::server::MESSAGE_BYTES_MAX;
+use crate::api::staleness::response_with_age;
+use crate::api::times::check_time;
+use crate::fleet::heartbeat_metadata;
+use crate::net::rate_limits::{AttemptOutcome, RateLimits};
+use crate::replica::{CallError, Reader, StateRead};
+use crate::state::fleet::Cluster;
+use crate::state::license::effective_expiry;
+use crate::state::secret::cluster_secret_digest;
+
+#[derive(Clone)]
+pub(crate) struct LicenseService {
+    pub(crate) fleet: FleetCommands,
+    pub(crate) heartbeats: Heartbeats,
+    pub(crate) reader: Reader,
+    pub(crate) admission: RequestAdmission,
+    pub(crate) heartbeat_admission: RequestAdmission,
+    pub(crate) limits: RateLimits,
+    /// The license is set by the environment, so the API cannot change it.
+    pub(crate) key_from_environment: bool,
+}
+
+#[tonic::async_trait]
+impl Api for LicenseService {
+    async fn activate(
+        &self,
+        request: Request<ActivateRequest>,
+    ) -> Result<Response<ActivateResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        // Checked before the code, so that unauthorized callers cannot test codes.
+        self.admission.current_state(&call).await?;
+        if self.key_from_environment {
+            return Err(Status::failed_precondition(
+                "license.Activate() is disabled when the license key is configured via environment",
+            ));
+        }
+        let request = request.into_inner();
+        check_time("expires", request.expires.as_ref())?;
+        let expires = self.fleet.activate(call, request.activation_code, request.expires).await?;
+        Ok(Response::new(ActivateResponse { info: Some(TokenInfo { expires }) }))
+    }
+
+    async fn get_activation_code(
+        &self,
+        request: Request<GetActivationCodeRequest>,
+    ) -> Result<Response<GetActivationCodeResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        call.origin.set_secret_read("license");
+        // Linearizable: a stale state may still have a revoked token.
+        let (view, _) = self.admission.current_state(&call).await?;
+        let license = view.licensing().record();
+        let response = GetActivationCodeResponse {
+            state: view.license_state(self.admission.now()).into(),
+            info: license.map(|license| TokenInfo { expires: license.expires }),
+            activation_code: match license {
+                Some(license) => self.fleet.decrypt_code(license)?,
+                None => String::new(),
+            },
+        };
+        Ok(Response::new(response))
+    }
+
+    async fn delete_all(
+        &self,
+        request: Request<DeleteAllRequest>,
+    ) -> Result<Response<DeleteAllResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        self.fleet.delete_all(call).await?;
+        Ok(Response::new(DeleteAllResponse {}))
+    }
+
+    async fn add_cluster(
+        &self,
+        request: Request<AddClusterRequest>,
+    ) -> Result<Response<AddClusterResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let by_agent = heartbeat_metadata::has_agent_secret(request.metadata());
+        let request = request.into_inner();
+        let cluster = ClusterRegistration {
+            id: request.id,
+            address: request.address,
+            user_address: request.user_address,
+            deployment_id: request.cluster_deployment_id,
+            enterprise_server: request.enterprise_server,
+            secret: request.secret,
+            by_agent,
+        };
+        let added = self.fleet.add_cluster(call, cluster.clone()).await;
+        let secret = added.map_err(|error| {
+            self.reader.with_local(|view| id_conflicts::registration_error(error, &cluster, view))
+        })?;
+        Ok(Response::new(AddClusterResponse { secret }))
+    }
+
+    async fn delete_cluster(
+        &self,
+        request: Request<DeleteClusterRequest>,
+    ) -> Result<Response<DeleteClusterResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let id = request.into_inner().id;
+        self.fleet.delete_cluster(call, id).await?;
+        Ok(Response::new(DeleteClusterResponse {}))
+    }
+
+    async fn list_clusters(
+        &self,
+        request: Request<ListClustersRequest>,
+    ) -> Result<Response<ListClustersResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let StateRead { state: view, age } = self.admission.requested_state(&call).await?;
+        let clusters = self.admission.search(&call, move |search| {
+            let clusters = search.scan(view.fleet().iter());
+            fit_into_message(clusters.map(|(id, cluster)| cluster_status(id, cluster)))
+        });
+        let clusters = clusters.await??;
+        Ok(response_with_age(ListClustersResponse { clusters }, age))
+    }
+
+    async fn update_cluster(
+        &self,
+        request: Request<UpdateClusterRequest>,
+    ) -> Result<Response<UpdateClusterResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let by_agent = heartbeat_metadata::has_agent_secret(request.metadata());
+        let request = request.into_inner();
+        let cluster = ClusterRegistration {
+            id: request.id,
+            address: request.address,
+            user_address: request.user_address,
+            deployment_id: request.cluster_deployment_id,
+            enterprise_server: false,
+            secret: request.secret,
+            by_agent,
+        };
+        let previous = self.reader.with_local(|view| view.fleet().get(&cluster.id).cloned());
+        self.fleet.update_cluster(call, cluster.clone()).await?;
+        let mut response = Response::new(UpdateClusterResponse {});
+        if let Some(previous) = previous {
+            id_conflicts::warn_if_taken_over(&previous, &cluster, response.metadata_mut());
+        }
+        Ok(response)
+    }
+
+    async fn heartbeat(
+        &self,
+        request: Request<HeartbeatRequest>,
+    ) -> Result<Response<HeartbeatResponse>, Status> {
+        let (_permit, call) = self.heartbeat_admission.admit(&request)?;
+        let client = request.extensions().get::<ClientAddress>().and_then(|origin| origin.0);
+        let (metadata, _, request) = request.into_parts();
+        let attempt = self.limits.check_heartbeat(client, &request.id).inspect_err(|_| {
+            metrics::counter!("muster_heartbeats_total", "result" => "limited").increment(1);
+        })?;
+        let agent = AgentHeartbeat::read(&metadata, &request.id, &self.reader, call.deadline).await;
+        let interval = agent.as_ref().map(|agent| agent.interval);
+        let heartbeat_record = Beat {
+            secret_digest: cluster_secret_digest(&request.id, &request.secret).to_vec().into(),
+            id: request.id,
+            version: request.version,
+            auth_enabled: request.auth_enabled,
+            client_id: request.client_id,
+            report: agent.and_then(|agent| agent.report),
+        };
+        let started = Instant::now();
+        let result = self.heartbeats.record(heartbeat_record, &call).await.and_then(
+            |HeartbeatAck { license }| {
+                let activation_code = self.fleet.decrypt_code(&license)?;
+                // Includes the grace period, because the cluster only knows this expiry.
+                Ok(LicenseRecord { activation_code, expires: effective_expiry(&license) })
+            },
+        );
+        record_metrics(result.as_ref().err(), started);
+        attempt.finish(attempt_outcome(result.as_ref().err()));
+        let mut response = Response::new(HeartbeatResponse { license: Some(result?) });
+        if let Some(interval) = interval {
+            heartbeat_metadata::insert_interval(response.metadata_mut(), interval);
+        }
+        Ok(response)
+    }
+
+    async fn list_user_clusters(
+        &self,
+        request: Request<ListUserClustersRequest>,
+    ) -> Result<Response<ListUserClustersResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let StateRead { state: view, age } = self.admission.requested_state(&call).await?;
+        let clusters = self.admission.search(&call, move |search| {
+            let members = search.scan(view.fleet().iter()).filter(|(_, it)| !it.enterprise_server);
+            fit_into_message(members.map(|(id, cluster)| user_cluster(id, cluster)))
+        });
+        let clusters = clusters.await??;
+        Ok(response_with_age(ListUserClustersResponse { clusters }, age))
+    }
+}
+
+/// All rows, if they fit into one message.
+fn fit_into_message<T: Message>(rows: impl Iterator<Item = T>) -> Result<Vec<T>, Status> {
+    let mut fitting = Vec::new();
+    let mut bytes = 0;
+    for row in rows {
+        let len = row.encoded_len();
+        bytes += 1 + prost::length_delimiter_len(len) + len;
+        if bytes > MESSAGE_BYTES_MAX {
+            return Err(Status::resource_exhausted(
+                "too many clusters for one message: use `muster fleet`, which reads them in pages",
+            ));
+        }
+        fitting.push(row);
+    }
+    Ok(fitting)
+}
+
+fn cluster_status(id: &str, cluster: &Cluster) -> ClusterStatus {
+    ClusterStatus {
+        id: id.to_owned(),
+        address: cluster.address.to_string(),
+        version: cluster.version.to_string(),
+        auth_enabled: cluster.auth_enabled,
+        client_id: cluster.client_id.to_string(),
+        last_heartbeat: cluster.last_heartbeat.to_proto(),
+        created_at: cluster.created_at.to_proto(),
+    }
+}
+
+fn user_cluster(id: &str, cluster: &Cluster) -> UserClusterInfo {
+    UserClusterInfo {
+        id: id.to_owned(),
+        cluster_deployment_id: cluster.deployment_id.to_string(),
+        // pachctl overwrites the address of an existing context with this one.
+        address: if cluster.user_address.is_empty() {
+            cluster.address.to_string()
+        } else {
+            cluster.user_address.to_string()
+        },
+        enterprise_server: cluster.enterprise_server,
+    }
+}
+
+/// The outcome of a heartbeat for the rate limit on wrong secrets. During a quarantine, a wrong
+/// secret gets another error, but it was checked all the same.
+fn attempt_outcome(error: Option<&CallError>) -> AttemptOutcome {
+    match error {
+        None => AttemptOutcome::Accepted,
+        Some(CallError::Rejected(no))
+            if matches!(
+                no.kind(),
+                RejectionKind::IdOrSecretInvalid | RejectionKind::Quarantined
+            ) =>
+        {
+            AttemptOutcome::Failed
+        }
+        Some(_) => AttemptOutcome::NotChecked,
+    }
+}
+
+fn record_metrics(error: Option<&CallError>, started: Instant) {
+    let result = match error {
+        None => "ok",
+        Some(CallError::Rejected(no)) if no.kind() == RejectionKind::IdOrSecretInvalid => {
+            "bad_secret"
+        }
+        Some(CallError::Rejected(no)) if no.kind() == RejectionKind::Quarantined => "quarantined",
+        Some(CallError::NotDone(_) | CallError::MayBeDone | CallError::Stale(_)) => "unavailable",
+        Some(
+            CallError::Rejected(_)
+            | CallError::CodeInvalid(_)
+            | CallError::LicenseServer(_)
+            | CallError::CodeUndecryptable(_)
+            | CallError::Encryption(_)
+            | CallError::UnexpectedReply,
+        ) => "error",
+    };
+    if error.is_none() {
+        OK_METRICS.get_or_init(|| heartbeat_metrics(result)).record(started);
+    } else {
+        heartbeat_metrics(result).record(started);
+    }
+}
+
+/// The metrics of successful heartbeats, cached because nearly all are successful.
+static OK_METRICS: OnceLock<HeartbeatMetrics> = OnceLock::new();
+
+struct HeartbeatMetrics {
+    count: Counter,
+    duration: Histogram,
+}
+
+impl HeartbeatMetrics {
+    fn record(&self, started: Instant) {
+        self.count.increment(1);
+        self.duration.record(started.elapsed().as_secs_f64());
+    }
+}
+
+fn heartbeat_metrics(result: &'static str) -> HeartbeatMetrics {
+    HeartbeatMetrics {
+        count: metrics::counter!("muster_heartbeats_total", "result" => result),
+        duration: metrics::histogram!("muster_heartbeat_duration_seconds", "result" => result),
+    }
+}
+
+/// Checks that both enums have the same numbers.
+#[expect(clippy::as_conversions, reason = "a constant can compare enum values only as numbers")]
+const _: () = {
+    use muster_proto::muster::log::v1::LicenseState as Log;
+    assert!(WireState::None as i32 == Log::None as i32);
+    assert!(WireState::Active as i32 == Log::Active as i32);
+    assert!(WireState::Expired as i32 == Log::Expired as i32);
+    assert!(WireState::HeartbeatFailed as i32 == Log::HeartbeatFailed as i32);
+};

@@ -1,0 +1,21 @@
+//! The gRPC services. Handlers convert requests and responses, and contain no business rules.
+
+pub(crate) mod admin;
+pub(crate) mod agent_heartbeat;
+pub(crate) mod audit;
+pub(crate) mod auth;
+pub(crate) mod auto_join;
+pub(crate) mod enterprise;
+pub(crate) mod fleet;
+pub(crate) mod group_settings;
+pub(crate) mod health;
+pub(crate) mod id_conflicts;
+pub(crate) mod identity;
+pub(crate) mod license;
+pub(crate) mod membership;
+pub(crate) mod notification;
+pub(crate) mod own_addresses;
+pub(crate) mod provider;
+pub(crate) mod replica;
+pub(crate) mod restore;
+pub(crate) mod version;

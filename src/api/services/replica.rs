@@ -1,0 +1,401 @@
+//! `muster.v1.Replica`: operator requests to this replica.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use muster_cluster::group::{GroupMemberStatus, RaftRole};
+use muster_cluster::members::{GroupRecord, MembershipChangeKind};
+use muster_cluster::snapshot::SnapshotMeta;
+use muster_cluster::types::ReplicaId;
+use muster_proto::muster::v1::{
+    DiagnosticsRequest, DiagnosticsResponse, Disk, Expiry, GroupStatus, GroupStatusRequest,
+    LeaderPreference, MemberStatus, RaftTimeouts, ReencryptedSecrets, ReplicaStatus, Report, Role,
+    SaveSnapshotRequest, SaveSnapshotResponse, SecretLeft, SnapshotChunk, StatusRequest,
+    TransferLeaderRequest, TransferLeaderResponse, replica_server,
+};
+use prost::Message as _;
+use tokio::fs::File;
+use tokio::io::AsyncReadExt as _;
+use tokio::time::Instant;
+use tonic::{Request, Response, Status};
+
+use crate::api::middleware::admission::RequestAdmission;
+use crate::api::stream::{ResponseStream, StreamAdmission, StreamSender};
+use crate::replica::{Call, CallOrigin, DiskHealth, Replica, ReplicaInfo};
+use crate::secrets::reencryption::Reencryption;
+use crate::state::LogTime;
+
+/// Size of a snapshot chunk.
+const CHUNK_BYTES: u32 = 256 * 1024;
+
+/// Maximum size of a report to a peer: a frame of an unauthenticated connection holds 16 KiB.
+const REPORT_BYTES_MAX: usize = 12 * 1024;
+
+/// The timeout for a status request to the peers.
+const PEER_STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Collects the diagnostic data of this replica; may block.
+pub type DiagnosticsSource = Arc<dyn Fn(DiagnosticsRequest) -> DiagnosticsResponse + Send + Sync>;
+
+#[derive(Clone)]
+pub(crate) struct ReplicaService {
+    pub(crate) diagnostics: DiagnosticsSource,
+    pub(crate) replica: Replica,
+    pub(crate) admission: RequestAdmission,
+    pub(crate) snapshots: StreamAdmission,
+    pub(crate) reencryption: Reencryption,
+}
+
+impl ReplicaService {
+    /// Authorizes with the local state, so that operators can inspect a replica without a quorum.
+    fn authorize_read(&self, call: &Call) -> Result<(), Status> {
+        self.admission.authorize(&self.admission.reader.local(), call).map(drop)
+    }
+
+    /// Re-encrypts all stored secrets with the current data key.
+    pub(crate) async fn reencrypt(&self, call: &Call) -> Result<ReencryptedSecrets, Status> {
+        let own = self.replica.info();
+        if let Some(problem) = data_key_problem(&self.group_status().await, &own) {
+            return Err(Status::failed_precondition(problem));
+        }
+        if !self.replica.is_leader() {
+            self.transfer_leadership(Some(&own.id), call.deadline).await?;
+        }
+        let done = self.reencryption.run(call.deadline).await?;
+        let names: Vec<String> = done.reencrypted.into_iter().collect();
+        let left = done.remaining.into_iter().map(|(secret, reason)| SecretLeft { secret, reason });
+        Ok(ReencryptedSecrets { reencrypted: names, left: left.collect() })
+    }
+
+    /// The status of all members, requested from each of them now.
+    async fn group_status(&self) -> GroupStatus {
+        let (own, group) = (self.replica.info(), self.replica.group());
+        let reports = group.request_peer_status(PEER_STATUS_TIMEOUT).await;
+        let replicas = own.members.iter().map(|it| {
+            let id = it.member.id.to_string();
+            let result = if id == own.id {
+                Ok(replica_status(own.clone()))
+            } else {
+                let peer = reports.iter().find(|peer| peer.member.id == it.member.id);
+                decode_report(peer.map(|peer| &peer.status), &id)
+            };
+            let (status, silence) = match result {
+                Ok(status) => (Some(status), String::new()),
+                Err(silence) => (None, silence),
+            };
+            Report {
+                id,
+                name: it.member.name.clone(),
+                peer_address: it.member.address.clone(),
+                voter: it.is_voter,
+                region: it.placement.region.clone(),
+                zone: it.placement.zone.clone(),
+                observer_only: it.placement.is_observer_only,
+                status,
+                silence,
+            }
+        });
+        let mut replicas: Vec<Report> = replicas.collect();
+        replicas.sort_by(|one, other| (&one.name, &one.id).cmp(&(&other.name, &other.id)));
+        let (record, status) = (group.record(), group.status());
+        let change = record.change.as_ref().map(|change| describe_change(&record, &change.kind));
+        GroupStatus {
+            group: own.group.clone(),
+            replicas,
+            change: change.unwrap_or_default(),
+            removed: u64::try_from(record.tombstones.len()).unwrap_or(u64::MAX),
+            target_voters: record.target_voters,
+            change_id: status.change.unwrap_or_default(),
+            change_half_done: status.is_partly_applied || status.is_joint,
+            dead_after_seconds: record.dead_after_us.map_or(0, |micros| micros / 1_000_000),
+            leader_preference: Some(LeaderPreference {
+                regions: record.leader_preference.regions.clone(),
+                interval_seconds: record.leader_preference.interval_us / 1_000_000,
+            }),
+            fixed_timeouts: record.fixed_timeouts.is_some(),
+        }
+    }
+
+    /// Transfers leadership to the replica `to`, or to the most up-to-date one.
+    async fn transfer_leadership(&self, to: Option<&str>, deadline: Instant) -> Result<(), Status> {
+        let to = to.map(parse_id).transpose()?;
+        let transferred = self.replica.group().transfer_leader(to, deadline).await;
+        transferred.map_err(|error| {
+            Status::failed_precondition(format!("leadership transfer failed: {error}"))
+        })
+    }
+
+    async fn save_snapshot_file(&self) -> Result<(SnapshotMeta, PathBuf), Status> {
+        let saved = self.replica.group().save_snapshot().await;
+        saved.map_err(|error| {
+            Status::failed_precondition(format!("cannot save a snapshot: {error}"))
+        })
+    }
+}
+
+/// The name and id of a replica, for the audit log.
+pub(crate) fn display_name(replica: &Replica, id: &str) -> String {
+    let members = replica.group().status().members;
+    match members.iter().find(|it| it.member.id.to_string() == id) {
+        Some(it) => format!("{} ({id})", it.member.name),
+        None => id.to_owned(),
+    }
+}
+
+pub(crate) fn parse_id(text: &str) -> Result<ReplicaId, Status> {
+    u64::from_str_radix(text, 16)
+        .map(ReplicaId)
+        .map_err(|_| Status::invalid_argument("invalid replica id: expected 16 hex digits"))
+}
+
+/// Describes a membership change for operators.
+fn describe_change(record: &GroupRecord, change: &MembershipChangeKind) -> String {
+    let name = |id: &ReplicaId| {
+        let member = record.members.get(id).map(|member| member.member.name.clone());
+        member.unwrap_or_else(|| id.to_string())
+    };
+    let names = |ids: &[ReplicaId]| ids.iter().map(name).collect::<Vec<_>>().join(" and ");
+    match change {
+        MembershipChangeKind::Promote(ids) => format!("promote {}", names(ids)),
+        MembershipChangeKind::Remove(ids) => format!("remove {}", names(ids)),
+        MembershipChangeKind::Replace { old, new } => {
+            format!("replace {} by {}", name(old), name(new))
+        }
+    }
+}
+
+/// Why re-encryption is not possible yet: another replica might have a different data key and could
+/// not decrypt the secrets.
+fn data_key_problem(group: &GroupStatus, own: &ReplicaInfo) -> Option<String> {
+    group.replicas.iter().find_map(|report| {
+        let name = &report.name;
+        match &report.status {
+            None => Some(format!(
+                "replica {name} does not respond and may have another data key: start or remove it \
+                 first"
+            )),
+            Some(status) if status.data_key != own.data_key => Some(format!(
+                "replica {name} has another data key than {}: restart it with the same \
+                 --data-key-file first",
+                own.name
+            )),
+            Some(_) => None,
+        }
+    })
+}
+
+/// The encoded status of this replica for a peer.
+pub fn report(info: ReplicaInfo) -> Vec<u8> {
+    let mut status = replica_status(info);
+    let encoded = status.encode_to_vec();
+    if encoded.len() <= REPORT_BYTES_MAX {
+        return encoded;
+    }
+    // The peer already knows the members.
+    status.members.clear();
+    status.encode_to_vec()
+}
+
+/// Decodes the report of the peer `id`. The error is the reason why there is none.
+fn decode_report(
+    report: Option<&Result<Bytes, String>>,
+    id: &str,
+) -> Result<ReplicaStatus, String> {
+    let bytes = match report {
+        None => return Err("added to the group a moment ago".to_owned()),
+        Some(Err(silence)) => return Err(silence.clone()),
+        Some(Ok(bytes)) => bytes.clone(),
+    };
+    let status =
+        ReplicaStatus::decode(bytes).map_err(|error| format!("invalid response: {error}"))?;
+    // A replica that lost its disk joins again under a new ID at the same address.
+    if status.id == id { Ok(status) } else { Err("another replica uses its address".to_owned()) }
+}
+
+fn replica_status(info: ReplicaInfo) -> ReplicaStatus {
+    ReplicaStatus {
+        id: info.id,
+        name: info.name,
+        group: info.group,
+        role: role(info.role).into(),
+        leader: info.leader.unwrap_or_default(),
+        term: info.term,
+        commit_index: info.commit,
+        applied_index: info.applied,
+        last_index: info.last_index,
+        log_bytes: info.log_bytes,
+        applied_time: LogTime(info.time_us).to_proto(),
+        leader_seen_ms: info.leader_age.map(millis),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        draining: info.draining,
+        quarantined: info.quarantined,
+        disk: disk(info.disk).into(),
+        license_closed: info.license_undecryptable,
+        data_key: info.data_key,
+        api_port: info.api_port.into(),
+        unready: info.problems.iter().any(|problem| problem.is_unready()),
+        problems: info.problems.iter().map(ToString::to_string).collect(),
+        problem_labels: info.problems.iter().map(|problem| problem.label().to_owned()).collect(),
+        feature_level: info.feature_level,
+        timeouts: Some(RaftTimeouts {
+            election_ms: millis(info.election_timeout),
+            heartbeat_ms: millis(info.heartbeat_interval),
+        }),
+        held_clock: info.unaccepted_clock_us.and_then(|clock| LogTime(clock).to_proto()),
+        expiries: info.expiries.into_iter().map(expiry).collect(),
+        members: info.members.into_iter().map(member).collect(),
+    }
+}
+
+fn expiry(expiry: crate::replica::Expiry) -> Expiry {
+    Expiry { what: expiry.name.to_owned(), seconds_left: expiry.seconds_left }
+}
+
+#[tonic::async_trait]
+impl replica_server::Replica for ReplicaService {
+    async fn status(
+        &self,
+        request: Request<StatusRequest>,
+    ) -> Result<Response<ReplicaStatus>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        self.authorize_read(&call)?;
+        Ok(Response::new(replica_status(self.replica.info())))
+    }
+
+    async fn group(
+        &self,
+        request: Request<GroupStatusRequest>,
+    ) -> Result<Response<GroupStatus>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        self.authorize_read(&call)?;
+        Ok(Response::new(self.group_status().await))
+    }
+
+    async fn diagnostics(
+        &self,
+        request: Request<DiagnosticsRequest>,
+    ) -> Result<Response<DiagnosticsResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        if request.get_ref().only_metrics {
+            call.origin.set_plain_read();
+        } else {
+            call.origin.set_action(format!("diagnostics of {}", self.replica.info().name));
+        }
+        self.authorize_read(&call)?;
+        let (collect, request) = (Arc::clone(&self.diagnostics), request.into_inner());
+        self.admission.search(&call, move |_| collect(request)).await.map(Response::new)
+    }
+
+    async fn transfer_leader(
+        &self,
+        request: Request<TransferLeaderRequest>,
+    ) -> Result<Response<TransferLeaderResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let to = request.into_inner().to;
+        let target =
+            if to.is_empty() { "any replica".to_owned() } else { display_name(&self.replica, &to) };
+        call.origin.set_action(format!("leadership to {target}"));
+        self.admission.current_state(&call).await?;
+        let to = Some(to.as_str()).filter(|to| !to.is_empty());
+        self.transfer_leadership(to, call.deadline).await?;
+        let leader = self.replica.group().status().leader;
+        let leader = leader.map(|leader| leader.to_string()).unwrap_or_default();
+        Ok(Response::new(TransferLeaderResponse { leader }))
+    }
+
+    type FetchSnapshotStream = ResponseStream<SnapshotChunk>;
+
+    async fn fetch_snapshot(
+        &self,
+        request: Request<SaveSnapshotRequest>,
+    ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
+        if let Some(origin) = request.extensions().get::<CallOrigin>() {
+            origin.set_action("snapshot".to_owned());
+        }
+        let (stream, _) = self.snapshots.admit(&request).await?;
+        let (_, path) = self.save_snapshot_file().await?;
+        let file = File::open(&path).await.map_err(|error| snapshot_read_error(&error))?;
+        Ok(stream.respond(|sender| send_file(file, sender)))
+    }
+
+    async fn save_snapshot(
+        &self,
+        request: Request<SaveSnapshotRequest>,
+    ) -> Result<Response<SaveSnapshotResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        self.admission.current_state(&call).await?;
+        let (meta, path) = self.save_snapshot_file().await?;
+        Ok(Response::new(SaveSnapshotResponse {
+            path: path.display().to_string(),
+            index: meta.index,
+            term: meta.term,
+        }))
+    }
+}
+
+/// Sends a file in chunks, with backpressure from the client.
+async fn send_file(mut file: File, sender: StreamSender<SnapshotChunk>) -> Result<(), Status> {
+    loop {
+        let mut content = Vec::new();
+        let read = (&mut file).take(u64::from(CHUNK_BYTES)).read_to_end(&mut content).await;
+        if read.map_err(|error| snapshot_read_error(&error))? == 0 {
+            return Ok(());
+        }
+        sender.send(SnapshotChunk { content }).await?;
+    }
+}
+
+fn snapshot_read_error(error: &std::io::Error) -> Status {
+    Status::internal(format!("cannot read the snapshot: {error}"))
+}
+
+fn role(role: RaftRole) -> Role {
+    match role {
+        RaftRole::Follower => Role::Follower,
+        RaftRole::Candidate => Role::Candidate,
+        RaftRole::Leader => Role::Leader,
+    }
+}
+
+fn disk(disk: DiskHealth) -> Disk {
+    match disk {
+        DiskHealth::Healthy => Disk::Sound,
+        DiskHealth::Low => Disk::Low,
+        DiskHealth::Full => Disk::Full,
+        DiskHealth::Stalled => Disk::Hangs,
+        DiskHealth::Unknown => Disk::Unspecified,
+    }
+}
+
+fn member(it: GroupMemberStatus) -> MemberStatus {
+    MemberStatus {
+        id: it.member.id.to_string(),
+        name: it.member.name,
+        peer_address: it.member.address,
+        matched_index: it.matched,
+        last_contact_ms: it.contact_age.map(millis),
+        voter: it.is_voter,
+        waits: it.promotion_blocker.map(|blocker| blocker.to_string()).unwrap_or_default(),
+        round_trip_us: it.round_trip.and_then(|time| u64::try_from(time.as_micros()).ok()),
+    }
+}
+
+fn millis(span: Duration) -> u64 {
+    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_of_another_replica_is_rejected() {
+        let status = ReplicaStatus { id: "new".to_owned(), ..ReplicaStatus::default() };
+        let report = Ok(status.encode_to_vec().into());
+        assert_eq!(decode_report(Some(&report), "new"), Ok(status));
+        let silence = decode_report(Some(&report), "old").unwrap_err();
+        assert_eq!(silence, "another replica uses its address");
+    }
+}

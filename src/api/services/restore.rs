@@ -1,0 +1,63 @@
+//! `muster.v1.Restore`: operator requests after a restore.
+
+use muster_proto::muster::log::v1::RestoreCause;
+use muster_proto::muster::v1::{
+    ConfirmRestoreRequest, ConfirmRestoreResponse, RestoreOrigin, RestoreStatus,
+    RestoreStatusRequest, StrayCluster, restore_server,
+};
+use tonic::{Request, Response, Status};
+
+use crate::actors::FleetCommands;
+use crate::api::middleware::admission::RequestAdmission;
+use crate::state::{LogTime, State};
+
+#[derive(Clone)]
+pub(crate) struct RestoreService {
+    pub(crate) fleet: FleetCommands,
+    pub(crate) admission: RequestAdmission,
+}
+
+#[tonic::async_trait]
+impl restore_server::Restore for RestoreService {
+    async fn status(
+        &self,
+        request: Request<RestoreStatusRequest>,
+    ) -> Result<Response<RestoreStatus>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let (view, _) = self.admission.current_state(&call).await?;
+        Ok(Response::new(restore_status(&view, self.admission.now())))
+    }
+
+    async fn confirm(
+        &self,
+        request: Request<ConfirmRestoreRequest>,
+    ) -> Result<Response<ConfirmRestoreResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        self.fleet.confirm_restore(call).await?;
+        tracing::info!("restored state confirmed, rejecting heartbeats of unknown clusters");
+        Ok(Response::new(ConfirmRestoreResponse {}))
+    }
+}
+
+fn restore_status(view: &State, now: LogTime) -> RestoreStatus {
+    let quarantine = view.quarantine();
+    let origin = match quarantine.cause() {
+        None | Some(RestoreCause::Unspecified) => RestoreOrigin::Unspecified,
+        Some(RestoreCause::Snapshot) => RestoreOrigin::Snapshot,
+        Some(RestoreCause::Survivor) => RestoreOrigin::Survivor,
+    };
+    let strays = quarantine.unknown_clusters().map(|(id, stray)| StrayCluster {
+        id: id.to_owned(),
+        beats: stray.heartbeats,
+        last_beat: stray.last_heartbeat.to_proto(),
+        registered: view.fleet().get(id).is_some(),
+    });
+    RestoreStatus {
+        quarantined: quarantine.is_active(),
+        origin: origin.into(),
+        // A restore advances log time beyond the clock.
+        since: quarantine.since().and_then(|since| since.min(now).to_proto()),
+        strays: strays.collect(),
+        untold_beats: quarantine.unlisted_heartbeats(),
+    }
+}

@@ -1,0 +1,202 @@
+//! Disaster recovery on the data of stopped replicas: verify or restore a snapshot, or start a new
+//! group from one surviving replica.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use muster_cluster::folder::{Identity, Lineage};
+use muster_cluster::offline::{self, NewGroup, OfflineError, ReplicaSummary, StoppedReplica};
+use muster_cluster::snapshot::SnapshotMeta;
+use muster_cluster::state_machine::StateMachine as _;
+use muster_cluster::types::{GroupId, ReplicaId, Timestamp};
+use muster_proto::muster::log::v1::RestoreCause;
+
+use crate::replica::Machine;
+use crate::runtime::clock::{Clock, SystemClock};
+use crate::secrets::entropy::{Entropy, SystemEntropy};
+use crate::state::restore::{INDEX_MARGIN, RestoreOptions};
+use crate::state::{LogTime, State, invariants};
+
+/// How far the term is advanced, so that it is higher than any term of the previous group.
+const TERM_MARGIN: u64 = 1 << 10;
+
+/// A snapshot whose checksums and state were verified.
+#[derive(Debug)]
+pub struct RestorableSnapshot {
+    pub meta: SnapshotMeta,
+    pub state: State,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum RecoveryError {
+    /// The data cannot be read, is damaged or is missing.
+    #[error(transparent)]
+    Data(#[from] OfflineError),
+    /// The checksums are correct, but the state is inconsistent.
+    #[error("the state is inconsistent: {0}")]
+    Inconsistent(&'static str),
+    /// Another replica has more log entries than the chosen one.
+    #[error("{} has more log entries than the chosen survivor", .0.display())]
+    NotMostRecent(PathBuf),
+    #[error("{} belongs to another group than {}", .0.display(), .1.display())]
+    OtherGroup(PathBuf, PathBuf),
+    #[error("none of the folders belongs to {0}")]
+    UnknownReplica(String),
+}
+
+impl RecoveryError {
+    /// Whether the stored data is damaged.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            RecoveryError::Data(error) => error.is_damage(),
+            RecoveryError::Inconsistent(_) => true,
+            RecoveryError::NotMostRecent(_)
+            | RecoveryError::OtherGroup(..)
+            | RecoveryError::UnknownReplica(_) => false,
+        }
+    }
+}
+
+/// Verifies a snapshot file: checksums, state and invariants.
+pub fn verify(file: &Path) -> Result<RestorableSnapshot, RecoveryError> {
+    let read = offline::read_snapshot::<Machine>(file)?;
+    let state = read.machine.view();
+    match invariants::first_broken(&state) {
+        Some(broken) => Err(RecoveryError::Inconsistent(broken)),
+        None => Ok(RestorableSnapshot { meta: read.meta, state }),
+    }
+}
+
+/// Creates a new group with one replica in `folder` from a snapshot. `reset_clock` sets the group's
+/// time to this machine's clock, even if the snapshot's time is later.
+pub fn restore(
+    verified: RestorableSnapshot,
+    folder: &Path,
+    name: &str,
+    drop_tokens: bool,
+    reset_clock: bool,
+) -> Result<Identity, RecoveryError> {
+    let RestorableSnapshot { meta, mut state } = verified;
+    if reset_clock {
+        state = state
+            .with_clock_at(LogTime(SystemClock.now().0))
+            .map_err(|_| RecoveryError::Inconsistent("its clock cannot be reset"))?;
+    }
+    let (index, term) = (meta.index, meta.term);
+    let new_group = prepare_new_group(
+        &mut state,
+        RestoreCause::Snapshot,
+        name,
+        Lineage::default(),
+        (index, term),
+        drop_tokens,
+    );
+    Ok(offline::create_group::<Machine>(folder, &new_group, state)?)
+}
+
+/// A stopped replica with its state.
+#[derive(Debug)]
+pub struct InspectedReplica {
+    stopped: StoppedReplica<Machine>,
+    state: State,
+}
+
+impl InspectedReplica {
+    pub fn summary(&self) -> &ReplicaSummary {
+        &self.stopped.summary
+    }
+
+    /// The state with all entries of the log applied.
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
+    /// The other members of its group, which are lost when this replica starts a new group.
+    pub fn other_members(&self) -> &BTreeMap<ReplicaId, String> {
+        &self.summary().other_members
+    }
+
+    fn has_name_or_id(&self, name_or_id: &str) -> bool {
+        let identity = &self.summary().identity;
+        identity.name == name_or_id || identity.replica.to_string() == name_or_id
+    }
+}
+
+/// Reads the data folders of stopped replicas, sorted by log position, the newest first. They stay
+/// locked until the result is dropped.
+pub fn inspect_replicas(folders: &[PathBuf]) -> Result<Vec<InspectedReplica>, RecoveryError> {
+    let mut all = Vec::new();
+    for folder in folders {
+        let survivor = offline::open_stopped::<Machine>(folder)?;
+        let state = survivor.machine.view();
+        if let Some(broken) = invariants::first_broken(&state) {
+            return Err(RecoveryError::Inconsistent(broken));
+        }
+        all.push(InspectedReplica { stopped: survivor, state });
+    }
+    all.sort_by_key(|stopped| std::cmp::Reverse(stopped.summary().log_position()));
+    let group = |stopped: &InspectedReplica| stopped.summary().identity.group;
+    if let Some(first) = all.first()
+        && let Some(other) = all.iter().find(|other| group(other) != group(first))
+    {
+        let paths = (other.summary().path.clone(), first.summary().path.clone());
+        return Err(RecoveryError::OtherGroup(paths.0, paths.1));
+    }
+    Ok(all)
+}
+
+/// Selects a replica by name or id, unless another one has more log entries.
+pub fn select_survivor(
+    mut all: Vec<InspectedReplica>,
+    name_or_id: &str,
+) -> Result<InspectedReplica, RecoveryError> {
+    let index = all.iter().position(|stopped| stopped.has_name_or_id(name_or_id));
+    let index = index.ok_or_else(|| RecoveryError::UnknownReplica(name_or_id.to_owned()))?;
+    let chosen = all.swap_remove(index);
+    match all.iter().find(|other| other.summary().log_position() > chosen.summary().log_position())
+    {
+        Some(newer) => Err(RecoveryError::NotMostRecent(newer.summary().path.clone())),
+        None => Ok(chosen),
+    }
+}
+
+/// Starts a new group in the next epoch with `survivor` as the only voter. It rejects the replicas
+/// of the previous group permanently.
+pub fn force_new_group(survivor: InspectedReplica) -> Result<Identity, RecoveryError> {
+    let InspectedReplica { stopped: survivor, mut state } = survivor;
+    let summary = &survivor.summary;
+    let mut lineage = summary.identity.lineage.clone();
+    lineage.epoch += 1;
+    lineage.replaced_groups.push(summary.identity.group);
+    let name = summary.identity.name.clone();
+    let last_position = (summary.last.index, summary.term.max(summary.last.term));
+    let new_group =
+        prepare_new_group(&mut state, RestoreCause::Survivor, &name, lineage, last_position, false);
+    Ok(offline::replace_group(survivor, &new_group, state)?)
+}
+
+/// Prepares `state` for a new group. `after` has the last index and the highest term of the
+/// previous group.
+fn prepare_new_group(
+    state: &mut State,
+    cause: RestoreCause,
+    name: &str,
+    lineage: Lineage,
+    after: (u64, u64),
+    drop_tokens: bool,
+) -> NewGroup {
+    let now = SystemClock.now();
+    let mut group = [0; 16];
+    SystemEntropy.fill(&mut group);
+    let index = after.0.saturating_add(INDEX_MARGIN);
+    state.restore(RestoreOptions { cause, index, now: LogTime(now.0), drop_tokens });
+    NewGroup {
+        group: GroupId(u128::from_be_bytes(group)),
+        name: name.to_owned(),
+        lineage,
+        index: state.index(),
+        term: after.1.saturating_add(TERM_MARGIN),
+        time: Timestamp(state.time().0),
+        created: now,
+    }
+}

@@ -1,0 +1,70 @@
+//! Failed requests in pachctl's two formats, with hints that are printed to a terminal only.
+
+use tonic::{Code, Status};
+
+use crate::format::go_format;
+use crate::output::Failure;
+
+/// With the code: `rpc error: code = Unknown desc = …`.
+pub(crate) fn raw(status: &Status) -> Failure {
+    with_hint(Failure::pachctl(go_format::rpc_error(status)), status)
+}
+
+/// Only the message.
+pub(crate) fn failure_without_code(status: &Status) -> Failure {
+    with_hint(Failure::pachctl(status.message()), status)
+}
+
+/// Whether a request failed because auth is not active. Only the text tells this from an unknown
+/// method.
+pub(crate) fn is_auth_inactive(status: &Status) -> bool {
+    status.message().contains("the auth service is not activated")
+}
+
+fn with_hint(failure: Failure, status: &Status) -> Failure {
+    match hint(status) {
+        Some(hint) => failure.hint(hint),
+        None => failure,
+    }
+}
+
+fn hint(status: &Status) -> Option<&'static str> {
+    let text = status.message();
+    let by_text = [
+        ("cluster ID is not unique", "use muster license update-cluster, or delete-cluster first"),
+        ("enterprise license is not valid", "muster license activate"),
+        ("cluster does not have enterprise features enabled", "muster enterprise register"),
+        ("new config version is", "set version to that of muster idp get-connector plus one"),
+        (
+            "disabled when the license key is configured via environment",
+            "change the server's LICENSE_KEY instead",
+        ),
+    ];
+    if let Some((_, hint)) = by_text.iter().find(|(part, _)| text.contains(part)) {
+        return Some(hint);
+    }
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other codes need no hint")]
+    match status.code() {
+        Code::Unavailable => Some("check muster replica status, then retry"),
+        Code::DeadlineExceeded => {
+            Some("check whether the request succeeded, then retry with a longer --rpc-timeout")
+        }
+        Code::Unauthenticated => Some("run muster auth login, or muster auth use-auth-token"),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_raw_format_has_the_code() {
+        let status = Status::unknown("no id provided for cluster");
+        assert_eq!(
+            raw(&status),
+            Failure::pachctl("rpc error: code = Unknown desc = no id provided for cluster")
+        );
+        assert_eq!(failure_without_code(&status), Failure::pachctl("no id provided for cluster"));
+    }
+}

@@ -1,0 +1,245 @@
+//! Reads the two databases of Pachyderm's enterprise server, each in one read-only
+//! transaction.
+
+mod connection_string;
+mod connector;
+mod parameters;
+mod password_file;
+mod tls;
+
+use muster_cluster::types::Timestamp;
+use muster_proto::auth_v2::{Groups, OidcConfig, RoleBinding, TokenInfo};
+use muster_proto::enterprise_v2::EnterpriseConfig;
+use muster_proto::identity_v2::{IdentityServerConfig, IdpConnector, OidcClient};
+use muster_proto::license_v2::AddClusterRequest;
+use prost::Message;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::{Client, Row};
+
+pub(crate) use self::connector::{Connector, PostgresOptions};
+use super::server_data::ServerData;
+use muster::runtime::clock;
+
+/// This migration of the schema moved the last data of an enterprise server out of etcd.
+const SCHEMA_VERSION_MIN: i64 = 22;
+/// The key of the role binding of the server itself.
+const CLUSTER_BINDING: &str = "CLUSTER:";
+
+/// An invalid or unsupported setting. The text names it, and never contains its value.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct SettingError(String);
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PostgresError {
+    #[error(transparent)]
+    Setting(#[from] SettingError),
+    #[error("cannot connect to the database {database}")]
+    Connect { database: String, source: tokio_postgres::Error },
+    #[error("the database {0} does not respond")]
+    Timeout(String),
+    #[error("its schema has version {0}, and at least {SCHEMA_VERSION_MIN} is needed")]
+    OldSchema(i64),
+    /// A table or column is missing.
+    #[error("the database {database} does not have the expected schema: {what}")]
+    OtherSchema { database: String, what: String },
+    #[error(transparent)]
+    Query(#[from] tokio_postgres::Error),
+    #[error("a row of {0} is damaged")]
+    Damaged(&'static str),
+}
+
+pub(crate) async fn read(
+    connector: &Connector,
+    dex_database: &str,
+) -> Result<ServerData, PostgresError> {
+    let mut data = ServerData::default();
+    let pachyderm = Database::open(connector, connector.database()).await?;
+    let versions = pachyderm.query("SELECT coalesce(max(id), 0)::bigint FROM public.migrations");
+    let version: i64 = versions.await?.first().map_or(Ok(0), |row| row.try_get(0))?;
+    if version < SCHEMA_VERSION_MIN {
+        return Err(PostgresError::OldSchema(version));
+    }
+    read_licensing(&pachyderm, &mut data).await?;
+    read_auth(&pachyderm, &mut data).await?;
+    read_provider_settings(&pachyderm, &mut data).await?;
+    let dex = Database::open(connector, dex_database).await?;
+    read_clients(&dex, &mut data).await?;
+    read_connectors(&dex, &mut data).await?;
+    Ok(data)
+}
+
+struct Database {
+    name: String,
+    client: Client,
+}
+
+impl Database {
+    async fn open(connector: &Connector, name: &str) -> Result<Self, PostgresError> {
+        let client = connector.connect(name).await?;
+        let begin = "BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; \
+                     SET LOCAL statement_timeout = '5min'";
+        client.batch_execute(begin).await?;
+        Ok(Database { name: name.to_owned(), client })
+    }
+
+    async fn query(&self, sql: &str) -> Result<Vec<Row>, PostgresError> {
+        self.client.query(sql, &[]).await.map_err(|error| {
+            let missing = [SqlState::UNDEFINED_TABLE, SqlState::UNDEFINED_COLUMN];
+            match error.as_db_error().filter(|it| missing.contains(it.code())) {
+                Some(it) => {
+                    let (database, what) = (self.name.clone(), it.message().to_owned());
+                    PostgresError::OtherSchema { database, what }
+                }
+                None => error.into(),
+            }
+        })
+    }
+
+    /// The keys and messages of one of Pachyderm's collections.
+    async fn collection<M: Message + Default>(
+        &self,
+        table: &'static str,
+    ) -> Result<Vec<(String, M)>, PostgresError> {
+        let rows = self.query(&format!("SELECT key, proto FROM {table} ORDER BY key")).await?;
+        let decode = |row: &Row| {
+            let bytes: Option<&[u8]> = row.try_get("proto")?;
+            let message = M::decode(bytes.unwrap_or_default());
+            Ok((text(row, "key")?, message.map_err(|_| PostgresError::Damaged(table))?))
+        };
+        rows.iter().map(decode).collect()
+    }
+
+    /// The message of a collection that has at most one.
+    async fn single<M: Message + Default>(
+        &self,
+        table: &'static str,
+    ) -> Result<Option<M>, PostgresError> {
+        Ok(self.collection(table).await?.pop().map(|(_, message)| message))
+    }
+}
+
+/// NULL is the empty text.
+fn text(row: &Row, column: &str) -> Result<String, PostgresError> {
+    Ok(row.try_get::<_, Option<String>>(column)?.unwrap_or_default())
+}
+
+async fn read_licensing(database: &Database, data: &mut ServerData) -> Result<(), PostgresError> {
+    data.license = database.single("collections.license").await?;
+    let sql = "SELECT id, address, secret, user_address, cluster_deployment_id, \
+               is_enterprise_server IS TRUE AS is_server FROM license.clusters ORDER BY id";
+    for row in database.query(sql).await? {
+        data.clusters.push(AddClusterRequest {
+            id: text(&row, "id")?,
+            address: text(&row, "address")?,
+            secret: text(&row, "secret")?,
+            user_address: text(&row, "user_address")?,
+            cluster_deployment_id: text(&row, "cluster_deployment_id")?,
+            enterprise_server: row.try_get("is_server")?,
+        });
+    }
+    let config: Option<EnterpriseConfig> = database.single("collections.enterpriseconfig").await?;
+    let Some(config) = config else { return Ok(()) };
+    match data.clusters.iter().find(|it| it.id == config.id && it.secret == config.secret) {
+        Some(own) => {
+            data.deployment_id.clone_from(&own.cluster_deployment_id);
+            data.own_id = Some(config.id);
+        }
+        None => data.omit(
+            format!("registration with {}", config.license_server),
+            "the group is its own license server",
+        ),
+    }
+    Ok(())
+}
+
+async fn read_auth(database: &Database, data: &mut ServerData) -> Result<(), PostgresError> {
+    for (resource, binding) in
+        database.collection::<RoleBinding>("collections.role_bindings").await?
+    {
+        if resource == CLUSTER_BINDING {
+            data.roles = Some(binding);
+        } else {
+            data.omit(format!("roles on {resource}"), "Muster has no projects and repos");
+        }
+    }
+    // The column has no time zone, and Pachyderm writes UTC.
+    let sql = "SELECT token_hash, subject, (extract(epoch FROM expiration) * 1000000)::bigint AS micros \
+               FROM auth.auth_tokens ORDER BY subject, token_hash";
+    for row in database.query(sql).await? {
+        let micros: Option<i64> = row.try_get("micros")?;
+        let time = |micros| clock::to_message(Timestamp(u64::try_from(micros).unwrap_or(0)));
+        data.tokens.push(TokenInfo {
+            subject: text(&row, "subject")?,
+            expiration: micros.map(time),
+            hashed_token: text(&row, "token_hash")?,
+        });
+    }
+    for (principal, member) in database.collection::<Groups>("collections.members").await? {
+        data.groups.insert(principal, member.groups.into_keys().collect());
+    }
+    let login: Option<OidcConfig> = database.single("collections.auth_config").await?;
+    data.login = login.filter(|login| !login.issuer.is_empty());
+    Ok(())
+}
+
+async fn read_provider_settings(
+    database: &Database,
+    data: &mut ServerData,
+) -> Result<(), PostgresError> {
+    let sql = "SELECT issuer, id_token_expiry, rotation_token_expiry FROM identity.config \
+               WHERE issuer <> ''";
+    if let Some(row) = database.query(sql).await?.first() {
+        data.provider = Some(IdentityServerConfig {
+            issuer: text(row, "issuer")?,
+            id_token_expiry: text(row, "id_token_expiry")?,
+            rotation_token_expiry: text(row, "rotation_token_expiry")?,
+        });
+    }
+    Ok(())
+}
+
+async fn read_clients(dex: &Database, data: &mut ServerData) -> Result<(), PostgresError> {
+    let sql = "SELECT id, name, secret, redirect_uris, trusted_peers, public FROM public.client \
+               ORDER BY id";
+    for row in dex.query(sql).await? {
+        let list = |column: &str| -> Result<Vec<String>, PostgresError> {
+            let list: Result<Option<Vec<String>>, _> = serde_json::from_slice(row.try_get(column)?);
+            Ok(list.map_err(|_| PostgresError::Damaged("client"))?.unwrap_or_default())
+        };
+        let client = OidcClient {
+            id: text(&row, "id")?,
+            name: text(&row, "name")?,
+            secret: text(&row, "secret")?,
+            redirect_uris: list("redirect_uris")?,
+            trusted_peers: list("trusted_peers")?,
+        };
+        if row.try_get::<_, bool>("public")? || client.secret.is_empty() {
+            data.omit(format!("OIDC client {}", client.id), "Muster has no public clients");
+        } else {
+            data.clients.push(client);
+        }
+    }
+    Ok(())
+}
+
+async fn read_connectors(dex: &Database, data: &mut ServerData) -> Result<(), PostgresError> {
+    let sql = "SELECT id, type, name, resource_version, config FROM public.connector ORDER BY id";
+    for row in dex.query(sql).await? {
+        let config: Option<Vec<u8>> = row.try_get("config")?;
+        let config = String::from_utf8(config.unwrap_or_default());
+        data.connectors.push(IdpConnector {
+            id: text(&row, "id")?,
+            name: text(&row, "name")?,
+            r#type: text(&row, "type")?,
+            config_version: text(&row, "resource_version")?.parse().unwrap_or(0),
+            json_config: config.map_err(|_| PostgresError::Damaged("connector"))?,
+            config: None,
+        });
+    }
+    for row in dex.query("SELECT email FROM public.password ORDER BY email").await? {
+        let what = format!("password of {}", text(&row, "email")?);
+        data.omit(what, "Muster stores no passwords: use a connector");
+    }
+    Ok(())
+}

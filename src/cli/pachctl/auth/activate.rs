@@ -1,0 +1,104 @@
+//! Activates auth.
+
+use clap::Args;
+use muster_proto::auth_v2::ActivateRequest;
+use tonic::codegen::http::uri::PathAndQuery;
+
+use super::login_setup::{LoginFlags, LoginSetup, current_login};
+use super::{IgnoredArgs, ServerArgs, if_implemented, read_token, store_token};
+use crate::client::connect::{Invocation, Server};
+use crate::client::failures::failure_without_code;
+use crate::output::{self, Failure};
+use crate::pachctl::config::{ConfigFile, ContextKind};
+
+/// pachctl's warning above a root token, unchanged.
+pub(super) const WARNING: &str = "WARNING: DO NOT LOSE THE AUTH TOKEN BELOW. STORE IT SECURELY FOR \
+THE LIFE OF THE CLUSTER.THIS TOKEN WILL ALWAYS HAVE ADMIN ACCESS TO FIX THE CLUSTER CONFIGURATION.";
+
+const ALREADY_ACTIVATED: &str = "the auth service is already activated";
+
+#[derive(Debug, Args)]
+pub(crate) struct Activate {
+    #[command(flatten)]
+    on: ServerArgs,
+    /// Read the root token from standard input instead of generating one.
+    #[arg(long)]
+    supply_root_token: bool,
+    /// Do not configure an identity provider.
+    #[arg(long = "only-activate")]
+    without_provider: bool,
+    #[command(flatten)]
+    login: LoginFlags,
+    #[command(flatten)]
+    ignored: IgnoredArgs,
+}
+
+impl Activate {
+    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let which = self.on.context_kind();
+        let mut server = Server::open(invocation, which).await?;
+        let root_token = if self.supply_root_token { read_token()? } else { String::new() };
+        let response = server.call(server.auth().activate(ActivateRequest { root_token })).await;
+        let was_active = response.is_err();
+        match response {
+            Ok(activated) => {
+                let token = activated.pach_token;
+                server.set_token(&token)?;
+                // Printed before anything can fail: the token cannot be requested again.
+                output::secret(&format!("{WARNING}\nPachyderm root token:\n{token}\n"))?;
+                if let Err(failure) = store_token(invocation, which, &token) {
+                    output::write_stderr_line(&format!(
+                        "cannot store the token in the context: {}",
+                        failure.text()
+                    ));
+                }
+            }
+            // A repeated activation uses the token that the first one stored.
+            Err(status) if status.message().contains(ALREADY_ACTIVATED) => (),
+            Err(status) => {
+                return Err(
+                    failure_without_code(&status).context("error activating Pachyderm auth")
+                );
+            }
+        }
+        if which == ContextKind::Active {
+            activate_repos_and_pipelines(&server).await?;
+        }
+        if self.without_provider {
+            return Ok(());
+        }
+        let current = if was_active { current_login(&server).await } else { Ok(None) };
+        let current = current.map_err(|status| {
+            failure_without_code(&status).context("failed to read the OIDC configuration")
+        })?;
+        let file = ConfigFile::load(&invocation.environment)?;
+        let own = file.select(ContextKind::Enterprise, &invocation.environment)?;
+        let enterprise_server = if own.name == server.context.name {
+            None
+        } else {
+            Some(Server::open(invocation, ContextKind::Enterprise).await?)
+        };
+        let provider = enterprise_server.as_ref().unwrap_or(&server);
+        let setup = LoginSetup { flags: &self.login, server: &server, provider };
+        Box::pin(setup.run(current.as_ref())).await
+    }
+}
+
+/// Activates auth for the repos and pipelines of a cluster. An enterprise server has none, which is
+/// not a failure here; pachctl aborts.
+async fn activate_repos_and_pipelines(server: &Server) -> Result<(), Failure> {
+    let steps = [
+        (PathAndQuery::from_static("/pfs_v2.API/ActivateAuth"), "existing PFS repos"),
+        (PathAndQuery::from_static("/pps_v2.API/ActivateAuth"), "existing PPS pipelines"),
+    ];
+    for (path, what) in steps {
+        if_implemented(server.call(server.call_with_empty_messages(path)).await).map_err(
+            |status| {
+                failure_without_code(&status).context(&format!(
+                    "error configuring auth for {what} - run `pachctl auth activate` again"
+                ))
+            },
+        )?;
+    }
+    Ok(())
+}

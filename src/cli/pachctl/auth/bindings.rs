@@ -1,0 +1,203 @@
+//! Role bindings and permissions.
+
+use clap::Subcommand;
+use muster_proto::auth_v2::{
+    GetPermissionsForPrincipalRequest, GetPermissionsRequest, GetRoleBindingRequest,
+    ModifyRoleBindingRequest, Permission, Resource, ResourceType, RoleBinding,
+};
+
+use crate::client::connect::{Invocation, Server};
+use crate::client::failures::failure_without_code;
+use crate::output::{self, Failure};
+use crate::pachctl::config::ContextKind;
+
+/// Printed in the help and after the role was granted.
+pub(super) const ROBOT_USER: &str = "robotUser can create tokens for every robot, including \
+robots with clusterAdmin: grant it only to principals that may have the roles of all robots.";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BindingResource {
+    /// Print the role bindings of the active context's cluster.
+    Cluster,
+    /// Print the role bindings of the enterprise server.
+    Enterprise,
+    /// Print the role bindings of a project.
+    Project {
+        /// Name of the project.
+        project: String,
+    },
+    /// Print the role bindings of a repo.
+    #[command(alias = "repos")]
+    Repo {
+        /// Name of the repo.
+        repo: String,
+        /// Project of the repo. Default: the project of the active context.
+        #[arg(long)]
+        project: Option<String>,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SetRoles {
+    /// Replace the roles on the active context's cluster.
+    Cluster {
+        /// Comma-separated roles; `none` removes all.
+        roles: String,
+        /// Principal, such as `user:a@b.c`, `robot:r`, `group:g` or `allClusterUsers`.
+        subject: String,
+    },
+    /// Replace the roles on the enterprise server.
+    Enterprise {
+        /// Comma-separated roles; `none` removes all.
+        roles: String,
+        /// Principal, such as `user:a@b.c`, `robot:r`, `group:g` or `allClusterUsers`.
+        subject: String,
+    },
+    /// Replace the roles on a project.
+    Project {
+        /// Name of the project.
+        project: String,
+        /// Comma-separated roles; `none` removes all.
+        roles: String,
+        /// Principal, such as `user:a@b.c`, `robot:r`, `group:g` or `allClusterUsers`.
+        subject: String,
+    },
+    /// Replace the roles on a repo.
+    #[command(alias = "repos")]
+    Repo {
+        /// Name of the repo.
+        repo: String,
+        /// Comma-separated roles; `none` removes all.
+        roles: String,
+        /// Principal, such as `user:a@b.c`, `robot:r`, `group:g` or `allClusterUsers`.
+        subject: String,
+        /// Project of the repo. Default: the project of the active context.
+        #[arg(long)]
+        project: Option<String>,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum CheckPermissions {
+    /// Print the permissions on a project.
+    Project {
+        /// Name of the project.
+        project: String,
+        /// Principal. Default: the caller.
+        user: Option<String>,
+    },
+    /// Print the permissions on a repo.
+    #[command(alias = "repos")]
+    Repo {
+        /// Name of the repo.
+        repo: String,
+        /// Principal. Default: the caller.
+        user: Option<String>,
+        /// Project of the repo. Default: the project of the active context.
+        #[arg(long)]
+        project: Option<String>,
+    },
+}
+
+impl BindingResource {
+    fn context_kind(&self) -> ContextKind {
+        if matches!(self, BindingResource::Enterprise) {
+            ContextKind::Enterprise
+        } else {
+            ContextKind::Active
+        }
+    }
+
+    fn resource(self, server: &Server) -> Resource {
+        let (kind, name) = match self {
+            BindingResource::Cluster | BindingResource::Enterprise => {
+                (ResourceType::Cluster, String::new())
+            }
+            BindingResource::Project { project } => (ResourceType::Project, project),
+            BindingResource::Repo { repo, project } => {
+                let default = &server.context.context.project;
+                let default = if default.is_empty() { "default" } else { default };
+                let project = project.unwrap_or_else(|| default.to_owned());
+                (ResourceType::Repo, format!("{project}/{repo}"))
+            }
+        };
+        Resource { r#type: kind.into(), name }
+    }
+}
+
+pub(super) async fn get(on: BindingResource, invocation: &Invocation) -> Result<(), Failure> {
+    let server = Server::open(invocation, on.context_kind()).await?;
+    let request = GetRoleBindingRequest { resource: Some(on.resource(&server)) };
+    let response = server.call(server.auth().get_role_binding(request)).await;
+    let binding =
+        response.map_err(|status| failure_without_code(&status))?.binding.unwrap_or_default();
+    output::data(&lines(binding))
+}
+
+/// One line for each principal, sorted.
+fn lines(binding: RoleBinding) -> String {
+    let mut lines: Vec<String> = binding
+        .entries
+        .into_iter()
+        .map(|(principal, roles)| {
+            let mut names: Vec<String> = roles.roles.into_keys().collect();
+            names.sort();
+            format!("{principal}: [{}]\n", names.join(" "))
+        })
+        .collect();
+    lines.sort();
+    lines.concat()
+}
+
+pub(super) async fn set(command: SetRoles, invocation: &Invocation) -> Result<(), Failure> {
+    let (on, roles, principal) = match command {
+        SetRoles::Cluster { roles, subject } => (BindingResource::Cluster, roles, subject),
+        SetRoles::Enterprise { roles, subject } => (BindingResource::Enterprise, roles, subject),
+        SetRoles::Project { project, roles, subject } => {
+            (BindingResource::Project { project }, roles, subject)
+        }
+        SetRoles::Repo { repo, roles, subject, project } => {
+            (BindingResource::Repo { repo, project }, roles, subject)
+        }
+    };
+    let server = Server::open(invocation, on.context_kind()).await?;
+    let roles = match roles.as_str() {
+        "none" => Vec::new(),
+        roles => roles.split(',').map(str::to_owned).collect(),
+    };
+    let resource = Some(on.resource(&server));
+    let grants_robot_user = roles.iter().any(|role| role == "robotUser");
+    let request = ModifyRoleBindingRequest { resource, principal, roles };
+    let response = server.call(server.auth().modify_role_binding(request)).await;
+    response.map_err(|status| failure_without_code(&status))?;
+    if grants_robot_user {
+        output::write_stderr_line(ROBOT_USER);
+    }
+    Ok(())
+}
+
+pub(super) async fn check(
+    command: CheckPermissions,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    let (on, user) = match command {
+        CheckPermissions::Project { project, user } => (BindingResource::Project { project }, user),
+        CheckPermissions::Repo { repo, user, project } => {
+            (BindingResource::Repo { repo, project }, user)
+        }
+    };
+    let server = Server::open(invocation, on.context_kind()).await?;
+    let resource = Some(on.resource(&server));
+    let mut auth = server.auth();
+    let response = match user {
+        None => server.call(auth.get_permissions(GetPermissionsRequest { resource })).await,
+        Some(principal) => {
+            let request = GetPermissionsForPrincipalRequest { resource, principal };
+            server.call(auth.get_permissions_for_principal(request)).await
+        }
+    };
+    let granted = response.map_err(|status| failure_without_code(&status))?;
+    let names: Vec<&str> = granted.permissions().map(|it: Permission| it.as_str_name()).collect();
+    let roles = granted.roles.join(" ");
+    output::data(&format!("Roles: [{roles}]\nPermissions: [{}]\n", names.join(" ")))
+}

@@ -1,0 +1,130 @@
+//! Logs in with a browser or with an ID token.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use clap::Args;
+use muster_proto::auth_v2::{AuthenticateRequest, GetOidcLoginRequest};
+use tokio::process::Command;
+
+use super::{IgnoredArgs, ServerArgs, read_secret, store_token};
+use crate::client::connect::{Invocation, Server};
+use crate::client::failures::failure_without_code;
+use crate::output::{self, Failure};
+
+const NOTICE: &str = "You will momentarily be directed to your IdP and asked to authorize Pachyderm to \
+use your login.";
+const INSTRUCTION: &str = "Paste the following URL into a browser if not automatically redirected:";
+/// Programs that open a browser; the first one that exists is used.
+const BROWSER_COMMANDS: &[&str] = if cfg!(target_os = "macos") {
+    &["open"]
+} else {
+    &["xdg-open", "x-www-browser", "www-browser"]
+};
+/// How long to wait for the failure of such a program.
+const BROWSER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Log in. Opens the identity provider in a browser and waits until the login is complete.
+#[derive(Debug, Args)]
+pub(crate) struct Login {
+    #[command(flatten)]
+    on: ServerArgs,
+    /// Print the URL without opening a browser.
+    #[arg(short = 'b', long)]
+    no_browser: bool,
+    /// Log in with an ID token of the identity provider, read from standard input.
+    #[arg(short = 't', long)]
+    id_token: bool,
+    #[command(flatten)]
+    ignored: IgnoredArgs,
+}
+
+impl Login {
+    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let which = self.on.context_kind();
+        let server = Server::open(invocation, which).await?;
+        let token = if self.id_token {
+            with_id_token(&server).await
+        } else {
+            self.with_browser(&server).await
+        };
+        store_token(invocation, which, &token?)
+    }
+
+    async fn with_browser(&self, server: &Server) -> Result<String, Failure> {
+        let login = server.call(server.auth().get_oidc_login(GetOidcLoginRequest {})).await;
+        let login = login.map_err(|status| {
+            Failure::pachctl("no authentication providers are configured")
+                .hint(format!("response of the server: {}", failure_without_code(&status).text()))
+        })?;
+        // Scripts expect the URL on a line of its own.
+        output::data(&format!("{NOTICE}\n\n{INSTRUCTION}\n\n{}\n\n\n", login.login_url))?;
+        if !self.no_browser && !open_browser(&login.login_url).await {
+            output::data("Couldn't open a browser, visit the page manually.\n")?;
+        }
+        output::data("Retrieving Pachyderm token...\n")?;
+        let outer = format!(
+            "authorization failed (OIDC state token: {:?}; Pachyderm logs may contain more information)",
+            redacted_state(&login.state)
+        );
+        let request = AuthenticateRequest { oidc_state: login.state, ..Default::default() };
+        let response = server.call(server.auth().authenticate(request)).await;
+        response
+            .map(|it| it.pach_token)
+            .map_err(|status| failure_without_code(&status).context(&outer))
+    }
+}
+
+async fn with_id_token(server: &Server) -> Result<String, Failure> {
+    output::write_stderr("ID token: ");
+    let line = read_secret()
+        .map_err(|error| Failure::pachctl(format!("could not read id token: {error}")))?;
+    let id_token = line.map(|line| line.trim().to_owned());
+    let id_token = id_token.ok_or_else(|| Failure::pachctl("could not read id token: EOF"))?;
+    let request = AuthenticateRequest { id_token, ..Default::default() };
+    let response = server.call(server.auth().authenticate(request)).await;
+    response.map(|it| it.pach_token).map_err(|status| {
+        failure_without_code(&status)
+            .context("authorization failed (Pachyderm logs may contain more information)")
+    })
+}
+
+/// Opens a browser and returns whether that succeeded. Its output is discarded.
+async fn open_browser(url: &str) -> bool {
+    // The URL is the server's: other schemes could start other programs on this machine.
+    if !url.starts_with("https://") && !url.starts_with("http://") {
+        return false;
+    }
+    let opened = BROWSER_COMMANDS.iter().find_map(|opener| {
+        let mut opener = Command::new(opener);
+        let silent = opener.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        silent.arg(url).spawn().ok()
+    });
+    let Some(mut opened) = opened else { return false };
+    // Without a display the program exits immediately; a browser keeps running.
+    let exited = tokio::time::timeout(BROWSER_TIMEOUT, opened.wait()).await;
+    exited.map_or(true, |exited| exited.is_ok_and(|status| status.success()))
+}
+
+/// The first half of a state: identifies the login in the server's log, but cannot complete it.
+fn redacted_state(state: &str) -> String {
+    let half: String = state.chars().take(state.chars().count() / 2).collect();
+    format!("{half}.../{}", state.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn states_are_redacted() {
+        assert_eq!(redacted_state("abcdefg"), "abc.../7");
+        assert_eq!(redacted_state(""), ".../0");
+    }
+
+    #[tokio::test]
+    async fn only_http_urls_are_opened() {
+        assert!(!open_browser("file:///etc/passwd").await);
+        assert!(!open_browser("--version").await);
+    }
+}

@@ -1,0 +1,173 @@
+//! Commands that show, create and revoke tokens.
+
+use clap::{Args, ValueEnum};
+use muster_proto::auth_v2::{
+    GetRobotTokenRequest, RevokeAuthTokenRequest, RevokeAuthTokensForUserRequest,
+    RotateRootTokenRequest, WhoAmIRequest, WhoAmIResponse,
+};
+use muster_text::go_duration;
+use serde_json::json;
+
+use super::activate::WARNING;
+use super::{IgnoredArgs, ServerArgs, read_token};
+use crate::client::connect::{Invocation, Server};
+use crate::client::failures::{failure_without_code, raw};
+use crate::format::go_format;
+use crate::output::{self, Failure};
+use crate::pachctl::config::ContextKind;
+
+#[derive(Debug, Args)]
+pub(crate) struct Whoami {
+    #[command(flatten)]
+    on: ServerArgs,
+    /// Output format.
+    #[arg(short, long, value_name = "FORMAT")]
+    output: Option<Format>,
+    #[command(flatten)]
+    ignored: IgnoredArgs,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Format {
+    /// Machine-readable.
+    Json,
+}
+
+impl Whoami {
+    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = Server::open(invocation, self.on.context_kind()).await?;
+        let response = server.call(server.auth().who_am_i(WhoAmIRequest {})).await;
+        let who = response.map_err(|status| failure_without_code(&status).context("error"))?;
+        output::data(&match self.output {
+            None => format_text(&who),
+            Some(Format::Json) => format_json(&who),
+        })
+    }
+}
+
+fn format_text(who: &WhoAmIResponse) -> String {
+    let expires = who.expiration.as_ref().map(go_format::rfc822);
+    let expires = expires.map(|time| format!("session expires: {time}\n")).unwrap_or_default();
+    format!("You are \"{}\"\n{expires}", who.username)
+}
+
+fn format_json(who: &WhoAmIResponse) -> String {
+    let expiration = who.expiration.as_ref().map(|time| go_format::rfc3339_or_nil(Some(time)));
+    format!("{}\n", json!({ "username": who.username, "expiration": expiration }))
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct GetRobotToken {
+    /// Name of the robot, with or without `robot:`.
+    robot: String,
+    /// Print only the token.
+    #[arg(short, long)]
+    quiet: bool,
+    /// Lifetime of the token, such as `1h`. Default: unlimited.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    ttl: String,
+    #[command(flatten)]
+    on: ServerArgs,
+}
+
+impl GetRobotToken {
+    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = Server::open(invocation, self.on.context_kind()).await?;
+        let ttl = if self.ttl.is_empty() {
+            0
+        } else {
+            let ttl = go_duration::parse(&self.ttl).map_err(|reason| {
+                Failure::pachctl(format!("could not parse duration {:?}: {reason}", self.ttl))
+            })?;
+            // 0 means unlimited, so that less than a second is rounded up.
+            i64::try_from(ttl.as_secs().max(u64::from(!ttl.is_zero()))).unwrap_or(i64::MAX)
+        };
+        let request = GetRobotTokenRequest { robot: self.robot, ttl };
+        let response = server.call(server.auth().get_robot_token(request)).await;
+        let token = response.map_err(|status| failure_without_code(&status))?.token;
+        output::secret(&if self.quiet { format!("{token}\n") } else { format!("Token: {token}\n") })
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Revoke {
+    /// Revoke this token; `-` reads it from standard input.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    token: String,
+    /// Revoke all tokens of this `user:ADDRESS` or `robot:NAME`, including refresh tokens.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    user: String,
+    #[command(flatten)]
+    on: ServerArgs,
+}
+
+impl Revoke {
+    pub(super) async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
+        match (self.token.is_empty(), self.user.is_empty()) {
+            (true, true) => {
+                return Err(Failure::pachctl("one of --token or --user must be set"));
+            }
+            (false, false) => {
+                return Err(Failure::pachctl("only one of --token or --user may be set"));
+            }
+            _ => (),
+        }
+        if self.token == "-" {
+            self.token = read_token()?;
+        }
+        let server = Server::open(invocation, self.on.context_kind()).await?;
+        let mut auth = server.auth();
+        let response = if self.user.is_empty() {
+            let request = RevokeAuthTokenRequest { token: self.token };
+            server.call(auth.revoke_auth_token(request)).await.map(|response| response.number)
+        } else {
+            let request = RevokeAuthTokensForUserRequest { username: self.user };
+            server
+                .call(auth.revoke_auth_tokens_for_user(request))
+                .await
+                .map(|response| response.number)
+        };
+        let number = response.map_err(|status| failure_without_code(&status).context("error"))?;
+        let noun = if number == 1 { "token" } else { "tokens" };
+        output::data(&format!("{number} auth {noun} revoked\n"))
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct RotateRootToken {
+    /// New root token; `-` reads it from standard input. Default: a random token.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    supply_token: String,
+}
+
+impl RotateRootToken {
+    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let root_token = match self.supply_token.as_str() {
+            "-" => read_token()?,
+            _ => self.supply_token,
+        };
+        let server = Server::open(invocation, ContextKind::Active).await?;
+        let request = RotateRootTokenRequest { root_token };
+        let response = server.call(server.auth().rotate_root_token(request)).await;
+        let token = response.map_err(|status| raw(&status))?.root_token;
+        output::secret(&format!("{WARNING}\nPachyderm auth token:\n{token}\n"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost_types::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn the_expiration_is_printed_if_set() {
+        let mut who =
+            WhoAmIResponse { username: "robot:r".to_owned(), ..WhoAmIResponse::default() };
+        assert_eq!(format_text(&who), "You are \"robot:r\"\n");
+        assert_eq!(format_json(&who), "{\"expiration\":null,\"username\":\"robot:r\"}\n");
+        who.expiration = Some(Timestamp { seconds: 1_924_905_600, nanos: 0 });
+        let text = "You are \"robot:r\"\nsession expires: 31 Dec 30 00:00 UTC\n";
+        assert_eq!(format_text(&who), text);
+    }
+}

@@ -1,0 +1,74 @@
+//! `muster idp check-connector`.
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{ArgGroup, Args};
+use muster_proto::identity_v2::IdpConnector;
+use muster_proto::muster::v1::{CheckConnectorRequest, CheckConnectorResponse};
+use muster_text::escape::escape;
+
+use super::{DocumentArgs, connectors, parse_failure};
+use crate::client::connect::Server;
+use crate::client::remote::request_failure;
+use crate::output::{self, Failure};
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("connector").args(["id", "config"]).required(true)))]
+pub(crate) struct Check {
+    /// ID of a stored connector.
+    id: Option<String>,
+    /// Check the connector in this YAML or JSON file without storing it; `-` is standard input.
+    #[arg(long, value_name = "FILE")]
+    config: Option<String>,
+    /// Search this login name with an ldap connector, and print the user's address and groups.
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    user: Option<String>,
+}
+
+impl Check {
+    pub(super) async fn run(self, server: &Server) -> Result<(), Failure> {
+        let connector = match self.config {
+            Some(config) => read_with_config(&DocumentArgs { config })?,
+            None => IdpConnector { id: self.id.unwrap_or_default(), ..IdpConnector::default() },
+        };
+        let request = CheckConnectorRequest {
+            connector: Some(connector),
+            user: self.user.unwrap_or_default(),
+        };
+        let response = server.call(server.provider().check_connector(request)).await;
+        let report = response
+            .map_err(|status| request_failure(server, "cannot check the connector at", &status))?;
+        output::data(&output::lines(report_lines(&report)))?;
+        match report.steps.iter().find(|step| !step.error.is_empty()) {
+            None => Ok(()),
+            Some(failed) => Err(Failure::new(format!("cannot {}", failed.action))
+                .cause(&failed.error)
+                .hint(format!("the log of the replica {} may have details", server.address))),
+        }
+    }
+}
+
+/// Requires `config`: without it, the server would check the stored configuration.
+fn read_with_config(document: &DocumentArgs) -> Result<IdpConnector, Failure> {
+    let connector = connectors::read(document.read()?).map_err(parse_failure)?;
+    if connector.config.as_ref().is_none_or(|config| config.fields.is_empty()) {
+        return Err(parse_failure("config is missing or empty"));
+    }
+    Ok(connector)
+}
+
+fn report_lines(report: &CheckConnectorResponse) -> Vec<String> {
+    let steps = report.steps.iter().map(|step| {
+        let result = if step.error.is_empty() { "ok" } else { "failed" };
+        (result, step.action.as_str())
+    });
+    let user = report.user.iter().flat_map(|user| {
+        let groups = user.groups.iter().map(|group| ("group", group.as_str()));
+        let none = user.groups.is_empty().then_some(("groups", "none"));
+        [("email", user.email.as_str())].into_iter().chain(groups).chain(none)
+    });
+    // A line break in a value of the directory must not look like another line of the report.
+    steps
+        .chain(user)
+        .map(|(label, text)| format!("{label:<7} {}", escape(text).replace('\n', "\\n")))
+        .collect()
+}

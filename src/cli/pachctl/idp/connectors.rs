@@ -1,0 +1,148 @@
+//! Connectors to upstream identity providers.
+
+use muster::identity::protobuf_struct;
+use muster_proto::identity_v2::{
+    CreateIdpConnectorRequest, DeleteIdpConnectorRequest, GetIdpConnectorRequest, IdpConnector,
+    ListIdpConnectorsRequest, UpdateIdpConnectorRequest,
+};
+use muster_text::parse_error;
+use serde::Serialize;
+use serde_json::{Map, Value};
+
+use super::{DocumentArgs, parse_failure, print_yaml};
+use crate::client::connect::Server;
+use crate::client::failures::failure_without_code;
+use crate::output::{self, Failure};
+use crate::pachctl::input;
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct PrintedConnector {
+    config: Value,
+    #[serde(rename = "ID")]
+    id: String,
+    name: String,
+    r#type: String,
+    version: i64,
+}
+
+pub(super) async fn create(server: &Server, document: &DocumentArgs) -> Result<(), Failure> {
+    let connector = Some(read(document.read()?).map_err(parse_failure)?);
+    let request = CreateIdpConnectorRequest { connector };
+    let response = server.call(server.identity().create_idp_connector(request)).await;
+    response.map(drop).map_err(|status| failure_without_code(&status))
+}
+
+pub(super) async fn update(server: &Server, document: &DocumentArgs) -> Result<(), Failure> {
+    let connector = Some(read(document.read()?).map_err(parse_failure)?);
+    let request = UpdateIdpConnectorRequest { connector };
+    let response = server.call(server.identity().update_idp_connector(request)).await;
+    response.map(drop).map_err(|status| failure_without_code(&status))
+}
+
+pub(super) async fn get(server: &Server, id: String) -> Result<(), Failure> {
+    let request = GetIdpConnectorRequest { id };
+    let response = server.call(server.identity().get_idp_connector(request)).await;
+    let found =
+        response.map_err(|status| failure_without_code(&status))?.connector.unwrap_or_default();
+    let config = config_of(&found)?;
+    print_yaml(&PrintedConnector {
+        config,
+        id: found.id,
+        name: found.name,
+        r#type: found.r#type,
+        version: found.config_version,
+    })
+}
+
+pub(super) async fn delete(server: &Server, id: String) -> Result<(), Failure> {
+    let request = DeleteIdpConnectorRequest { id };
+    let response = server.call(server.identity().delete_idp_connector(request)).await;
+    response.map(drop).map_err(|status| failure_without_code(&status))
+}
+
+pub(super) async fn list(server: &Server) -> Result<(), Failure> {
+    let request = ListIdpConnectorsRequest {};
+    let response = server.call(server.identity().list_idp_connectors(request)).await;
+    let found = response.map_err(|status| failure_without_code(&status))?.connectors;
+    let lines = found.iter().map(|it| format!("{} - {} ({})\n", it.id, it.name, it.r#type));
+    output::data(&lines.collect::<String>())
+}
+
+/// The connector's settings, from `config` or, for older servers, from `json_config`.
+fn config_of(found: &IdpConnector) -> Result<Value, Failure> {
+    if let Some(config) = found.config.as_ref().filter(|config| !config.fields.is_empty()) {
+        return Ok(protobuf_struct::to_json(config));
+    }
+    if ["", "null"].contains(&found.json_config.as_str()) {
+        return Err(Failure::pachctl("no configs are defined"));
+    }
+    serde_json::from_str(&found.json_config)
+        .map_err(|error| Failure::pachctl(parse_error::json(&error)))
+}
+
+/// Reads a connector as pachctl does: five keys, case-insensitive, all others are ignored.
+pub(super) fn read(given: Value) -> Result<IdpConnector, String> {
+    let Value::Object(mut given) = given else {
+        return Err("a connector must be an object with id, name, type and config".to_owned());
+    };
+    let [id, name, kind] =
+        ["id", "name", "type"].map(|key| match take_ignoring_case(&mut given, key) {
+            None => Ok(String::new()),
+            Some(Value::String(text)) => Ok(text),
+            Some(_) => Err(format!("{key} is not a string")),
+        });
+    let config_version = match take_ignoring_case(&mut given, "version") {
+        None => 0,
+        Some(version) => version.as_i64().ok_or("version is not an integer")?,
+    };
+    let config = match take_ignoring_case(&mut given, "config") {
+        None => Map::new(),
+        Some(Value::Object(config)) => config,
+        Some(_) => return Err("config is not an object".to_owned()),
+    };
+    input::warn_of_ignored(&given.into_iter().map(|(key, _)| key).collect::<Vec<_>>());
+    Ok(IdpConnector {
+        id: id?,
+        name: name?,
+        r#type: kind?,
+        config_version,
+        json_config: String::new(),
+        config: Some(protobuf_struct::from_json(config)),
+    })
+}
+
+/// Removes the value of `key`, which is case-insensitive. `null` counts as not set.
+fn take_ignoring_case(given: &mut Map<String, Value>, key: &str) -> Option<Value> {
+    let is_same = |spelled: &&String| spelled.eq_ignore_ascii_case(key);
+    let spelled = if given.contains_key(key) {
+        Some(key.to_owned())
+    } else {
+        given.keys().find(is_same).cloned()
+    };
+    given.remove(&spelled?).filter(|value| !value.is_null())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn known_keys_are_case_insensitive_and_others_ignored() {
+        let given = json!({"ID": "a", "name": "A", "Type": "oidc", "VERSION": 1, "configVersion": 7,
+            "jsonConfig": "{}", "config": {"port": 30}});
+        let read = read(given).unwrap();
+        assert_eq!((read.id.as_str(), read.r#type.as_str(), read.config_version), ("a", "oidc", 1));
+        assert_eq!(read.json_config, "");
+        assert_eq!(protobuf_struct::to_json(&read.config.unwrap()), json!({"port": 30}));
+    }
+
+    #[test]
+    fn a_missing_config_is_an_empty_object() {
+        assert_eq!(read(json!({"id": "a"})).unwrap().config, Some(prost_types::Struct::default()));
+        assert!(read(json!({"config": []})).is_err());
+        assert!(read(json!([])).is_err());
+    }
+}

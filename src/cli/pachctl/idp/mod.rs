@@ -1,0 +1,152 @@
+//! `muster idp …`: the settings of the enterprise server's identity provider, with pachctl's
+//! commands and output, and Muster's own commands for checks and signing keys.
+
+mod check;
+mod clients;
+mod connectors;
+
+use std::fmt::Display;
+
+use clap::{Args, Subcommand};
+use muster::config::{self, SettingsDocument};
+use muster_proto::identity_v2::{GetIdentityServerConfigRequest, SetIdentityServerConfigRequest};
+use muster_proto::muster::v1::RotateSigningKeyRequest;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use super::config::ContextKind;
+use super::input;
+use crate::client::connect::{Invocation, Server};
+use crate::client::failures::failure_without_code;
+use crate::client::remote::request_failure;
+use crate::output::{self, Failure};
+
+/// Manage the identity provider of the enterprise server.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Idp {
+    /// Replace the settings of the identity provider.
+    SetConfig(DocumentArgs),
+    /// Print the settings of the identity provider.
+    GetConfig,
+    /// Create a connector to an upstream identity provider or an LDAP directory.
+    CreateConnector(DocumentArgs),
+    /// Update a connector. `version` must be the stored version plus one.
+    UpdateConnector(DocumentArgs),
+    /// Check a connector against its identity provider or directory, without a login.
+    CheckConnector(check::Check),
+    /// Print a connector, including its secrets.
+    GetConnector {
+        /// ID of the connector.
+        id: String,
+    },
+    /// Delete a connector.
+    DeleteConnector {
+        /// ID of the connector.
+        id: String,
+    },
+    /// List all connectors.
+    #[command(visible_alias = "list-connectors")]
+    ListConnector,
+    /// Create an OIDC client, an application that may request tokens, and print its secret.
+    CreateClient(DocumentArgs),
+    /// Update an OIDC client.
+    UpdateClient(clients::Update),
+    /// Print an OIDC client, including its secret.
+    GetClient {
+        /// ID of the client.
+        id: String,
+    },
+    /// Delete an OIDC client.
+    DeleteClient {
+        /// ID of the client.
+        id: String,
+    },
+    /// List the IDs of all OIDC clients.
+    #[command(visible_alias = "list-clients")]
+    ListClient,
+    /// Replace the signing key immediately, after it or the data key leaked. All tokens that were
+    /// signed before become invalid. Regular rotation is automatic.
+    RotateKey,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DocumentArgs {
+    /// YAML or JSON file; `-` is standard input.
+    #[arg(long, default_value = "-", value_name = "FILE")]
+    config: String,
+}
+
+impl DocumentArgs {
+    fn read(&self) -> Result<Value, Failure> {
+        input::read(&self.config).and_then(|text| config::read(&text)).map_err(parse_failure)
+    }
+}
+
+pub(crate) async fn run(command: Idp, invocation: &Invocation) -> Result<(), Failure> {
+    // Before any document is read, as in pachctl.
+    let server = Server::open(invocation, ContextKind::Enterprise).await?;
+    match command {
+        Idp::SetConfig(document) => {
+            let settings: SettingsDocument = parse_known(document.read()?)?;
+            let request = SetIdentityServerConfigRequest { config: Some(settings.into()) };
+            let response = server.call(server.identity().set_identity_server_config(request)).await;
+            response.map(drop).map_err(|status| failure_without_code(&status))
+        }
+        Idp::GetConfig => {
+            let request = GetIdentityServerConfigRequest {};
+            let response = server.call(server.identity().get_identity_server_config(request)).await;
+            let found = response
+                .map_err(|status| failure_without_code(&status))?
+                .config
+                .unwrap_or_default();
+            print_yaml(&SettingsDocument::from(found))
+        }
+        Idp::CreateConnector(document) => connectors::create(&server, &document).await,
+        Idp::UpdateConnector(document) => connectors::update(&server, &document).await,
+        Idp::CheckConnector(command) => command.run(&server).await,
+        Idp::GetConnector { id } => connectors::get(&server, id).await,
+        Idp::DeleteConnector { id } => connectors::delete(&server, id).await,
+        Idp::ListConnector => connectors::list(&server).await,
+        Idp::CreateClient(document) => clients::create(&server, &document).await,
+        Idp::UpdateClient(command) => command.run(&server).await,
+        Idp::GetClient { id } => clients::get(&server, id).await,
+        Idp::DeleteClient { id } => clients::delete(&server, id).await,
+        Idp::ListClient => clients::list(&server).await,
+        Idp::RotateKey => rotate_key(&server).await,
+    }
+}
+
+async fn rotate_key(server: &Server) -> Result<(), Failure> {
+    let response =
+        server.call(server.provider().rotate_signing_key(RotateSigningKeyRequest {})).await;
+    let response = response
+        .map_err(|status| request_failure(server, "cannot replace the signing key of", &status))?;
+    output::data(&format!(
+        "signing with the new key {}; all previous keys are deleted\n",
+        response.kid
+    ))
+}
+
+/// Parses a document and warns about unknown keys.
+fn parse_known<T: DeserializeOwned>(given: Value) -> Result<T, Failure> {
+    input::warn_of_ignored(&config::ignored_keys::<T>(given.clone()));
+    config::document(given).map_err(parse_failure)
+}
+
+fn parse_failure(reason: impl Display) -> Failure {
+    Failure::pachctl(format!("unable to parse config: {reason}"))
+}
+
+/// Prints a document as pachctl does, followed by an empty line.
+fn print_yaml(document: &impl Serialize) -> Result<(), Failure> {
+    let options = serde_saphyr::ser_options! {
+        indent_step: 4,
+        compact_list_indent: false,
+        // Long lines are not folded.
+        folded_wrap_chars: usize::MAX,
+    };
+    let yaml = serde_saphyr::to_string_with_options(document, options);
+    let yaml = yaml.map_err(|error| Failure::pachctl(error.to_string()))?;
+    output::data(&format!("{}\n\n", yaml.trim_end()))
+}

@@ -1,0 +1,99 @@
+//! Metrics of the fleet from numbers that the state maintains: their cost does not depend on the
+//! number of clusters.
+
+mod group_labels;
+mod scan;
+mod version_counts;
+
+pub use scan::FleetScanner;
+
+use std::sync::{Mutex, PoisonError};
+
+use metrics::{counter, gauge};
+
+use self::group_labels::GroupLabels;
+use crate::runtime::telemetry::to_f64;
+use crate::state::State;
+use crate::state::monitoring::status::Status;
+use crate::state::monitoring::transitions::Transitions;
+
+#[derive(Debug, Default)]
+pub(crate) struct FleetGauges {
+    groups: GroupLabels,
+    regions: GroupLabels,
+    /// The changes that are counted already. None until the replica has the current state: it
+    /// applies entries again after a restart.
+    transitions: Mutex<Option<Transitions>>,
+}
+
+impl FleetGauges {
+    /// `is_current`: whether the state has all entries from before the start of the replica.
+    pub(crate) fn update(&self, state: &State, is_current: bool) {
+        self.update_clusters(state);
+        self.update_disruptions(state);
+        if is_current {
+            self.count_transitions(state.fleet().transitions());
+        }
+        let events = state.fleet().monitoring().events().last();
+        gauge!("muster_fleet_events").set(to_f64(events));
+    }
+
+    fn update_clusters(&self, state: &State) {
+        let groups = state.fleet().counts().groups().map(|(region, tier, counts)| {
+            let mut clusters = [0; Status::ALL.len()];
+            let numbers = counts.by_status().map(|(_, number)| number);
+            clusters.iter_mut().zip(numbers).for_each(|(own, number)| *own = number);
+            ((region.to_owned(), tier.to_owned()), clusters)
+        });
+        for ((region, tier), clusters) in self.groups.sum(groups) {
+            for (status, number) in Status::ALL.into_iter().zip(clusters) {
+                let labels = [
+                    ("state", state_label(status)),
+                    ("region", region.clone()),
+                    ("tier", tier.clone()),
+                ];
+                gauge!("muster_clusters", &labels).set(to_f64(number));
+            }
+        }
+    }
+
+    fn update_disruptions(&self, state: &State) {
+        let disruptions = state.fleet().monitoring().disruptions();
+        let regions = state.fleet().counts().groups().map(|(region, ..)| (region, [0]));
+        let disrupted = disruptions.regions().map(|(region, _)| (region, [1]));
+        let regions = regions.chain(disrupted);
+        let regions = regions.map(|(region, number)| (region.to_owned(), number));
+        for (region, [disrupted]) in self.regions.sum_regions(regions) {
+            let disrupted = f64::from(u8::from(disrupted > 0));
+            gauge!("muster_region_disrupted", "region" => region).set(disrupted);
+        }
+        let disrupted = f64::from(u8::from(disruptions.fleet().is_some()));
+        gauge!("muster_fleet_disrupted").set(disrupted);
+    }
+
+    fn count_transitions(&self, transitions: &Transitions) {
+        let mut counted = self.transitions.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(earlier) = counted.replace(transitions.clone()) else {
+            // Prometheus needs the zeros to see the first change.
+            for from in Status::ALL {
+                for to in Status::ALL.into_iter().filter(|to| *to != from) {
+                    count_transition(from, to, 0);
+                }
+            }
+            return;
+        };
+        for ((from, to), number) in transitions.since(&earlier) {
+            count_transition(from, to, number);
+        }
+    }
+}
+
+fn count_transition(from: Status, to: Status, number: u64) {
+    let labels = [("from", state_label(from)), ("to", state_label(to))];
+    counter!("muster_cluster_transitions_total", &labels).increment(number);
+}
+
+/// A state as in other metrics: in lower case.
+pub(crate) fn state_label(status: Status) -> String {
+    status.name().to_ascii_lowercase()
+}

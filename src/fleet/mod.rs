@@ -1,0 +1,5 @@
+//! The fleet of registered clusters, outside the replicated state: metrics and notifications.
+
+pub mod gauges;
+pub mod heartbeat_metadata;
+pub mod notifications;

@@ -1,0 +1,327 @@
+//! Configuration of an LDAP connector, with Dex's keys.
+
+use std::sync::Arc;
+
+use ldap3::{Scope, ldap_escape, parse_filter};
+use openidconnect::url::Url;
+use rustls::ClientConfig;
+
+use super::super::config_object::{ConfigObject, check_required};
+use super::super::error::{ConnectorConfigError, invalid_setting};
+use super::super::{ConnectorOptions, DEFAULT_PROMPT};
+use super::entry::LdapEntry;
+use crate::net::client_tls::{ClientTlsOptions, TrustedRoots};
+use crate::net::outbound::DnsCache;
+use crate::runtime::clock::Clock;
+
+pub(super) struct LdapSettings {
+    /// Host name or IP address; IPv6 addresses without brackets.
+    pub(super) host: String,
+    pub(super) port: u16,
+    pub(super) addresses: DnsCache,
+    pub(super) encryption: Encryption,
+    /// Empty for anonymous searches.
+    pub(super) bind_dn: String,
+    pub(super) bind_password: String,
+    pub(super) prompt: String,
+    pub(super) users: UserSearch,
+    pub(super) groups: Option<GroupSearch>,
+    pub(super) clock: Arc<dyn Clock>,
+}
+
+pub(super) enum Encryption {
+    Disabled,
+    StartTls(Arc<ClientConfig>),
+    Tls(Arc<ClientConfig>),
+}
+
+#[derive(Clone)]
+pub(super) struct LdapSearch {
+    pub(super) base_dn: String,
+    pub(super) scope: Scope,
+    /// Additional filter, in parentheses; or empty.
+    filter: String,
+}
+
+/// The user search and the attributes of users.
+pub(super) struct UserSearch {
+    pub(super) search: LdapSearch,
+    /// Attributes that may contain the login name.
+    pub(super) login_attributes: Vec<String>,
+    pub(super) id_attribute: String,
+    pub(super) name_attribute: String,
+    pub(super) preferred_name_attribute: String,
+    pub(super) email_attribute: String,
+    /// If set, the e-mail address is the user name with this domain.
+    pub(super) email_suffix: String,
+}
+
+pub(super) struct GroupSearch {
+    pub(super) search: LdapSearch,
+    pub(super) matchers: Vec<UserMatcher>,
+    pub(super) name_attribute: String,
+}
+
+/// A user is a member of a group if the user's attribute `user` equals the group's attribute
+/// `group`.
+pub(super) struct UserMatcher {
+    pub(super) user: String,
+    pub(super) group: String,
+    /// Attribute for members of groups that are groups; empty if nested groups are not searched.
+    pub(super) nested_group: String,
+}
+
+impl LdapSettings {
+    pub(super) fn new(
+        form: &mut ConfigObject<'_>,
+        options: &ConnectorOptions,
+    ) -> Result<LdapSettings, ConnectorConfigError> {
+        let address = form.string("host")?;
+        check_required("host", &address)?;
+        let plain = form.boolean("insecureNoSSL")?.unwrap_or_default();
+        let start_tls = form.boolean("startTLS")?.unwrap_or_default();
+        let tls = Arc::new(tls_config(form, options)?);
+        let (encryption, default_port) = match (plain, start_tls) {
+            (true, _) => (Encryption::Disabled, 389),
+            (false, true) => (Encryption::StartTls(tls), 389),
+            (false, false) => (Encryption::Tls(tls), 636),
+        };
+        if plain {
+            form.warn("insecureNoSSL sends passwords in plain text: remove it, or set startTLS");
+        }
+        let (host, port) = parse_host(&address)?;
+        let settings = LdapSettings {
+            host,
+            port: port.unwrap_or(default_port),
+            addresses: DnsCache::default(),
+            encryption,
+            bind_dn: form.string("bindDN")?,
+            bind_password: form.string("bindPW")?,
+            prompt: form.string_or("usernamePrompt", DEFAULT_PROMPT)?,
+            users: UserSearch::new(form.object("userSearch")?)?,
+            groups: GroupSearch::new(form.object("groupSearch")?)?,
+            clock: Arc::clone(&options.clock),
+        };
+        let mut kerberos = form.object("kerberos")?;
+        if kerberos.boolean("enabled")?.unwrap_or_default() {
+            return Err(invalid_setting("kerberos is not supported"));
+        }
+        if settings.bind_password.is_empty() != settings.bind_dn.is_empty() {
+            return Err(invalid_setting("set both bindDN and bindPW, or neither"));
+        }
+        Ok(settings)
+    }
+}
+
+impl UserSearch {
+    fn new(mut form: ConfigObject<'_>) -> Result<UserSearch, ConnectorConfigError> {
+        let logins = form.strings("username")?;
+        let place = LdapSearch::new(&mut form, "userSearch")?;
+        if place.base_dn.is_empty() || logins.is_empty() || logins.iter().any(String::is_empty) {
+            return Err(invalid_setting("userSearch.baseDN and userSearch.username are required"));
+        }
+        let email_suffix = form.string("emailSuffix")?;
+        let default_email = if email_suffix.is_empty() { "mail" } else { "" };
+        let users = UserSearch {
+            search: place,
+            login_attributes: logins,
+            id_attribute: form.string_or("idAttr", "uid")?,
+            name_attribute: form.string("nameAttr")?,
+            preferred_name_attribute: form.string("preferredUsernameAttr")?,
+            email_attribute: form.string_or("emailAttr", default_email)?,
+            email_suffix,
+        };
+        form.warn_unknown_keys();
+        let source = users.address_attribute();
+        let is_source = |it: &String| it.eq_ignore_ascii_case(source);
+        let is_unique =
+            is_source(&users.id_attribute) || users.login_attributes.iter().any(is_source);
+        if !users.email_suffix.is_empty() && !is_unique {
+            form.warn(
+                "userSearch.emailSuffix is added to nameAttr, so users with the same name are one \
+                 principal: set nameAttr to the login name, or use emailAttr instead",
+            );
+        }
+        users
+            .login_attributes
+            .iter()
+            .try_for_each(|it| check_attribute_name("userSearch.username", it))?;
+        Ok(users)
+    }
+
+    /// The attribute from which the e-mail address is made.
+    pub(super) fn address_attribute(&self) -> &String {
+        if self.email_suffix.is_empty() {
+            &self.email_attribute
+        } else if self.name_attribute.is_empty() {
+            &self.id_attribute
+        } else {
+            &self.name_attribute
+        }
+    }
+
+    /// The e-mail address of a user; none if the entry lacks its attribute.
+    pub(super) fn address(&self, user: &LdapEntry) -> Option<String> {
+        let value = user.value(self.address_attribute())?;
+        Some(match self.email_suffix.as_str() {
+            "" => value.to_owned(),
+            suffix => format!("{value}@{suffix}"),
+        })
+    }
+
+    /// Filter for the user with this login name.
+    pub(super) fn filter(&self, login: &str) -> String {
+        let values = [ldap_escape(login)];
+        self.search.filter(
+            &self
+                .login_attributes
+                .iter()
+                .map(|it| equality_conditions(it, &values))
+                .collect::<String>(),
+        )
+    }
+
+    pub(super) fn attributes(&self, groups: Option<&GroupSearch>) -> Vec<String> {
+        let own = [
+            &self.id_attribute,
+            &self.name_attribute,
+            &self.preferred_name_attribute,
+            &self.email_attribute,
+        ];
+        let of_groups = groups.into_iter().flat_map(|it| it.matchers.iter().map(|it| &it.user));
+        requested_attributes(own.into_iter().chain(of_groups))
+    }
+}
+
+impl GroupSearch {
+    fn new(mut form: ConfigObject<'_>) -> Result<Option<GroupSearch>, ConnectorConfigError> {
+        let place = LdapSearch::new(&mut form, "groupSearch")?;
+        let mut matchers = Vec::new();
+        for mut matcher in form.objects("userMatchers")? {
+            matchers.push(UserMatcher::new(&mut matcher)?);
+            matcher.warn_unknown_keys();
+        }
+        // A single matcher may also be set without a list.
+        let only = UserMatcher::new(&mut form)?;
+        if matchers.is_empty() {
+            matchers.push(only);
+        }
+        let name = form.string("nameAttr")?;
+        form.warn_unknown_keys();
+        if place.base_dn.is_empty() {
+            return Ok(None);
+        }
+        if name.is_empty() || matchers.iter().any(|it| it.user.is_empty() || it.group.is_empty()) {
+            let reason =
+                "groupSearch requires nameAttr, and userAttr and groupAttr for each matcher";
+            return Err(invalid_setting(reason));
+        }
+        for matcher in &matchers {
+            check_attribute_name("groupSearch.userMatchers.groupAttr", &matcher.group)?;
+            if !matcher.nested_group.is_empty() {
+                check_attribute_name(
+                    "groupSearch.userMatchers.recursionGroupAttr",
+                    &matcher.nested_group,
+                )?;
+            }
+        }
+        Ok(Some(GroupSearch { search: place, matchers, name_attribute: name }))
+    }
+}
+
+impl UserMatcher {
+    fn new(form: &mut ConfigObject<'_>) -> Result<UserMatcher, ConnectorConfigError> {
+        Ok(UserMatcher {
+            user: form.string("userAttr")?,
+            group: form.string("groupAttr")?,
+            nested_group: form.string("recursionGroupAttr")?,
+        })
+    }
+}
+
+impl LdapSearch {
+    fn new(form: &mut ConfigObject<'_>, name: &str) -> Result<LdapSearch, ConnectorConfigError> {
+        let mut filter = form.string("filter")?;
+        if !filter.is_empty() && !filter.starts_with('(') {
+            filter = format!("({filter})");
+        }
+        if !filter.is_empty() && parse_filter(&filter).is_err() {
+            return Err(invalid_setting(format!("{name}.filter must be an LDAP filter")));
+        }
+        let scope = match form.string("scope")?.as_str() {
+            "" | "sub" => Scope::Subtree,
+            "one" => Scope::OneLevel,
+            _ => return Err(invalid_setting(format!("{name}.scope must be sub or one"))),
+        };
+        let base = form.string("baseDN")?;
+        if !base.split(',').all(|part| base.is_empty() || part.contains('=')) {
+            form.warn(format!(
+                "{name}.baseDN must be a distinguished name such as ou=people,dc=example"
+            ));
+        }
+        Ok(LdapSearch { base_dn: base, scope, filter })
+    }
+
+    /// Combines the additional filter with one of the conditions in `either`.
+    pub(super) fn filter(&self, either: &str) -> String {
+        format!("(&{}(|{either}))", self.filter)
+    }
+}
+
+/// One condition for each value. The values must be escaped.
+pub(super) fn equality_conditions(attribute: &str, values: &[impl AsRef<str>]) -> String {
+    let conditions = values.iter().map(|value| format!("({attribute}={})", value.as_ref()));
+    conditions.collect::<Vec<_>>().concat()
+}
+
+/// Attributes to request, without duplicates. Never empty, which would request all attributes.
+pub(super) fn requested_attributes<'a>(names: impl Iterator<Item = &'a String>) -> Vec<String> {
+    let mut names: Vec<String> =
+        names.filter(|name| !name.is_empty()).map(|name| name.to_ascii_lowercase()).collect();
+    names.push("objectclass".to_owned());
+    names.sort();
+    names.dedup();
+    names
+}
+
+/// Parses `host` or `host:port`.
+fn parse_host(address: &str) -> Result<(String, Option<u16>), ConnectorConfigError> {
+    let url = Url::parse(&format!("ldap://{address}")).ok().filter(|url| {
+        let rest = (url.path(), url.query(), url.fragment(), url.username());
+        matches!(rest, ("" | "/", None, None, ""))
+    });
+    let host = url.as_ref().and_then(Url::host_str).filter(|host| !host.is_empty());
+    let host = host.ok_or_else(|| invalid_setting("host must be HOST or HOST:PORT"))?;
+    let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
+    Ok((host, url.and_then(|url| url.port())))
+}
+
+/// A `rootCA` replaces all other CA certificates.
+fn tls_config(
+    form: &mut ConfigObject<'_>,
+    options: &ConnectorOptions,
+) -> Result<ClientConfig, ConnectorConfigError> {
+    let (path, data) = (form.pem("rootCA")?, form.pem("rootCAData")?);
+    let roots = if data.is_empty() { path } else { data };
+    let roots =
+        if roots.is_empty() { Ok(options.roots.clone()) } else { TrustedRoots::from_pem(&roots) };
+    let client_certificate = (form.pem("clientCert")?, form.pem("clientKey")?);
+    let trust = ClientTlsOptions {
+        roots: roots.map_err(|reason| invalid_setting(format!("rootCA: {reason}")))?,
+        skip_verify: form.boolean("insecureSkipVerify")?.unwrap_or_default(),
+        client_certificate: Some(client_certificate)
+            .filter(|(certificate, _)| !certificate.is_empty()),
+    };
+    trust
+        .client_config()
+        .map_err(|reason| invalid_setting(format!("clientCert or clientKey: {reason}")))
+}
+
+/// Rejects names that could change the filters that they are used in.
+fn check_attribute_name(key: &str, name: &str) -> Result<(), ConnectorConfigError> {
+    let is_name = |c: char| c.is_ascii_alphanumeric() || "-.;:".contains(c);
+    if name.chars().all(is_name) {
+        return Ok(());
+    }
+    Err(invalid_setting(format!("{key} must be an attribute name")))
+}

@@ -1,0 +1,215 @@
+//! Maps the claims of a provider to an identity, as configured.
+
+use serde_json::{Map, Value};
+
+use super::super::ConnectorIdentity;
+use super::super::config_object::ConfigObject;
+use super::super::error::{ConnectorConfigError, ConnectorError};
+use crate::identity::oidc_client::{has_groups_overage, warn_groups_overage, warn_repeated_group};
+
+#[derive(Debug)]
+pub(super) struct ClaimMapping {
+    user_id: String,
+    username: String,
+    preferred_username: Claim,
+    email: Claim,
+    groups: Claim,
+    /// Whether `email` and `email_verified` are required.
+    requires_email: bool,
+    /// Whether an address without `email_verified` counts as verified.
+    skips_email_verification: bool,
+    /// Whether groups are read (`insecureEnableGroups`).
+    pub(super) reads_groups: bool,
+}
+
+/// Names of a claim in order of precedence.
+type Claim = Vec<String>;
+
+impl ClaimMapping {
+    pub(super) fn new(
+        form: &mut ConfigObject<'_>,
+        needs_email: bool,
+    ) -> Result<ClaimMapping, ConnectorConfigError> {
+        let overrides = form.boolean("overrideClaimMapping")?.unwrap_or_default();
+        let mut mapping = form.object("claimMapping")?;
+        let mut claim = |name: &str| -> Result<Claim, ConnectorConfigError> {
+            let mut names = vec![name.to_owned()];
+            match mapping.string(name)? {
+                mapped if mapped.is_empty() => {}
+                mapped if overrides => names = vec![mapped],
+                mapped => names.push(mapped),
+            }
+            Ok(names)
+        };
+        let (preferred_username, email, groups) =
+            (claim("preferred_username")?, claim("email")?, claim("groups")?);
+        mapping.warn_unknown_keys();
+        let with_groups = form.boolean("insecureEnableGroups")?.unwrap_or_default();
+        let trusts_email = form.boolean("insecureSkipEmailVerified")?.unwrap_or_default();
+        if trusts_email {
+            form.warn(
+                "insecureSkipEmailVerified accepts unverified addresses: a user who enters another \
+                 user's address at the provider signs in as that user",
+            );
+        }
+        Ok(ClaimMapping {
+            user_id: form.string_or("userIDKey", "sub")?,
+            username: form.string_or("userNameKey", "name")?,
+            preferred_username,
+            email,
+            groups,
+            requires_email: needs_email,
+            skips_email_verification: trusts_email,
+            reads_groups: with_groups,
+        })
+    }
+
+    pub(super) fn identity(
+        &self,
+        claims: &Map<String, Value>,
+    ) -> Result<ConnectorIdentity, ConnectorError> {
+        let email = text(claims, &self.email);
+        let verified = claims.get("email_verified").and_then(Value::as_bool);
+        if self.requires_email {
+            email.ok_or_else(|| {
+                missing(
+                    &self.email,
+                    "claimMapping.email, or getUserInfo if the ID token has few claims",
+                )
+            })?;
+            if verified.is_none() && !self.skips_email_verification {
+                return Err(missing(&["email_verified"], "insecureSkipEmailVerified"));
+            }
+        }
+        let only = |name: &String, key| {
+            text(claims, std::slice::from_ref(name)).ok_or_else(|| missing(&[name], key))
+        };
+        let lacks_groups = self.reads_groups && find(claims, &self.groups).is_none();
+        Ok(ConnectorIdentity {
+            user_id: only(&self.user_id, "userIDKey")?.to_owned(),
+            username: only(&self.username, "userNameKey")?.to_owned(),
+            preferred_username: text(claims, &self.preferred_username)
+                .unwrap_or_default()
+                .to_owned(),
+            email: email.unwrap_or_default().to_owned(),
+            email_verified: verified.unwrap_or(self.skips_email_verification),
+            groups: self.groups(claims)?.unwrap_or_default(),
+            connector_data: None,
+            authenticated_at: claims.get("auth_time").and_then(Value::as_u64),
+            password_changed_us: 0,
+            has_groups_overage: lacks_groups && has_groups_overage(claims),
+        })
+    }
+
+    /// The groups; none if their claim is missing.
+    pub(super) fn groups(
+        &self,
+        claims: &Map<String, Value>,
+    ) -> Result<Option<Vec<String>>, ConnectorError> {
+        if !self.reads_groups {
+            return Ok(Some(Vec::new()));
+        }
+        let Some(claim) = find(claims, &self.groups) else {
+            if has_groups_overage(claims) {
+                warn_groups_overage();
+            }
+            return Ok(None);
+        };
+        let groups = group_names(claim)
+            .ok_or(ConnectorError::InvalidResponse("groups must be a list of names"))?;
+        warn_repeated_group(&groups);
+        Ok(Some(groups))
+    }
+}
+
+fn find<'c>(claims: &'c Map<String, Value>, names: &[String]) -> Option<&'c Value> {
+    names.iter().filter_map(|name| claims.get(name)).find(|claim| !claim.is_null())
+}
+
+fn text<'c>(claims: &'c Map<String, Value>, names: &[String]) -> Option<&'c str> {
+    find(claims, names)?.as_str().filter(|text| !text.is_empty())
+}
+
+/// Reads a list of strings or of objects with a `name`, or one string.
+fn group_names(claim: &Value) -> Option<Vec<String>> {
+    let name =
+        |value: &Value| value.as_str().or_else(|| value.get("name")?.as_str()).map(str::to_owned);
+    match claim.as_array() {
+        Some(values) => values.iter().map(name).collect(),
+        None => Some(vec![claim.as_str()?.to_owned()]),
+    }
+}
+
+fn missing(claims: &[impl AsRef<str>], key: &str) -> ConnectorError {
+    let claims: Vec<&str> = claims.iter().map(AsRef::as_ref).collect();
+    let claims = claims.join(" or ");
+    ConnectorError::InvalidConfig(format!("the claim {claims} is missing: see {key}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn reader(config: &Value) -> ClaimMapping {
+        ClaimMapping::new(&mut ConfigObject::new(config).unwrap(), true).unwrap()
+    }
+
+    fn read(config: &Value, more: &Value) -> Result<ConnectorIdentity, ConnectorError> {
+        let mut claims = json!({"sub": "1", "name": "Ann", "email": "a@b", "email_verified": true});
+        claims.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        reader(config).identity(claims.as_object().unwrap())
+    }
+
+    #[test]
+    fn configured_claims_are_read() {
+        let found =
+            read(&json!({}), &json!({"groups": ["a"], "preferred_username": "ann"})).unwrap();
+        assert_eq!((found.user_id.as_str(), found.username.as_str()), ("1", "Ann"));
+        assert_eq!((found.preferred_username.as_str(), found.email.as_str()), ("ann", "a@b"));
+        assert_eq!(found.groups.len(), 0, "groups are ignored by default");
+        let keys = json!({"userIDKey": "oid", "userNameKey": "nick"});
+        let found = read(&keys, &json!({"oid": "2", "nick": "An"})).unwrap();
+        assert_eq!((found.user_id.as_str(), found.username.as_str()), ("2", "An"));
+    }
+
+    #[test]
+    fn missing_claim_error_names_the_setting() {
+        let refused = |more| read(&json!({}), &more).unwrap_err().to_string();
+        assert!(refused(json!({"name": null})).contains("claim name is missing: see userNameKey"));
+        assert!(refused(json!({"email": ""})).contains("see claimMapping.email"));
+        let text = refused(json!({"email_verified": null}));
+        assert!(text.contains("see insecureSkipEmailVerified"), "{text}");
+    }
+
+    #[test]
+    fn missing_email_verified_is_accepted_only_if_configured() {
+        let trusts = json!({"insecureSkipEmailVerified": true});
+        let verified = |more| read(&trusts, &more).unwrap().email_verified;
+        assert!(verified(json!({"email_verified": null})));
+        assert!(!verified(json!({"email_verified": false})));
+    }
+
+    #[test]
+    fn claim_mapping_is_a_fallback_or_an_override() {
+        let claims = json!({"mail": "other"});
+        let mut config = json!({"claimMapping": {"email": "mail"}});
+        assert_eq!(read(&config, &claims).unwrap().email, "a@b");
+        assert_eq!(read(&config, &json!({"email": null, "mail": "other"})).unwrap().email, "other");
+        config["overrideClaimMapping"] = json!(true);
+        assert_eq!(read(&config, &claims).unwrap().email, "other");
+    }
+
+    #[test]
+    fn groups_are_strings_or_objects() {
+        let config = json!({"insecureEnableGroups": true});
+        let groups = |said: Value| read(&config, &json!({"groups": said})).map(|it| it.groups);
+        assert_eq!(groups(json!(["a", {"name": "b"}])).unwrap(), ["a", "b"]);
+        assert_eq!(groups(json!("one")).unwrap(), ["one"]);
+        assert_eq!(groups(Value::Null).unwrap().len(), 0);
+        for wrong in [json!([1]), json!({}), json!([{"id": "x"}])] {
+            groups(wrong).unwrap_err();
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! Sign-in of users to this server at an OpenID Connect provider, with this server as the relying
+//! party. The provider may be this server itself, see `provider`.
+//!
+//! ```text
+//! api ──► SignIn ──► oidc_client (HTTP to the provider)
+//! web ──┘    └─────► AuthCommands, Reader
+//! ```
+//!
+//! Logins are records in the replicated state, so each step of a login may reach another replica.
+
+mod error;
+mod flow;
+mod oidc_config;
+mod token;
+
+pub use self::flow::{
+    AuthorizationResponse, LoginOutcome, SignIn, SignInOptions, SignInParts, StartedLogin,
+};
+pub use error::SignInError;
+pub use oidc_config::{DecryptedOidcConfig, encrypt_oidc_config};
+
+#[cfg(test)]
+pub(crate) use oidc_config::tests::valid_oidc_config;

@@ -1,0 +1,391 @@
+//! Logins between the authorization request and the redirect with the authorization code.
+
+use muster_proto::muster::log::v1::{Grant, IssueCode, Person};
+use tokio::time::Instant;
+
+use super::authorization_request::{
+    AuthorizationRejection, AuthorizationRequest, Parameters, RequestError,
+};
+use super::connector_cache::drop_groups_of_other_connectors;
+use super::scopes::Scopes;
+use super::transaction::{TRANSACTION_BYTES_MAX, Transaction};
+use super::{Provider, ProviderView, call};
+use crate::actors::LoginProblem;
+use crate::identity::connectors::{
+    ConnectorCallback, ConnectorError, ConnectorIdentity, ConnectorLoginRequest, LoginMethod,
+    LoginRequirements,
+};
+use crate::replica::{CallError, CallOrigin};
+use crate::secrets::data_key::{DataKey, EncryptionError};
+use crate::state::level::Feature;
+use crate::state::secret::token_digest;
+
+/// Associated data of encrypted connector data. Part of the stored format.
+const CONNECTOR_DATA_PURPOSE: &str = "what a connector remembers of somebody";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConnectorChoice {
+    pub id: String,
+    pub name: String,
+}
+
+#[derive(Debug)]
+pub struct StartedTransaction {
+    pub id: String,
+    /// The encrypted transaction, for the cookie.
+    pub sealed: String,
+    /// URL of the identity provider. None for the password form of this server.
+    pub url: Option<String>,
+}
+
+#[derive(Debug)]
+pub struct PendingLogin {
+    pub transaction: Transaction,
+    /// Label of the user name field. None for redirect connectors.
+    pub prompt: Option<String>,
+    pub name: String,
+}
+
+/// Result of a callback from an identity provider.
+#[derive(Debug)]
+pub enum CallbackOutcome {
+    /// Redirect to the application, at this URL.
+    SignedIn(String),
+    /// Repeat the login at the identity provider, which usually still has a session. It rejected
+    /// the code, which another replica may have used before its response was lost.
+    Retry(StartedTransaction),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum LoginError {
+    #[error("invalid authorization request")]
+    InvalidRequest(AuthorizationRejection),
+    #[error("unknown connector")]
+    ConnectorUnknown,
+    /// The transaction is too large for a cookie.
+    #[error("authorization request too long")]
+    TooLong,
+    /// The data key is missing or wrong.
+    #[error("the data key is missing or wrong: give every replica the same --data-key-file")]
+    NoDataKey,
+    #[error(transparent)]
+    Connector(#[from] ConnectorError),
+    /// The Raft group did not accept the command.
+    #[error(transparent)]
+    Call(#[from] CallError),
+}
+
+impl From<EncryptionError> for LoginError {
+    fn from(_: EncryptionError) -> LoginError {
+        LoginError::NoDataKey
+    }
+}
+
+impl ProviderView {
+    pub fn parse_request(
+        &self,
+        parameters: &Parameters,
+    ) -> Result<AuthorizationRequest, AuthorizationRejection> {
+        AuthorizationRequest::parse(parameters, &self.issuer, |id| {
+            self.state.identity().clients().get(id)
+        })
+    }
+
+    /// All connectors, sorted by name.
+    pub fn connector_choices(&self) -> Vec<ConnectorChoice> {
+        let connectors = self.state.identity().connectors().iter();
+        let mut choices: Vec<ConnectorChoice> = connectors
+            .map(|it| ConnectorChoice { id: it.id.clone(), name: it.name.clone() })
+            .collect();
+        choices.sort_by(|one, other| (&one.name, &one.id).cmp(&(&other.name, &other.id)));
+        choices
+    }
+
+    pub fn client_name(&self, id: &str) -> String {
+        let client = self.state.identity().clients().get(id);
+        client.map_or(id, |client| client.name.as_str()).to_owned()
+    }
+
+    /// The redirect URI may have been removed from the client since the login started.
+    fn check_redirect_uri(&self, request: &AuthorizationRequest) -> Result<(), LoginError> {
+        let client = self.state.identity().clients().get(&request.client_id);
+        let is_good = request.has_registered_redirect_uri(client);
+        is_good.then_some(()).ok_or(LoginError::InvalidRequest(AuthorizationRejection::ShowPage(
+            RequestError::UnregisteredRedirectUri,
+        )))
+    }
+
+    /// Passes the result of a connector on. If the user is denied, the application is informed.
+    fn check_denial<T>(
+        &self,
+        request: &AuthorizationRequest,
+        result: Result<T, ConnectorError>,
+    ) -> Result<T, LoginError> {
+        let Err(ConnectorError::Denied(_)) = &result else { return Ok(result?) };
+        self.check_redirect_uri(request)?;
+        let reason = "the identity provider denied the login";
+        let url = request.error_url(&self.issuer, "access_denied", reason);
+        Err(LoginError::InvalidRequest(AuthorizationRejection::Redirect(url)))
+    }
+}
+
+impl Provider {
+    pub async fn start_login(
+        &self,
+        view: &ProviderView,
+        connector: &str,
+        parameters: &Parameters,
+    ) -> Result<StartedTransaction, LoginError> {
+        let request = view.parse_request(parameters).map_err(LoginError::InvalidRequest)?;
+        let (clock, entropy) = (&self.0.parts.clock, &self.0.parts.entropy);
+        let transaction = Transaction::new(request, connector, entropy.as_ref(), clock.now());
+        self.start_transaction(view, transaction).await
+    }
+
+    async fn start_transaction(
+        &self,
+        view: &ProviderView,
+        transaction: Transaction,
+    ) -> Result<StartedTransaction, LoginError> {
+        let key = self.data_key()?;
+        let connector = self.connector(view, &transaction)?;
+        let sealed = transaction.encrypt(key)?;
+        if sealed.len() > TRANSACTION_BYTES_MAX {
+            return Err(LoginError::TooLong);
+        }
+        let url = match connector.login_method() {
+            LoginMethod::Password { .. } => None,
+            LoginMethod::Redirect => {
+                Some(connector.login_url(connector_login_request(view, &transaction)).await?)
+            }
+        };
+        Ok(StartedTransaction { id: transaction.id, sealed, url })
+    }
+
+    /// Decrypts the pending login `id` from its cookie. None if it is invalid or expired, or if the
+    /// connector is unknown.
+    pub fn pending_login(
+        &self,
+        view: &ProviderView,
+        id: &str,
+        sealed: &str,
+    ) -> Option<PendingLogin> {
+        let key = self.0.data_key.as_ref()?;
+        let transaction = Transaction::decrypt(sealed, key, self.0.parts.clock.now())?;
+        let record = view.state.identity().connectors().get(&transaction.connector)?;
+        let prompt = match self.0.connectors.open(record, key).ok()?.login_method() {
+            LoginMethod::Password { prompt } => Some(prompt),
+            LoginMethod::Redirect => None,
+        };
+        let name = record.name.clone();
+        (transaction.id == id).then_some(PendingLogin { transaction, prompt, name })
+    }
+
+    /// Signs a user in with a password. Returns the URL for the browser, or none if user name or
+    /// password is wrong.
+    pub async fn check_password(
+        &self,
+        view: &ProviderView,
+        login: &PendingLogin,
+        (name, password): (&str, &str),
+        (origin, deadline): (&CallOrigin, Instant),
+    ) -> Result<Option<String>, LoginError> {
+        let connector = self.connector(view, &login.transaction)?;
+        let wants = requirements_of_request(&login.transaction.request);
+        let checked = connector.check_password(name, password, wants).await;
+        match view.check_denial(&login.transaction.request, checked)? {
+            None => Ok(None),
+            Some(identity) => {
+                let identity = ConnectorIdentity { authenticated_at: Some(self.now()), ..identity };
+                self.issue_code(view, &login.transaction, identity, (origin, deadline))
+                    .await
+                    .map(Some)
+            }
+        }
+    }
+
+    pub async fn handle_callback(
+        &self,
+        view: &ProviderView,
+        login: &PendingLogin,
+        parameters: Parameters,
+        (origin, deadline): (&CallOrigin, Instant),
+    ) -> Result<CallbackOutcome, LoginError> {
+        let connector = self.connector(view, &login.transaction)?;
+        let ConnectorLoginRequest { callback, nonce, verifier, requirements: wants, .. } =
+            connector_login_request(view, &login.transaction);
+        let arrival = ConnectorCallback {
+            callback,
+            query: parameters.into_pairs(),
+            nonce,
+            verifier,
+            requirements: wants,
+        };
+        let request = &login.transaction.request;
+        // The time of the authentication comes from the identity provider, because the user could
+        // have removed `prompt` or `max_age` from the URL.
+        let result = connector.handle_callback(arrival).await;
+        if result == Err(ConnectorError::CodeRejected) && !login.transaction.is_repeated {
+            let (clock, entropy) = (&self.0.parts.clock, &self.0.parts.entropy);
+            let connector = &login.transaction.connector;
+            let retry = Transaction::new(request.clone(), connector, entropy.as_ref(), clock.now());
+            let retry = Transaction { is_repeated: true, ..retry };
+            return self.start_transaction(view, retry).await.map(CallbackOutcome::Retry);
+        }
+        let mut identity = view.check_denial(request, result)?;
+        // With `max_age`, the ID token must have `auth_time` (OpenID Connect Core, section 2). Some
+        // providers never send one; then this login is the only known authentication.
+        if request.max_age.is_some() {
+            identity.authenticated_at.get_or_insert_with(|| self.now());
+        }
+        let url = self.issue_code(view, &login.transaction, identity, (origin, deadline)).await?;
+        Ok(CallbackOutcome::SignedIn(url))
+    }
+
+    /// The redirect URI of a connector. None for password connectors.
+    pub fn redirect_uri(&self, view: &ProviderView, connector: &str) -> Option<String> {
+        let record = view.state.identity().connectors().get(connector)?;
+        let opened = self.0.connectors.open(record, self.0.data_key.as_ref()?).ok()?;
+        let callback = view.issuer.endpoint_url("/callback");
+        (opened.login_method() == LoginMethod::Redirect)
+            .then(|| opened.effective_redirect_uri(&callback).to_owned())
+    }
+
+    /// Stores the identity under the authorization code and returns the redirect to the
+    /// application. Idempotent.
+    async fn issue_code(
+        &self,
+        view: &ProviderView,
+        login: &Transaction,
+        mut identity: ConnectorIdentity,
+        (origin, deadline): (&CallOrigin, Instant),
+    ) -> Result<String, LoginError> {
+        let key = self.data_key()?;
+        if identity.has_groups_overage {
+            let resource = format!("login at {}: user:{}", login.connector, identity.email);
+            self.0.parts.auditor.report_login(LoginProblem::GroupsOverage, origin, resource);
+        }
+        drop_groups_of_other_connectors(
+            &mut identity,
+            &login.connector,
+            view.state.identity().connectors(),
+            key,
+        );
+        let code = login.authorization_code(key)?;
+        let request = &login.request;
+        view.check_redirect_uri(request)?;
+        let signed_in_us = identity.authenticated_at.unwrap_or_default().saturating_mul(1_000_000);
+        let command = IssueCode {
+            code_digest: token_digest(&code).to_vec().into(),
+            grant: Some(Grant {
+                client_id: request.client_id.clone(),
+                connector_id: login.connector.clone(),
+                person: Some(person_record(view, identity, key)?),
+                scopes: Scopes::parse(&request.scope).into_texts(),
+                nonce: request.nonce.clone(),
+                signed_in_us,
+            }),
+            redirect_uri: request.redirect_uri.clone(),
+            challenge: request.challenge.clone(),
+        };
+        let grants = &self.0.parts.grants;
+        self.0
+            .parts
+            .replica
+            .retry(deadline, async |attempt| {
+                grants.issue_code(call(attempt, origin), command.clone()).await
+            })
+            .await?;
+        Ok(request.success_url(&view.issuer, &code))
+    }
+
+    fn connector(
+        &self,
+        view: &ProviderView,
+        login: &Transaction,
+    ) -> Result<crate::identity::connectors::Connector, LoginError> {
+        let record = view.state.identity().connectors().get(&login.connector);
+        let record = record.ok_or(LoginError::ConnectorUnknown)?;
+        Ok(self.0.connectors.open(record, self.data_key()?)?)
+    }
+
+    fn data_key(&self) -> Result<&DataKey, LoginError> {
+        self.0.data_key.as_ref().ok_or(LoginError::NoDataKey)
+    }
+}
+
+fn connector_login_request(view: &ProviderView, login: &Transaction) -> ConnectorLoginRequest {
+    ConnectorLoginRequest {
+        callback: view.issuer.endpoint_url("/callback"),
+        state: login.id.clone(),
+        nonce: login.nonce.clone(),
+        verifier: login.verifier.clone(),
+        requirements: requirements_of_request(&login.request),
+        login_hint: login.request.login_hint.clone(),
+        select_account: login.request.select_account,
+    }
+}
+
+fn requirements_of_request(request: &AuthorizationRequest) -> LoginRequirements {
+    let (anew, max_age) = (request.anew, request.max_age);
+    LoginRequirements {
+        reauthenticate: anew,
+        max_age,
+        ..requirements_of_scopes(&Scopes::parse(&request.scope))
+    }
+}
+
+/// The requirements of these scopes.
+pub(super) fn requirements_of_scopes(scopes: &Scopes) -> LoginRequirements {
+    let (groups, offline) = (scopes.has("groups"), scopes.has("offline_access"));
+    LoginRequirements { groups, offline_access: offline, ..LoginRequirements::default() }
+}
+
+/// The identity as it is stored.
+pub(super) fn person_record(
+    view: &ProviderView,
+    identity: ConnectorIdentity,
+    key: &DataKey,
+) -> Result<Person, EncryptionError> {
+    let connector_data = identity
+        .connector_data
+        .map(|connector_data| key.encrypt(CONNECTOR_DATA_PURPOSE, &connector_data))
+        .transpose()?;
+    // Replicas of older releases would drop the field, and the states would diverge.
+    let password_changed_us =
+        if view.state.has(Feature::RevokedGrants) { identity.password_changed_us } else { 0 };
+    Ok(Person {
+        user_id: identity.user_id,
+        username: identity.username,
+        preferred_username: identity.preferred_username,
+        email: identity.email,
+        email_verified: identity.email_verified,
+        groups: identity.groups,
+        memory_sealed: connector_data.unwrap_or_default().into(),
+        password_changed_us,
+    })
+}
+
+/// The stored identity of a grant.
+pub(super) fn connector_identity(
+    grant: &Grant,
+    key: &DataKey,
+) -> Result<ConnectorIdentity, EncryptionError> {
+    let person = grant.person.clone().unwrap_or_default();
+    let connector_data = match person.memory_sealed.as_ref() {
+        [] => None,
+        sealed => Some(key.decrypt(CONNECTOR_DATA_PURPOSE, sealed)?),
+    };
+    Ok(ConnectorIdentity {
+        user_id: person.user_id,
+        username: person.username,
+        preferred_username: person.preferred_username,
+        email: person.email,
+        email_verified: person.email_verified,
+        groups: person.groups,
+        connector_data,
+        authenticated_at: Some(grant.signed_in_us / 1_000_000).filter(|time| *time > 0),
+        password_changed_us: person.password_changed_us,
+        has_groups_overage: false,
+    })
+}

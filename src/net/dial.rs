@@ -1,0 +1,265 @@
+//! Opens gRPC connections to Pachyderm and Muster servers like Pachyderm's own clients: one
+//! connection, TLS according to the address, messages up to 20 MiB.
+
+use std::error::Error as _;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use hyper_util::rt::TokioIo;
+use muster_cluster::net::tcp;
+use muster_text::pem::{self, PemError};
+use tokio::net::{TcpStream, lookup_host};
+use tonic::codegen::http::Uri;
+use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
+use tower::service_fn;
+
+use super::address::{Address, DEFAULT_PORT};
+use super::outbound;
+use super::server_certificate::ServerVerifier;
+
+/// In both directions.
+pub const MESSAGE_BYTES_MAX: usize = 20 << 20;
+
+pub const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The timeout for one address of a host name. The next address is tried earlier, in parallel.
+const ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The certificate authorities that are trusted to sign a server's certificate.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum TrustedCertificates {
+    /// The machine's trust store.
+    #[default]
+    System,
+    /// Only these certificates, in PEM.
+    Pem(String),
+    /// Only a server with the first of these certificates, in PEM, at any address.
+    Pinned(String),
+}
+
+impl TrustedCertificates {
+    /// Trusts only the certificates of a PEM file.
+    pub fn read(path: &Path) -> Result<TrustedCertificates, PemError> {
+        TrustedCertificates::from_pem(&pem::read(path)?)
+    }
+
+    /// Trusts only the certificates in `text`, which is PEM.
+    pub fn from_pem(text: &str) -> Result<TrustedCertificates, PemError> {
+        pem::certificates_as_pem(text).map(TrustedCertificates::Pem)
+    }
+
+    /// Trusts only a server that presents the first certificate of a PEM file.
+    pub fn read_pinned(path: &Path) -> Result<TrustedCertificates, PemError> {
+        pem::certificates_as_pem(&pem::read(path)?).map(TrustedCertificates::Pinned)
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum DialError {
+    /// The address or the trusted certificates are invalid.
+    #[error("cannot dial {address}: {reason}")]
+    InvalidOptions { address: Address, reason: String },
+    /// The server's certificate is not trusted; a retry would not help.
+    #[error("the certificate of {address} is not trusted: {reason}")]
+    Untrusted {
+        address: Address,
+        /// The error of the TLS library.
+        reason: String,
+    },
+    #[error("connection to {address} timed out: {reason}")]
+    TimedOut {
+        address: Address,
+        /// The error of the last attempt.
+        reason: String,
+    },
+}
+
+impl DialError {
+    /// The error of the last attempt.
+    pub fn reason(&self) -> &str {
+        match self {
+            DialError::InvalidOptions { reason, .. }
+            | DialError::Untrusted { reason, .. }
+            | DialError::TimedOut { reason, .. } => reason,
+        }
+    }
+}
+
+/// Connects within `limit` and retries while the server does not listen. Calls `on_failure` with
+/// the error of each failed attempt.
+pub async fn connect(
+    address: &Address,
+    roots: &TrustedCertificates,
+    limit: Duration,
+    on_failure: impl Fn(&str),
+) -> Result<Channel, DialError> {
+    connect_if(|_| true, address, roots, limit, on_failure).await
+}
+
+/// Like [`connect`], for a replica that got the address in a request. Link-local and cloud metadata
+/// addresses are blocked, as for identity providers.
+pub async fn connect_outbound(address: &Address, limit: Duration) -> Result<Channel, DialError> {
+    let roots = TrustedCertificates::System;
+    connect_if(outbound::is_allowed_address, address, &roots, limit, |_| ()).await
+}
+
+async fn connect_if(
+    is_allowed: fn(IpAddr) -> bool,
+    address: &Address,
+    roots: &TrustedCertificates,
+    limit: Duration,
+    on_failure: impl Fn(&str),
+) -> Result<Channel, DialError> {
+    let connector = service_fn(move |uri| open_tcp(uri, is_allowed));
+    let endpoint = endpoint(address, roots)?;
+    let mut reason = "no response".to_owned();
+    let attempts = async {
+        let mut pause = Duration::from_millis(100);
+        loop {
+            let attempt = match address {
+                Address::Tcp { .. } => endpoint.connect_with_connector(connector).await,
+                Address::Unix { .. } => endpoint.connect().await,
+            };
+            match attempt {
+                Ok(channel) => return Ok(channel),
+                Err(error) if is_certificate_error(&error) => {
+                    let (address, reason) = (address.clone(), root_cause(&error));
+                    return Err(DialError::Untrusted { address, reason });
+                }
+                Err(error) => {
+                    reason = root_cause(&error);
+                    if reason == outbound::BLOCKED {
+                        return Err(DialError::InvalidOptions {
+                            address: address.clone(),
+                            reason: root_cause(&error),
+                        });
+                    }
+                    on_failure(&reason);
+                }
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(Duration::from_secs(1));
+        }
+    };
+    match tokio::time::timeout(limit, attempts).await {
+        Ok(result) => result,
+        Err(_) => Err(DialError::TimedOut { address: address.clone(), reason }),
+    }
+}
+
+/// Opens a TCP connection to a host. Tries all addresses of its name, so that an unreachable one
+/// does not prevent the connection. Fails with the error of the last address.
+pub async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
+    tcp_if(|_| true, host, port).await
+}
+
+async fn tcp_if(is_allowed: fn(IpAddr) -> bool, host: &str, port: u16) -> io::Result<TcpStream> {
+    let addresses = lookup_host((host, port)).await?;
+    let addresses: Vec<SocketAddr> = addresses.filter(|it| is_allowed(it.ip())).collect();
+    if addresses.is_empty() {
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, outbound::BLOCKED));
+    }
+    let stream = tcp::connect(&addresses, tcp::NEXT_ADDRESS_AFTER, ADDRESS_TIMEOUT).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+async fn open_tcp(uri: Uri, is_allowed: fn(IpAddr) -> bool) -> io::Result<TokioIo<TcpStream>> {
+    let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+    tcp_if(is_allowed, host, uri.port_u16().unwrap_or(DEFAULT_PORT)).await.map(TokioIo::new)
+}
+
+fn endpoint(address: &Address, roots: &TrustedCertificates) -> Result<Endpoint, DialError> {
+    let unusable = |error: tonic::transport::Error| DialError::InvalidOptions {
+        address: address.clone(),
+        reason: root_cause(&error),
+    };
+    let mut endpoint = Endpoint::from_shared(address.uri())
+        .and_then(|endpoint| endpoint.user_agent(concat!("muster/", env!("CARGO_PKG_VERSION"))))
+        .map_err(unusable)?
+        .http2_keep_alive_interval(Duration::from_secs(20))
+        .keep_alive_timeout(Duration::from_secs(20))
+        .keep_alive_while_idle(true);
+    if let Address::Tcp { host, secured: true, .. } = address {
+        let tls = ClientTlsConfig::new().domain_name(host);
+        let verifier = match roots {
+            TrustedCertificates::System => ServerVerifier::from_system(),
+            TrustedCertificates::Pem(pem) => ServerVerifier::from_pem(pem),
+            TrustedCertificates::Pinned(pem) => ServerVerifier::pinned(pem),
+        };
+        let verifier = verifier
+            .map_err(|reason| DialError::InvalidOptions { address: address.clone(), reason })?;
+        endpoint = endpoint.tls_config_with_verifier(tls, Arc::new(verifier)).map_err(unusable)?;
+    }
+    Ok(endpoint)
+}
+
+/// The innermost error of the chain, which has the specific reason.
+fn root_cause(error: &tonic::transport::Error) -> String {
+    let mut text = error.to_string();
+    let mut next = error.source();
+    while let Some(error) = next {
+        text = error.to_string();
+        next = error.source();
+    }
+    text
+}
+
+fn is_certificate_error(error: &tonic::transport::Error) -> bool {
+    let mut next = error.source();
+    while let Some(error) = next {
+        let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
+        let is_inner =
+            inner.is_some_and(<dyn std::error::Error + Send + Sync>::is::<rustls::Error>);
+        if is_inner || error.is::<rustls::Error>() {
+            return true;
+        }
+        next = error.source();
+    }
+    false
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn connecting_is_retried_until_the_timeout() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address: Address = listener.local_addr().unwrap().to_string().parse().unwrap();
+        drop(listener);
+        let tried = std::cell::Cell::new(0);
+        let error =
+            connect(&address, &TrustedCertificates::System, Duration::from_secs(1), |reason| {
+                tried.set(tried.get() + 1);
+                assert!(reason.contains("refused"), "{reason}");
+            })
+            .await
+            .unwrap_err();
+        assert!(tried.get() >= 2);
+        assert!(matches!(error, DialError::TimedOut { .. }), "{error}");
+    }
+
+    #[tokio::test]
+    async fn blocked_addresses_get_no_connection_and_no_retry() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let address: Address = listener.local_addr().unwrap().to_string().parse().unwrap();
+        let (roots, retried) = (TrustedCertificates::System, |_: &str| panic!("retried"));
+        let connected = connect_if(|it| !it.is_loopback(), &address, &roots, DIAL_TIMEOUT, retried);
+        assert_eq!(connected.await.unwrap_err().reason(), outbound::BLOCKED);
+        assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    }
+
+    #[test]
+    fn invalid_pem_is_rejected() {
+        let address: Address = "grpcs://localhost:1".parse().unwrap();
+        let roots = TrustedCertificates::Pem(
+            "-----BEGIN CERTIFICATE-----\n!\n-----END CERTIFICATE-----".to_owned(),
+        );
+        assert!(matches!(endpoint(&address, &roots), Err(DialError::InvalidOptions { .. })));
+    }
+}

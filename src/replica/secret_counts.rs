@@ -1,0 +1,80 @@
+//! Counts the stored secrets by the data key that they are encrypted with.
+
+use std::sync::Arc;
+
+use crate::fleet::notifications::receiver_url;
+use crate::secrets::data_key::{DataKey, EncryptedWith};
+use crate::state::State;
+use crate::state::enterprise::LicenseRegistration;
+use crate::state::notifications::urls_of;
+
+/// Secrets that are not encrypted with the current data key.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SecretCounts {
+    /// Encrypted with a previous key, including activation codes.
+    pub(crate) previous: usize,
+    /// Encrypted with a key that this replica does not have, without activation codes.
+    pub(crate) unreadable: usize,
+}
+
+impl SecretCounts {
+    pub(crate) fn of(view: &State, key: Option<&DataKey>) -> SecretCounts {
+        let used = |envelope: &[u8]| {
+            key.map_or(EncryptedWith::Unknown, |key| key.encrypted_with(envelope))
+        };
+        let mut counts = SecretCounts::default();
+        for envelope in activation_codes(view) {
+            counts.previous += usize::from(used(envelope) == EncryptedWith::Previous);
+        }
+        let urls = url_envelopes(view);
+        for envelope in other_secrets(view).chain(urls.iter().map(Vec::as_slice)) {
+            match used(envelope) {
+                EncryptedWith::Current => (),
+                EncryptedWith::Previous => counts.previous += 1,
+                EncryptedWith::Unknown => counts.unreadable += 1,
+            }
+        }
+        counts
+    }
+}
+
+/// Whether the group uses this key, or has no encrypted secret yet.
+pub(crate) fn is_key_of_group(view: &State, key: &DataKey) -> bool {
+    let urls = url_envelopes(view);
+    let all = activation_codes(view).chain(other_secrets(view));
+    let mut all = all.chain(urls.iter().map(Vec::as_slice)).peekable();
+    all.peek().is_none() || all.any(|it| key.encrypted_with(it) != EncryptedWith::Unknown)
+}
+
+/// The encrypted URLs of all receivers.
+fn url_envelopes(view: &State) -> Vec<Vec<u8>> {
+    let urls = view.receivers().iter().flat_map(|receiver| urls_of(receiver));
+    urls.map(|url| receiver_url::envelope(url)).filter(|it| !it.is_empty()).collect()
+}
+
+/// The activation codes of the license and, if different, of the server's own enterprise state.
+fn activation_codes(view: &State) -> impl Iterator<Item = &[u8]> {
+    let stored = view.licensing().record().map(Arc::as_ref);
+    let own = view.enterprise().license().filter(|own| stored != Some(own));
+    let codes =
+        stored.into_iter().chain(own).map(|license| license.activation_code_sealed.as_ref());
+    codes.filter(|envelope| !envelope.is_empty())
+}
+
+/// All other encrypted secrets.
+fn other_secrets(view: &State) -> impl Iterator<Item = &[u8]> {
+    let identity = view.identity();
+    let license_server = view.enterprise().registration().map(LicenseRegistration::secret_sealed);
+    let login = view.auth().configuration().map(|it| it.client_secret_sealed.as_ref());
+    let connectors = identity.connectors().iter().map(|it| it.config_sealed.as_ref());
+    let clients = identity.clients().iter().map(|it| it.secret_sealed.as_ref());
+    let keys = identity.keys().current().into_iter().chain(identity.keys().next());
+    let keys = keys.map(|it| it.private_sealed.as_ref());
+    let webhooks = view
+        .receivers()
+        .iter()
+        .flat_map(|it| [it.secret_sealed.as_ref(), it.previous_secret_sealed.as_ref()]);
+    let all = license_server.into_iter().chain(login).chain(connectors).chain(clients).chain(keys);
+    let all = all.chain(webhooks);
+    all.filter(|envelope: &&[u8]| !envelope.is_empty())
+}

@@ -1,0 +1,325 @@
+//! Re-encrypts all stored secrets with the current data key.
+//!
+//! Most commands replace a secret unconditionally. So each change is computed from the state at one
+//! log index, and is appended only directly after that index: a newer secret is never overwritten.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use muster_proto::muster::log::v1::command::Kind;
+use muster_proto::muster::log::v1::{
+    ActivateLicense, BootstrapIdentity, ConfigureAuth, Connector, CreateClient, Internal,
+    OidcClient, OidcConfig, RejectionKind, UpdateConnector,
+};
+use tokio::time::Instant;
+
+use super::data_key::{DataKey, EncryptedWith};
+use crate::actors::{self, GrantCommands};
+use crate::fleet::notifications::{receiver_url, reencrypt_webhook_secrets};
+use crate::identity::login::{DecryptedOidcConfig, encrypt_oidc_config};
+use crate::identity::provider::secrets::{
+    decrypt_client_secret, decrypt_connector_config, encrypt_client_secret,
+    encrypt_connector_config,
+};
+use crate::replica::{Call, CallError, NotDone, Reader, Replica};
+use crate::state::State;
+use crate::state::enterprise::LicenseRegistration;
+use crate::state::level::Feature;
+use crate::state::notifications::{name_of, urls_of};
+
+/// OIDC clients per log entry.
+const CLIENTS_PER_ENTRY: usize = 500;
+/// The timeout for one log entry.
+const ENTRY_TIMEOUT: Duration = Duration::from_secs(5);
+const UNREADABLE: &str = "no data key of this replica decrypts it: set the secret again";
+
+#[derive(Clone)]
+pub struct Reencryption {
+    pub replica: Replica,
+    pub reader: Reader,
+    /// For the signing keys of the identity provider.
+    pub grants: GrantCommands,
+    /// The current key, with the previous ones.
+    pub data_key: Option<DataKey>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReencryptionReport {
+    /// Names of the re-encrypted secrets.
+    pub reencrypted: BTreeSet<String>,
+    /// Names of the secrets that are still encrypted with another key, with the reason.
+    pub remaining: Vec<(String, String)>,
+}
+
+/// A change and the names of the secrets in it.
+#[derive(Debug)]
+enum ReencryptionStep {
+    Propose(Vec<String>, Box<Kind>),
+    /// Generate a successor for the signing key with this id.
+    RotateSigningKey(String),
+}
+
+type RemainingSecrets = Vec<(String, String)>;
+
+impl Reencryption {
+    /// Re-encrypts everything; idempotent.
+    ///
+    /// # Errors
+    /// When this replica has no data key, is not the leader, or other commands were appended
+    /// continuously until `deadline`.
+    pub async fn run(&self, deadline: Instant) -> Result<ReencryptionReport, CallError> {
+        let key = self.data_key.as_ref().ok_or(CallError::Encryption(
+            "this replica has no data key: give every replica the same --data-key-file",
+        ))?;
+        let mut done = BTreeSet::new();
+        loop {
+            let (view, index) = self.reader.read_linearizable_with_index(deadline).await?;
+            let mut left = RemainingSecrets::new();
+            let Some(step) = self.next_step(&view, key, &mut left) else {
+                return Ok(ReencryptionReport { reencrypted: done, remaining: left });
+            };
+            let call =
+                Call::internal(Internal::AuthServer, deadline.min(Instant::now() + ENTRY_TIMEOUT));
+            let (names, outcome) = match step {
+                ReencryptionStep::Propose(names, kind) => {
+                    let outcome =
+                        self.replica.proposer().propose_directly_after(call, *kind, index).await;
+                    (names, outcome.map(drop))
+                }
+                ReencryptionStep::RotateSigningKey(kid) => {
+                    let name = format!("signing key:{kid}");
+                    (vec![name], self.grants.rotate_key(call, kid).await)
+                }
+            };
+            match outcome {
+                Ok(()) | Err(CallError::MayBeDone) => done.extend(names),
+                // Another command was appended: read the state again.
+                Err(CallError::NotDone(NotDone::NoLeader)) => (),
+                Err(CallError::Rejected(rejection))
+                    if rejection.kind() == RejectionKind::SigningKeysChanged => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// The next change that `view` needs. Adds secrets that cannot be re-encrypted to `left`.
+    fn next_step(
+        &self,
+        view: &State,
+        key: &DataKey,
+        left: &mut RemainingSecrets,
+    ) -> Option<ReencryptionStep> {
+        self.license(view, key, left)
+            .or_else(|| self.license_server(view, key, left))
+            .or_else(|| oidc_client_secret(view, key, left))
+            .or_else(|| connector(view, key, left))
+            .or_else(|| clients(view, key, left))
+            .or_else(|| webhook(view, key, left))
+            .or_else(|| receiver_urls(view, key, left))
+            .or_else(|| signing_key(view, key, left))
+            .or_else(|| {
+                refresh_tokens(view, key, left);
+                None
+            })
+    }
+
+    /// The license. The command also updates the server's own enterprise state.
+    fn license(
+        &self,
+        view: &State,
+        key: &DataKey,
+        left: &mut RemainingSecrets,
+    ) -> Option<ReencryptionStep> {
+        let own_license = view.enterprise().license().filter(|_| !uses_other_license_server(view));
+        let Some(license) = view.licensing().record() else {
+            if own_license.is_some_and(|it| needs_reencryption(key, &it.activation_code_sealed)) {
+                let reason = "there is no license any more: activate one";
+                left.push(("license of the server itself".to_owned(), reason.to_owned()));
+            }
+            return None;
+        };
+        let mut all = own_license.into_iter().chain([license.as_ref()]);
+        if !all.any(|license| needs_reencryption(key, &license.activation_code_sealed)) {
+            return None;
+        }
+        let license =
+            or_remaining("license", self.replica.code_cipher().reencrypt(license).ok(), left)?;
+        let command = ActivateLicense { license: Some(license) };
+        Some(propose("license", Kind::ActivateLicense(command)))
+    }
+
+    /// The secret for another license server, and the license that it sent.
+    fn license_server(
+        &self,
+        view: &State,
+        key: &DataKey,
+        left: &mut RemainingSecrets,
+    ) -> Option<ReencryptionStep> {
+        const NAME: &str = "secret for the license server";
+        let membership = view.enterprise().registration().filter(|it| it.is_remote())?;
+        let license = view.enterprise().license();
+        let is_license_due =
+            license.is_some_and(|it| needs_reencryption(key, &it.activation_code_sealed));
+        if !is_license_due && !needs_reencryption(key, membership.secret_sealed()) {
+            return None;
+        }
+        let Some(license) = license else {
+            let reason =
+                "the license server rejected the last heartbeat: register this server again";
+            left.push((NAME.to_owned(), reason.to_owned()));
+            return None;
+        };
+        let license = self.replica.code_cipher().reencrypt(license).ok();
+        let join = license
+            .and_then(|license| actors::reencrypt_registration(membership, license, key).ok());
+        Some(propose(NAME, Kind::JoinLicenseServer(or_remaining(NAME, join, left)?)))
+    }
+}
+
+fn uses_other_license_server(view: &State) -> bool {
+    view.enterprise().registration().is_some_and(LicenseRegistration::is_remote)
+}
+
+/// Whether a secret is not encrypted with the current key. Unencrypted secrets have no envelope.
+fn needs_reencryption(key: &DataKey, envelope: &[u8]) -> bool {
+    key.encrypted_with(envelope) != EncryptedWith::Current
+}
+
+fn propose(name: &str, kind: Kind) -> ReencryptionStep {
+    ReencryptionStep::Propose(vec![name.to_owned()], Box::new(kind))
+}
+
+/// Adds the secret to `left` if it could not be decrypted.
+fn or_remaining<T>(name: &str, encrypted: Option<T>, left: &mut RemainingSecrets) -> Option<T> {
+    if encrypted.is_none() {
+        left.push((name.to_owned(), UNREADABLE.to_owned()));
+    }
+    encrypted
+}
+
+/// The server's OIDC client secret.
+fn oidc_client_secret(
+    view: &State,
+    key: &DataKey,
+    left: &mut RemainingSecrets,
+) -> Option<ReencryptionStep> {
+    const NAME: &str = "client secret of the login";
+    let stored = view.auth().configuration()?;
+    if stored.client_secret_sealed.is_empty()
+        || !needs_reencryption(key, &stored.client_secret_sealed)
+    {
+        return None;
+    }
+    let opened = DecryptedOidcConfig::decrypt(stored, Some(key)).ok();
+    let encrypted =
+        opened.and_then(|DecryptedOidcConfig(opened)| encrypt_oidc_config(opened, Some(key)).ok());
+    let client_secret_sealed = or_remaining(NAME, encrypted, left)?.client_secret_sealed;
+    let configuration = Some(OidcConfig { client_secret_sealed, ..stored.clone() });
+    Some(propose(NAME, Kind::ConfigureAuth(ConfigureAuth { configuration })))
+}
+
+fn connector(view: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option<ReencryptionStep> {
+    let due =
+        view.identity().connectors().iter().filter(|it| needs_reencryption(key, &it.config_sealed));
+    for stored in due {
+        let name = format!("connector:{}", stored.id);
+        let opened = decrypt_connector_config(stored, key).ok();
+        let encrypted =
+            opened.and_then(|text| encrypt_connector_config(&stored.id, &text, Some(key)).ok());
+        let Some(config_sealed) = or_remaining(&name, encrypted, left) else { continue };
+        let version = stored.version.wrapping_add(1);
+        let connector = Some(Connector { version, config_sealed, ..stored.clone() });
+        return Some(propose(&name, Kind::UpdateConnector(UpdateConnector { connector })));
+    }
+    None
+}
+
+/// Several clients per entry, as there may be one for each cluster.
+fn clients(view: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option<ReencryptionStep> {
+    let due =
+        view.identity().clients().iter().filter(|it| needs_reencryption(key, &it.secret_sealed));
+    let encrypted = due.filter_map(|stored| {
+        let name = format!("client:{}", stored.id);
+        let opened = decrypt_client_secret(stored, key).ok();
+        let encrypted =
+            opened.and_then(|text| encrypt_client_secret(&stored.id, &text, Some(key)).ok());
+        let secret_sealed = or_remaining(&name, encrypted, left)?;
+        let client = Some(OidcClient { secret_sealed, ..stored.clone() });
+        Some((name, CreateClient { client, secret_generated: false }))
+    });
+    let (names, clients): (Vec<_>, Vec<_>) = encrypted.take(CLIENTS_PER_ENTRY).unzip();
+    let command = BootstrapIdentity { clients, ..BootstrapIdentity::default() };
+    (!names.is_empty())
+        .then(|| ReencryptionStep::Propose(names, Box::new(Kind::BootstrapIdentity(command))))
+}
+
+/// The secrets of a receiver of notifications.
+fn webhook(view: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option<ReencryptionStep> {
+    for receiver in view.receivers().iter() {
+        let mut secrets = [&receiver.secret_sealed, &receiver.previous_secret_sealed].into_iter();
+        if !secrets.any(|it| !it.is_empty() && needs_reencryption(key, it)) {
+            continue;
+        }
+        let name = format!("notification receiver:{}", name_of(receiver));
+        let command = reencrypt_webhook_secrets(receiver, key);
+        let Some(command) = or_remaining(&name, command, left) else { continue };
+        return Some(propose(&name, Kind::ReencryptReceiver(command)));
+    }
+    None
+}
+
+fn receiver_urls(
+    view: &State,
+    key: &DataKey,
+    left: &mut RemainingSecrets,
+) -> Option<ReencryptionStep> {
+    if !view.has(Feature::EncryptedReceiverUrls) {
+        return None;
+    }
+    for receiver in view.receivers().iter() {
+        let mut envelopes = urls_of(receiver).iter().map(|url| receiver_url::envelope(url));
+        if !envelopes.any(|it| needs_reencryption(key, &it)) {
+            continue;
+        }
+        let name = format!("URLs of notification receiver:{}", name_of(receiver));
+        let command = receiver_url::reencrypt(receiver, key);
+        let Some(command) = or_remaining(&name, command, left) else { continue };
+        return Some(propose(&name, Kind::ReencryptReceiver(command)));
+    }
+    None
+}
+
+/// The current and the next signing key. Retired keys stay published, so tokens that they signed
+/// remain valid.
+fn signing_key(
+    view: &State,
+    key: &DataKey,
+    left: &mut RemainingSecrets,
+) -> Option<ReencryptionStep> {
+    let keys = view.identity().keys();
+    let current = keys.current()?;
+    let mut used = keys.next().into_iter().chain([current]);
+    if used.any(|it| needs_reencryption(key, &it.private_sealed)) {
+        return Some(ReencryptionStep::RotateSigningKey(current.kid.clone()));
+    }
+    for retired in keys.published().filter(|it| needs_reencryption(key, &it.private_sealed)) {
+        let reason = "it signs no new tokens and is deleted when its last token has expired: no \
+                      action is needed";
+        left.push((format!("signing key:{}", retired.kid), reason.to_owned()));
+    }
+    None
+}
+
+/// Applications hold the refresh tokens, so these can be re-encrypted only when they are used.
+fn refresh_tokens(view: &State, key: &DataKey, left: &mut RemainingSecrets) {
+    let sealed = view.identity().refresh_tokens().iter().filter_map(|it| {
+        let person = it.grant.as_ref()?.person.as_ref()?;
+        Some(person.memory_sealed.as_ref()).filter(|sealed: &&[u8]| !sealed.is_empty())
+    });
+    let count = sealed.filter(|sealed| needs_reencryption(key, sealed)).count();
+    if count > 0 {
+        let reason = "each one is re-encrypted at its next use; if the previous data key is \
+                      removed before that, its user must sign in again";
+        left.push((format!("refresh tokens ({count})"), reason.to_owned()));
+    }
+}

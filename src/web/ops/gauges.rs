@@ -1,0 +1,70 @@
+//! Gauges computed from the state for each scrape. The `muster-cluster` crate sets the Raft gauges.
+
+use metrics::gauge;
+use prost_types::Timestamp;
+
+use crate::fleet::gauges::FleetGauges;
+use crate::replica::{Problem, Reader};
+use crate::runtime::telemetry::to_f64;
+use crate::state::State;
+use crate::state::license::effective_expiry;
+use crate::state::notifications::queue_len;
+
+/// Sets all gauges, except for those of [`crate::fleet::gauges::scan`]: the cost does not depend on the number
+/// of clusters.
+pub(super) fn update_gauges(reader: &Reader, fleet: &FleetGauges) {
+    let is_current = reader.has_caught_up();
+    let view = reader.local();
+    fleet.update(&view, is_current);
+    update_license_gauges(&view);
+    update_object_counts(&view);
+    update_notification_queue(&view);
+    gauge!("muster_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
+}
+
+/// Sets one gauge per kind of problem, including those that do not exist.
+pub(super) fn set_problems(problems: &[Problem]) {
+    for word in Problem::LABELS {
+        let exists = problems.iter().any(|problem| problem.label() == *word);
+        gauge!("muster_replica_problem", "problem" => *word).set(f64::from(u8::from(exists)));
+    }
+}
+
+fn update_license_gauges(view: &State) {
+    let quarantine = view.quarantine();
+    gauge!("muster_restore_quarantined").set(f64::from(u8::from(quarantine.is_active())));
+    let unknown = u64::try_from(quarantine.len()).unwrap_or(u64::MAX);
+    gauge!("muster_restore_unknown_clusters").set(to_f64(unknown));
+    let license = view.licensing().record();
+    let seconds = |time: Option<Timestamp>| {
+        to_f64(time.map_or(0, |time| u64::try_from(time.seconds).unwrap_or(0)))
+    };
+    let expires = license.and_then(|license| license.expires);
+    gauge!("muster_license_expiry_timestamp_seconds").set(seconds(expires));
+    let end = license.and_then(|license| effective_expiry(license));
+    gauge!("muster_license_end_timestamp_seconds").set(seconds(end));
+    gauge!("muster_audit_records").set(to_f64(u64::try_from(view.audit().len()).unwrap_or(0)));
+    gauge!("muster_audit_last_sequence").set(to_f64(view.audit().last().sequence));
+}
+
+fn update_object_counts(view: &State) {
+    let auth = view.auth();
+    let sizes = [
+        ("clusters", view.fleet().len()),
+        ("tokens", auth.tokens().len()),
+        ("memberships", auth.groups().size()),
+    ];
+    for (kind, size) in sizes {
+        let size = u64::try_from(size).unwrap_or(u64::MAX);
+        gauge!("muster_state_objects", "kind" => kind).set(to_f64(size));
+    }
+}
+
+fn update_notification_queue(view: &State) {
+    let events = view.fleet().monitoring().events();
+    let waiting = view.receivers().iter().map(|receiver| {
+        let failed = u64::try_from(receiver.failed.len()).unwrap_or(u64::MAX);
+        queue_len(receiver, events).saturating_add(failed)
+    });
+    gauge!("muster_notification_queue").set(to_f64(waiting.sum()));
+}

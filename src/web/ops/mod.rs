@@ -1,0 +1,188 @@
+//! Probes and metrics over plain HTTP. They contain no secrets, and no label with the name of a
+//! cluster or user.
+
+mod gauges;
+
+use std::net::TcpListener;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use actix_web::dev::Server;
+use actix_web::rt::net::TcpStream;
+use actix_web::{App, HttpRequest, HttpResponse, HttpServer, Route, guard, web};
+
+use crate::fleet::gauges::FleetGauges;
+use crate::net::connection_limits::Connections;
+use crate::replica::{Reader, Replica};
+use crate::runtime::watchdog::RuntimeWatchdog;
+
+/// The data behind probes and metrics. Cheap to clone.
+#[derive(Clone)]
+pub struct Ops {
+    joined_group: Arc<OnceLock<(Replica, Reader)>>,
+    metrics: Arc<dyn Fn() -> String + Send + Sync>,
+    fleet: Arc<FleetGauges>,
+    watchdog: RuntimeWatchdog,
+}
+
+impl Ops {
+    /// For a replica that has not joined its group yet. `metrics` renders them in Prometheus' text
+    /// format. `watchdog` monitors the API's runtime.
+    pub fn new(metrics: Arc<dyn Fn() -> String + Send + Sync>, watchdog: RuntimeWatchdog) -> Ops {
+        Ops { joined_group: Arc::default(), metrics, fleet: Arc::default(), watchdog }
+    }
+
+    /// Sets the replica when it has joined its group. Only the first call has an effect.
+    pub fn joined_group(&self, replica: Replica, reader: Reader) {
+        replica.set_api_watchdog(self.watchdog.clone());
+        self.joined_group.get_or_init(|| (replica, reader));
+    }
+
+    /// All metrics in Prometheus' text format. Takes long with thousands of series.
+    pub fn render_metrics(&self) -> String {
+        if let Some((replica, reader)) = self.joined_group.get() {
+            gauges::update_gauges(reader, &self.fleet);
+            gauges::set_problems(&replica.problems());
+        }
+        (self.metrics)()
+    }
+
+    fn replica(&self) -> Option<&Replica> {
+        self.joined_group.get().map(|(replica, _)| replica)
+    }
+}
+
+/// Serves `/livez`, `/readyz`, `/startupz`, `/leaderz`, `/healthz` and `/metrics` while the result
+/// is polled.
+pub fn serve(listener: TcpListener, ops: Ops, connections: Connections) -> std::io::Result<Server> {
+    let max = connections.max();
+    let server = HttpServer::new(move || {
+        App::new()
+            .app_data(web::Data::new(ops.clone()))
+            .route("/livez", get_or_head().to(livez))
+            .route("/readyz", get_or_head().to(readyz))
+            .route("/startupz", get_or_head().to(startupz))
+            .route("/leaderz", get_or_head().to(leaderz))
+            .route("/healthz", get_or_head().to(healthz))
+            .route("/metrics", get_or_head().to(metrics))
+    })
+    .on_connect(move |io, held| {
+        let stream = io.downcast_ref::<TcpStream>();
+        if let Some(connection) = stream.and_then(|it| connections.accept_or_shut_down(it)) {
+            // Dropped with the connection.
+            held.insert(connection);
+        }
+    })
+    .workers(1)
+    .max_connections(max)
+    .disable_signals()
+    .shutdown_timeout(1)
+    .keep_alive(Duration::from_secs(30))
+    .listen(listener)?
+    .run();
+    Ok(server)
+}
+
+/// Matches GET, and HEAD, which many monitoring systems send.
+fn get_or_head() -> Route {
+    web::route().guard(guard::Any(guard::Get()).or(guard::Head()))
+}
+
+/// Fails if a restart would help: the group's thread or the API's runtime is blocked, or peers
+/// reject this process. A missing leader is no reason to restart.
+async fn livez(ops: web::Data<Ops>) -> HttpResponse {
+    if ops.replica().is_some_and(|replica| !replica.is_live()) {
+        return probe_response(Some(
+            "the group's thread is blocked, or peers reject this process: restart it",
+        ));
+    }
+    probe_response((!ops.watchdog.is_live()).then_some("the API's runtime is blocked: restart it"))
+}
+
+/// With the query `strict`, also fails while this replica waits to replace a voter, so that an
+/// orchestrator does not count it as one and stop another.
+async fn readyz(ops: web::Data<Ops>, request: HttpRequest) -> HttpResponse {
+    let Some(replica) = ops.replica() else {
+        return probe_response(Some("the group has not started yet"));
+    };
+    match replica.unready_reason() {
+        None if request.query_string() == "strict" && replaces_voter(replica) => {
+            probe_response(Some("has not replaced the voter of the same name yet"))
+        }
+        None if replica.group().with_local(|view| view.quarantine().is_active()) => {
+            HttpResponse::Ok()
+                .content_type("text/plain")
+                .body("ok, in quarantine: muster restore status\n")
+        }
+        unready => probe_response(unready.map(|problem| problem.to_string()).as_deref()),
+    }
+}
+
+fn replaces_voter(replica: &Replica) -> bool {
+    let (me, record) = (replica.group().status().me, replica.group().record());
+    let replaced = record.members.get(&me).and_then(|member| member.replaces);
+    record.voters().any(|voter| Some(voter.member.id) == replaced)
+}
+
+/// Succeeds once the data folder is open. The replica has joined its group, or waits for its
+/// initial peers.
+async fn startupz() -> HttpResponse {
+    probe_response(None)
+}
+
+async fn leaderz(ops: web::Data<Ops>) -> HttpResponse {
+    let leads = ops.replica().is_some_and(Replica::is_leader);
+    probe_response((!leads).then_some("not the leader"))
+}
+
+async fn healthz(ops: web::Data<Ops>) -> HttpResponse {
+    let text = match ops.replica() {
+        None => "the group has not started yet\n".to_owned(),
+        Some(replica) => status_text(replica),
+    };
+    HttpResponse::Ok().content_type("text/plain; charset=utf-8").body(text)
+}
+
+fn status_text(replica: &Replica) -> String {
+    let info = replica.info();
+    let problems = info.problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
+    let age = match info.leader_age {
+        None => "never".to_owned(),
+        Some(age) => format!("{} ms ago", age.as_millis()),
+    };
+    format!(
+        "live: {}\nready: {}\nproblems: {}\nquarantined: {}\nrole: {:?}\nleader: {}\n\
+         last leader contact: {age}\nterm: {}\ncommit index: {}\napplied index: {}\n\
+         last tick: {} ms ago\n",
+        replica.is_live(),
+        replica.unready_reason().map_or_else(|| "yes".to_owned(), |problem| problem.to_string()),
+        if problems.is_empty() { "none" } else { &problems },
+        if info.quarantined { "yes" } else { "no" },
+        info.role,
+        info.leader.as_deref().unwrap_or("none"),
+        info.term,
+        info.commit,
+        info.applied,
+        info.tick_age.as_millis(),
+    )
+}
+
+async fn metrics(ops: web::Data<Ops>) -> HttpResponse {
+    // On a separate thread: thousands of series take time, and probes must not wait.
+    let text = web::block(move || ops.render_metrics());
+    match text.await {
+        Ok(text) => {
+            HttpResponse::Ok().content_type("text/plain; version=0.0.4; charset=utf-8").body(text)
+        }
+        Err(_) => probe_response(Some("cannot collect the metrics")),
+    }
+}
+
+fn probe_response(error: Option<&str>) -> HttpResponse {
+    match error {
+        None => HttpResponse::Ok().content_type("text/plain").body("ok\n"),
+        Some(error) => {
+            HttpResponse::ServiceUnavailable().content_type("text/plain").body(format!("{error}\n"))
+        }
+    }
+}

@@ -1,0 +1,7 @@
+//! Tokens, roles and groups.
+
+pub(crate) mod access;
+mod activations;
+mod removed_access;
+mod roles;
+mod tokens;

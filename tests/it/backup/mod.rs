@@ -1,0 +1,4 @@
+//! Backups and disaster recovery.
+
+mod disaster_recovery;
+mod scheduled;

@@ -1,0 +1,11 @@
+//! The command line.
+
+mod command_line;
+mod contexts;
+mod debug_bundle;
+mod flags;
+mod health_checks;
+mod pachctl;
+mod pachctl_auth;
+mod pachctl_config;
+mod pachctl_idp;

@@ -1,0 +1,11 @@
+//! The Raft group: members, failures, disks and upgrades.
+
+mod auto_join;
+mod data_folder;
+mod disk_and_clock;
+mod failover;
+mod membership;
+mod regions;
+mod restart_settings;
+mod stale_reads;
+mod upgrade;

@@ -1,0 +1,268 @@
+//! The LDAP connector with an OpenLDAP server and with mocks.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
+use std::sync::Arc;
+
+use muster::identity::connectors::{
+    Connector, ConnectorError, ConnectorIdentity, ConnectorOptions, LoginRequirements,
+};
+use muster::net::client_tls::TrustedRoots;
+use muster::runtime::clock::SystemClock;
+use serde_json::{Value, json};
+
+use crate::support::ldap_server::LdapServer;
+
+const GROUPS: LoginRequirements =
+    LoginRequirements { groups: true, offline_access: false, reauthenticate: false, max_age: None };
+
+fn connector(config: &Value) -> Connector {
+    let options = ConnectorOptions {
+        allow_mocks: false,
+        roots: TrustedRoots::load(&[]).unwrap(),
+        clock: Arc::new(SystemClock),
+    };
+    Connector::new("ldap", config, &options).unwrap()
+}
+
+async fn check_password(
+    config: &Value,
+    login: &str,
+    password: &str,
+) -> Result<Option<ConnectorIdentity>, ConnectorError> {
+    connector(config).check_password(login, password, GROUPS).await
+}
+
+#[tokio::test]
+async fn passwords_are_checked_with_each_encryption() {
+    let Some(directory) = LdapServer::start() else { return };
+    let plain = directory.without_tls();
+    let with = |key: &str| {
+        let mut more = plain.clone();
+        more[key] = json!(true);
+        more
+    };
+    for more in [json!({}), with("startTLS"), with("insecureNoSSL")] {
+        let config = directory.connector_config(&more);
+        let ann = check_password(&config, "ann", "ann's secret").await.unwrap().unwrap();
+        assert_eq!((ann.user_id.as_str(), ann.username.as_str()), ("ann", "Ann Example"));
+        assert_eq!((ann.email.as_str(), ann.email_verified), ("ann@example.com", true));
+        assert_eq!(ann.groups, ["inner"]);
+    }
+    for mut more in [json!({}), with("startTLS")] {
+        more["rootCAData"] = json!("");
+        let error = check_password(&directory.connector_config(&more), "ann", "ann's secret")
+            .await
+            .unwrap_err();
+        assert!(matches!(error, ConnectorError::InvalidConfig(_)), "untrusted CA: {error}");
+        more["insecureSkipVerify"] = json!(true);
+        let found = check_password(&directory.connector_config(&more), "ann", "ann's secret")
+            .await
+            .unwrap();
+        assert!(found.is_some());
+    }
+}
+
+#[tokio::test]
+async fn wrong_names_and_passwords_are_rejected() {
+    let Some(directory) = LdapServer::start() else { return };
+    let config = directory.connector_config(&json!({}));
+    let found = |login: &'static str, password: &'static str| {
+        let config = config.clone();
+        async move { check_password(&config, login, password).await.unwrap().map(|it| it.email) }
+    };
+    assert_eq!(found("odd (name)*\\, zoë", "odd's secret").await.unwrap(), "odd@example.com");
+    for (login, password) in [
+        ("ann", "wrong"),
+        ("ann", ""),
+        ("", "ann's secret"),
+        ("ann\0", "ann's secret"),
+        ("nobody", "ann's secret"),
+        ("*", "ann's secret"),
+        ("an*", "ann's secret"),
+        ("x)(uid=ann", "ann's secret"),
+        ("x)(|(uid=ann", "ann's secret"),
+        ("\\61nn", "ann's secret"),
+    ] {
+        assert_eq!(found(login, password).await, None, "{login:?} {password:?}");
+    }
+    for _ in 0..3 {
+        assert_eq!(found("locked", "wrong").await, None);
+    }
+    assert_eq!(found("locked", "locked's secret").await, None, "the account is locked");
+}
+
+#[tokio::test]
+async fn groups_are_found_directly_and_recursively() {
+    let Some(directory) = LdapServer::start() else { return };
+    let groups = |more: Value, login: &'static str| {
+        let config = directory.connector_config(&json!({"groupSearch": more}));
+        async move {
+            let password = format!("{login}'s secret");
+            check_password(&config, login, &password).await.unwrap().unwrap().groups
+        }
+    };
+    assert_eq!(groups(json!({}), "busy").await.len(), 150, "more than one page");
+    let by = |user: &str, group: &str, parent: &str| json!({"userAttr": user, "groupAttr": group, "recursionGroupAttr": parent});
+    let nested =
+        json!({"userMatchers": [by("DN", "member", "member"), by("UID", "memberUid", "")]});
+    assert_eq!(groups(nested, "ann").await, ["inner", "outer", "top", "unix"]);
+    let listed_by_the_user = json!({"userMatchers": [by("memberOf", "entryDN", "")]});
+    assert_eq!(groups(listed_by_the_user, "ann").await, ["inner"]);
+    let deprecated = json!({"userMatchers": null, "userAttr": "uid", "groupAttr": "memberUid"});
+    assert_eq!(groups(deprecated, "ann").await, ["unix"]);
+    let filtered = json!({"filter": "(objectClass=posixGroup)"});
+    assert_eq!(groups(filtered, "ann").await.len(), 0);
+
+    // Groups are searched only if the login needs them.
+    let connector = connector(&directory.connector_config(&json!({})));
+    let found = connector.check_password("ann", "ann's secret", LoginRequirements::default()).await;
+    assert_eq!(found.unwrap().unwrap().groups.len(), 0);
+}
+
+#[tokio::test]
+async fn incomplete_entries_and_settings_are_reported() {
+    let Some(directory) = LdapServer::start() else { return };
+    let users = |more: Value| directory.connector_config(&json!({"userSearch": more}));
+    let refused = |config: Value, login: &'static str| async move {
+        let password = format!("{}'s secret", login.split('@').next().unwrap());
+        check_password(&config, login, &password).await.unwrap_err().to_string()
+    };
+    let text = refused(users(json!({})), "silent").await;
+    assert!(text.contains("the user's entry has no mail"), "{text}");
+    let text = refused(users(json!({"username": "mail"})), "twin@example.com").await;
+    assert!(text.contains("several users"), "{text}");
+    let text = refused(users(json!({"baseDN": "ou=none,dc=example"})), "ann").await;
+    assert!(text.contains("unknown baseDN"), "{text}");
+    let wrong = directory.connector_config(&json!({"bindPW": "wrong"}));
+    let text = refused(wrong, "ann").await;
+    assert!(text.contains("bindDN or bindPW is wrong"), "{text}");
+
+    let suffixed = users(json!({"emailSuffix": "example.org", "nameAttr": "uid", "idAttr": "DN"}));
+    let silent = check_password(&suffixed, "silent", "silent's secret").await.unwrap().unwrap();
+    assert_eq!(silent.email, "silent@example.org");
+    assert_eq!(silent.user_id, "employeeNumber=silent,ou=people,dc=example");
+    let either = users(json!({"username": ["uid", "mail"]}));
+    assert!(check_password(&either, "ann@example.com", "ann's secret").await.unwrap().is_some());
+}
+
+#[tokio::test]
+async fn refresh_returns_current_groups_until_the_user_is_deleted() {
+    let Some(directory) = LdapServer::start() else { return };
+    let connector = connector(&directory.connector_config(&json!({})));
+    let ann = connector.check_password("ann", "ann's secret", GROUPS).await.unwrap().unwrap();
+    directory.apply_ldif(
+        "dn: cn=top,ou=groups,dc=example\nchangetype: modify\nadd: member\n\
+         member: employeeNumber=ann,ou=people,dc=example\n\n",
+    );
+    let ann = connector.refresh(ann, GROUPS).await.unwrap().unwrap();
+    assert_eq!(ann.groups, ["inner", "top"]);
+    let other = ConnectorIdentity { user_id: "other".to_owned(), ..ann.clone() };
+    assert_eq!(connector.refresh(other, GROUPS).await.unwrap(), None);
+    directory.apply_ldif("dn: employeeNumber=ann,ou=people,dc=example\nchangetype: delete\n\n");
+    assert_eq!(connector.refresh(ann, GROUPS).await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn refresh_is_denied_while_the_account_is_not_usable() {
+    let Some(directory) = LdapServer::start() else { return };
+    let connector = connector(&directory.connector_config(&json!({})));
+    let log_in = async || connector.check_password("ann", "ann's secret", GROUPS).await;
+    let ann = log_in().await.unwrap().unwrap();
+    let (past, future) = ("20200101000000Z", "29990101000000Z");
+    let (disabled, expired) = ("the account is disabled", "the account has expired");
+    let locked = "the account is locked";
+    for (attribute, denied, allowed, reason) in [
+        ("userAccountControl", "514", "512", disabled),
+        ("accountExpires", "132000000000000000", "9223372036854775807", expired),
+        ("lockoutTime", "132000000000000000", "0", locked),
+        ("msDS-User-Account-Control-Computed", "16", "0", locked),
+        ("pwdAccountLockedTime", "000001010000Z", "", locked),
+        ("pwdEndTime", past, future, expired),
+        ("pwdStartTime", future, past, disabled),
+        ("shadowExpire", "18000", "-1", expired),
+        ("nsAccountLock", "TRUE", "FALSE", disabled),
+        ("krbPrincipalExpiration", past, future, expired),
+    ] {
+        directory.set_attribute("ann", attribute, denied);
+        let refreshed = connector.refresh(ann.clone(), GROUPS).await;
+        assert_eq!(refreshed, Err(ConnectorError::Denied(reason)), "{attribute}");
+        if reason != locked {
+            assert!(!matches!(log_in().await, Ok(Some(_))), "{attribute}");
+            let guess = connector.check_password("ann", "wrong", GROUPS).await;
+            assert_eq!(guess, Ok(None), "only the password reveals {attribute}");
+        }
+        directory.set_attribute("ann", attribute, allowed);
+        assert_eq!(connector.refresh(ann.clone(), GROUPS).await, Ok(Some(ann.clone())));
+        assert!(log_in().await.unwrap().is_some(), "{attribute}");
+    }
+}
+
+#[tokio::test]
+async fn a_lock_that_is_over_does_not_prevent_a_login() {
+    let Some(directory) = LdapServer::start() else { return };
+    let connector = connector(&directory.connector_config(&json!({})));
+    directory.apply_ldif(
+        "dn: cn=policy,dc=example\nchangetype: modify\nadd: pwdLockoutDuration\n\
+         pwdLockoutDuration: 60\n\n",
+    );
+    directory.set_attribute("ann", "pwdAccountLockedTime", "20200101000000Z");
+    let ann = connector.check_password("ann", "ann's secret", GROUPS).await.unwrap().unwrap();
+    assert!(connector.refresh(ann, GROUPS).await.unwrap().is_some());
+}
+
+/// Connector settings for a server that sends `response` to the first message. It closes the
+/// connection immediately if `response` is empty, and after the client otherwise.
+fn mock(response: Vec<u8>) -> Value {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let host = listener.local_addr().unwrap().to_string();
+    std::thread::spawn(move || {
+        for stream in listener.incoming() {
+            let mut stream = stream.unwrap();
+            drop(stream.read(&mut [0; 64]));
+            if !response.is_empty() {
+                drop(stream.write_all(&response));
+                drop(stream.read(&mut [0; 64]));
+            }
+        }
+    });
+    json!({"host": host, "userSearch": {"baseDN": "dc=example", "username": "uid"}})
+}
+
+/// Nested sequences, encoded in as few bytes as possible.
+fn nested(levels: u32) -> Vec<u8> {
+    let heads = (0..levels).rev().map(|inner| {
+        let [a, b, c, d] = (inner * 6).to_be_bytes();
+        [0x30, 0x84, a, b, c, d]
+    });
+    heads.collect::<Vec<_>>().concat()
+}
+
+#[tokio::test]
+async fn invalid_responses_are_rejected() {
+    let nested = nested(150_000);
+    for key in ["startTLS", "insecureNoSSL", "none"] {
+        let error = |response: &[u8]| {
+            let mut config = mock(response.to_vec());
+            config[key] = json!(true);
+            async move { check_password(&config, "ann", "ann's secret").await.unwrap_err() }
+        };
+        let closed = error(&[]).await;
+        assert!(matches!(closed, ConnectorError::Unavailable(_)), "{key}: {closed}");
+        if key != "none" {
+            let text = "LDAP message nested too deeply";
+            assert_eq!(error(&nested).await, ConnectorError::InvalidResponse(text), "{key}");
+        }
+    }
+    let found = check_password(&mock(Vec::new()), "ann", "").await.unwrap();
+    assert_eq!(found, None, "an empty password is rejected without a request");
+}
+
+#[tokio::test]
+async fn link_local_ldap_servers_are_blocked() {
+    let users = json!({"baseDN": "dc=example", "username": "uid"});
+    // Without a scope ID, the operating system cannot connect to this address either.
+    let config = json!({"host": "[fe80::1]:389", "userSearch": users});
+    let error = check_password(&config, "ann", "ann's secret").await.unwrap_err();
+    assert!(error.to_string().contains("blocked"), "{error}");
+}

@@ -1,0 +1,4 @@
+//! Rules for the sources of this project.
+
+mod module_dependencies;
+mod requirements;

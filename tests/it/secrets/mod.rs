@@ -1,0 +1,5 @@
+//! Secrets are encrypted, and appear in no output.
+
+mod data_key;
+mod environment_secrets;
+mod leaks;
