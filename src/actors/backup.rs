@@ -1,83 +1,119 @@
-//! Writes the scheduled backups while this replica is the leader.
+//! The backup actor owns the scheduled backups: it writes and verifies them, and deletes expired
+//! ones. It runs only if a schedule is set.
+//!
+//! Messages: none besides its timer.
+//! Timers: on the leader, the check whether a backup is due.
 
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
+use actix::fut::ActorFutureExt as _;
+use actix::{Actor, Context, Handler, Message, ResponseActFuture, WrapFuture as _};
 use muster_cluster::types::GroupId;
 use muster_proto::muster::log::v1::FleetEventKind;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
-use crate::actors::ServerEvents;
+use super::ENTRY_TIMEOUT;
+use super::monitor::ServerEvent;
 use crate::backup::{
-    BackupError, BackupKind, BackupName, BackupStore, Destination, Retention, Schedule,
-    StoredBackup, whole_seconds,
+    BackupError, BackupKind, BackupName, BackupOptions, BackupStore, StoredBackup, whole_seconds,
 };
-use crate::replica::{Reader, Replica};
-use crate::runtime::clock::Clock;
+use crate::context::ServerContext;
+use crate::context::mailbox::{On, ReplicaActor};
+use crate::runtime::backoff::Backoff;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-const QUORUM_TIMEOUT: Duration = Duration::from_secs(10);
 /// For one backup with its verification; a network file system can block forever.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(30);
-/// The delay after a failure doubles from the first to the longest.
-const RETRY_DELAY_FIRST: Duration = Duration::from_secs(1);
-const RETRY_DELAY_MAX: Duration = Duration::from_mins(1);
+const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
 /// How far the time of the previous leader may have been ahead.
 const CLOCK_SKEW_SECONDS_MAX: i64 = 60;
 /// The file in the data folder to which a backup in S3 is downloaded for its verification.
 const DOWNLOAD_FILE: &str = "backup.tmp";
 
-#[derive(Clone, Debug)]
-pub struct BackupOptions {
-    pub schedule: Schedule,
-    pub destination: Destination,
-    pub retention: Retention,
+pub struct BackupActor {
+    backups: Backups,
+    /// The last backup that this replica verified.
+    verified: Option<BackupName>,
+    /// After a failure: the time of the next attempt, and the delays after further failures.
+    retry: Option<(Instant, Backoff)>,
 }
 
-#[derive(Clone)]
-pub struct BackupScheduler {
-    pub options: BackupOptions,
-    pub data_folder: PathBuf,
-    pub reader: Reader,
-    pub replica: Replica,
-    pub clock: Arc<dyn Clock>,
-    pub events: ServerEvents,
+/// The backups of this group.
+#[derive(Clone, Copy)]
+struct Backups {
+    server: &'static ServerContext,
+    options: &'static BackupOptions,
 }
 
-impl BackupScheduler {
-    pub async fn run(self) -> ! {
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct BackUpIfDue;
+
+impl Actor for BackupActor {
+    type Context = Context<BackupActor>;
+}
+
+impl ReplicaActor for BackupActor {
+    const NAME: &'static str = "backup";
+
+    fn start_timers(&self, context: &mut Self::Context) {
+        let Backups { server, options } = self.backups;
         for operation in ["backup", "retention"] {
             metrics::counter!("muster_backup_failures_total", "operation" => operation).absolute(0);
         }
         metrics::counter!("muster_backups_total").absolute(0);
         // Until the store was read, the last scheduled backup counts as missing.
-        set_due(self.options.schedule.up_to(self.now()));
-        let mut verified: Option<BackupName> = None;
-        let mut retry_delay = RETRY_DELAY_FIRST;
-        loop {
-            sleep(CHECK_INTERVAL).await;
-            if !self.replica.is_leader() || self.is_current(verified) {
-                retry_delay = RETRY_DELAY_FIRST;
-                continue;
-            }
-            let attempt = timeout(ATTEMPT_TIMEOUT, Box::pin(self.back_up(&mut verified))).await;
-            let timed_out = |_| Err(BackupError::Store("the destination does not respond".into()));
-            let Err(error) = attempt.unwrap_or_else(timed_out) else {
-                retry_delay = RETRY_DELAY_FIRST;
-                continue;
-            };
-            metrics::counter!("muster_backup_failures_total", "operation" => "backup").increment(1);
-            let destination = &self.options.destination;
-            tracing::error!(%destination, %error, "backup failed, will retry");
-            if retry_delay == RETRY_DELAY_FIRST {
-                self.events.record(FleetEventKind::BackupFailed, "");
-            }
-            sleep(retry_delay).await;
-            retry_delay = (retry_delay * 2).min(RETRY_DELAY_MAX);
+        set_due(options.schedule.up_to(self.backups.now()));
+        // On all replicas, because a former leader must forget its failures.
+        server.backup.every((CHECK_INTERVAL, On::AllReplicas), BackUpIfDue, server, context);
+    }
+}
+
+impl Handler<BackUpIfDue> for BackupActor {
+    type Result = ResponseActFuture<Self, ()>;
+
+    fn handle(&mut self, _: BackUpIfDue, _: &mut Self::Context) -> Self::Result {
+        let (backups, mut verified) = (self.backups, self.verified);
+        let is_due = backups.server.replica.is_leader() && !backups.is_current(verified);
+        self.retry = self.retry.filter(|_| is_due);
+        if !is_due || self.retry.is_some_and(|(at, _)| Instant::now() < at) {
+            return Box::pin(actix::fut::ready(()));
         }
+        let attempt = async move {
+            let attempt = timeout(ATTEMPT_TIMEOUT, Box::pin(backups.back_up(&mut verified)));
+            (backups.server.stopping.run_until_cancelled(attempt).await, verified)
+        };
+        Box::pin(attempt.into_actor(self).map(|(result, verified), this, _| {
+            this.verified = verified;
+            match result {
+                None | Some(Ok(Ok(()))) => this.retry = None,
+                Some(Ok(Err(error))) => this.fail(&error),
+                Some(Err(_)) => {
+                    this.fail(&BackupError::Store("the destination does not respond".into()))
+                }
+            }
+        }))
+    }
+}
+
+impl BackupActor {
+    pub fn new(server: &'static ServerContext, options: &'static BackupOptions) -> BackupActor {
+        BackupActor { backups: Backups { server, options }, verified: None, retry: None }
     }
 
+    fn fail(&mut self, error: &BackupError) {
+        let Backups { server, options } = self.backups;
+        metrics::counter!("muster_backup_failures_total", "operation" => "backup").increment(1);
+        tracing::error!(destination = %options.destination, %error, "backup failed, will retry");
+        if self.retry.is_none() {
+            server.monitor.notify(ServerEvent(FleetEventKind::BackupFailed, String::new()));
+        }
+        let mut delays = self.retry.map_or(RETRY_DELAYS, |(_, delays)| delays);
+        self.retry = Some((Instant::now() + delays.next_delay(), delays));
+    }
+}
+
+impl Backups {
     /// Whether no backup is due after this one.
     fn is_current(&self, newest: Option<BackupName>) -> bool {
         let now = self.now();
@@ -134,23 +170,25 @@ impl BackupScheduler {
         let content = self.snapshot().await?;
         let bytes = u64::try_from(content.len()).unwrap_or(u64::MAX);
         let is_new = store.write(name, content.into()).await?;
-        let backup = StoredBackup { name, bytes, written: self.clock.now() };
+        let backup = StoredBackup { name, bytes, written: self.server.replica.time() };
         self.verify(store, &backup).await?;
         if is_new {
             metrics::counter!("muster_backups_total").increment(1);
             metrics::gauge!("muster_backup_duration_seconds").set(started.elapsed());
             let destination = &self.options.destination;
             tracing::info!(%name, %destination, bytes, "backup written and verified");
-            self.events.record(FleetEventKind::BackupSucceeded, &name.to_string());
+            self.server
+                .monitor
+                .notify(ServerEvent(FleetEventKind::BackupSucceeded, name.to_string()));
         }
         Ok(backup)
     }
 
     /// A snapshot with all acknowledged writes, also if this replica is no longer the leader.
     async fn snapshot(&self) -> Result<Vec<u8>, BackupError> {
-        let confirmed = self.reader.read_linearizable(Instant::now() + QUORUM_TIMEOUT).await;
+        let confirmed = self.server.reader.read_linearizable(Instant::now() + ENTRY_TIMEOUT).await;
         confirmed.map_err(|error| BackupError::Snapshot(error.to_string()))?;
-        let saved = self.replica.group().save_snapshot().await;
+        let saved = self.server.replica.group().save_snapshot().await;
         let (_, file) = saved.map_err(|error| BackupError::Snapshot(error.to_string()))?;
         tokio::fs::read(file).await.map_err(BackupError::io("read the snapshot"))
     }
@@ -158,7 +196,9 @@ impl BackupScheduler {
     /// Verifies the newest backup and updates the metrics. A damaged one is renamed, so that the next
     /// attempt writes it again.
     async fn verify(&self, store: &BackupStore, backup: &StoredBackup) -> Result<(), BackupError> {
-        if let Err(error) = store.verify(backup.name, &self.data_folder.join(DOWNLOAD_FILE)).await {
+        if let Err(error) =
+            store.verify(backup.name, &self.server.config.data.join(DOWNLOAD_FILE)).await
+        {
             if error.is_damage() {
                 store.mark_damaged(backup.name).await?;
             }
@@ -187,11 +227,11 @@ impl BackupScheduler {
     }
 
     fn group(&self) -> GroupId {
-        self.replica.group_id()
+        self.server.replica.group_id()
     }
 
     fn now(&self) -> i64 {
-        whole_seconds(self.clock.now())
+        whole_seconds(self.server.replica.time())
     }
 }
 

@@ -1,253 +1,228 @@
-//! Authorization codes, refresh tokens and signing keys of the identity provider. On the leader,
-//! also rotates the signing keys and deletes expired grants.
+//! The identity actor owns the built-in identity provider's settings, connectors, clients, grants
+//! and signing keys. Most stored secrets belong to these, so it also re-encrypts all of them.
 //!
-//! in:  methods of [`GrantCommands`], from `provider`
-//! out: [`Proposer::propose`]
+//! Messages: [`ReplaceSigningKeys`], [`ReencryptSecrets`], and the commands in `accept_commands!`.
+//! Timers: on the leader, the rotation of signing keys and the deletion of expired grants.
 //!
-//! Only the leader generates keys, and only once an issuer is configured. If two successive leaders
+//! Only the leader rotates keys, and only once an issuer is configured. If two successive leaders
 //! both generate a key, the state accepts only the first one, as a key must name its predecessor. A
-//! key that the leader cannot decrypt is replaced immediately, and so are all keys when an
-//! administrator reports one as compromised.
+//! key that the leader cannot decrypt is replaced immediately.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use actix::{Actor, Context, Handler, Message, ResponseActFuture, WrapFuture as _};
 use muster_proto::muster::log::v1::{
-    EndGrant, ForgetGrants, Granted, Internal, IssueCode, PublishSigningKey, RedeemCode,
-    RefreshGrant, RejectionKind, SigningKey, TurnSigningKeys, command, reply,
+    ForgetGrants, Internal, PublishSigningKey, RejectionKind, SigningKey, TurnSigningKeys,
 };
 use tokio::time::Instant;
 
-use crate::replica::Replica;
-use crate::replica::call::{Call, CallError};
-use crate::replica::leader_timer::LeaderTimer;
-use crate::replica::proposer::Proposer;
-use crate::replica::reader::Reader;
-use crate::runtime::clock::Clock;
-use crate::runtime::mailbox::{CommandSender, Job};
-use crate::runtime::supervisor::TaskGuard;
+use super::own_call;
+use crate::context::ServerContext;
+use crate::context::mailbox::{On, ReplicaActor, Reply, Request};
+use crate::identity::provider::{keys, secrets};
+use crate::replica::{ATTEMPT_TIMEOUT, Call, CallError, NotDone};
+use crate::runtime::supervisor;
+use crate::secrets::data_key::DataKey;
+use crate::secrets::entropy;
+use crate::secrets::reencryption::{self, ReencryptionReport, ReencryptionStep};
 use crate::state::identity::IdentityState;
 use crate::state::identity::keys::KeyRotationStep;
-use crate::state::{LogTime, State};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// The timeout for one log entry.
-const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
 
-const NO_DATA_KEY: &str =
-    "a signing key needs the group's data key: give every replica the same --data-key-file";
-
-/// Generates signing keys and recognizes those that cannot be decrypted.
-#[derive(Clone)]
-pub struct SigningKeyGenerator {
-    /// Generates a key, which takes a while. `None` on failure.
-    pub generate: Arc<dyn Fn() -> Option<SigningKey> + Send + Sync>,
-    /// Whether the current signing key was encrypted with a data key that this replica does not
-    /// have.
-    pub is_undecryptable: Arc<dyn Fn(&IdentityState) -> bool + Send + Sync>,
+pub struct IdentityActor {
+    server: &'static ServerContext,
 }
 
-impl SigningKeyGenerator {
-    async fn generate_on_blocking_thread(self) -> Option<SigningKey> {
-        let key = tokio::task::spawn_blocking(move || (self.generate)()).await.ok().flatten();
-        if let Some(key) = &key {
-            tracing::info!(kid = key.kid, "generated a signing key for the identity provider");
-        } else {
-            tracing::error!("cannot generate a signing key for the identity provider");
-        }
-        key
+/// Replaces all signing keys by a new one, as one of them may be compromised. The reply is the ID of
+/// the new key.
+pub struct ReplaceSigningKeys;
+
+/// Re-encrypts all stored secrets with the current data key; idempotent. Fails if this replica is
+/// not the leader, or if other commands are appended continuously until the deadline.
+pub struct ReencryptSecrets;
+
+accept_commands!(IdentityActor: ConfigureIdentity, BootstrapIdentity, DeleteIdentity, CreateConnector,
+    UpdateConnector, DeleteConnector, CreateClient, UpdateClient, DeleteClient, IssueCode, RedeemCode,
+    RefreshGrant, EndGrant);
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct Maintain;
+
+impl IdentityActor {
+    pub fn new(server: &'static ServerContext) -> IdentityActor {
+        IdentityActor { server }
     }
 }
 
-#[derive(Clone)]
-pub struct GrantOptions {
-    /// `None` without a data key.
-    pub keys: Option<SigningKeyGenerator>,
-    pub clock: Arc<dyn Clock>,
+impl Actor for IdentityActor {
+    type Context = Context<IdentityActor>;
 }
 
-/// The actor's handle. Cheap to clone.
-#[derive(Clone)]
-pub struct GrantCommands {
-    commands: CommandSender,
-    keys: Option<SigningKeyGenerator>,
+impl ReplicaActor for IdentityActor {
+    const NAME: &'static str = "identity";
+
+    fn start_timers(&self, context: &mut Self::Context) {
+        self.server.identity.every((CHECK_INTERVAL, On::Leader), Maintain, self.server, context);
+    }
 }
 
-impl GrantCommands {
-    /// Starts the actor on the current actor thread.
-    pub fn start(
-        options: GrantOptions,
-        proposer: Proposer,
-        reader: Reader,
-        replica: Replica,
-        guard: TaskGuard,
-    ) -> GrantCommands {
-        let GrantOptions { keys, clock } = options;
-        let timer = LeaderTimer::new(replica, CHECK_INTERVAL);
-        let maintenance = GrantMaintenance { reader, keys: keys.clone(), clock };
-        let job_proposer = proposer.clone();
-        let job: Job = Box::pin(async move { maintenance.run(job_proposer, timer).await });
-        let commands = CommandSender::start(proposer, guard, vec![job]);
-        GrantCommands { commands, keys }
-    }
+impl Handler<Request<ReplaceSigningKeys, String>> for IdentityActor {
+    type Result = Reply<String>;
 
-    /// Replaces all signing keys by a new one, as one of them may be compromised. Returns the new
-    /// key's id.
-    pub async fn replace_keys(&self, call: Call) -> Result<String, CallError> {
-        let keys = self.keys.clone().ok_or(CallError::Encryption(NO_DATA_KEY))?;
-        let key = keys
-            .generate_on_blocking_thread()
-            .await
-            .ok_or(CallError::Encryption("cannot generate a signing key"))?;
-        let kid = key.kid.clone();
-        let publish =
-            PublishSigningKey { key: Some(key), replaces_all: true, ..Default::default() };
-        self.commands.execute(call, command::Kind::PublishSigningKey(publish)).await?;
-        Ok(kid)
+    fn handle(
+        &mut self,
+        request: Request<ReplaceSigningKeys, String>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        let server = self.server;
+        Box::pin(async move {
+            let key = generate_key(server).await?;
+            let kid = key.kid.clone();
+            let publish =
+                PublishSigningKey { key: Some(key), replaces_all: true, ..Default::default() };
+            server.proposer().execute(request.call, publish).await?;
+            Ok(kid)
+        })
     }
+}
 
-    /// Replaces the signing key `current_kid` by a new one. Tokens that it signed stay valid.
-    pub async fn rotate_key(&self, call: Call, current_kid: String) -> Result<(), CallError> {
-        let keys = self.keys.clone().ok_or(CallError::Encryption(NO_DATA_KEY))?;
-        let key = keys
-            .generate_on_blocking_thread()
-            .await
-            .ok_or(CallError::Encryption("cannot generate a signing key"))?;
-        let publish = PublishSigningKey {
-            current_kid,
-            key: Some(key),
-            at_once: true,
-            ..PublishSigningKey::default()
+impl Handler<Request<ReencryptSecrets, ReencryptionReport>> for IdentityActor {
+    type Result = Reply<ReencryptionReport>;
+
+    fn handle(
+        &mut self,
+        request: Request<ReencryptSecrets, ReencryptionReport>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        Box::pin(reencrypt(self.server, request.call.deadline))
+    }
+}
+
+impl Handler<Maintain> for IdentityActor {
+    type Result = ResponseActFuture<Self, ()>;
+
+    fn handle(&mut self, _: Maintain, _: &mut Self::Context) -> Self::Result {
+        let server = self.server;
+        let run = async move {
+            // After a failure, the next tick finds the same work again.
+            if let Err(error) = maintain(server).await
+                && !is_done_by_other_leader(&error)
+            {
+                tracing::warn!(%error, "cannot update signing keys or delete expired grants, will retry");
+            }
         };
-        self.commands.execute(call, command::Kind::PublishSigningKey(publish)).await
+        Box::pin(run.into_actor(self))
     }
+}
 
-    /// Stores a login under an authorization code.
-    pub async fn issue_code(&self, call: Call, code: IssueCode) -> Result<(), CallError> {
-        self.commands.execute(call, command::Kind::IssueCode(code)).await
+/// Does the most urgent work that is due, if any.
+async fn maintain(server: &'static ServerContext) -> Result<(), CallError> {
+    let (state, now) = (server.reader.local(), server.now());
+    let identity = state.identity();
+    let kid = |key: Option<&SigningKey>| key.map(|key| key.kid.clone()).unwrap_or_default();
+    let current_kid = kid(identity.keys().current());
+    // The leader could not sign any token.
+    if server.data_key().is_some_and(|key| is_undecryptable(identity, key)) {
+        tracing::warn!(
+            kid = current_kid,
+            "the signing key was encrypted with another data key, replacing it"
+        );
+        return publish_key(server, current_kid, true).await;
     }
-
-    /// Redeems an authorization code. `None` if it was already used, which revokes its grant.
-    pub async fn redeem_code(
-        &self,
-        call: Call,
-        code: RedeemCode,
-    ) -> Result<Option<Granted>, CallError> {
-        self.execute_grant(call, command::Kind::RedeemCode(code)).await
-    }
-
-    /// Redeems a refresh token. `None` if it was already used, which revokes its grant.
-    pub async fn redeem_refresh_token(
-        &self,
-        call: Call,
-        token: RefreshGrant,
-    ) -> Result<Option<Granted>, CallError> {
-        self.execute_grant(call, command::Kind::RefreshGrant(token)).await
-    }
-
-    pub async fn revoke(&self, call: Call, grant: EndGrant) -> Result<(), CallError> {
-        self.commands.execute(call, command::Kind::EndGrant(grant)).await
-    }
-
-    async fn execute_grant(
-        &self,
-        call: Call,
-        kind: command::Kind,
-    ) -> Result<Option<Granted>, CallError> {
-        let reply = self.commands.send(call, kind).await?.reply;
-        if let reply::Kind::GrantEnded(_) = reply {
-            return Ok(None);
+    let has_issuer = identity.config().is_some_and(|config| !config.issuer.is_empty());
+    let call = own_call(Internal::AuthServer);
+    match identity.keys().due_step(now).filter(|_| has_issuer) {
+        Some(KeyRotationStep::Publish) if server.data_key().is_some() => {
+            publish_key(server, current_kid, false).await
         }
-        let reply::Kind::Granted(granted) = reply else { return Err(CallError::UnexpectedReply) };
-        Ok(Some(granted))
+        Some(KeyRotationStep::Rotate) => {
+            let next_kid = kid(identity.keys().next());
+            server.proposer().execute(call, TurnSigningKeys { current_kid, next_kid }).await
+        }
+        _ if identity.has_expired(now) => server.proposer().execute(call, ForgetGrants {}).await,
+        _ => Ok(()),
     }
 }
 
-struct GrantMaintenance {
-    reader: Reader,
-    keys: Option<SigningKeyGenerator>,
-    clock: Arc<dyn Clock>,
+/// Publishes a successor of the key `current_kid`. Tokens that the current key signed stay valid.
+async fn publish_key(
+    server: &'static ServerContext,
+    current_kid: String,
+    at_once: bool,
+) -> Result<(), CallError> {
+    let key = Some(generate_key(server).await?);
+    let publish = PublishSigningKey { current_kid, key, at_once, ..PublishSigningKey::default() };
+    server.proposer().execute(own_call(Internal::AuthServer), publish).await
 }
 
-/// A maintenance task of the leader.
-enum MaintenanceTask {
-    /// Generate a key and publish it with this command.
-    GenerateKey(SigningKeyGenerator, PublishSigningKey),
-    Propose(Box<command::Kind>),
+async fn generate_key(server: &'static ServerContext) -> Result<SigningKey, CallError> {
+    let data_key = server.data_key().ok_or(CallError::Encryption(
+        "a signing key needs the group's data key: give every replica the same --data-key-file",
+    ))?;
+    let key = supervisor::blocking(|| keys::generate(entropy::uuid(), data_key)).await;
+    let key = key.map_err(|error| {
+        tracing::error!(%error, "cannot generate a signing key for the identity provider");
+        CallError::Encryption("cannot generate a signing key")
+    })?;
+    tracing::info!(kid = key.kid, "generated a signing key for the identity provider");
+    Ok(key)
 }
 
-impl GrantMaintenance {
-    async fn run(self, proposer: Proposer, mut timer: LeaderTimer) -> ! {
-        loop {
-            timer.tick().await;
-            let now = LogTime(self.clock.now().0);
-            if let Some(task) = self.reader.with_local(|state| self.next_task(state, now)) {
-                run_task(proposer.clone(), task).await;
+fn is_done_by_other_leader(error: &CallError) -> bool {
+    matches!(error, CallError::Rejected(it) if it.kind() == RejectionKind::SigningKeysChanged)
+}
+
+/// Whether the signing key can never be decrypted: `data_key` fails for it, but decrypts other
+/// secrets, or there are none. If it fails for these too, this replica has the wrong data key.
+fn is_undecryptable(identity: &IdentityState, data_key: &DataKey) -> bool {
+    if identity.keys().current().is_none_or(|key| keys::is_decryptable(key, data_key)) {
+        return false;
+    }
+    let secrets = identity.clients().iter().map(|it| secrets::decrypt_client_secret(it, data_key));
+    let configs =
+        identity.connectors().iter().map(|it| secrets::decrypt_connector_config(it, data_key));
+    let mut others = secrets.chain(configs).peekable();
+    others.peek().is_none() || others.any(|opened| opened.is_ok())
+}
+
+/// Each change is computed from the state at one log index, and is appended only directly after
+/// that index: most commands replace a secret unconditionally, and could overwrite a newer one.
+async fn reencrypt(
+    server: &'static ServerContext,
+    deadline: Instant,
+) -> Result<ReencryptionReport, CallError> {
+    let key = server.data_key().ok_or(CallError::Encryption(
+        "this replica has no data key: give every replica the same --data-key-file",
+    ))?;
+    let mut reencrypted = BTreeSet::new();
+    loop {
+        let (state, index) = server.reader.read_linearizable_with_index(deadline).await?;
+        let next = move || reencryption::next_step(&state, key, server.replica.code_cipher());
+        let (names, outcome) = match supervisor::blocking(next).await {
+            ReencryptionStep::Done(remaining) => {
+                return Ok(ReencryptionReport { reencrypted, remaining });
             }
-        }
-    }
-
-    fn next_task(&self, state: &State, now: LogTime) -> Option<MaintenanceTask> {
-        let identity = state.identity();
-        let is_named = identity.config().is_some_and(|config| !config.issuer.is_empty());
-        let due = identity.keys().due_step(now).filter(|_| is_named);
-        let publish = |at_once| {
-            let current_kid = current_kid(identity);
-            PublishSigningKey { current_kid, at_once, ..PublishSigningKey::default() }
+            ReencryptionStep::Propose(names, kind) => {
+                let deadline = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
+                let call = Call::internal(Internal::AuthServer, deadline);
+                (
+                    names,
+                    server.proposer().propose_directly_after(call, *kind, index).await.map(drop),
+                )
+            }
+            ReencryptionStep::RotateSigningKey(kid) => {
+                (vec![format!("signing key:{kid}")], publish_key(server, kid, true).await)
+            }
         };
-        match (due, &self.keys) {
-            // The leader cannot decrypt the signing key, so it could not sign any token.
-            (_, Some(keys)) if (keys.is_undecryptable)(identity) => {
-                Some(MaintenanceTask::GenerateKey(keys.clone(), publish(true)))
-            }
-            (Some(KeyRotationStep::Publish), Some(keys)) => {
-                Some(MaintenanceTask::GenerateKey(keys.clone(), publish(false)))
-            }
-            (Some(KeyRotationStep::Rotate), _) => {
-                let next_kid = identity.keys().next().map_or("", |key| key.kid.as_str()).to_owned();
-                let turn = TurnSigningKeys { current_kid: current_kid(identity), next_kid };
-                Some(MaintenanceTask::Propose(Box::new(command::Kind::TurnSigningKeys(turn))))
-            }
-            _ if identity.has_expired(now) => Some(MaintenanceTask::Propose(Box::new(
-                command::Kind::ForgetGrants(ForgetGrants {}),
-            ))),
-            _ => None,
-        }
-    }
-}
-
-/// The id of the current signing key; empty if there is none.
-fn current_kid(identity: &IdentityState) -> String {
-    identity.keys().current().map_or("", |key| key.kid.as_str()).to_owned()
-}
-
-/// Runs a task. If it fails, the next check finds it again.
-async fn run_task(proposer: Proposer, task: MaintenanceTask) {
-    let kind = match task {
-        MaintenanceTask::Propose(kind) => *kind,
-        MaintenanceTask::GenerateKey(keys, publish) => {
-            if publish.at_once {
-                tracing::warn!(
-                    kid = publish.current_kid,
-                    "the signing key was encrypted with another data key, replacing it"
-                );
-            }
-            let Some(key) = keys.generate_on_blocking_thread().await else { return };
-            let key = Some(key);
-            command::Kind::PublishSigningKey(PublishSigningKey { key, ..publish })
-        }
-    };
-    let call = Call::internal(Internal::AuthServer, Instant::now() + ENTRY_TIMEOUT);
-    match proposer.propose(call, kind).await {
-        Ok(_) => (),
-        // The previous leader has already done it.
-        Err(CallError::Rejected(rejection))
-            if rejection.kind() == RejectionKind::SigningKeysChanged => {}
-        Err(error) => {
-            tracing::warn!(
-                %error,
-                "cannot update signing keys or delete expired grants, will retry"
-            );
+        match outcome {
+            Ok(()) | Err(CallError::MayBeDone) => reencrypted.extend(names),
+            // Another command was appended: read the state again.
+            Err(CallError::NotDone(NotDone::NoLeader)) => (),
+            Err(error) if is_done_by_other_leader(&error) => (),
+            Err(error) => return Err(error),
         }
     }
 }

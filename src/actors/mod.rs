@@ -1,36 +1,71 @@
-//! Queues and batches between the API and the Raft group. They contain no business rules.
+//! The actix actors of a replica. They are the only code that writes to the Raft log.
+//!
+//! | actor | owns |
+//! | --- | --- |
+//! | [`license`] | the activation code and its expiry, registered clusters, the link to a license server |
+//! | [`session`] | tokens, logins, roles and groups, and the deletion of expired ones |
+//! | [`heartbeat`] | the batches in which heartbeats are written |
+//! | [`identity`] | connectors, clients, grants and signing keys of the identity provider |
+//! | [`audit`] | audit records of requests without a log entry of their own |
+//! | [`monitor`] | the health of the clusters, their attributes and maintenance, and events |
+//! | [`notifier`] | receivers of notifications, and the deliveries to them |
+//! | [`backup`] | scheduled backups |
 //!
 //! ```text
-//! api ──► FleetCommands ────► Proposer ──► Group (crate muster-cluster) ──► Machine ──► State
-//!    ├──► AuthCommands ───────┤              ▲
-//!    ├──► Auditor ────────────┤              │
-//!    ├──► Heartbeats ─────────┘              │
-//!    └──► Reader ────────────────────────────┘
-//! ops ──► Replica ───────────────────────────┘
+//! api, web ── Request ──► actor ── command ──► Raft group ──► State::apply on every replica
+//!    └──────────────────────┴───────── Reader ◄────────────────────┘
 //! ```
 //!
-//! [`FleetCommands`], [`AuthCommands`], [`GrantCommands`], [`Heartbeats`] and [`Auditor`] are
-//! handles of `actix` actors on a separate thread ([`ActorThread`]). Handles are passed as
-//! parameters; there is no global registry. Each actor holds a guard of the
-//! [supervisor](crate::runtime::supervisor): if it stops, or one of its timers panics, the process exits, as
-//! it could serve only a part of the requests.
+//! The rules are in `state`, so that all replicas decide alike. An actor does what a pure function
+//! cannot do: it generates secrets, verifies signatures, talks to other servers and runs timers.
 
-mod audit;
-mod backup;
-mod heartbeat;
-mod identity;
-mod license;
-mod monitor;
-mod notifier;
-mod session;
+/// Lets an actor take commands as messages that need no preparation.
+macro_rules! accept_commands {
+    ($actor:ty: $($command:ident),+ $(,)?) => {$(
+        const _: () = {
+            use muster_proto::muster::log::v1::$command;
+            use $crate::context::mailbox::{Reply, Request};
+            type R = <$command as $crate::replica::Command>::Reply;
 
-pub use audit::{Auditor, AuditorOptions, LoginProblem};
-pub use backup::{BackupOptions, BackupScheduler};
-pub use heartbeat::{HeartbeatAck, Heartbeats, check_heartbeat_locally, heartbeat_results};
-pub use identity::{GrantCommands, GrantOptions, SigningKeyGenerator};
-pub use license::link::{LicenseServerLink, LicenseServerLinkOptions, reencrypt_registration};
-pub use license::{ClusterRegistration, FleetCommands, FleetOptions};
-pub use monitor::server_events::{ServerEventProposer, ServerEvents};
-pub use monitor::{EvaluationSchedule, FleetMonitor};
-pub use notifier::Notifier;
-pub use session::{AuthCommands, AuthOptions};
+            impl actix::Handler<Request<$command, R>> for $actor {
+                type Result = Reply<R>;
+
+                fn handle(&mut self, request: Request<$command, R>, _: &mut Self::Context) -> Reply<R> {
+                    Box::pin(self.server.proposer().execute(request.call, request.message))
+                }
+            }
+        };
+    )+};
+}
+
+pub mod audit;
+pub mod backup;
+pub mod heartbeat;
+pub mod identity;
+pub mod license;
+pub mod monitor;
+pub mod notifier;
+pub mod session;
+
+use std::time::Duration;
+
+use muster_proto::muster::log::v1::Internal;
+use tokio::time::Instant;
+
+use crate::context::ServerContext;
+use crate::replica::{Call, Proposer};
+
+/// The timeout for a log entry or a read that no caller waits for.
+const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
+
+impl ServerContext {
+    /// Private, so that every write passes an actor.
+    fn proposer(&self) -> Proposer<'_> {
+        Proposer::new(self.replica.group())
+    }
+}
+
+/// The call for a log entry that an actor writes on its own.
+fn own_call(part: Internal) -> Call {
+    Call::internal(part, Instant::now() + ENTRY_TIMEOUT)
+}

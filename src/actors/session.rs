@@ -1,32 +1,26 @@
-//! Commands for tokens, roles, groups and logins; deletes expired and revoked tokens.
+//! The session actor owns tokens, logins, role bindings and groups.
 //!
-//! in:  methods of [`AuthCommands`], from `api::auth`, `identity` and `serve`
-//! out: [`Proposer::propose`]
+//! Messages: [`ActivateWithRootToken`], [`ReplaceRootToken`], [`CreateRobotToken`],
+//! [`RevokePrincipal`], [`DeleteExpired`], and the commands in `accept_commands!`.
+//! Timers: on the leader, sweeps that delete expired logins, and expired and revoked tokens.
 //!
 //! Tokens are not cached: every request is authorized by the state at its own log index or by a
 //! linearizable read, so revocations take effect immediately.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use actix::{Actor, Context, Handler, Message, ResponseActFuture, WrapFuture as _};
 use bytes::Bytes;
 use muster_proto::muster::log::v1::{
-    ActivateAuth, ConfigureAuth, DeactivateAuth, DeleteExpiredLogins, DeleteExpiredTokens,
-    FinishLogin, ForgetRevokedTokens, Internal, IssueRobotToken, IssueUserToken, ModifyMembers,
-    ModifyRoleBinding, OidcConfig, RestoreToken, RevokeToken, RevokeTokensOf, RotateRootToken,
-    SetGroups, StartLogin, TokensRemoved, command, reply,
+    ActivateAuth, DeleteExpiredLogins, DeleteExpiredTokens, ForgetRevokedTokens, Internal,
+    IssueRobotToken, RevokeTokensOf, RotateRootToken, TokensRemoved, command, reply,
 };
-use tokio::time::Instant;
 
-use crate::replica::Replica;
-use crate::replica::call::{Call, CallError};
-use crate::replica::leader_timer::LeaderTimer;
-use crate::replica::proposer::Proposer;
-use crate::replica::reader::Reader;
-use crate::runtime::clock::Clock;
-use crate::runtime::mailbox::{CommandSender, Job};
-use crate::runtime::supervisor::TaskGuard;
-use crate::secrets::entropy::{self, Entropy};
+use super::own_call;
+use crate::context::ServerContext;
+use crate::context::mailbox::{On, ReplicaActor, Reply, Request};
+use crate::replica::{Call, CallError, Command};
+use crate::secrets::entropy;
 use crate::state::LogTime;
 use crate::state::auth::AuthState;
 use crate::state::level::Feature;
@@ -41,226 +35,183 @@ const REVOKED_SWEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Tokens deleted by one entry: applying it takes about a millisecond, in which no other entry is
 /// applied.
 const DELETED_PER_ENTRY_MAX: u32 = 128;
-const SWEEP_ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
 
-#[derive(Clone)]
-pub struct AuthOptions {
-    pub entropy: Arc<dyn Entropy>,
-    pub clock: Arc<dyn Clock>,
-    /// The interval for deleting expired logins and tokens. They are rejected from their expiry on.
-    pub sweep_interval: Duration,
+pub struct SessionActor {
+    server: &'static ServerContext,
 }
 
-/// The actor's handle. Cheap to clone.
-#[derive(Clone)]
-pub struct AuthCommands {
-    commands: CommandSender,
-    reader: Reader,
-    entropy: Arc<dyn Entropy>,
+/// Activates auth. The reply is the root token, which is generated if this one is empty.
+pub struct ActivateWithRootToken(pub String);
+
+/// Revokes all root tokens. The reply is the new one, which is generated if this one is empty.
+pub struct ReplaceRootToken(pub String);
+
+/// Generates a token for a robot, which is the reply.
+pub struct CreateRobotToken {
+    pub robot: String,
+    /// 0: it never expires.
+    pub ttl_seconds: i64,
 }
 
-impl AuthCommands {
-    /// Starts the actor on the current actor thread.
-    pub fn start(
-        options: AuthOptions,
-        proposer: Proposer,
-        reader: Reader,
-        replica: &Replica,
-        guard: TaskGuard,
-    ) -> AuthCommands {
-        let AuthOptions { entropy, clock, sweep_interval } = options;
-        let job = |interval, sweeps| -> Job {
-            let (proposer, reader) = (proposer.clone(), reader.clone());
-            let timer = LeaderTimer::new(replica.clone(), interval);
-            let job = SweepJob { proposer, reader, clock: Arc::clone(&clock) };
-            Box::pin(async move { run_sweeps(job, timer, sweeps).await })
-        };
-        let jobs = vec![
-            job(sweep_interval, &[Sweep::Logins, Sweep::Expired]),
-            job(REVOKED_SWEEP_INTERVAL.min(sweep_interval), &[Sweep::Revoked]),
-        ];
-        let commands = CommandSender::start(proposer, guard, jobs);
-        AuthCommands { commands, reader, entropy }
+/// Revokes all tokens of a principal; the reply has their numbers. Auth tokens are invalid from the
+/// first log entry on, and the sweep deletes those that exceed the limit per entry. Refresh tokens
+/// beyond that limit take further entries.
+pub struct RevokePrincipal(pub String);
+
+/// Deletes all expired tokens now.
+pub struct DeleteExpired;
+
+accept_commands!(SessionActor: DeactivateAuth, ConfigureAuth, StartLogin, FinishLogin, IssueUserToken,
+    RevokeToken, RestoreToken, ModifyRoleBinding, SetGroups, ModifyMembers);
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct RunSweeps(&'static [Sweep]);
+
+impl SessionActor {
+    pub fn new(server: &'static ServerContext) -> SessionActor {
+        SessionActor { server }
     }
+}
 
-    /// Activates auth and returns the root token, which is generated if `given` is empty.
-    pub async fn activate(&self, call: Call, given: String) -> Result<String, CallError> {
+impl Actor for SessionActor {
+    type Context = Context<SessionActor>;
+}
+
+impl ReplicaActor for SessionActor {
+    const NAME: &'static str = "session";
+
+    fn start_timers(&self, context: &mut Self::Context) {
+        let (server, interval) = (self.server, self.server.config.token_sweep);
+        let expired = RunSweeps(&[Sweep::Logins, Sweep::Expired]);
+        server.session.every((interval, On::Leader), expired, server, context);
+        let (interval, revoked) =
+            (interval.min(REVOKED_SWEEP_INTERVAL), RunSweeps(&[Sweep::Revoked]));
+        server.session.every((interval, On::Leader), revoked, server, context);
+    }
+}
+
+impl Handler<Request<ActivateWithRootToken, String>> for SessionActor {
+    type Result = Reply<String>;
+
+    fn handle(
+        &mut self,
+        request: Request<ActivateWithRootToken, String>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        let ActivateWithRootToken(given) = request.message;
         // Older releases do not store this field, and all replicas must have the same state.
         let root_token_generated = given.is_empty()
-            && self.reader.with_local(|view| view.has(Feature::RepeatedActivations));
-        let token = self.given_or_new_token(given);
-        let command = ActivateAuth { root_token_digest: digest(&token), root_token_generated };
-        self.commands.execute(call, command::Kind::ActivateAuth(command)).await?;
-        Ok(token)
-    }
-
-    /// Deactivates auth and deletes all its data.
-    pub async fn deactivate(&self, call: Call) -> Result<(), CallError> {
-        self.commands.execute(call, command::Kind::DeactivateAuth(DeactivateAuth {})).await
-    }
-
-    /// Sets the OIDC configuration; `None` resets it.
-    pub async fn configure(
-        &self,
-        call: Call,
-        configuration: Option<OidcConfig>,
-    ) -> Result<(), CallError> {
-        self.commands
-            .execute(call, command::Kind::ConfigureAuth(ConfigureAuth { configuration }))
-            .await
-    }
-
-    /// Generates a token for a robot that expires after `ttl_seconds`; 0 for never.
-    pub async fn issue_robot_token(
-        &self,
-        call: Call,
-        robot: String,
-        ttl_seconds: i64,
-    ) -> Result<String, CallError> {
-        let token = entropy::uuid(self.entropy.as_ref());
-        let command = IssueRobotToken { robot, token_digest: digest(&token), ttl_seconds };
-        let reply = self.commands.send(call, command::Kind::IssueRobotToken(command)).await?.reply;
-        let reply::Kind::TokenIssued(_) = reply else { return Err(CallError::UnexpectedReply) };
-        Ok(token)
-    }
-
-    /// Stores a login before the user is redirected to the identity provider.
-    pub async fn start_login(&self, call: Call, login: StartLogin) -> Result<(), CallError> {
-        self.commands.execute(call, command::Kind::StartLogin(login)).await
-    }
-
-    /// Stores the identity provider's response to a login. Only the first call has an effect.
-    pub async fn finish_login(&self, call: Call, login: FinishLogin) -> Result<(), CallError> {
-        self.commands.execute(call, command::Kind::FinishLogin(login)).await
-    }
-
-    /// Issues a token for a user whom the server has authenticated.
-    pub async fn issue_user_token(
-        &self,
-        call: Call,
-        token: IssueUserToken,
-    ) -> Result<(), CallError> {
-        let reply = self.commands.send(call, command::Kind::IssueUserToken(token)).await?.reply;
-        let reply::Kind::TokenIssued(_) = reply else { return Err(CallError::UnexpectedReply) };
-        Ok(())
-    }
-
-    /// Revokes a token; returns the number of deleted tokens.
-    pub async fn revoke(&self, call: Call, token: &str) -> Result<u64, CallError> {
-        let command = RevokeToken { token_digest: digest(token) };
-        Ok(self.execute_removal(call, command::Kind::RevokeToken(command)).await?.number)
-    }
-
-    /// Revokes all tokens of a principal; returns their numbers. Auth tokens are invalid from the
-    /// first entry on, and the sweep deletes those that exceed the limit per entry. Refresh tokens
-    /// beyond that limit take further entries.
-    pub async fn revoke_all_of(
-        &self,
-        call: Call,
-        subject: String,
-    ) -> Result<TokensRemoved, CallError> {
-        let command = RevokeTokensOf { subject, at_once: DELETED_PER_ENTRY_MAX };
-        let kind = command::Kind::RevokeTokensOf(command);
-        let mut all = self.execute_removal(call.clone(), kind.clone()).await?;
-        // With the same idempotency key, further entries would return the reply of the first one.
-        let call = Call { request_id: String::new(), ..call };
-        while all.more {
-            tokio::time::sleep(FOREGROUND_SWEEP_PAUSE).await;
-            let next = self.execute_removal(call.clone(), kind.clone()).await?;
-            all.number += next.number;
-            all.refresh_tokens += next.refresh_tokens;
-            all.more = next.more;
-        }
-        Ok(all)
-    }
-
-    pub async fn delete_expired(&self, call: Call) -> Result<(), CallError> {
-        let kind = Sweep::Expired.command();
-        // Each entry needs its own idempotency key, or it would return the reply of the first one.
-        let call = Call { request_id: String::new(), ..call };
-        while self.execute_removal(call.clone(), kind.clone()).await?.more {
-            tokio::time::sleep(FOREGROUND_SWEEP_PAUSE).await;
-        }
-        Ok(())
-    }
-
-    /// Restores a token from a backup.
-    pub async fn restore(&self, call: Call, token: RestoreToken) -> Result<(), CallError> {
-        self.commands.execute(call, command::Kind::RestoreToken(token)).await
-    }
-
-    /// Revokes all root tokens and returns the new one, which is generated if `given` is empty.
-    pub async fn rotate_root(&self, call: Call, given: String) -> Result<String, CallError> {
-        let token = self.given_or_new_token(given);
-        let command =
-            RotateRootToken { token_digest: digest(&token), at_once: DELETED_PER_ENTRY_MAX };
-        self.commands.execute(call, command::Kind::RotateRootToken(command)).await?;
-        Ok(token)
-    }
-
-    /// Sets the roles of a principal on a resource.
-    pub async fn modify_role_binding(
-        &self,
-        call: Call,
-        binding: ModifyRoleBinding,
-    ) -> Result<(), CallError> {
-        self.commands.execute(call, command::Kind::ModifyRoleBinding(binding)).await
-    }
-
-    /// Sets the groups of a principal.
-    pub async fn set_groups(&self, call: Call, groups: SetGroups) -> Result<(), CallError> {
-        self.commands.execute(call, command::Kind::SetGroups(groups)).await
-    }
-
-    /// Adds members to a group, then removes others.
-    pub async fn modify_members(
-        &self,
-        call: Call,
-        members: ModifyMembers,
-    ) -> Result<(), CallError> {
-        self.commands.execute(call, command::Kind::ModifyMembers(members)).await
-    }
-
-    fn given_or_new_token(&self, given: String) -> String {
-        if given.is_empty() { entropy::uuid(self.entropy.as_ref()) } else { given }
-    }
-
-    async fn execute_removal(
-        &self,
-        call: Call,
-        kind: command::Kind,
-    ) -> Result<TokensRemoved, CallError> {
-        let reply = self.commands.send(call, kind).await?.reply;
-        let reply::Kind::TokensRemoved(removed) = reply else {
-            return Err(CallError::UnexpectedReply);
-        };
-        Ok(removed)
+            && self.server.reader.with_local(|state| state.has(Feature::RepeatedActivations));
+        self.issue(request.call, given, |root_token_digest| ActivateAuth {
+            root_token_digest,
+            root_token_generated,
+        })
     }
 }
 
-fn digest(token: &str) -> Bytes {
-    token_digest(token).to_vec().into()
+impl Handler<Request<ReplaceRootToken, String>> for SessionActor {
+    type Result = Reply<String>;
+
+    fn handle(
+        &mut self,
+        request: Request<ReplaceRootToken, String>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        self.issue(request.call, request.message.0, |token_digest| RotateRootToken {
+            token_digest,
+            at_once: DELETED_PER_ENTRY_MAX,
+        })
+    }
 }
 
-struct SweepJob {
-    proposer: Proposer,
-    reader: Reader,
-    clock: Arc<dyn Clock>,
+impl Handler<Request<CreateRobotToken, String>> for SessionActor {
+    type Result = Reply<String>;
+
+    fn handle(
+        &mut self,
+        request: Request<CreateRobotToken, String>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        let CreateRobotToken { robot, ttl_seconds } = request.message;
+        let command = |token_digest| IssueRobotToken { robot, token_digest, ttl_seconds };
+        self.issue(request.call, String::new(), command)
+    }
 }
 
-/// Deletes expired or revoked entries while this replica is the leader.
-async fn run_sweeps(job: SweepJob, mut timer: LeaderTimer, sweeps: &'static [Sweep]) -> ! {
-    loop {
-        timer.tick().await;
-        let now = LogTime(job.clock.now().0);
-        let state = job.reader.local();
-        for sweep in sweeps.iter().filter(|sweep| sweep.is_due(state.auth(), now)) {
-            // If a batch fails, the next tick retries.
-            while sweep_batch(&job.proposer, *sweep).await == Some(true) {
-                tokio::time::sleep(SWEEP_PAUSE).await;
+impl Handler<Request<RevokePrincipal, TokensRemoved>> for SessionActor {
+    type Result = Reply<TokensRemoved>;
+
+    fn handle(
+        &mut self,
+        request: Request<RevokePrincipal, TokensRemoved>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        let command = RevokeTokensOf { subject: request.message.0, at_once: DELETED_PER_ENTRY_MAX };
+        Box::pin(remove_all(self.server, request.call, command))
+    }
+}
+
+impl Handler<Request<DeleteExpired, TokensRemoved>> for SessionActor {
+    type Result = Reply<TokensRemoved>;
+
+    fn handle(
+        &mut self,
+        request: Request<DeleteExpired, TokensRemoved>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        let command = DeleteExpiredTokens { max: DELETED_PER_ENTRY_MAX };
+        Box::pin(remove_all(self.server, request.call.without_request_id(), command))
+    }
+}
+
+impl Handler<RunSweeps> for SessionActor {
+    type Result = ResponseActFuture<Self, ()>;
+
+    fn handle(&mut self, RunSweeps(sweeps): RunSweeps, _: &mut Self::Context) -> Self::Result {
+        let (server, state, now) = (self.server, self.server.reader.local(), self.server.now());
+        let run = async move {
+            for sweep in sweeps.iter().filter(|sweep| sweep.is_due(state.auth(), now)) {
+                // If a batch fails, the next tick retries.
+                while sweep_batch(server, *sweep).await == Some(true) {
+                    tokio::time::sleep(SWEEP_PAUSE).await;
+                }
             }
-        }
+        };
+        Box::pin(run.into_actor(self))
     }
+}
+
+impl SessionActor {
+    /// Stores the digest of the given token, or of a new one if it is empty, and returns the token.
+    fn issue<C: Command + 'static>(
+        &self,
+        call: Call,
+        given: String,
+        command: impl FnOnce(Bytes) -> C,
+    ) -> Reply<String> {
+        let token = if given.is_empty() { entropy::uuid() } else { given };
+        let stored =
+            self.server.proposer().execute(call, command(token_digest(&token).to_vec().into()));
+        Box::pin(async move { stored.await.map(|_| token) })
+    }
+}
+
+/// Repeats a command until no tokens are left, and adds up their numbers.
+async fn remove_all(
+    server: &ServerContext,
+    call: Call,
+    command: impl Command<Reply = TokensRemoved> + Clone,
+) -> Result<TokensRemoved, CallError> {
+    let mut all = server.proposer().execute(call.clone(), command.clone()).await?;
+    while all.more {
+        tokio::time::sleep(FOREGROUND_SWEEP_PAUSE).await;
+        let next = server.proposer().execute(call.without_request_id(), command.clone()).await?;
+        all.number += next.number;
+        all.refresh_tokens += next.refresh_tokens;
+        all.more = next.more;
+    }
+    Ok(all)
 }
 
 /// The entries that a sweep deletes.
@@ -310,9 +261,10 @@ impl Sweep {
 }
 
 /// Deletes one batch. Returns whether there are more, or `None` on failure.
-async fn sweep_batch(proposer: &Proposer, sweep: Sweep) -> Option<bool> {
-    let call = Call::internal(Internal::AuthServer, Instant::now() + SWEEP_ENTRY_TIMEOUT);
-    match proposer.propose(call, sweep.command()).await.map(|committed| committed.reply) {
+async fn sweep_batch(server: &ServerContext, sweep: Sweep) -> Option<bool> {
+    let committed =
+        server.proposer().propose(own_call(Internal::AuthServer), sweep.command()).await;
+    match committed.map(|committed| committed.reply) {
         Ok(reply::Kind::TokensRemoved(removed)) => {
             sweep.count_deleted(removed.number);
             Some(removed.more)

@@ -13,7 +13,7 @@ use super::report::HeartbeatContent;
 use crate::fleet::heartbeat_metadata;
 use crate::net::address::{Address, AddressError};
 use crate::net::dial::{self, DIAL_TIMEOUT, MESSAGE_BYTES_MAX, TrustedCertificates};
-use crate::secrets::entropy::{self, Entropy};
+use crate::secrets::entropy;
 
 /// The timeout for a heartbeat, including the connection.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(1);
@@ -78,7 +78,6 @@ pub(super) async fn send(
 pub(super) async fn send_heartbeats(
     enterprise_state: &EnterpriseState,
     configured: Option<Duration>,
-    entropy: &dyn Entropy,
 ) {
     let mut interval = configured.unwrap_or(INTERVAL_DEFAULT);
     loop {
@@ -86,12 +85,12 @@ pub(super) async fn send_heartbeats(
             Ok(HeartbeatOutcome::NotActivated) => None,
             Ok(HeartbeatOutcome::Accepted(recommended)) => {
                 interval = configured.or(recommended).unwrap_or(INTERVAL_DEFAULT);
-                Some(with_jitter(interval, random_fraction(entropy)))
+                Some(with_jitter(interval, random_fraction()))
             }
-            Ok(HeartbeatOutcome::Rejected) => Some(with_jitter(interval, random_fraction(entropy))),
+            Ok(HeartbeatOutcome::Rejected) => Some(with_jitter(interval, random_fraction())),
             // The response could not be saved; retry like after a connection error.
             Ok(HeartbeatOutcome::Failed(_)) | Err(_) => {
-                Some(retry_delay(interval, random_fraction(entropy)))
+                Some(retry_delay(interval, random_fraction()))
             }
         };
         let elapsed = async {
@@ -108,9 +107,9 @@ pub(super) async fn send_heartbeats(
 }
 
 /// A random number from 0 to 1.
-pub(super) fn random_fraction(entropy: &dyn Entropy) -> f64 {
+pub(super) fn random_fraction() -> f64 {
     // The upper bits, as an `f64` does not hold all 64.
-    f64::from(u32::try_from(entropy::seed(entropy) >> 32).unwrap_or(u32::MAX)) / f64::from(u32::MAX)
+    f64::from(u32::try_from(entropy::seed() >> 32).unwrap_or(u32::MAX)) / f64::from(u32::MAX)
 }
 
 /// Shortens the interval by up to a seventh, to spread the heartbeats of clusters that started
@@ -127,7 +126,6 @@ fn retry_delay(interval: Duration, share: f64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::secrets::entropy::SystemEntropy;
 
     #[test]
     fn jitter_only_shortens_the_interval() {
@@ -142,6 +140,6 @@ mod tests {
         assert_eq!(retry_delay(hour, 0.0), Duration::from_secs(15));
         assert_eq!(retry_delay(hour, 1.0), Duration::from_secs(45));
         assert_eq!(retry_delay(Duration::from_secs(1), 1.0), Duration::from_secs(1));
-        assert!((0.0..=1.0).contains(&random_fraction(&SystemEntropy)));
+        assert!((0.0..=1.0).contains(&random_fraction()));
     }
 }

@@ -33,7 +33,7 @@ use tracing::info;
 use crate::fleet::heartbeat_metadata;
 use crate::net::dial::{MESSAGE_BYTES_MAX, TrustedCertificates};
 use crate::runtime::clock::Clock;
-use crate::secrets::entropy::{self, Entropy};
+use crate::secrets::entropy;
 use enterprise_state::EnterpriseState;
 use record::{AgentRecord, RecordFile};
 use registration::Registrar;
@@ -97,16 +97,11 @@ pub struct Agent {
     options: AgentOptions,
     enterprise_state: Arc<EnterpriseState>,
     deployment_id: String,
-    entropy: Arc<dyn Entropy>,
 }
 
 impl Agent {
     /// Binds the listener and reads the persistent state, or creates it.
-    pub async fn bind(
-        options: AgentOptions,
-        clock: Arc<dyn Clock>,
-        entropy: Arc<dyn Entropy>,
-    ) -> Result<Agent, AgentError> {
+    pub async fn bind(options: AgentOptions, clock: Arc<dyn Clock>) -> Result<Agent, AgentError> {
         let listen = |source| AgentError::Listen { address: options.listen, source };
         let listener = TcpListener::bind(options.listen).await.map_err(listen)?;
         let address = listener.local_addr().map_err(listen)?;
@@ -114,7 +109,7 @@ impl Agent {
         let record = if let Some(record) = file.read()? {
             record
         } else {
-            let record = AgentRecord::new(entropy::uuid(&*entropy), entropy::uuid(&*entropy));
+            let record = AgentRecord::new(entropy::uuid(), entropy::uuid());
             file.write(&record)?;
             record
         };
@@ -130,7 +125,7 @@ impl Agent {
         };
         let enterprise_state =
             Arc::new(EnterpriseState::new(file, record, clock, options.roots.clone(), report));
-        Ok(Agent { listener, address, options, enterprise_state, deployment_id, entropy })
+        Ok(Agent { listener, address, options, enterprise_state, deployment_id })
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -180,19 +175,15 @@ impl Agent {
             .serve_with_incoming_shutdown(TcpListenerStream::new(self.listener), stop);
         let registering = async {
             if let Some(registration) = &self.options.registration {
-                let (options, entropy) = (&self.options, &*self.entropy);
+                let options = &self.options;
                 let enterprise_state = &*self.enterprise_state;
-                let registrar = Registrar { registration, options, enterprise_state, entropy };
+                let registrar = Registrar { registration, options, enterprise_state };
                 registrar.register_until_successful().await;
             }
             // The registration must not end the `select!` below.
             std::future::pending::<()>().await;
         };
-        let heartbeats = heartbeat::send_heartbeats(
-            &self.enterprise_state,
-            self.options.interval,
-            &*self.entropy,
-        );
+        let heartbeats = heartbeat::send_heartbeats(&self.enterprise_state, self.options.interval);
         tokio::select! {
             served = serving => Ok(served?),
             () = shutdown_timeout => Ok(()),

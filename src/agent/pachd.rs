@@ -21,6 +21,7 @@ use super::format_version;
 use super::record::PachdStatus;
 use crate::net::address::Address;
 use crate::net::dial::{self, DialError, TrustedCertificates};
+use crate::net::metadata::TOKEN;
 
 /// How long connections are retried, as the pachd may just restart.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -112,7 +113,7 @@ impl Pachd {
     async fn is_auth_active(&self, channel: Channel) -> Option<bool> {
         let mut request = Request::new(WhoAmIRequest {});
         if let Some(token) = self.token() {
-            request.metadata_mut().insert("authn-token", token);
+            request.metadata_mut().insert(TOKEN, token);
         }
         let response = AuthClient::new(channel).who_am_i(request).await;
         response.map_or_else(|status| shows_active_auth(&status), |_| Some(true))

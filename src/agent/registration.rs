@@ -17,7 +17,9 @@ use super::record::LicenseServerCredentials;
 use crate::fleet::heartbeat_metadata;
 use crate::net::address::Address;
 use crate::net::dial::{self, DIAL_TIMEOUT};
-use crate::secrets::entropy::{self, Entropy};
+use crate::net::metadata::{TOKEN, WARNINGS};
+use crate::runtime::backoff::Backoff;
+use crate::secrets::entropy;
 
 /// The token for the license server.
 #[derive(Clone)]
@@ -68,21 +70,18 @@ impl std::fmt::Debug for AgentRegistration {
 
 /// The text with which a license server rejects an existing id.
 const ID_NOT_UNIQUE: &str = "cluster ID is not unique";
-/// The metadata key of the warnings that Muster adds to it.
-const WARNINGS_KEY: &str = "muster-warning-bin";
 
 const ONE_SECRET: &str = "the ID is registered, and this enterprise server has only one secret for \
                           it, which pachd may use: upgrade the server, set ENTERPRISE_SECRET to \
                           that secret, or use another --id";
 
-const RETRY_DELAY_MAX: Duration = Duration::from_mins(5);
+const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(5));
 
 /// Registers the cluster of an agent.
 pub(super) struct Registrar<'a> {
     pub(super) registration: &'a AgentRegistration,
     pub(super) options: &'a AgentOptions,
     pub(super) enterprise_state: &'a EnterpriseState,
-    pub(super) entropy: &'a dyn Entropy,
 }
 
 impl Registrar<'_> {
@@ -97,9 +96,9 @@ impl Registrar<'_> {
         let credentials = LicenseServerCredentials {
             license_server: registration.server.clone(),
             id: registration.id.clone(),
-            secret: known_secret.unwrap_or_else(|| entropy::url_secret(self.entropy)),
+            secret: known_secret.unwrap_or_else(entropy::url_secret),
         };
-        let mut pause = Duration::from_secs(1);
+        let mut delays = RETRY_DELAYS;
         loop {
             let attempt = async {
                 self.register(&credentials.secret, is_secret_new).await?;
@@ -118,8 +117,7 @@ impl Registrar<'_> {
                     );
                 }
             }
-            tokio::time::sleep(pause.mul_f64(0.5 + random_fraction(self.entropy) / 2.0)).await;
-            pause = (pause * 2).min(RETRY_DELAY_MAX);
+            tokio::time::sleep(delays.next_delay().mul_f64(0.5 + random_fraction() / 2.0)).await;
         }
     }
 
@@ -171,7 +169,7 @@ impl Registrar<'_> {
             Err(status) if status.message().contains(ID_NOT_UNIQUE) => status,
             added => return added.map(drop),
         };
-        let warnings = rejection.metadata().get_all_bin(WARNINGS_KEY);
+        let warnings = rejection.metadata().get_all_bin(WARNINGS);
         for warning in warnings.iter().filter_map(|warning| warning.to_bytes().ok()) {
             let warning = String::from_utf8_lossy(&warning);
             warn!(id = registration.id, %warning, "updating an existing registration");
@@ -200,7 +198,7 @@ fn with_token<T>(message: T, registration: &AgentRegistration) -> Result<Request
     let mut request = Request::new(message);
     request.set_timeout(Duration::from_mins(1));
     if let Some(token) = &registration.token {
-        request.metadata_mut().insert("authn-token", token.read()?);
+        request.metadata_mut().insert(TOKEN, token.read()?);
     }
     Ok(request)
 }

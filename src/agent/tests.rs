@@ -19,7 +19,6 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status, async_trait};
 
 use super::*;
-use crate::secrets::entropy::SystemEntropy;
 
 /// A mock license server with configurable responses.
 #[derive(Clone, Debug, Default)]
@@ -190,7 +189,7 @@ impl TestEnvironment {
     /// Starts an agent; several ones in sequence can use the same state file.
     async fn agent(&self, options: AgentOptions) -> (EnterpriseClient<Channel>, impl Future) {
         let clock = Arc::new(self.clock.clone());
-        let agent = Agent::bind(options, clock, Arc::new(SystemEntropy)).await.unwrap();
+        let agent = Agent::bind(options, clock).await.unwrap();
         let address = agent.address();
         let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
         let serving = tokio::spawn(agent.serve(async {

@@ -10,10 +10,10 @@ use tonic::codegen::http::HeaderMap;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
 use super::staleness;
+pub(super) use crate::net::metadata::TOKEN;
 use crate::replica::{Call, CallOrigin, ResponseIndex};
 use crate::state::{limits, secret};
 
-pub(super) const TOKEN: &str = "authn-token";
 /// The metadata key of the idempotency key that the client chose.
 pub(super) const REQUEST_ID: &str = "muster-request-id";
 /// The gRPC timeout header.

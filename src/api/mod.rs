@@ -1,6 +1,5 @@
-//! The gRPC API: one file per service. Handlers convert requests and responses and contain no
-//! business rules. `caller` reads the request metadata, `status` maps errors to gRPC statuses, and
-//! `server` serves all services on one listener.
+//! The gRPC API. A request passes `transport`, `middleware` and one of the `services`, which reads
+//! the state or sends a message to an actor. `status` maps errors to gRPC statuses.
 
 mod caller;
 mod middleware;
@@ -12,12 +11,10 @@ mod status;
 mod stream;
 mod times;
 mod transport;
+mod warnings;
 
-pub use self::middleware::concurrency::ConcurrencyLimits;
-pub use self::services::auto_join::AutoJoinKey;
-pub use self::services::identity::FromEnvironment as IdentityFromEnvironment;
-pub use self::services::own_addresses::OwnAddresses;
-pub use self::services::replica::{DiagnosticsSource, report};
-pub use self::services::version::CompatVersion;
-pub use self::transport::tls::{ApiTls, ApiTlsError};
-pub use server::{ApiHandles, ApiOptions, serve};
+pub use server::serve;
+pub use services::auto_join::AutoJoinKey;
+pub use services::replica::{DiagnosticsSource, report};
+pub use transport::accept::Listener;
+pub use transport::tls::{ApiTls, ApiTlsError};

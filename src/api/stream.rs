@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 use super::middleware::admission::RequestAdmission;
 use super::middleware::concurrency::{CallerLimits, CallerPermit, RequestPermit};
 use super::search::Search;
-use crate::replica::{Call, Replica};
+use crate::replica::Call;
 use crate::state::State;
 use crate::state::auth::principal::Principal;
 
@@ -32,7 +32,6 @@ pub(super) type ResponseStream<T> = BoxStream<'static, Result<T, Status>>;
 pub(super) struct StreamAdmission {
     pub(super) admission: RequestAdmission,
     pub(super) principals: CallerLimits<String>,
-    pub(super) replica: Replica,
 }
 
 /// A stream whose caller is authorized.
@@ -110,7 +109,7 @@ impl AdmittedStream {
     /// Waits until the caller has no access any more, or that cannot be known.
     async fn access_lost(&self) -> Status {
         let admission = &self.streams.admission;
-        let reader = &admission.reader;
+        let reader = &admission.server.reader;
         loop {
             sleep(POLL_INTERVAL).await;
             if reader.max_age().is_none_or(|age| age > UNCONFIRMED_MAX)
@@ -154,12 +153,12 @@ impl<T> StreamSender<T> {
     /// The local state a moment later, for a stream that follows the changes.
     pub(super) async fn next_state(&self) -> Result<State, Status> {
         sleep(POLL_INTERVAL).await;
-        if self.streams.replica.is_draining() {
+        if self.admission().server.replica.is_draining() {
             return Err(Status::unavailable(
                 "this replica is shutting down: continue at another replica",
             ));
         }
-        let state = self.admission().reader.local();
+        let state = self.admission().server.reader.local();
         // The caller must see nothing that happened after its token was revoked.
         self.admission().authorize(&state, &self.call)?;
         Ok(state)

@@ -18,7 +18,6 @@ use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -27,9 +26,8 @@ use muster_cluster::folder::sync_parent;
 use muster_proto::muster::log::v1::FleetEventKind;
 
 use super::line::AuditLine;
-use crate::actors::ServerEvents;
-use crate::replica::Reader;
-use crate::runtime::clock::Clock;
+use crate::actors::monitor::ServerEvent;
+use crate::context::ServerContext;
 use crate::runtime::supervisor::TaskGuard;
 use crate::state::audit::AuditLog;
 use crate::state::audit::chain::ChainLink;
@@ -121,9 +119,7 @@ impl Sink {
 
     pub fn start(
         mut self,
-        reader: Reader,
-        clock: Arc<dyn Clock>,
-        events: ServerEvents,
+        server: &'static ServerContext,
         guard: TaskGuard,
     ) -> io::Result<SinkThread> {
         let (stop, stopped) = mpsc::channel();
@@ -131,27 +127,29 @@ impl Sink {
             let _guard = guard;
             loop {
                 let was_failing = self.failing;
-                let wait = self.poll(&reader, clock.as_ref());
+                let wait = self.poll(server);
                 if self.failing && !was_failing {
-                    events.record(FleetEventKind::AuditSinkFailed, "");
+                    server
+                        .monitor
+                        .notify(ServerEvent(FleetEventKind::AuditSinkFailed, String::new()));
                 }
                 if stopped.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
                     break;
                 }
             }
             // Records that were written during the shutdown.
-            self.poll(&reader, clock.as_ref());
+            self.poll(server);
         })?;
         Ok(SinkThread { stop, thread })
     }
 
     /// Writes new records and returns the delay until the next check.
-    fn poll(&mut self, reader: &Reader, clock: &dyn Clock) -> Duration {
+    fn poll(&mut self, server: &ServerContext) -> Duration {
         // Checked first, so that the state below includes everything up to that position.
-        let is_whole = reader.has_caught_up();
-        let view = reader.local();
+        let is_whole = server.reader.has_caught_up();
+        let view = server.reader.local();
         let caught_up = self.catch_up(view.audit(), is_whole);
-        self.report(&caught_up, view.audit(), clock.now().0);
+        self.report(&caught_up, view.audit(), server.now().0);
         match caught_up {
             // More records are available.
             Ok(()) if self.last.sequence < view.audit().last().sequence => Duration::ZERO,

@@ -13,7 +13,7 @@ use muster_proto::muster::log::v1::RestoreCause;
 
 use crate::replica::Machine;
 use crate::runtime::clock::{Clock, SystemClock};
-use crate::secrets::entropy::{Entropy, SystemEntropy};
+use crate::secrets::entropy;
 use crate::state::restore::{INDEX_MARGIN, RestoreOptions};
 use crate::state::{LogTime, State, invariants};
 
@@ -186,8 +186,7 @@ fn prepare_new_group(
     drop_tokens: bool,
 ) -> NewGroup {
     let now = SystemClock.now();
-    let mut group = [0; 16];
-    SystemEntropy.fill(&mut group);
+    let group = entropy::bytes::<16>();
     let index = after.0.saturating_add(INDEX_MARGIN);
     state.restore(RestoreOptions { cause, index, now: LogTime(now.0), drop_tokens });
     NewGroup {

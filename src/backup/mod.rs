@@ -17,3 +17,10 @@ pub use name::{BackupKind, BackupName, whole_seconds};
 pub use retention::Retention;
 pub use schedule::Schedule;
 pub use store::{BackupError, BackupStore, StoredBackup};
+
+#[derive(Clone, Debug)]
+pub struct BackupOptions {
+    pub schedule: Schedule,
+    pub destination: Destination,
+    pub retention: Retention,
+}

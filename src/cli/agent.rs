@@ -13,7 +13,6 @@ use muster::net::dial::TrustedCertificates;
 use muster::runtime::clock::SystemClock;
 use muster::runtime::supervisor::{Supervisor, catch_panic};
 use muster::runtime::telemetry::{self, LogFormat, LogOptions};
-use muster::secrets::entropy::SystemEntropy;
 use muster::state::limits;
 use muster::state::monitoring::attributes::check_report;
 use muster_proto::muster::log::v1 as log;
@@ -135,7 +134,7 @@ pub(super) async fn run(command: AgentArgs, environment: &Environment) -> Result
     let (_log, _) = telemetry::start_log(&log, supervisor.guard("log-writer"))
         .map_err(|error| Failure::new("cannot start").caused_by(&error).exit(Exit::Usage))?;
     let options = command.options(environment)?;
-    let agent = agent::Agent::bind(options, Arc::new(SystemClock), Arc::new(SystemEntropy));
+    let agent = agent::Agent::bind(options, Arc::new(SystemClock));
     let agent = agent.await.map_err(|error| agent_failure(&error))?;
     // The API, the registration and the heartbeats are one task.
     let served = tokio::select! {

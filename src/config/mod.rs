@@ -5,6 +5,7 @@
 mod auth_config;
 mod changes;
 mod check;
+mod compat_version;
 mod definitions;
 mod identity;
 mod names;
@@ -18,6 +19,7 @@ mod values;
 
 pub use auth_config::{AuthConfig, OidcDocument};
 pub use changes::{ActiveSettings, ChangeEffect, SettingChange};
+pub use compat_version::CompatVersion;
 pub use definitions::Flags;
 pub use identity::{
     ClientDocument, InvalidConnector, SettingsDocument, document, ignored_keys, is_text_field, read,

@@ -5,11 +5,11 @@ use std::time::Duration;
 use muster_cluster::members::Placement;
 use muster_proto::identity_v2::{IdentityServerConfig, IdpConnector, OidcClient};
 
+use super::CompatVersion;
 use super::auth_config::AuthConfig;
 use super::identity::InvalidConnector;
 use super::secret::Secret;
-use crate::actors::BackupOptions;
-use crate::api::CompatVersion;
+use crate::backup::BackupOptions;
 use crate::net::address::Address;
 use crate::net::rate_limits::{AddressRules, RateRules};
 use crate::runtime::telemetry::LogOptions;

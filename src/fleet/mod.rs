@@ -1,5 +1,7 @@
-//! The fleet of registered clusters, outside the replicated state: metrics and notifications.
+//! The fleet of registered clusters, outside the replicated state: evaluation, metrics and
+//! notifications.
 
 pub mod gauges;
 pub mod heartbeat_metadata;
 pub mod notifications;
+pub mod schedule;

@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use muster_cluster::net::tcp;
+use parking_lot::{Mutex, MutexGuard};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use tokio::net::TcpStream;
 
@@ -77,7 +78,7 @@ impl DnsCache {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Vec<IpAddr>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
@@ -122,7 +123,7 @@ pub(crate) struct HttpResolver {
 impl HttpResolver {
     /// Sets the port at which `host` is tested for reachability.
     pub(crate) fn set_port(&self, host: &str, port: u16) {
-        let mut ports = self.ports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ports = self.ports.lock();
         ports.insert(host.to_ascii_lowercase(), port);
     }
 
@@ -131,7 +132,7 @@ impl HttpResolver {
     async fn resolve_reachable_first(&self, host: &str) -> io::Result<Vec<IpAddr>> {
         let mut found = self.cache.resolve(host).await?;
         let port = {
-            let ports = self.ports.lock().unwrap_or_else(PoisonError::into_inner);
+            let ports = self.ports.lock();
             ports.get(&host.to_ascii_lowercase()).copied()
         };
         if found.len() > 1

@@ -1,11 +1,12 @@
 //! A request to the group, and its possible errors.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use muster_proto::muster::log::v1::caller::Who;
 use muster_proto::muster::log::v1::{Anonymous, Caller, Context, Internal, Rejection};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::license::CodeError;
@@ -56,7 +57,7 @@ pub enum ReadConsistency {
 #[derive(Clone, Debug, Default)]
 pub struct CallOrigin(Option<Arc<OriginState>>);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct OriginState {
     /// The client's address, the method and similar data.
     context: Context,
@@ -78,14 +79,7 @@ enum AuditedAccess {
 
 impl CallOrigin {
     pub fn new(context: Context) -> CallOrigin {
-        let logged = AtomicBool::new(false);
-        let (about, rejection) = (Mutex::default(), Mutex::default());
-        CallOrigin(Some(Arc::new(OriginState {
-            context,
-            is_logged: logged,
-            audited: about,
-            rejection,
-        })))
+        CallOrigin(Some(Arc::new(OriginState { context, ..OriginState::default() })))
     }
 
     /// `None` for the server itself.
@@ -115,22 +109,22 @@ impl CallOrigin {
         self.set_access(AuditedAccess::PlainRead);
     }
 
-    fn set_access(&self, about: AuditedAccess) {
+    fn set_access(&self, access: AuditedAccess) {
         if let Some(entry) = &self.0 {
-            *entry.audited.lock().unwrap_or_else(PoisonError::into_inner) = about;
+            *entry.audited.lock() = access;
         }
     }
 
     /// The middleware rejected the request by this rule.
     pub fn set_rejection(&self, rejection: Rejection) {
         if let Some(entry) = &self.0 {
-            *entry.rejection.lock().unwrap_or_else(PoisonError::into_inner) = Some(rejection);
+            *entry.rejection.lock() = Some(rejection);
         }
     }
 
     /// The rule set by [`CallOrigin::set_rejection`].
     pub fn rejection(&self) -> Option<Rejection> {
-        self.0.as_ref()?.rejection.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.as_ref()?.rejection.lock().clone()
     }
 
     /// The resource set by [`CallOrigin::set_action`].
@@ -152,7 +146,7 @@ impl CallOrigin {
 
     fn access(&self) -> AuditedAccess {
         let Some(entry) = &self.0 else { return AuditedAccess::Unknown };
-        entry.audited.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        entry.audited.lock().clone()
     }
 
     /// The request was proposed, so its log entry has the audit record.
@@ -192,10 +186,11 @@ impl Call {
         }
     }
 
-    /// The same request with the server itself as the caller. The audit record keeps the origin.
+    /// The call for a further log entry of the same request. With the same idempotency key, that
+    /// entry would only return the reply of the first one.
     #[must_use]
-    pub fn into_internal(self, part: Internal) -> Call {
-        Call { caller: Caller { who: Some(Who::Internal(part.into())) }, ..self }
+    pub fn without_request_id(&self) -> Call {
+        Call { request_id: String::new(), ..self.clone() }
     }
 }
 

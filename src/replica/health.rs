@@ -160,10 +160,10 @@ impl fmt::Display for Problem {
             Self::DiskStalled => f.write_str("the disk does not finish its writes"),
             Self::ClockSkew(millis) => {
                 let seconds = millis.unsigned_abs() / 1000;
-                let way = if *millis > 0 { "ahead of" } else { "behind" };
+                let direction = if *millis > 0 { "ahead of" } else { "behind" };
                 write!(
                     f,
-                    "the machine's clock is {seconds} s {way} the group's time: correct the clock"
+                    "the machine's clock is {seconds} s {direction} the group's time: correct the clock"
                 )
             }
         }

@@ -1,9 +1,8 @@
-//! The status of this replica, and operations on it.
+//! This replica in its Raft group: its status, reads of the state, and proposals of commands.
 
 pub(crate) mod call;
-pub(crate) mod group_clock;
+mod commands;
 pub(crate) mod health;
-pub(crate) mod leader_timer;
 pub(crate) mod machine;
 pub(crate) mod proposer;
 pub(crate) mod reader;
@@ -11,19 +10,21 @@ pub(crate) mod retry;
 pub(crate) mod secret_counts;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
 
 pub use muster_cluster::disk::DiskHealth;
 use muster_cluster::folder::Lineage;
 use muster_cluster::group::{Group, GroupMemberStatus, MembershipError, RaftRole};
 use muster_cluster::members::MembershipCommand;
-use muster_cluster::types::{GroupId, ReplicaId};
+use muster_cluster::types::{GroupId, ReplicaId, Timestamp};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub use self::call::{Call, CallError, CallOrigin, NotDone, ReadConsistency, ResponseIndex};
-pub use self::group_clock::GroupClock;
+pub use self::commands::Command;
 use self::health::LocalHealth;
 pub use self::health::{CLOCK_SKEW_MAX_MS, Problem};
 pub use self::machine::Machine;
@@ -127,7 +128,6 @@ const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 const TICK_AGE_MAX: Duration = Duration::from_secs(30);
 
 impl Replica {
-    /// `codes` decrypts the license.
     pub fn new(
         group: Group<Machine>,
         own: muster_cluster::folder::Identity,
@@ -232,23 +232,18 @@ impl Replica {
         &self,
         write: impl Fn(ReplicaInfo) -> Vec<u8> + Send + Sync + 'static,
     ) {
-        let Replica { identity, flags, code_cipher: codes, drain_delay, .. } = self.clone();
+        // Without the group, which would keep itself alive.
+        let Replica { identity, flags, code_cipher, drain_delay, .. } = self.clone();
         self.group.set_status_report(move |group| {
-            let (identity, flags) = (Arc::clone(&identity), Arc::clone(&flags));
-            let (group, codes) = (group.clone(), codes.clone());
             let replica = Replica {
-                group,
-                identity,
-                flags,
-                code_cipher: codes,
+                group: group.clone(),
+                identity: Arc::clone(&identity),
+                flags: Arc::clone(&flags),
+                code_cipher: code_cipher.clone(),
                 drain_delay: drain_delay.clone(),
             };
             write(replica.info()).into()
         });
-    }
-
-    pub fn proposer(&self) -> Proposer {
-        Proposer::new(self.group.clone())
     }
 
     pub fn code_cipher(&self) -> &ActivationCodeCipher {
@@ -258,6 +253,16 @@ impl Replica {
     /// The group that this replica belongs to.
     pub fn group(&self) -> &Group<Machine> {
         &self.group
+    }
+
+    /// The group's time, by which licenses and tokens expire. That of this machine until a leader is
+    /// known.
+    pub fn time(&self) -> Timestamp {
+        self.group.time().unwrap_or_else(|| SystemClock.now())
+    }
+
+    pub fn name(&self) -> &str {
+        &self.identity.name
     }
 
     pub fn group_id(&self) -> GroupId {
@@ -293,7 +298,7 @@ impl Replica {
     }
 
     fn expiries(&self) -> MutexGuard<'_, Vec<Expiry>> {
-        self.flags.expiries.lock().unwrap_or_else(PoisonError::into_inner)
+        self.flags.expiries.lock()
     }
 
     /// Marks the replica as shutting down.

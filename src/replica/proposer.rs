@@ -11,10 +11,10 @@ use super::call::{Call, CallError, NotDone};
 use super::machine::Machine;
 use crate::state::command::grows_state;
 
-/// Cheap to clone.
-#[derive(Clone)]
-pub struct Proposer {
-    group: Group<Machine>,
+/// The only way into the log. Only actors use it.
+#[derive(Clone, Copy)]
+pub struct Proposer<'a> {
+    group: &'a Group<Machine>,
 }
 
 /// The reply to a committed command.
@@ -28,19 +28,9 @@ pub struct CommittedReply {
     pub time: Timestamp,
 }
 
-impl std::fmt::Debug for Proposer {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Proposer")
-    }
-}
-
-impl Proposer {
-    pub fn new(group: Group<Machine>) -> Proposer {
+impl Proposer<'_> {
+    pub fn new(group: &Group<Machine>) -> Proposer<'_> {
         Proposer { group }
-    }
-
-    pub(crate) fn group(&self) -> &Group<Machine> {
-        &self.group
     }
 
     /// Proposes `kind` and waits for the reply until the call's deadline.
@@ -49,7 +39,7 @@ impl Proposer {
     /// [`CallError`] distinguishes commands that were certainly not applied from those that may
     /// have been.
     pub async fn propose(
-        &self,
+        self,
         call: Call,
         kind: command::Kind,
     ) -> Result<CommittedReply, CallError> {
@@ -70,7 +60,7 @@ impl Proposer {
     /// # Errors
     /// [`NotDone::NoLeader`] also if there are later entries.
     pub async fn propose_directly_after(
-        &self,
+        self,
         call: Call,
         kind: command::Kind,
         after: u64,
@@ -80,14 +70,14 @@ impl Proposer {
         Proposer::propose_with(call, kind, propose).await
     }
 
-    /// As [`Proposer::propose`], for a command without a result.
-    ///
-    /// # Errors
-    /// As [`Proposer::propose`].
-    pub async fn execute(&self, call: Call, kind: command::Kind) -> Result<(), CallError> {
-        let reply = self.propose(call, kind).await?.reply;
-        let reply::Kind::Done(_) = reply else { return Err(CallError::UnexpectedReply) };
-        Ok(())
+    /// As [`Proposer::propose`], with the typed reply.
+    pub async fn execute<C: super::Command>(
+        self,
+        call: Call,
+        command: C,
+    ) -> Result<C::Reply, CallError> {
+        C::reply(self.propose(call, command.into_kind()).await?.reply)
+            .ok_or(CallError::UnexpectedReply)
     }
 
     async fn propose_with(

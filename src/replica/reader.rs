@@ -1,14 +1,15 @@
 //! Linearizable reads, and stale reads with a limit on their age.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use muster_cluster::group::{Group, PublishedState};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::call::{Call, CallError, NotDone, ReadConsistency};
 use super::machine::Machine;
-use crate::runtime::clock::Clock;
+use crate::runtime::clock::{Clock as _, SystemClock};
 use crate::state::State;
 
 /// The interval, and the timeout in a local network, for confirming that the local state is current.
@@ -22,7 +23,6 @@ const OBSERVER_AGE_MAX: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct Reader {
     group: Group<Machine>,
-    clock: Arc<dyn Clock>,
     confirmed: Arc<Mutex<Option<ConfirmationTime>>>,
     max_staleness: Duration,
 }
@@ -44,6 +44,10 @@ struct ConfirmationTime {
 }
 
 impl ConfirmationTime {
+    fn now() -> ConfirmationTime {
+        ConfirmationTime { monotonic: Instant::now(), wall_us: SystemClock.now().0 }
+    }
+
     fn elapsed_until(self, now: ConfirmationTime) -> Duration {
         let monotonic = now.monotonic.saturating_duration_since(self.monotonic);
         monotonic.max(Duration::from_micros(now.wall_us.saturating_sub(self.wall_us)))
@@ -59,8 +63,8 @@ impl std::fmt::Debug for Reader {
 impl Reader {
     /// `max_staleness` limits stale reads, whatever the caller allows, as an old state may lack a
     /// revocation.
-    pub fn new(group: Group<Machine>, clock: Arc<dyn Clock>, max_staleness: Duration) -> Reader {
-        Reader { group, clock, confirmed: Arc::default(), max_staleness }
+    pub fn new(group: Group<Machine>, max_staleness: Duration) -> Reader {
+        Reader { group, confirmed: Arc::default(), max_staleness }
     }
 
     /// Reads the state with the consistency that `call` requires. A replica with the role observer
@@ -110,7 +114,7 @@ impl Reader {
         &self,
         deadline: Instant,
     ) -> Result<PublishedState<State>, CallError> {
-        let started = self.now();
+        let started = ConfirmationTime::now();
         if deadline <= started.monotonic {
             return Err(NotDone::DeadlineExceeded.into());
         }
@@ -143,8 +147,8 @@ impl Reader {
     /// the first confirmation after a start, the age of the last entry's timestamp, according to
     /// this machine's clock. `None` without entries.
     pub fn max_age(&self) -> Option<Duration> {
-        let confirmed = *self.confirmed.lock().unwrap_or_else(PoisonError::into_inner);
-        let now = self.now();
+        let confirmed = *self.confirmed.lock();
+        let now = ConfirmationTime::now();
         if let Some(moment) = confirmed {
             return Some(moment.elapsed_until(now));
         }
@@ -155,7 +159,7 @@ impl Reader {
     /// Whether the local state has every entry that was committed when this replica started. False
     /// until the first confirmation by a quorum.
     pub fn has_caught_up(&self) -> bool {
-        self.confirmed.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.confirmed.lock().is_some()
     }
 
     /// Confirms regularly that the local state is current; never returns.
@@ -171,14 +175,10 @@ impl Reader {
     }
 
     fn confirm(&self, started: ConfirmationTime) {
-        let mut confirmed = self.confirmed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut confirmed = self.confirmed.lock();
         if confirmed.is_none_or(|last| last.monotonic < started.monotonic) {
             *confirmed = Some(started);
         }
-    }
-
-    fn now(&self) -> ConfirmationTime {
-        ConfirmationTime { monotonic: Instant::now(), wall_us: self.clock.now().0 }
     }
 }
 

@@ -15,10 +15,10 @@ pub const RETRY_DELAY: Duration = Duration::from_millis(100);
 impl Replica {
     /// Repeats a request until it has a result or `deadline` is reached. The parameter of `request`
     /// is the deadline of the attempt.
-    pub async fn retry<T>(
+    pub async fn retry<T, F: Future<Output = Result<T, CallError>>>(
         &self,
         deadline: Instant,
-        request: impl AsyncFn(Instant) -> Result<T, CallError>,
+        request: impl Fn(Instant) -> F,
     ) -> Result<T, CallError> {
         loop {
             match request(deadline.min(Instant::now() + ATTEMPT_TIMEOUT)).await {

@@ -1,7 +1,9 @@
 //! Detects a blocked async runtime.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -24,7 +26,7 @@ impl RuntimeWatchdog {
         let mut interval = tokio::time::interval(TICK_INTERVAL);
         loop {
             interval.tick().await;
-            *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+            *self.0.lock() = Instant::now();
         }
     }
 
@@ -37,7 +39,7 @@ impl RuntimeWatchdog {
     }
 
     pub(crate) fn tick_age(&self, now: Instant) -> Duration {
-        now.saturating_duration_since(*self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        now.saturating_duration_since(*self.0.lock())
     }
 }
 

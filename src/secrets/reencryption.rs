@@ -1,27 +1,23 @@
-//! Re-encrypts all stored secrets with the current data key.
-//!
-//! Most commands replace a secret unconditionally. So each change is computed from the state at one
-//! log index, and is appended only directly after that index: a newer secret is never overwritten.
+//! Finds the stored secrets that are not encrypted with the current data key, and the commands that
+//! re-encrypt them.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use muster_proto::muster::log::v1::command::Kind;
 use muster_proto::muster::log::v1::{
-    ActivateLicense, BootstrapIdentity, ConfigureAuth, Connector, CreateClient, Internal,
-    OidcClient, OidcConfig, RejectionKind, UpdateConnector,
+    ActivateLicense, BootstrapIdentity, ConfigureAuth, Connector, CreateClient, OidcClient,
+    OidcConfig, UpdateConnector,
 };
-use tokio::time::Instant;
 
 use super::data_key::{DataKey, EncryptedWith};
-use crate::actors::{self, GrantCommands};
+use crate::actors::license::reencrypt_registration;
 use crate::fleet::notifications::{receiver_url, reencrypt_webhook_secrets};
 use crate::identity::login::{DecryptedOidcConfig, encrypt_oidc_config};
 use crate::identity::provider::secrets::{
     decrypt_client_secret, decrypt_connector_config, encrypt_client_secret,
     encrypt_connector_config,
 };
-use crate::replica::{Call, CallError, NotDone, Reader, Replica};
+use crate::license::ActivationCodeCipher;
 use crate::state::State;
 use crate::state::enterprise::LicenseRegistration;
 use crate::state::level::Feature;
@@ -29,19 +25,7 @@ use crate::state::notifications::{name_of, urls_of};
 
 /// OIDC clients per log entry.
 const CLIENTS_PER_ENTRY: usize = 500;
-/// The timeout for one log entry.
-const ENTRY_TIMEOUT: Duration = Duration::from_secs(5);
 const UNREADABLE: &str = "no data key of this replica decrypts it: set the secret again";
-
-#[derive(Clone)]
-pub struct Reencryption {
-    pub replica: Replica,
-    pub reader: Reader,
-    /// For the signing keys of the identity provider.
-    pub grants: GrantCommands,
-    /// The current key, with the previous ones.
-    pub data_key: Option<DataKey>,
-}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReencryptionReport {
@@ -53,127 +37,81 @@ pub struct ReencryptionReport {
 
 /// A change and the names of the secrets in it.
 #[derive(Debug)]
-enum ReencryptionStep {
+pub enum ReencryptionStep {
     Propose(Vec<String>, Box<Kind>),
     /// Generate a successor for the signing key with this id.
     RotateSigningKey(String),
+    /// Nothing more can be re-encrypted.
+    Done(RemainingSecrets),
 }
 
 type RemainingSecrets = Vec<(String, String)>;
 
-impl Reencryption {
-    /// Re-encrypts everything; idempotent.
-    ///
-    /// # Errors
-    /// When this replica has no data key, is not the leader, or other commands were appended
-    /// continuously until `deadline`.
-    pub async fn run(&self, deadline: Instant) -> Result<ReencryptionReport, CallError> {
-        let key = self.data_key.as_ref().ok_or(CallError::Encryption(
-            "this replica has no data key: give every replica the same --data-key-file",
-        ))?;
-        let mut done = BTreeSet::new();
-        loop {
-            let (view, index) = self.reader.read_linearizable_with_index(deadline).await?;
-            let mut left = RemainingSecrets::new();
-            let Some(step) = self.next_step(&view, key, &mut left) else {
-                return Ok(ReencryptionReport { reencrypted: done, remaining: left });
-            };
-            let call =
-                Call::internal(Internal::AuthServer, deadline.min(Instant::now() + ENTRY_TIMEOUT));
-            let (names, outcome) = match step {
-                ReencryptionStep::Propose(names, kind) => {
-                    let outcome =
-                        self.replica.proposer().propose_directly_after(call, *kind, index).await;
-                    (names, outcome.map(drop))
-                }
-                ReencryptionStep::RotateSigningKey(kid) => {
-                    let name = format!("signing key:{kid}");
-                    (vec![name], self.grants.rotate_key(call, kid).await)
-                }
-            };
-            match outcome {
-                Ok(()) | Err(CallError::MayBeDone) => done.extend(names),
-                // Another command was appended: read the state again.
-                Err(CallError::NotDone(NotDone::NoLeader)) => (),
-                Err(CallError::Rejected(rejection))
-                    if rejection.kind() == RejectionKind::SigningKeysChanged => {}
-                Err(error) => return Err(error),
-            }
-        }
-    }
+/// The next change that `view` needs.
+pub fn next_step(view: &State, key: &DataKey, cipher: &ActivationCodeCipher) -> ReencryptionStep {
+    let mut remaining = RemainingSecrets::new();
+    let left = &mut remaining;
+    let step = license(view, key, cipher, left)
+        .or_else(|| license_server(view, key, cipher, left))
+        .or_else(|| oidc_client_secret(view, key, left))
+        .or_else(|| connector(view, key, left))
+        .or_else(|| clients(view, key, left))
+        .or_else(|| webhook(view, key, left))
+        .or_else(|| receiver_urls(view, key, left))
+        .or_else(|| signing_key(view, key, left));
+    step.unwrap_or_else(|| {
+        refresh_tokens(view, key, &mut remaining);
+        ReencryptionStep::Done(remaining)
+    })
+}
 
-    /// The next change that `view` needs. Adds secrets that cannot be re-encrypted to `left`.
-    fn next_step(
-        &self,
-        view: &State,
-        key: &DataKey,
-        left: &mut RemainingSecrets,
-    ) -> Option<ReencryptionStep> {
-        self.license(view, key, left)
-            .or_else(|| self.license_server(view, key, left))
-            .or_else(|| oidc_client_secret(view, key, left))
-            .or_else(|| connector(view, key, left))
-            .or_else(|| clients(view, key, left))
-            .or_else(|| webhook(view, key, left))
-            .or_else(|| receiver_urls(view, key, left))
-            .or_else(|| signing_key(view, key, left))
-            .or_else(|| {
-                refresh_tokens(view, key, left);
-                None
-            })
-    }
-
-    /// The license. The command also updates the server's own enterprise state.
-    fn license(
-        &self,
-        view: &State,
-        key: &DataKey,
-        left: &mut RemainingSecrets,
-    ) -> Option<ReencryptionStep> {
-        let own_license = view.enterprise().license().filter(|_| !uses_other_license_server(view));
-        let Some(license) = view.licensing().record() else {
-            if own_license.is_some_and(|it| needs_reencryption(key, &it.activation_code_sealed)) {
-                let reason = "there is no license any more: activate one";
-                left.push(("license of the server itself".to_owned(), reason.to_owned()));
-            }
-            return None;
-        };
-        let mut all = own_license.into_iter().chain([license.as_ref()]);
-        if !all.any(|license| needs_reencryption(key, &license.activation_code_sealed)) {
-            return None;
+/// The license. The command also updates the server's own enterprise state.
+fn license(
+    view: &State,
+    key: &DataKey,
+    cipher: &ActivationCodeCipher,
+    left: &mut RemainingSecrets,
+) -> Option<ReencryptionStep> {
+    let own_license = view.enterprise().license().filter(|_| !uses_other_license_server(view));
+    let Some(license) = view.licensing().record() else {
+        if own_license.is_some_and(|it| needs_reencryption(key, &it.activation_code_sealed)) {
+            let reason = "there is no license any more: activate one";
+            left.push(("license of the server itself".to_owned(), reason.to_owned()));
         }
-        let license =
-            or_remaining("license", self.replica.code_cipher().reencrypt(license).ok(), left)?;
-        let command = ActivateLicense { license: Some(license) };
-        Some(propose("license", Kind::ActivateLicense(command)))
+        return None;
+    };
+    let mut all = own_license.into_iter().chain([license.as_ref()]);
+    if !all.any(|license| needs_reencryption(key, &license.activation_code_sealed)) {
+        return None;
     }
+    let license = or_remaining("license", cipher.reencrypt(license).ok(), left)?;
+    let command = ActivateLicense { license: Some(license) };
+    Some(propose("license", Kind::ActivateLicense(command)))
+}
 
-    /// The secret for another license server, and the license that it sent.
-    fn license_server(
-        &self,
-        view: &State,
-        key: &DataKey,
-        left: &mut RemainingSecrets,
-    ) -> Option<ReencryptionStep> {
-        const NAME: &str = "secret for the license server";
-        let membership = view.enterprise().registration().filter(|it| it.is_remote())?;
-        let license = view.enterprise().license();
-        let is_license_due =
-            license.is_some_and(|it| needs_reencryption(key, &it.activation_code_sealed));
-        if !is_license_due && !needs_reencryption(key, membership.secret_sealed()) {
-            return None;
-        }
-        let Some(license) = license else {
-            let reason =
-                "the license server rejected the last heartbeat: register this server again";
-            left.push((NAME.to_owned(), reason.to_owned()));
-            return None;
-        };
-        let license = self.replica.code_cipher().reencrypt(license).ok();
-        let join = license
-            .and_then(|license| actors::reencrypt_registration(membership, license, key).ok());
-        Some(propose(NAME, Kind::JoinLicenseServer(or_remaining(NAME, join, left)?)))
+/// The secret for another license server, and the license that it sent.
+fn license_server(
+    view: &State,
+    key: &DataKey,
+    cipher: &ActivationCodeCipher,
+    left: &mut RemainingSecrets,
+) -> Option<ReencryptionStep> {
+    const NAME: &str = "secret for the license server";
+    let stored = view.enterprise().registration().filter(|it| it.is_remote())?;
+    let license = view.enterprise().license();
+    let is_license_due =
+        license.is_some_and(|it| needs_reencryption(key, &it.activation_code_sealed));
+    if !is_license_due && !needs_reencryption(key, stored.secret_sealed()) {
+        return None;
     }
+    let Some(license) = license else {
+        let reason = "the license server rejected the last heartbeat: register this server again";
+        left.push((NAME.to_owned(), reason.to_owned()));
+        return None;
+    };
+    let license = cipher.reencrypt(license).ok();
+    let join = license.and_then(|license| reencrypt_registration(stored, license, key).ok());
+    Some(propose(NAME, Kind::JoinLicenseServer(or_remaining(NAME, join, left)?)))
 }
 
 fn uses_other_license_server(view: &State) -> bool {

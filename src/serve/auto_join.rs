@@ -19,7 +19,7 @@ use super::{ServeError, join, startup};
 use crate::api::AutoJoinKey;
 use crate::config::{Config, JoinOptions};
 use crate::net::dial::{self, DialError, TrustedCertificates};
-use crate::secrets::entropy::{self, SystemEntropy};
+use crate::secrets::entropy;
 
 /// Also delays the first start of a single replica.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -72,7 +72,7 @@ pub(super) async fn create_or_join(
 }
 
 fn signed_request(config: &Config, options: &JoinOptions) -> JoinRequest {
-    let nonce = entropy::uuid(&SystemEntropy);
+    let nonce = entropy::uuid();
     let request = JoinRequest { nonce, ..join::join_request(config, "") };
     JoinRequest { token: AutoJoinKey::new(options.token.expose()).token(&request), ..request }
 }

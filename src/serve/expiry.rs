@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use muster_proto::muster::log::v1::FleetEventKind;
@@ -12,10 +11,11 @@ use tokio::time::Instant;
 use x509_parser::parse_x509_certificate;
 
 use super::ServeError;
-use crate::actors::ServerEvents;
+use crate::actors::monitor::ServerEvent;
 use crate::config::Config;
-use crate::replica::{Expiry, Reader, Replica};
-use crate::runtime::clock::{Clock, SystemClock, to_message};
+use crate::context::ServerContext;
+use crate::replica::Expiry;
+use crate::runtime::clock::{Clock as _, SystemClock, to_message};
 use crate::state::license;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -46,19 +46,13 @@ impl ExpiryMonitor {
     }
 
     /// Checks regularly; never returns.
-    pub(super) async fn run(
-        mut self,
-        reader: Reader,
-        replica: Replica,
-        clock: Arc<dyn Clock>,
-        events: ServerEvents,
-    ) -> ! {
+    pub(super) async fn run(mut self, server: &ServerContext) -> ! {
         let mut every = tokio::time::interval(CHECK_INTERVAL);
         loop {
             every.tick().await;
-            let now = to_message(clock.now()).seconds;
+            let now = to_message(server.replica.time()).seconds;
             let mut expiries = self.certificates(now);
-            let end = reader.with_local(|view| {
+            let end = server.reader.with_local(|view| {
                 view.licensing().record().and_then(|license| license::effective_expiry(license))
             });
             expiries.extend(
@@ -66,15 +60,17 @@ impl ExpiryMonitor {
             );
             self.log(&expiries);
             for name in self.unreported.drain(..) {
-                events.record(FleetEventKind::CertificateExpiring, name);
+                server
+                    .monitor
+                    .notify(ServerEvent(FleetEventKind::CertificateExpiring, name.to_owned()));
             }
-            replica.set_expiries(expiries);
+            server.replica.set_expiries(expiries);
         }
     }
 
     /// Checks the certificates once at the start, as the group may not start without valid ones.
-    pub(super) fn check_certificates(&mut self, clock: &dyn Clock) {
-        let expiries = self.certificates(to_message(clock.now()).seconds);
+    pub(super) fn check_certificates(&mut self) {
+        let expiries = self.certificates(to_message(SystemClock.now()).seconds);
         self.log(&expiries);
     }
 

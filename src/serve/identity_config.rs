@@ -11,7 +11,7 @@ use crate::config::{IdentityEnvironment, InvalidConnector};
 use crate::identity::connectors::ConnectorOptions;
 use crate::identity::provider::validation::{self, CheckedConnector};
 use crate::secrets::data_key::DataKey;
-use crate::secrets::entropy::{self, Entropy};
+use crate::secrets::entropy;
 use crate::state::identity::{IdentityState, clients, connectors};
 use crate::state::limits;
 
@@ -19,7 +19,6 @@ use crate::state::limits;
 pub(super) struct SetupContext<'a> {
     pub(super) options: &'a ConnectorOptions,
     pub(super) key: Option<&'a DataKey>,
-    pub(super) entropy: &'a dyn Entropy,
 }
 
 /// The configuration from the environment, based on the stored one. Invalid parts are logged and
@@ -39,7 +38,7 @@ pub(super) fn bootstrap_command(
         let mut input = input.clone();
         let is_generated = input.secret.is_empty();
         if is_generated {
-            input.secret = entropy::client_secret(context.entropy);
+            input.secret = entropy::client_secret();
         }
         let id = input.id.clone();
         match check_client(input, context) {
@@ -133,7 +132,6 @@ mod tests {
     use super::*;
     use crate::net::client_tls::TrustedRoots;
     use crate::runtime::clock::SystemClock;
-    use crate::secrets::entropy::SystemEntropy;
 
     fn connector_with(id: &str, kind: &str) -> IdpConnector {
         IdpConnector {
@@ -164,7 +162,7 @@ mod tests {
         let roots = TrustedRoots::load(&[]).unwrap();
         let options = &ConnectorOptions { allow_mocks: true, roots, clock: Arc::new(SystemClock) };
         let key = DataKey::from_text(&"k".repeat(32));
-        let context = SetupContext { options, key: key.as_ref(), entropy: &SystemEntropy };
+        let context = SetupContext { options, key: key.as_ref() };
         let wanted = bootstrap_command(&environment, &IdentityState::default(), &context);
         assert_eq!(wanted.config, None);
         let connectors = wanted.connectors.unwrap().connectors;

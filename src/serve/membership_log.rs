@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use muster_cluster::group::GroupStatus;
-use muster_proto::muster::log::v1::command::Kind;
 use muster_proto::muster::log::v1::{Context, Internal, RecordCalls, ServedCall};
 use tokio::time::Instant;
 
-use crate::replica::{ATTEMPT_TIMEOUT, Call, RETRY_DELAY, Replica};
+use crate::context::ServerContext;
+use crate::replica::Call;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the audit record of a change is retried.
@@ -71,7 +71,8 @@ impl MembershipView {
 }
 
 /// Checks regularly; never returns.
-pub(super) async fn watch(replica: Replica) -> ! {
+pub(super) async fn watch(server: &'static ServerContext) -> ! {
+    let replica = &server.replica;
     let mut every = tokio::time::interval(CHECK_INTERVAL);
     let mut before: Option<MembershipView> = None;
     let mut was_ready = false;
@@ -84,7 +85,7 @@ pub(super) async fn watch(replica: Replica) -> ! {
                 // A replica that catches up sees changes that were recorded long ago.
                 if was_ready && let Some(resource) = audited_resource(change, id, name) {
                     let request_id = format!("membership-{change:?}-{id}");
-                    tokio::spawn(audit(replica.clone(), request_id, resource));
+                    tokio::spawn(audit(server, request_id, resource));
                 }
             }
             // During an election, keep the last leader.
@@ -106,7 +107,7 @@ fn audited_resource(change: MembershipEvent, id: &str, name: &str) -> Option<Str
 
 /// Every replica proposes the same command with the same idempotency key. So there is one record,
 /// also if the leader stops right after the change.
-async fn audit(replica: Replica, request_id: String, resource: String) {
+async fn audit(server: &ServerContext, request_id: String, resource: String) {
     let deadline = Instant::now() + AUDIT_TIMEOUT;
     let call = Call { request_id, ..Call::internal(Internal::EnterpriseService, deadline) };
     let calls = vec![ServedCall {
@@ -116,18 +117,14 @@ async fn audit(replica: Replica, request_id: String, resource: String) {
         refusal: String::new(),
         count: 1,
     }];
-    let (proposer, kind) = (replica.proposer(), Kind::RecordCalls(RecordCalls { calls }));
-    loop {
-        let attempt = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
-        match proposer.execute(Call { deadline: attempt, ..call.clone() }, kind.clone()).await {
-            Ok(()) => return,
-            Err(error) if replica.should_retry(&error, deadline) => {
-                tokio::time::sleep(RETRY_DELAY).await;
-            }
-            Err(error) => {
-                return tracing::warn!(%error, "cannot write a membership change to the audit log");
-            }
-        }
+    let attempt = |deadline| {
+        server
+            .auditor
+            .mailbox
+            .send(Call { deadline, ..call.clone() }, RecordCalls { calls: calls.clone() })
+    };
+    if let Err(error) = server.replica.retry(deadline, attempt).await {
+        tracing::warn!(%error, "cannot write a membership change to the audit log");
     }
 }
 

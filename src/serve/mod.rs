@@ -8,68 +8,69 @@ mod diagnostics;
 mod error;
 mod expiry;
 mod identity_config;
-mod identity_provider;
 mod join;
 mod membership_log;
 mod reload;
+mod resources;
 mod shutdown;
 mod startup;
 mod startup_config;
 mod systemd;
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use actix_web::dev::{Server, ServerHandle};
-use muster_cluster::group::{Group, GroupExit};
+use futures::future::LocalBoxFuture;
+use muster_cluster::group::GroupExit;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::actors::{
-    Auditor, AuditorOptions, AuthCommands, AuthOptions, BackupScheduler, FleetCommands,
-    FleetMonitor, FleetOptions, GrantCommands, Heartbeats, LicenseServerLink,
-    LicenseServerLinkOptions, Notifier, ServerEvents,
-};
-use crate::api::{
-    self, ApiHandles, ApiOptions, ConcurrencyLimits, IdentityFromEnvironment, OwnAddresses,
-};
-use crate::audit::Sink;
+pub use self::error::ServeError;
+pub use self::expiry::check_api_certificate;
+use self::reload::LiveSettings;
+pub use self::reload::SettingsReader;
+use self::resources::{Endpoints, Resources};
+pub use self::startup::{check_files, check_peer_certificate};
+use self::systemd::{Phase, SystemdNotifier};
+use crate::actors::audit::{AuditActor, Auditor};
+use crate::actors::backup::BackupActor;
+use crate::actors::heartbeat::{HeartbeatActor, Heartbeats};
+use crate::actors::identity::IdentityActor;
+use crate::actors::license::LicenseActor;
+use crate::actors::monitor::MonitorActor;
+use crate::actors::notifier::NotifierActor;
+use crate::actors::session::SessionActor;
+use crate::audit::SinkThread;
 use crate::config::{Config, Settings};
+use crate::context::ServerContext;
+use crate::context::mailbox::Mailbox;
 use crate::fleet::gauges::FleetScanner;
-use crate::fleet::notifications::NotificationSender;
-use crate::identity::connectors::ConnectorOptions;
-use crate::identity::login::{SignIn, SignInOptions, SignInParts};
-use crate::identity::oidc_client::RelyingParty;
+use crate::identity::login::SignIn;
 use crate::license::{ActivationCodeCipher, TrustRoots};
-use crate::net::client_tls::TrustedRoots;
-use crate::net::connection_limits::{self, AddressGroup, Connections, Listeners};
-use crate::net::rate_limits::RateLimits;
-use crate::replica::{GroupClock, Machine, Proposer, Reader, Replica};
-use crate::runtime::actor_thread::ActorThread;
-use crate::runtime::clock::{Clock, SystemClock};
+use crate::net::connection_limits::{self, AddressGroup, Listeners};
+use crate::replica::{Reader, Replica};
+use crate::runtime::supervisor::Policy::{Essential, Restartable};
 use crate::runtime::supervisor::{Supervisor, TaskFailure};
 use crate::runtime::telemetry;
 use crate::runtime::watchdog::RuntimeWatchdog;
-use crate::secrets::entropy::{Entropy, SystemEntropy};
 use crate::web::ops::{self, Ops};
-use crate::web::{self};
-use certificates::CertificateReloader;
-pub use error::ServeError;
-use expiry::ExpiryMonitor;
-pub use expiry::check_api_certificate;
-use reload::LiveSettings;
-pub use reload::SettingsReader;
-pub use startup::{check_files, check_peer_certificate};
-use systemd::{Phase, SystemdNotifier};
-
-/// The loopback listener of this replica's own identity provider, on any free port.
-const LOOPBACK_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+use crate::{api, web};
 
 /// Runs one replica until a shutdown is requested. Once per process, on a multi-threaded runtime.
 /// `config` is the validated form of `settings`.
-pub async fn run(
+///
+/// The future is boxed, so that the server is compiled and optimized with this crate, not the caller's.
+pub fn run(
+    config: Config,
+    settings: Settings,
+    reread: SettingsReader,
+) -> LocalBoxFuture<'static, Result<(), ServeError>> {
+    Box::pin(run_until_shutdown(config, settings, reread))
+}
+
+async fn run_until_shutdown(
     config: Config,
     settings: Settings,
     reread: SettingsReader,
@@ -99,17 +100,33 @@ pub async fn run(
     let watchdog = RuntimeWatchdog::default();
     supervisor.essential("watchdog", watchdog.clone().run());
     let ops = Ops::new(Arc::new(move || recorder.render()), watchdog);
-    tokio::select! {
+    let mut running = tokio::select! {
         () = signals.next() => {
             tracing::info!("shutdown requested before the group started");
             systemd.enter(Phase::Stopping);
-            Ok(())
+            return Ok(());
         }
+        failure = supervisor.failure() => return Err(task_failed(failure)),
+        running = start(&supervisor, config, ops, listeners, live, &systemd) => running?,
+    };
+
+    systemd.enter(Phase::Serving(running.server.replica.clone()));
+    let exit = tokio::select! {
+        () = signals.next() => Ok(()),
+        end = &mut running.group_end => Err(ServeError::GroupStopped { exit_code: end.exit_code, reason: end.reason }),
         failure = supervisor.failure() => Err(task_failed(failure)),
-        started = start_replica(&supervisor, &config, ops, listeners, live, systemd.clone()) => {
-            serve(&supervisor, config, started?, signals).await
-        }
+    };
+    systemd.enter(Phase::Stopping);
+    running.server.stopping.cancel();
+    running.tasks.iter().for_each(JoinHandle::abort);
+    if exit.is_ok() {
+        shutdown::drain(&mut running, &mut signals).await;
+    } else {
+        // Not ready while the servers stop, which may take seconds.
+        running.server.replica.set_draining();
     }
+    shutdown::stop_servers(running).await;
+    exit
 }
 
 fn task_failed(failure: TaskFailure) -> ServeError {
@@ -117,297 +134,151 @@ fn task_failed(failure: TaskFailure) -> ServeError {
     failure.into()
 }
 
-/// A replica whose group has started.
-struct StartedReplica {
-    listeners: Listeners,
-    group: Group<Machine>,
-    group_end: GroupExit,
-    replica: Replica,
-    reader: Reader,
-    ops_server: ServerHandle,
-    api_listener: TcpListener,
-    login_listener: Option<TcpListener>,
-    provider_listeners: identity_provider::ProviderListeners,
-    web_tls: Option<web::WebTls>,
-    issuer_roots: TrustedRoots,
-    relying_party: Arc<RelyingParty>,
-    trust_roots: Arc<TrustRoots>,
-    code_cipher: ActivationCodeCipher,
-    api_tls: Option<api::ApiTls>,
-    certificates: CertificateReloader,
-    expiry: ExpiryMonitor,
-    audit_sink: Option<Sink>,
-    diagnostics: api::DiagnosticsSource,
+/// What the shutdown has to stop.
+struct Running {
+    server: &'static ServerContext,
     live: Arc<LiveSettings>,
-    systemd: SystemdNotifier,
+    group_end: GroupExit,
+    tasks: Vec<JoinHandle<()>>,
+    api: JoinHandle<()>,
+    stop_api: CancellationToken,
+    web_servers: Vec<ServerHandle>,
+    audit_sink: Option<SinkThread>,
+    ops_server: ServerHandle,
 }
 
-/// Checks the configuration, opens the data folder and starts or joins the group.
-async fn start_replica(
+/// Starts or joins the group, and then starts the actors, servers and tasks.
+async fn start(
     supervisor: &Supervisor,
-    config: &Config,
+    config: Config,
     ops: Ops,
     listeners: Listeners,
     live: Arc<LiveSettings>,
-    systemd: SystemdNotifier,
-) -> Result<StartedReplica, ServeError> {
-    let trust_roots = Arc::new(startup::trust_roots(config)?);
-    let api_tls = startup::load_api_tls(config)?;
-    let web_tls = api_tls.as_ref().filter(|_| !config.plaintext_login);
-    let web_tls = web_tls.map(|tls| web::WebTls::new(tls.certificate())).transpose();
-    let web_tls = web_tls.map_err(ServeError::WebTls)?;
-    let loopback = startup::listen("identity-listen", LOOPBACK_ADDRESS)?;
-    let issuer_roots = startup::issuer_roots(config)?;
-    let relying_party = startup::relying_party(config, &issuer_roots, loopback.local_addr()?)?;
-    let peer_tls = startup::load_peer_tls(config)?;
-    let mut expiry = ExpiryMonitor::new(config);
-    expiry.check_certificates(&SystemClock);
-    if let Some(problem) =
-        peer_tls.as_ref().and_then(|tls| startup::peer_certificate_problem(config, tls))
-    {
-        tracing::error!("{}", ServeError::PeerCertificate(problem));
-    }
-    let api_listener = startup::listen("grpc-listen", config.grpc_listen)?;
-    let peer_listener = startup::listen("peer-listen", config.peer_listen)?;
-    let ops_listener = startup::listen("ops-listen", config.ops_listen)?;
-    let certificates = CertificateReloader::new(config, api_tls.as_ref(), peer_tls.as_ref());
-    let login_listener = startup::listen_for_logins("login-listen", config.login_listen)?;
-    let listener = startup::listen_for_logins("identity-listen", config.identity_listen)?;
-    let provider_listeners =
-        identity_provider::ProviderListeners { listener, loopback, tls: web_tls.clone() };
-    let mut folder = startup::open_folder(config)?;
-    let audit_sink = startup::audit_sink(config)?;
-    let ops_server = ops::serve(ops_listener.into_std()?, ops.clone(), listeners.ops.clone())?;
+    systemd: &SystemdNotifier,
+) -> Result<Running, ServeError> {
+    let (resources, endpoints) = Resources::open(&config)?;
+    let Endpoints { api: tcp, api_tls, peer, peer_tls, web_tls, .. } = endpoints;
+    let mut folder = startup::open_folder(&config)?;
+    let audit_sink = startup::audit_sink(&config)?;
+    let ops_server = ops::serve(endpoints.ops.into_std()?, ops.clone(), listeners.ops)?;
     let ops_server = start_server(supervisor, "ops", ops_server);
 
     systemd.enter(Phase::WaitingForPeers);
-    let bootstrapped =
-        startup::start_or_join_group(config, &mut folder, &peer_listener, peer_tls.clone()).await?;
+    let joined =
+        startup::start_or_join_group(&config, &mut folder, &peer, peer_tls.clone()).await?;
     systemd.enter(Phase::Loading);
-    let (group, group_end) =
-        startup::start_group(config, folder, &bootstrapped, peer_listener, peer_tls).await?;
-    let reader = Reader::new(group.clone(), Arc::new(SystemClock), config.max_staleness);
-    let code_cipher = ActivationCodeCipher::new(config.data_key.clone());
-    let replica = Replica::new(
-        group.clone(),
-        bootstrapped.identity,
-        code_cipher.clone(),
-        live.drain_delay.subscribe(),
-        api_listener.local_addr()?.port(),
-        supervisor.clone(),
-    );
+    let (group, group_end) = startup::start_group(&config, folder, &joined, peer, peer_tls).await?;
+    let reader = Reader::new(group.clone(), config.max_staleness);
+    let (cipher, port) =
+        (ActivationCodeCipher::new(config.data_key.clone()), tcp.local_addr()?.port());
+    let drain_delay = live.drain_delay.subscribe();
+    let replica =
+        Replica::new(group, joined.identity, cipher, drain_delay, port, supervisor.clone());
     replica.set_status_response(api::report);
     ops.joined_group(replica.clone(), reader.clone());
-    Ok(StartedReplica {
-        listeners,
-        group,
-        group_end,
+    let server: &'static ServerContext = Box::leak(Box::new(ServerContext {
+        license: Mailbox::default(),
+        session: Mailbox::default(),
+        heartbeats: Heartbeats::default(),
+        identity: Mailbox::default(),
+        auditor: Auditor::new(reader.clone()),
+        monitor: Mailbox::default(),
+        notifier: Mailbox::default(),
+        backup: Mailbox::default(),
+        config,
         replica,
         reader,
-        ops_server,
-        api_listener,
-        login_listener,
-        provider_listeners,
-        web_tls,
-        issuer_roots,
-        relying_party: Arc::new(relying_party),
-        trust_roots,
-        code_cipher,
-        api_tls,
-        certificates,
-        expiry,
-        audit_sink,
-        diagnostics: diagnostics::source(Arc::clone(&live), ops),
+        limits: live.limits.clone(),
+        connectors: resources.connectors,
+        relying_party: resources.relying_party,
+        notifications: resources.notifications,
+        supervisor: supervisor.clone(),
+        stopping: CancellationToken::new(),
+    }));
+    start_actors(server, resources.trust_roots, &live).await?;
+
+    let audit_sink =
+        audit_sink.map(|it| it.start(server, supervisor.guard("audit-file"))).transpose()?;
+    let (identity, loopback) =
+        (endpoints.identity.map(TcpListener::into_std), endpoints.loopback.into_std()?);
+    let provider = web::provider::serve(
+        identity.transpose()?,
+        loopback,
+        web_tls.clone(),
+        server,
+        listeners.identity,
+    )?;
+    let mut web_servers = vec![start_server(supervisor, "identity-provider", provider)];
+    if let Some(login) = endpoints.login {
+        let pages = web::serve(
+            login.into_std()?,
+            web_tls,
+            SignIn(server),
+            server.limits.clone(),
+            listeners.login,
+        )?;
+        web_servers.push(start_server(supervisor, "login-pages", pages));
+    }
+    let Config { grpc_listen, ops_listen, connection_age, .. } = server.config;
+    tracing::info!(grpc = %grpc_listen, ops = %ops_listen, "serving");
+    let listener = api::Listener { tcp, connections: listeners.api, tls: api_tls, connection_age };
+    let (diagnostics, stop_api) =
+        (diagnostics::source(Arc::clone(&live), ops), CancellationToken::new());
+    let api =
+        supervisor.essential("api", api::serve(server, listener, diagnostics, stop_api.clone()));
+
+    let scanner = FleetScanner::new(server.reader.clone());
+    let tasks = vec![
+        supervisor.once("startup-config", startup_config::apply_startup_config(server)),
+        supervisor.essential(
+            "certificate-reload",
+            resources.certificates.run(signal(SignalKind::hangup())?),
+        ),
+        supervisor.restartable("fleet-metrics", scanner, FleetScanner::run),
+        supervisor.restartable("state-freshness", server.reader.clone(), Reader::confirm_regularly),
+        supervisor.restartable("clock-skew", server.replica.clone(), clock_skew::watch),
+        supervisor.restartable("membership-log", server, membership_log::watch),
+        supervisor.restartable("expiry", resources.expiry, move |expiry| expiry.run(server)),
+    ];
+    Ok(Running {
+        server,
         live,
-        systemd,
+        group_end,
+        tasks,
+        api,
+        stop_api,
+        web_servers,
+        audit_sink,
+        ops_server,
     })
 }
 
-/// Serves requests until a signal arrives or a part of the process fails.
-#[expect(clippy::too_many_lines, reason = "connects all parts of the process")]
-async fn serve(
-    supervisor: &Supervisor,
-    config: Config,
-    started: StartedReplica,
-    mut signals: Signals,
-) -> Result<(), ServeError> {
-    let clock: Arc<dyn Clock> = Arc::new(GroupClock::new(started.group.clone()));
-    let entropy: Arc<dyn Entropy> = Arc::new(SystemEntropy);
-    let (actors, handles) = start_actors(supervisor, &config, &started, &clock, &entropy).await?;
-    let ActorHandles { fleet, auth, auditor, heartbeats, grants } = handles;
-
-    let (events, event_proposer) = ServerEvents::new(started.replica.info().name);
-    let audit_sink = started
-        .audit_sink
-        .map(|sink| {
-            let guard = supervisor.guard("audit-file");
-            sink.start(started.reader.clone(), Arc::clone(&clock), events.clone(), guard)
-        })
-        .transpose()?;
-    let sign_in_parts = SignInParts {
-        auth: auth.clone(),
-        auditor: auditor.clone(),
-        reader: started.reader.clone(),
-        replica: started.replica.clone(),
-        relying_party: started.relying_party,
-        clock: Arc::clone(&clock),
-        entropy: Arc::clone(&entropy),
-    };
-    let sign_in = sign_in(&config, sign_in_parts);
-    let proposer = Proposer::new(started.group.clone());
-    let notifications = NotificationSender::new(
-        &started.issuer_roots,
-        config.data_key.clone(),
-        Arc::new(SystemClock),
-    );
-    let notifications = notifications.map_err(ServeError::RelyingParty)?;
-    let connectors = startup::connector_options(&config, started.issuer_roots);
-    let Listeners { api: connections, login, identity: identity_connections, .. } =
-        started.listeners;
-    let limits = started.live.limits.clone();
-    let options =
-        api_options(&config, started.api_tls, connectors.clone(), connections, limits.clone());
-    let login_page = |listener: TcpListener| {
-        web::serve(listener.into_std()?, started.web_tls, sign_in.clone(), limits.clone(), login)
-    };
-    let pages = started.login_listener.map(login_page).transpose()?;
-    let pages = pages.map(|server| start_server(supervisor, "login-pages", server));
-
-    let stop = CancellationToken::new();
-    let link_options = license_server_link_options(&config, &clock);
-    let license_server_link = LicenseServerLink::new(
-        fleet.clone(),
-        started.reader.clone(),
-        started.replica.clone(),
-        link_options,
-    );
-    let api = ApiHandles {
-        fleet: fleet.clone(),
-        license_server_link,
-        auth: auth.clone(),
-        proposer: proposer.clone(),
-        sign_in,
-        heartbeats: heartbeats.clone(),
-        grants,
-        auditor: auditor.clone(),
-        notifications,
-        reader: started.reader.clone(),
-        replica: started.replica.clone(),
-        diagnostics: started.diagnostics,
-        clock,
-        entropy,
-    };
-    let provider_parts = identity_provider::ProviderOptions {
-        connectors: connectors.clone(),
-        limits,
-        connections: identity_connections,
-    };
-    let provider_server = identity_provider::serve_provider(
-        &config,
-        started.provider_listeners,
-        provider_parts,
-        &api,
-    )?;
-    let provider_server = start_server(supervisor, "identity-provider", provider_server);
-    let mut jobs = start_jobs(supervisor, &config, &api, &started.live, started.expiry, events);
-    let proposing = event_proposer.run(proposer.clone(), started.reader.clone());
-    jobs.push(supervisor.essential("server-events", proposing));
-    let reloading = started.certificates.run(signal(SignalKind::hangup())?);
-    jobs.push(supervisor.essential("certificate-reload", reloading));
-    tracing::info!(grpc = %config.grpc_listen, ops = %config.ops_listen, "serving");
-    let serving = api::serve(started.api_listener, api, options, stop.clone());
-    let api_server = supervisor.essential("api", serving);
-    let parts = startup_config::ConfigTargets {
-        fleet,
-        auth,
-        proposer,
-        connectors,
-        auditor: auditor.clone(),
-        reader: started.reader,
-        replica: started.replica.clone(),
-    };
-    let configuring = startup_config::apply_startup_config(config.clone(), parts);
-    jobs.push(supervisor.once("startup-config", configuring));
-
-    started.systemd.enter(Phase::Serving(started.replica.clone()));
-    let mut group_end = started.group_end;
-    let exit = tokio::select! {
-        () = signals.next() => Ok(()),
-        end = &mut group_end => Err(ServeError::GroupStopped { exit_code: end.exit_code, reason: end.reason }),
-        failure = supervisor.failure() => Err(task_failed(failure)),
-    };
-    started.systemd.enter(Phase::Stopping);
-    jobs.iter().for_each(JoinHandle::abort);
-    if exit.is_ok() {
-        let parts = shutdown::DrainParts {
-            replica: started.replica,
-            group: started.group,
-            auditor,
-            api_server,
-            stop,
-        };
-        shutdown::drain(parts, &started.live, &mut signals).await;
-    } else {
-        // Not ready while the servers stop, which may take seconds.
-        started.replica.set_draining();
-    }
-    let web_servers = [provider_server].into_iter().chain(pages);
-    shutdown::stop_servers(web_servers, audit_sink, started.ops_server).await;
-    // Not earlier: an actor stops with its last handle, and would be reported instead of a failed API.
-    drop((actors, heartbeats));
-    exit
-}
-
-/// Starts the periodic jobs, and returns their handles for the shutdown.
-fn start_jobs(
-    supervisor: &Supervisor,
-    config: &Config,
-    api: &ApiHandles,
+/// The heartbeat and audit actors share a queue with their callers, which a panic could leave
+/// inconsistent. The other actors can rebuild their state.
+async fn start_actors(
+    server: &'static ServerContext,
+    trust_roots: TrustRoots,
     live: &LiveSettings,
-    expiry: ExpiryMonitor,
-    events: ServerEvents,
-) -> Vec<JoinHandle<()>> {
-    let ApiHandles { proposer, reader, replica, clock, .. } = api;
-    let monitor = FleetMonitor {
-        proposer: proposer.clone(),
-        reader: reader.clone(),
-        replica: replica.clone(),
-        clock: Arc::clone(clock),
-        grace: live.heartbeat_grace.subscribe(),
-    };
-    let notifier = Notifier {
-        proposer: proposer.clone(),
-        reader: reader.clone(),
-        replica: replica.clone(),
-        clock: Arc::clone(clock),
-        sender: api.notifications.clone(),
-        supervisor: supervisor.clone(),
-    };
-    let backups = config.backups.clone().map(|options| BackupScheduler {
-        options,
-        data_folder: config.data.clone(),
-        reader: reader.clone(),
-        replica: replica.clone(),
-        clock: Arc::clone(clock),
-        events: events.clone(),
-    });
-    let scanner = FleetScanner::new(reader.clone(), Arc::new(SystemClock));
-    let expiry = (expiry, reader.clone(), replica.clone(), Arc::clone(clock), events);
-    let link = api.license_server_link.clone();
-    let mut jobs = vec![
-        supervisor.restartable("monitor", monitor, FleetMonitor::run),
-        supervisor.restartable("notifier", notifier, Notifier::run),
-        supervisor.restartable("fleet-metrics", scanner, FleetScanner::run),
-        supervisor.restartable("own-heartbeat", link, LicenseServerLink::send_heartbeats),
-        supervisor.restartable("state-freshness", reader.clone(), Reader::confirm_regularly),
-        supervisor.restartable("clock-skew", replica.clone(), clock_skew::watch),
-        supervisor.restartable("membership-log", replica.clone(), membership_log::watch),
-        supervisor.restartable("expiry", expiry, |(expiry, reader, replica, clock, events)| {
-            expiry.run(reader, replica, clock, events)
-        }),
-    ];
-    jobs.extend(backups.map(|it| supervisor.restartable("backup", it, BackupScheduler::run)));
-    jobs
+) -> std::io::Result<()> {
+    let (supervisor, roots, grace) =
+        (&server.supervisor, Arc::new(trust_roots), live.heartbeat_grace.subscribe());
+    server
+        .license
+        .start(supervisor, Restartable, move || LicenseActor::new(server, Arc::clone(&roots)))
+        .await?;
+    server.session.start(supervisor, Restartable, || SessionActor::new(server)).await?;
+    server.heartbeats.mailbox.start(supervisor, Essential, || HeartbeatActor::new(server)).await?;
+    server.identity.start(supervisor, Restartable, || IdentityActor::new(server)).await?;
+    server.auditor.mailbox.start(supervisor, Essential, || AuditActor::new(server)).await?;
+    server
+        .monitor
+        .start(supervisor, Restartable, move || MonitorActor::new(server, grace.clone()))
+        .await?;
+    server.notifier.start(supervisor, Restartable, || NotifierActor::new(server)).await?;
+    if let Some(options) = &server.config.backups {
+        server.backup.start(supervisor, Restartable, || BackupActor::new(server, options)).await?;
+    }
+    Ok(())
 }
 
 /// Starts an HTTP server as an essential task.
@@ -419,116 +290,6 @@ fn start_server(supervisor: &Supervisor, name: &'static str, server: Server) -> 
         }
     });
     handle
-}
-
-fn license_server_link_options(
-    config: &Config,
-    clock: &Arc<dyn Clock>,
-) -> LicenseServerLinkOptions {
-    LicenseServerLinkOptions {
-        version: config.compat_version.to_string(),
-        interval: config.own_heartbeat_interval,
-        data_key: config.data_key.clone(),
-        clock: Arc::clone(clock),
-    }
-}
-
-fn sign_in(config: &Config, parts: SignInParts) -> SignIn {
-    let options = SignInOptions {
-        data_key: config.data_key.clone(),
-        login_lifetime: config.login_lifetime,
-        session_lifetime: config.session_lifetime,
-    };
-    SignIn::new(parts, options)
-}
-
-struct ActorHandles {
-    fleet: FleetCommands,
-    auth: AuthCommands,
-    auditor: Auditor,
-    heartbeats: Heartbeats,
-    grants: GrantCommands,
-}
-
-async fn start_actors(
-    supervisor: &Supervisor,
-    config: &Config,
-    started: &StartedReplica,
-    clock: &Arc<dyn Clock>,
-    entropy: &Arc<dyn Entropy>,
-) -> Result<(ActorThread, ActorHandles), ServeError> {
-    let proposer = Proposer::new(started.group.clone());
-    let (reader, replica) = (started.reader.clone(), started.replica.clone());
-    let grant_options = identity_provider::grant_options(config, clock, entropy);
-    let (clock, entropy) = (Arc::clone(clock), Arc::clone(entropy));
-    let auth_options = AuthOptions {
-        entropy: Arc::clone(&entropy),
-        clock: Arc::clone(&clock),
-        sweep_interval: config.token_sweep,
-    };
-    let auditor_options =
-        AuditorOptions { entropy: Arc::clone(&entropy), clock: Arc::clone(&clock) };
-    let fleet_options = FleetOptions {
-        trust_roots: Arc::clone(&started.trust_roots),
-        code_cipher: started.code_cipher.clone(),
-        clock,
-        entropy,
-    };
-    let supervisor = supervisor.clone();
-    let started_actors = ActorThread::start(supervisor.guard("actor-thread"), move || {
-        let guard = supervisor.guard("license");
-        let fleet = FleetCommands::start(fleet_options, proposer.clone(), reader.clone(), guard);
-        let auditor = Auditor::start(
-            auditor_options,
-            proposer.clone(),
-            reader.clone(),
-            replica.clone(),
-            supervisor.guard("auditor"),
-        );
-        let grants = GrantCommands::start(
-            grant_options,
-            proposer.clone(),
-            reader.clone(),
-            replica.clone(),
-            supervisor.guard("grants"),
-        );
-        let guard = supervisor.guard("session");
-        let auth = AuthCommands::start(auth_options, proposer.clone(), reader, &replica, guard);
-        let heartbeats = Heartbeats::start(proposer, supervisor.guard("heartbeat"));
-        ActorHandles { fleet, auth, auditor, heartbeats, grants }
-    });
-    Ok(started_actors.await?)
-}
-
-fn api_options(
-    config: &Config,
-    tls: Option<api::ApiTls>,
-    connectors: ConnectorOptions,
-    connections: Connections,
-    limits: RateLimits,
-) -> ApiOptions {
-    ApiOptions {
-        concurrency: ConcurrencyLimits::default(),
-        limits,
-        request_timeout: config.request_timeout,
-        connections,
-        connection_age: config.connection_age,
-        entropy: Arc::new(SystemEntropy),
-        login_lifetime: config.login_lifetime,
-        tls,
-        version: config.compat_version.clone(),
-        own_addresses: OwnAddresses::new(config.grpc_listen.port(), &config.own_addresses),
-        auto_join_key: config.auto_join_token.as_ref().map(|it| api::AutoJoinKey::new(it.expose())),
-        key_from_environment: config.environment.license_key.is_some(),
-        root_token_from_environment: config.environment.root_token.is_some(),
-        data_key: config.data_key.clone(),
-        connectors,
-        identity_from_environment: IdentityFromEnvironment {
-            settings: config.environment.identity.settings.is_some(),
-            connectors: config.environment.identity.connectors.is_some(),
-            uses_tls: config.api_tls.is_some() && !config.plaintext_login,
-        },
-    }
 }
 
 struct Signals {

@@ -1,9 +1,10 @@
 //! Reloads the configuration on SIGHUP. An invalid one changes nothing. Certificates are reloaded
 //! independently, see `certificates`.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 
@@ -12,7 +13,7 @@ use super::systemd::SystemdNotifier;
 use crate::config::{ActiveSettings, ChangeEffect, Config, SettingChange, Settings};
 use crate::net::rate_limits::RateLimits;
 use crate::runtime::telemetry::{LogControl, RELOAD_TARGET};
-use crate::secrets::entropy::{self, SystemEntropy};
+use crate::secrets::entropy;
 
 /// Reads flags, environment and file again.
 pub type SettingsReader = Arc<dyn Fn() -> Settings + Send + Sync>;
@@ -31,7 +32,7 @@ pub(super) struct LiveSettings {
 impl LiveSettings {
     /// `config` is the validated form of `settings`.
     pub(super) fn new(config: &Config, settings: Settings, log: LogControl) -> LiveSettings {
-        let seed = (entropy::seed(&SystemEntropy), entropy::seed(&SystemEntropy));
+        let seed = (entropy::seed(), entropy::seed());
         LiveSettings {
             log,
             limits: RateLimits::new(&config.rate_rules, config.address_rules.clone(), seed),
@@ -43,7 +44,7 @@ impl LiveSettings {
     }
 
     pub(super) fn active(&self) -> MutexGuard<'_, ActiveSettings> {
-        self.active.lock().unwrap_or_else(PoisonError::into_inner)
+        self.active.lock()
     }
 
     /// Validates `settings` as a start does, and applies the reloadable ones. Reads files.

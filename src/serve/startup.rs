@@ -27,7 +27,7 @@ use crate::license::{TrustRoot, TrustRoots};
 use crate::net::client_tls::TrustedRoots;
 use crate::replica::Machine;
 use crate::runtime::clock::{Clock as _, SystemClock};
-use crate::secrets::entropy::{self, SystemEntropy};
+use crate::secrets::entropy;
 
 /// The listen backlog: large enough for a fleet that connects at once. Further clients retry after
 /// a second.
@@ -351,7 +351,7 @@ pub(super) async fn start_group(
         placement: config.placement.clone(),
         snapshot: snapshot_policy(config),
         membership_timers: membership_timers(config),
-        seed: entropy::seed(&SystemEntropy),
+        seed: entropy::seed(),
         clock: Arc::new(|| SystemClock.now()),
     };
     Ok(Group::start(options).await?)

@@ -6,65 +6,59 @@
 use std::time::Duration;
 
 use muster_proto::auth_v2::{OidcConfig, ResourceType};
-use muster_proto::muster::log::v1::command::Kind;
-use muster_proto::muster::log::v1::{Internal, ModifyRoleBinding, RejectionKind, Resource};
+use muster_proto::muster::log::v1::{
+    ConfigureAudit, ConfigureAuth, ConfigureServer, Internal, ModifyRoleBinding, RejectionKind,
+    Resource,
+};
 use tokio::time::Instant;
 
 use super::identity_config::{self, SetupContext};
 use super::startup;
-use crate::actors::{Auditor, AuthCommands, ClusterRegistration, FleetCommands};
-use crate::config::{AuthConfig, Config, Secret};
-use crate::identity::connectors::ConnectorOptions;
+use crate::actors::license::{Bootstrap, ClusterRegistration};
+use crate::actors::session::{ActivateWithRootToken, ReplaceRootToken};
+use crate::config::{AuthConfig, Secret};
+use crate::context::ServerContext;
 use crate::identity::login::{DecryptedOidcConfig, encrypt_oidc_config};
 use crate::identity::provider::secrets::decrypt_client_secret;
-use crate::replica::{Call, CallError, Proposer, Reader, Replica};
-use crate::secrets::data_key::DataKey;
-use crate::secrets::entropy::SystemEntropy;
+use crate::replica::{Call, CallError};
+use crate::secrets::entropy;
 use crate::state::State;
 use crate::state::audit::Retention;
 use crate::state::auth::{bindings, principal};
+use crate::state::fleet::OWN_ID;
 use crate::state::secret::{token_digest, without_line_break};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Between two warnings about the same command.
 const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
-/// The cluster id of this server in its own fleet, as in Pachyderm.
-const OWN_ID: &str = "localhost";
 /// The address that means this server itself.
 const OWN_ADDRESS: &str = "grpc://localhost:1653";
 
-pub(super) struct ConfigTargets {
-    pub(super) fleet: FleetCommands,
-    pub(super) auth: AuthCommands,
-    pub(super) proposer: Proposer,
-    pub(super) connectors: ConnectorOptions,
-    pub(super) auditor: Auditor,
-    pub(super) reader: Reader,
-    pub(super) replica: Replica,
-}
-
 /// Retries until the group has processed everything.
-pub(super) async fn apply_startup_config(config: Config, parts: ConfigTargets) {
-    tokio::join!(update_peer_address(&config, &parts), apply_stored_config(&config, &parts));
+pub(super) async fn apply_startup_config(server: &ServerContext) {
+    tokio::join!(update_peer_address(server), apply_stored_config(server));
 }
 
-async fn apply_stored_config(config: &Config, parts: &ConfigTargets) {
-    let configured = retry_until_decided("the server's ids", || {
+async fn apply_stored_config(server: &ServerContext) {
+    let config = &server.config;
+    let configured = retry_until_decided("the server's ids", || async {
+        // The cluster id is permanent after the first command.
         let deployment_id = config.deployment_id.clone().unwrap_or_default();
-        parts.fleet.configure_server(deployment_id, Instant::now() + COMMAND_TIMEOUT)
+        let command = ConfigureServer { cluster_id: entropy::uuid(), deployment_id };
+        server.license.send(call_as(Internal::EnterpriseService), command).await.map(drop)
     });
     if let Err(error) = configured.await {
         tracing::error!(error = error_text(error), "cannot set the cluster id and deployment id");
     }
     let retained =
-        retry_until_decided("the audit log's retention", || apply_audit_retention(config, parts));
+        retry_until_decided("the audit log's retention", || apply_audit_retention(server));
     if let Err(error) = retained.await {
         tracing::error!(error = error_text(error), "cannot set the audit log's retention");
     }
-    parts.replica.set_ready();
+    server.replica.set_ready();
     tracing::info!("replica is ready");
-    if parts.reader.local().quarantine().is_active() {
+    if server.reader.local().quarantine().is_active() {
         tracing::warn!(
             "the group was restored and is in quarantine, unknown clusters must retry their \
              heartbeats: check muster restore status, then run muster restore confirm"
@@ -80,36 +74,38 @@ async fn apply_stored_config(config: &Config, parts: &ConfigTargets) {
     }
     let environment = &config.environment;
     if let (Some(code), Some(secret)) = (&environment.license_key, &environment.enterprise_secret) {
-        apply("the license", || apply_license(config, parts, code, secret)).await;
+        apply("the license", || apply_license(server, code, secret)).await;
     }
     if !environment.identity.is_empty() {
-        apply("the identity provider", || apply_identity_config(config, parts)).await;
+        apply("the identity provider", || apply_identity_config(server)).await;
     }
     if let Some(token) = &environment.root_token {
-        apply("the root token", || apply_root_token(parts, token)).await;
+        apply("the root token", || apply_root_token(server, token)).await;
     }
     if let Some(AuthConfig(configuration)) = &environment.auth_config {
-        let attempt = || apply_oidc_config(parts, config.data_key.as_ref(), configuration);
+        let attempt = || apply_oidc_config(server, configuration);
         apply("the OIDC configuration", attempt).await;
     }
     if let Some(roles) = &environment.cluster_roles {
-        apply("the cluster role bindings", || apply_role_bindings(parts, roles)).await;
+        apply("the cluster role bindings", || apply_role_bindings(server, roles)).await;
     }
 }
 
 /// Updates this replica's peer address in the group's configuration. Peers already know it from the
 /// replica itself. If the address still belongs to another member, this retries until that member
 /// has updated its own.
-async fn update_peer_address(config: &Config, parts: &ConfigTargets) {
+async fn update_peer_address(server: &ServerContext) {
     let mut warned: Option<Instant> = None;
     loop {
         let deadline = Instant::now() + COMMAND_TIMEOUT;
-        if parts.reader.read_linearizable(deadline).await.is_ok() {
-            let group = parts.replica.group();
+        if server.reader.read_linearizable(deadline).await.is_ok() {
+            let group = server.replica.group();
             let (me, record) = (group.status().me, group.record());
             let Some(known) = record.members.get(&me) else { return };
             let recorded = &known.member.address;
-            let Some(address) = startup::current_peer_address(config, recorded) else { return };
+            let Some(address) = startup::current_peer_address(&server.config, recorded) else {
+                return;
+            };
             // A group with several initial members records all their addresses once, so that later
             // starts do not need them as settings.
             let is_written = record.revision > 0 || record.members.len() < 2;
@@ -132,14 +128,17 @@ async fn update_peer_address(config: &Config, parts: &ConfigTargets) {
 }
 
 /// Sets the audit log's retention if it differs.
-async fn apply_audit_retention(config: &Config, parts: &ConfigTargets) -> Result<(), CallError> {
+async fn apply_audit_retention(server: &ServerContext) -> Result<(), CallError> {
     let deadline = Instant::now() + COMMAND_TIMEOUT;
-    let retention =
-        Retention { records: config.audit.records, seconds: config.audit.age.as_secs() };
-    if parts.reader.read_linearizable(deadline).await?.audit().retention() == retention {
+    let retention = Retention {
+        records: server.config.audit.records,
+        seconds: server.config.audit.age.as_secs(),
+    };
+    if server.reader.read_linearizable(deadline).await?.audit().retention() == retention {
         return Ok(());
     }
-    parts.auditor.configure(retention, deadline).await
+    let command = ConfigureAudit { records: retention.records, seconds: retention.seconds };
+    server.auditor.mailbox.send(call_as(Internal::EnterpriseService), command).await
 }
 
 /// Applies one part of the environment and logs the result.
@@ -159,8 +158,7 @@ fn error_text(error: CallError) -> String {
 }
 
 async fn apply_license(
-    config: &Config,
-    parts: &ConfigTargets,
+    server: &ServerContext,
     code: &Secret,
     secret: &Secret,
 ) -> Result<(), CallError> {
@@ -168,35 +166,31 @@ async fn apply_license(
         id: OWN_ID.to_owned(),
         address: OWN_ADDRESS.to_owned(),
         user_address: OWN_ADDRESS.to_owned(),
-        deployment_id: config.deployment_id.clone().unwrap_or_default(),
+        deployment_id: server.config.deployment_id.clone().unwrap_or_default(),
         enterprise_server: true,
         secret: secret.expose().to_owned(),
         by_agent: false,
     };
-    let (code, version) = (code.expose().to_owned(), config.compat_version.to_string());
-    parts.fleet.bootstrap(code, cluster, version, Instant::now() + COMMAND_TIMEOUT).await
+    let message = Bootstrap { code: code.expose().to_owned(), cluster };
+    server.license.send(call_as(Internal::LicenseServer), message).await
 }
 
-fn as_auth_server() -> Call {
-    Call::internal(Internal::AuthServer, Instant::now() + COMMAND_TIMEOUT)
+fn call_as(part: Internal) -> Call {
+    Call::internal(part, Instant::now() + COMMAND_TIMEOUT)
 }
 
 /// Configures the identity provider with one idempotent command.
-async fn apply_identity_config(config: &Config, parts: &ConfigTargets) -> Result<(), CallError> {
-    let view = parts.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;
-    let context = SetupContext {
-        options: &parts.connectors,
-        key: config.data_key.as_ref(),
-        entropy: &SystemEntropy,
-    };
-    let mut environment = config.environment.identity.clone();
+async fn apply_identity_config(server: &ServerContext) -> Result<(), CallError> {
+    let view = server.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;
+    let context = SetupContext { options: &server.connectors, key: server.data_key() };
+    let mut environment = server.config.environment.identity.clone();
     for client in &mut environment.clients {
         let stored = view.identity().clients().get(&client.id).zip(context.key);
         let stored = stored.and_then(|(stored, key)| decrypt_client_secret(stored, key).ok());
         client.secret = client_secret(&client.secret, stored.as_deref()).to_owned();
     }
     let command = identity_config::bootstrap_command(&environment, view.identity(), &context);
-    parts.proposer.execute(as_auth_server(), Kind::BootstrapIdentity(command)).await
+    server.identity.send(call_as(Internal::AuthServer), command).await
 }
 
 /// The secret of an OIDC client from a variable. One that is stored with its line break keeps it: the
@@ -206,18 +200,18 @@ fn client_secret<'a>(given: &'a str, stored: Option<&str>) -> &'a str {
 }
 
 /// Activates auth with this root token, or makes it the only root token.
-async fn apply_root_token(parts: &ConfigTargets, token: &Secret) -> Result<(), CallError> {
-    let call = as_auth_server();
-    let view = parts.reader.read_linearizable(call.deadline).await?;
+async fn apply_root_token(server: &ServerContext, token: &Secret) -> Result<(), CallError> {
+    let call = call_as(Internal::AuthServer);
+    let view = server.reader.read_linearizable(call.deadline).await?;
     if is_only_root_token(&view, token.expose()) {
         return Ok(());
     }
-    match parts.auth.activate(call, token.expose().to_owned()).await {
+    match server.session.send(call, ActivateWithRootToken(token.expose().to_owned())).await {
         Err(CallError::Rejected(rejection))
             if rejection.kind() == RejectionKind::AuthAlreadyActivated =>
         {
-            let token = token.expose().to_owned();
-            parts.auth.rotate_root(as_auth_server(), token).await.map(drop)
+            let token = ReplaceRootToken(token.expose().to_owned());
+            server.session.send(call_as(Internal::AuthServer), token).await.map(drop)
         }
         activated => activated.map(drop),
     }
@@ -231,12 +225,9 @@ fn is_only_root_token(view: &State, token: &str) -> bool {
 
 /// Sets the OIDC configuration. Does not contact the issuer, which may start later or be this
 /// server itself; errors are reported at the first login.
-async fn apply_oidc_config(
-    parts: &ConfigTargets,
-    key: Option<&DataKey>,
-    given: &OidcConfig,
-) -> Result<(), CallError> {
-    let view = parts.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;
+async fn apply_oidc_config(server: &ServerContext, given: &OidcConfig) -> Result<(), CallError> {
+    let view = server.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;
+    let key = server.data_key();
     // Encryption is not deterministic, so the decrypted values are compared.
     let stored =
         view.auth().configuration().and_then(|it| DecryptedOidcConfig::decrypt(it, key).ok());
@@ -252,21 +243,22 @@ async fn apply_oidc_config(
             "secrets are stored encrypted only: give every replica the same --data-key-file",
         )
     })?;
-    parts.auth.configure(as_auth_server(), Some(encrypted)).await
+    let command = ConfigureAuth { configuration: Some(encrypted) };
+    server.session.send(call_as(Internal::AuthServer), command).await
 }
 
 /// Sets the cluster role bindings; those of root and of the server itself are kept.
 async fn apply_role_bindings(
-    parts: &ConfigTargets,
+    server: &ServerContext,
     configured: &[(String, Vec<String>)],
 ) -> Result<(), CallError> {
-    let view = parts.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;
+    let view = server.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;
     let mut outcome = Ok(());
     for (principal, roles) in changed_bindings(&view, configured) {
         let resource = Resource { r#type: ResourceType::Cluster.into(), name: String::new() };
         let name = principal.clone();
         let binding = ModifyRoleBinding { resource: Some(resource), principal, roles };
-        match parts.auth.modify_role_binding(as_auth_server(), binding).await {
+        match server.session.send(call_as(Internal::AuthServer), binding).await {
             Ok(()) => (),
             Err(error @ CallError::Rejected(_)) => {
                 tracing::warn!(

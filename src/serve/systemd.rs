@@ -4,10 +4,11 @@
 //! readiness needs other replicas, which may be started only after this one: after [`PEER_WAIT`],
 //! the start is complete as well, and the status names the reason.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use muster_cluster::group::RaftRole;
+use parking_lot::{Mutex, MutexGuard};
 use sd_notify::NotifyState;
 
 use crate::replica::Replica;
@@ -106,7 +107,7 @@ impl SystemdNotifier {
     }
 
     fn lock(&self) -> MutexGuard<'_, ServiceState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,7 +3,7 @@
 //! state.
 
 use bytes::Bytes;
-use muster::actors::{check_heartbeat_locally, heartbeat_results};
+use muster::actors::heartbeat::{check_heartbeat_locally, heartbeat_results};
 use muster::replica::CallError;
 use muster::state::State;
 use muster_proto::muster::log::v1::command::Kind;

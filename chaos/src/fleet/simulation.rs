@@ -2,7 +2,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 
-use muster::actors::EvaluationSchedule;
+use muster::fleet::schedule::EvaluationSchedule;
 use muster::state::monitoring::status::Status;
 use muster::state::secret::cluster_secret_digest;
 use muster::state::{LogTime, State, level};

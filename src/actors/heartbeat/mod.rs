@@ -1,18 +1,20 @@
-//! Batches the heartbeats that this replica receives into log entries: while one entry is being
-//! committed, the next batch fills. An entry costs the group far more than a heartbeat in it. So
-//! after a batch of several heartbeats, the next one waits up to [`BATCH_DELAY_MAX`] to reach the
-//! same size. A single heartbeat is proposed immediately by its caller; the actor proposes those
-//! that arrive meanwhile.
+//! The heartbeat actor owns the batches in which the heartbeats that this replica receives are
+//! written to the log.
+//!
+//! Messages: heartbeats from [`record`]. They wait in a shared queue instead of the
+//! mailbox, so that the actor is woken once per log entry. It has no timers.
+//!
+//! While one entry is being committed, the next batch fills. An entry costs the group far more than a
+//! heartbeat in it. So after a batch of several heartbeats, the next one waits up to a millisecond to
+//! reach the same size. A single heartbeat is proposed immediately by its caller; the actor proposes
+//! those that arrive meanwhile.
 //!
 //! Between regions, waiting for the previous entry would double the latency. There, the next batch
 //! is proposed after a small part of the round-trip time.
-//!
-//! in:  [`Heartbeats::record`], from `api::license`
-//! out: [`Proposer::propose`] with `RecordHeartbeats`
 
 mod queue;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::ActorFutureExt as _;
@@ -22,13 +24,14 @@ use muster_proto::muster::log::v1::{
     Beat, BeatOutcome, Internal, License, RecordHeartbeats, Rejection, RejectionKind, command,
     reply,
 };
+use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore, oneshot};
 use tokio::time::Instant;
 
 use self::queue::HeartbeatQueue;
-use crate::replica::call::{Call, CallError, NotDone};
-use crate::replica::proposer::{CommittedReply, Proposer};
-use crate::runtime::supervisor::TaskGuard;
+use crate::context::ServerContext;
+use crate::context::mailbox::{Mailbox, ReplicaActor};
+use crate::replica::{Call, CallError, CommittedReply, NotDone};
 use crate::state::{State, fleet, limits, rejection};
 
 /// Heartbeats that wait for the next entry. If a hundred thousand clusters reconnect within a
@@ -50,15 +53,18 @@ const CONCURRENT_ENTRIES_MAX: usize = 4 * 32;
 /// The timeout for one entry; clusters time out after a minute.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The actor's handle. Cheap to clone.
-#[derive(Clone, Debug)]
-pub struct Heartbeats(Arc<HeartbeatsInner>);
+pub struct HeartbeatActor {
+    server: &'static ServerContext,
+}
 
-#[derive(Debug)]
-struct HeartbeatsInner {
-    actor: actix::Addr<HeartbeatActor>,
-    proposer: Proposer,
-    pending: Arc<PendingHeartbeats>,
+/// The heartbeats that wait for the next entry, and the actor that proposes them.
+pub struct Heartbeats {
+    pub mailbox: Mailbox<HeartbeatActor>,
+    next: Mutex<NextBatch>,
+    /// Notified when the batch has the expected size.
+    is_complete: Notify,
+    /// Permits for entries that continue while the next batch is proposed.
+    concurrent_entries: Semaphore,
 }
 
 /// A heartbeat was committed.
@@ -76,112 +82,123 @@ type IndexedHeartbeatResult = (u64, HeartbeatResult);
 /// The heartbeats of one entry, and their callers.
 type Batch = (Vec<Beat>, Vec<oneshot::Sender<IndexedHeartbeatResult>>);
 
-impl Heartbeats {
-    /// Starts the actor on the current actor thread.
-    pub fn start(proposer: Proposer, guard: TaskGuard) -> Heartbeats {
-        let gather = HeartbeatQueue::new(PENDING_MAX, limits::HEARTBEATS_PER_COMMAND_MAX);
-        let idle = NextBatch {
-            queue: gather,
-            first_arrival: None,
-            is_in_progress: false,
-            expected_size: 0,
-            last_finished: None,
-        };
-        let waiting = Mutex::new(idle);
-        let pending = Arc::new(PendingHeartbeats {
-            batch: waiting,
-            is_complete: Notify::new(),
-            concurrent_entries: Arc::new(Semaphore::new(CONCURRENT_ENTRIES_MAX)),
-        });
-        let mine = HeartbeatActor {
-            proposer: proposer.clone(),
-            pending: Arc::clone(&pending),
-            _guard: guard,
-        };
-        Heartbeats(Arc::new(HeartbeatsInner { actor: mine.start(), proposer, pending }))
-    }
+#[derive(Debug)]
+struct NextBatch {
+    queue: HeartbeatQueue<IndexedHeartbeatResult>,
+    /// When the first of them arrived.
+    first_arrival: Option<Instant>,
+    /// An entry is being proposed, or the actor was notified; it takes the waiting heartbeats
+    /// afterwards.
+    is_in_progress: bool,
+    /// The expected size of the next batch: the heartbeats in the last entry and those that arrived
+    /// meanwhile.
+    expected_size: usize,
+    /// When the last entry finished.
+    last_finished: Option<Instant>,
+}
 
-    /// Records a cluster's heartbeat and returns when it is committed.
-    ///
-    /// # Errors
-    /// An invalid id or secret is reported only after the command was committed.
-    pub async fn record(&self, beat: Beat, call: &Call) -> HeartbeatResult {
-        self.0.proposer.group().with_local(|state| check_heartbeat_locally(&beat, state))?;
-        let id = beat.id.clone();
-        let (sender, receiver) = oneshot::channel();
-        self.enqueue(beat, sender)?;
-        match tokio::time::timeout_at(call.deadline, receiver).await {
-            Ok(Ok((index, result))) => {
-                call.response_index.set(index);
-                result.map_err(|error| with_cluster_id(error, id))
-            }
-            // Timed out, or the actor stopped, possibly after it had proposed the heartbeat.
-            Ok(Err(_)) | Err(_) => Err(CallError::MayBeDone),
-        }
+/// Heartbeats are waiting and no entry is in progress.
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Propose;
+
+impl HeartbeatActor {
+    pub fn new(server: &'static ServerContext) -> HeartbeatActor {
+        HeartbeatActor { server }
     }
 }
 
-impl Heartbeats {
-    fn enqueue(
-        &self,
-        beat: Beat,
-        sender: oneshot::Sender<IndexedHeartbeatResult>,
-    ) -> Result<(), CallError> {
-        let HeartbeatsInner { actor, pending, .. } = &*self.0;
-        let mut waiting = pending.lock();
-        if waiting.queue.add(beat, sender).is_some() {
-            return Err(NotDone::Overloaded.into());
-        }
-        if waiting.is_in_progress {
-            waiting.first_arrival.get_or_insert_with(Instant::now);
-            if waiting.queue.len() == waiting.expected_size {
-                pending.is_complete.notify_one();
-            }
-            return Ok(());
-        }
-        if !actor.connected() {
-            waiting.queue.clear();
-            return Err(NotDone::Stopping.into());
-        }
-        waiting.is_in_progress = true;
-        if waiting.last_finished.is_none_or(|ended| ended.elapsed() > BATCH_SIZE_TTL) {
-            waiting.expected_size = 0;
-        }
-        if waiting.expected_size > 1 {
-            waiting.first_arrival = Some(Instant::now());
-            drop(waiting);
-            self.notify_actor();
-            return Ok(());
-        }
-        // No other heartbeat can be in the queue, as the lock is still held.
-        let (beats, senders) = waiting.queue.take_batch();
-        drop(waiting);
-        let turn = DirectEntry(self.clone());
-        // In a separate task, as the request may be cancelled.
-        tokio::spawn(async move {
-            let inner = Arc::clone(&turn.0.0);
-            inner.pending.commit(&inner.proposer, (beats, senders), || drop(turn)).await;
-        });
-        Ok(())
-    }
+impl Actor for HeartbeatActor {
+    type Context = Context<HeartbeatActor>;
+}
 
-    /// Lets the actor propose the waiting heartbeats.
-    fn notify_actor(&self) {
-        if self.0.actor.try_send(Propose).is_err() {
-            // The actor stopped, and so will the replica.
-            let mut waiting = self.0.pending.lock();
-            waiting.queue.clear();
-            waiting.is_in_progress = false;
-        }
+impl ReplicaActor for HeartbeatActor {
+    const NAME: &'static str = "heartbeat";
+}
+
+impl Handler<Propose> for HeartbeatActor {
+    type Result = ();
+
+    /// Proposes the waiting heartbeats until there are none.
+    fn handle(&mut self, _: Propose, context: &mut Self::Context) {
+        let (server, heartbeats) = (self.server, &self.server.heartbeats);
+        let entry = async move {
+            let batch = heartbeats.next_batch().await;
+            let count = batch.0.len();
+            if count == 0 {
+                return heartbeats.finish_entry(0);
+            }
+            commit(server, batch, || heartbeats.finish_entry(count)).await
+        };
+        context.spawn(entry.into_actor(self).map(|continues, this, context| {
+            if continues {
+                this.handle(Propose, context);
+            }
+        }));
     }
+}
+
+/// Records a cluster's heartbeat and returns when it is committed.
+///
+/// # Errors
+/// An invalid id or secret is reported only after the command was committed.
+pub async fn record(server: &'static ServerContext, beat: Beat, call: &Call) -> HeartbeatResult {
+    server.reader.with_local(|state| check_heartbeat_locally(&beat, state))?;
+    let (id, _measurement) = (beat.id.clone(), server.heartbeats.mailbox.measure());
+    let (sender, receiver) = oneshot::channel();
+    enqueue(server, beat, sender)?;
+    match tokio::time::timeout_at(call.deadline, receiver).await {
+        Ok(Ok((index, result))) => {
+            call.response_index.set(index);
+            result.map_err(|error| with_cluster_id(error, id))
+        }
+        // Timed out, or the actor stopped, possibly after it had proposed the heartbeat.
+        Ok(Err(_)) | Err(_) => Err(CallError::MayBeDone),
+    }
+}
+
+fn enqueue(
+    server: &'static ServerContext,
+    beat: Beat,
+    sender: oneshot::Sender<IndexedHeartbeatResult>,
+) -> Result<(), CallError> {
+    let heartbeats = &server.heartbeats;
+    let mut waiting = heartbeats.next.lock();
+    if waiting.queue.add(beat, sender).is_some() {
+        return Err(NotDone::Overloaded.into());
+    }
+    if waiting.is_in_progress {
+        waiting.first_arrival.get_or_insert_with(Instant::now);
+        if waiting.queue.len() == waiting.expected_size {
+            heartbeats.is_complete.notify_one();
+        }
+        return Ok(());
+    }
+    waiting.is_in_progress = true;
+    if waiting.last_finished.is_none_or(|ended| ended.elapsed() > BATCH_SIZE_TTL) {
+        waiting.expected_size = 0;
+    }
+    if waiting.expected_size > 1 {
+        waiting.first_arrival = Some(Instant::now());
+        drop(waiting);
+        heartbeats.notify_actor();
+        return Ok(());
+    }
+    // No other heartbeat can be in the queue, as the lock is still held.
+    let batch = waiting.queue.take_batch();
+    drop(waiting);
+    let entry = DirectEntry(heartbeats);
+    // In a separate task, as the request may be cancelled.
+    tokio::spawn(commit(server, batch, move || drop(entry)));
+    Ok(())
 }
 
 /// An entry that was proposed without the actor. It counts as finished when this is dropped.
-struct DirectEntry(Heartbeats);
+struct DirectEntry(&'static Heartbeats);
 
 impl Drop for DirectEntry {
     fn drop(&mut self) {
-        if self.0.0.pending.finish_entry(1) {
+        if self.0.finish_entry(1) {
             self.0.notify_actor();
         }
     }
@@ -207,41 +224,39 @@ fn with_cluster_id(error: CallError, id: String) -> CallError {
     CallError::Rejected(if of_one { Rejection { subject: id, ..rejection } } else { rejection })
 }
 
-/// Heartbeats that wait for the next entry. Callers add them directly, so that the actor is woken
-/// once per entry instead of once per heartbeat.
-#[derive(Debug)]
-struct PendingHeartbeats {
-    batch: Mutex<NextBatch>,
-    /// Notified when the batch has the expected size.
-    is_complete: Notify,
-    /// Permits for entries that continue while the next batch is proposed.
-    concurrent_entries: Arc<Semaphore>,
+impl Default for Heartbeats {
+    fn default() -> Heartbeats {
+        let next = NextBatch {
+            queue: HeartbeatQueue::new(PENDING_MAX, limits::HEARTBEATS_PER_COMMAND_MAX),
+            first_arrival: None,
+            is_in_progress: false,
+            expected_size: 0,
+            last_finished: None,
+        };
+        Heartbeats {
+            mailbox: Mailbox::default(),
+            next: Mutex::new(next),
+            is_complete: Notify::new(),
+            concurrent_entries: Semaphore::new(CONCURRENT_ENTRIES_MAX),
+        }
+    }
 }
 
-#[derive(Debug)]
-struct NextBatch {
-    queue: HeartbeatQueue<IndexedHeartbeatResult>,
-    /// When the first of them arrived.
-    first_arrival: Option<Instant>,
-    /// An entry is being proposed, or the actor was notified; it takes the waiting heartbeats
-    /// afterwards.
-    is_in_progress: bool,
-    /// The expected size of the next batch: the heartbeats in the last entry and those that arrived
-    /// meanwhile.
-    expected_size: usize,
-    /// When the last entry finished.
-    last_finished: Option<Instant>,
-}
-
-impl PendingHeartbeats {
-    fn lock(&self) -> MutexGuard<'_, NextBatch> {
-        self.batch.lock().unwrap_or_else(PoisonError::into_inner)
+impl Heartbeats {
+    /// Lets the actor propose the waiting heartbeats.
+    fn notify_actor(&self) {
+        if !self.mailbox.notify(Propose) {
+            // The actor stopped, and so will the replica.
+            let mut waiting = self.next.lock();
+            waiting.queue.clear();
+            waiting.is_in_progress = false;
+        }
     }
 
     /// Takes the next batch when it has the expected size, or after [`BATCH_DELAY_MAX`].
     async fn next_batch(&self) -> Batch {
         let is_complete = || {
-            let waiting = self.lock();
+            let waiting = self.next.lock();
             waiting.queue.len() >= waiting.expected_size
         };
         let all = async {
@@ -251,40 +266,16 @@ impl PendingHeartbeats {
         };
         // Later heartbeats go into the next entry.
         let _late = tokio::time::timeout(BATCH_DELAY_MAX, all).await;
-        let mut waiting = self.lock();
+        let mut waiting = self.next.lock();
         if let Some(since) = waiting.first_arrival.take() {
             metrics::histogram!("muster_heartbeat_batch_wait_seconds").record(since.elapsed());
         }
         waiting.queue.take_batch()
     }
 
-    /// Proposes a batch and responds to its callers. Calls `finish` when the next batch may follow,
-    /// and returns its result.
-    async fn commit<T>(&self, proposer: &Proposer, batch: Batch, finish: impl FnOnce() -> T) -> T {
-        let (beats, senders) = batch;
-        let pause = proposer.group().round_trip() / ENTRIES_PER_ROUND_TRIP;
-        if !pause.is_zero()
-            && let Ok(permit) = Arc::clone(&self.concurrent_entries).acquire_owned().await
-        {
-            let proposer = proposer.clone();
-            tokio::spawn(async move {
-                send_results(record(&proposer, beats).await, senders);
-                drop(permit);
-            });
-            tokio::time::sleep(pause).await;
-            return finish();
-        }
-        let outcome = record(proposer, beats).await;
-        // Before the responses, so that the next heartbeats of these clusters count for the next
-        // batch.
-        let finished = finish();
-        send_results(outcome, senders);
-        finished
-    }
-
     /// Finishes an entry with this many heartbeats. Returns whether another entry is needed.
     fn finish_entry(&self, beats: usize) -> bool {
-        let mut waiting = self.lock();
+        let mut waiting = self.next.lock();
         waiting.expected_size =
             (beats + waiting.queue.len()).min(limits::HEARTBEATS_PER_COMMAND_MAX);
         waiting.last_finished = Some(Instant::now());
@@ -293,55 +284,36 @@ impl PendingHeartbeats {
     }
 }
 
-/// Heartbeats are waiting and no entry is in progress.
-#[derive(Message)]
-#[rtype(result = "()")]
-struct Propose;
-
-#[derive(Debug)]
-struct HeartbeatActor {
-    proposer: Proposer,
-    pending: Arc<PendingHeartbeats>,
-    _guard: TaskGuard,
-}
-
-impl Actor for HeartbeatActor {
-    type Context = Context<HeartbeatActor>;
-}
-
-impl Handler<Propose> for HeartbeatActor {
-    type Result = ();
-
-    fn handle(&mut self, _propose: Propose, context: &mut Self::Context) {
-        self.propose(context);
+/// Proposes a batch and responds to its callers. Calls `finish` when the next batch may follow, and
+/// returns its result.
+async fn commit<T>(server: &'static ServerContext, batch: Batch, finish: impl FnOnce() -> T) -> T {
+    let (beats, senders) = batch;
+    let pause = server.replica.group().round_trip() / ENTRIES_PER_ROUND_TRIP;
+    if !pause.is_zero()
+        && let Ok(permit) = server.heartbeats.concurrent_entries.acquire().await
+    {
+        tokio::spawn(async move {
+            send_results(propose(server, beats).await, senders);
+            drop(permit);
+        });
+        tokio::time::sleep(pause).await;
+        return finish();
     }
-}
-
-impl HeartbeatActor {
-    /// Proposes the waiting heartbeats until there are none.
-    fn propose(&mut self, context: &mut Context<HeartbeatActor>) {
-        let (proposer, pending) = (self.proposer.clone(), Arc::clone(&self.pending));
-        let entry = async move {
-            let (beats, senders) = pending.next_batch().await;
-            if beats.is_empty() {
-                return pending.finish_entry(0);
-            }
-            let count = beats.len();
-            pending.commit(&proposer, (beats, senders), || pending.finish_entry(count)).await
-        };
-        context.spawn(entry.into_actor(self).map(|continues, this, context| {
-            if continues {
-                this.propose(context);
-            }
-        }));
-    }
+    let outcome = propose(server, beats).await;
+    // Before the responses, so that the next heartbeats of these clusters count for the next batch.
+    let finished = finish();
+    send_results(outcome, senders);
+    finished
 }
 
 /// Proposes heartbeats as one entry.
-async fn record(proposer: &Proposer, beats: Vec<Beat>) -> Result<CommittedReply, CallError> {
+async fn propose(server: &ServerContext, beats: Vec<Beat>) -> Result<CommittedReply, CallError> {
     metrics::histogram!("muster_heartbeat_batch_size").record(metrics_count(beats.len()));
     let call = Call::internal(Internal::LicenseServer, Instant::now() + ENTRY_TIMEOUT);
-    proposer.propose(call, command::Kind::RecordHeartbeats(RecordHeartbeats { beats })).await
+    server
+        .proposer()
+        .propose(call, command::Kind::RecordHeartbeats(RecordHeartbeats { beats }))
+        .await
 }
 
 fn metrics_count(count: usize) -> f64 {

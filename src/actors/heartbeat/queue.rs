@@ -94,63 +94,63 @@ mod tests {
 
     #[test]
     fn batches_are_limited_and_in_order_of_arrival() {
-        let mut gather = HeartbeatQueue::<()>::new(10, 2);
+        let mut queue = HeartbeatQueue::<()>::new(10, 2);
         let mut receivers = Vec::new();
         for id in ["a", "b", "c"] {
             let (sender, receiver) = oneshot::channel();
-            assert!(gather.add(heartbeat(id), sender).is_none());
+            assert!(queue.add(heartbeat(id), sender).is_none());
             receivers.push(receiver);
         }
-        assert_eq!(ids(&gather.take_batch().0), ["a", "b"]);
-        assert_eq!(ids(&gather.take_batch().0), ["c"]);
-        assert!(gather.take_batch().0.is_empty());
+        assert_eq!(ids(&queue.take_batch().0), ["a", "b"]);
+        assert_eq!(ids(&queue.take_batch().0), ["c"]);
+        assert!(queue.take_batch().0.is_empty());
     }
 
     #[test]
     fn heartbeats_beyond_the_limit_are_returned() {
-        let mut gather = HeartbeatQueue::<()>::new(1, 10);
+        let mut queue = HeartbeatQueue::<()>::new(1, 10);
         let (first, _receiver) = oneshot::channel();
         let (second, _other_receiver) = oneshot::channel();
-        assert!(gather.add(heartbeat("a"), first).is_none());
-        assert!(gather.add(heartbeat("b"), second).is_some());
+        assert!(queue.add(heartbeat("a"), first).is_none());
+        assert!(queue.add(heartbeat("b"), second).is_some());
     }
 
     #[test]
     fn cancelled_heartbeats_are_skipped() {
-        let mut gather = HeartbeatQueue::<()>::new(10, 10);
+        let mut queue = HeartbeatQueue::<()>::new(10, 10);
         let (cancelled, dropped) = oneshot::channel();
         let (waiting, _receiver) = oneshot::channel();
-        gather.add(heartbeat("gone"), cancelled);
-        gather.add(heartbeat("here"), waiting);
+        queue.add(heartbeat("gone"), cancelled);
+        queue.add(heartbeat("here"), waiting);
         drop(dropped);
-        assert_eq!(ids(&gather.take_batch().0), ["here"]);
+        assert_eq!(ids(&queue.take_batch().0), ["here"]);
     }
 
     #[test]
     fn cancelled_heartbeats_do_not_count_for_the_limit() {
-        let mut gather = HeartbeatQueue::<()>::new(1, 10);
+        let mut queue = HeartbeatQueue::<()>::new(1, 10);
         let (cancelled, dropped) = oneshot::channel();
         let (waiting, _receiver) = oneshot::channel();
-        assert!(gather.add(heartbeat("gone"), cancelled).is_none());
+        assert!(queue.add(heartbeat("gone"), cancelled).is_none());
         drop(dropped);
-        assert!(gather.add(heartbeat("here"), waiting).is_none());
-        assert_eq!(ids(&gather.take_batch().0), ["here"]);
+        assert!(queue.add(heartbeat("here"), waiting).is_none());
+        assert_eq!(ids(&queue.take_batch().0), ["here"]);
     }
 
     #[test]
     fn a_full_batch_fits_into_one_command() {
         for length in [1, 100, 250, 260, 1000, 2000, 2300, 4000] {
-            let mut gather = HeartbeatQueue::<()>::new(
+            let mut queue = HeartbeatQueue::<()>::new(
                 limits::HEARTBEATS_PER_COMMAND_MAX,
                 limits::HEARTBEATS_PER_COMMAND_MAX,
             );
             let mut receivers = Vec::new();
             for _ in 0..limits::HEARTBEATS_PER_COMMAND_MAX {
                 let (sender, receiver) = oneshot::channel();
-                assert!(gather.add(heartbeat(&"x".repeat(length)), sender).is_none());
+                assert!(queue.add(heartbeat(&"x".repeat(length)), sender).is_none());
                 receivers.push(receiver);
             }
-            let (beats, _) = gather.take_batch();
+            let (beats, _) = queue.take_batch();
             let kind = command::Kind::RecordHeartbeats(RecordHeartbeats { beats });
             let command = Command { kind: Some(kind), ..Command::default() };
             let length = command.encoded_len();
@@ -161,15 +161,15 @@ mod tests {
 
     #[test]
     fn batches_are_limited_in_bytes() {
-        let mut gather = HeartbeatQueue::<()>::new(10, 10);
+        let mut queue = HeartbeatQueue::<()>::new(10, 10);
         let large = "x".repeat(BATCH_BYTES_MAX / 2);
         let mut receivers = Vec::new();
         for _ in 0..3 {
             let (sender, receiver) = oneshot::channel();
-            gather.add(heartbeat(&large), sender);
+            queue.add(heartbeat(&large), sender);
             receivers.push(receiver);
         }
-        assert_eq!(gather.take_batch().0.len(), 1);
-        assert_eq!(gather.take_batch().0.len(), 1);
+        assert_eq!(queue.take_batch().0.len(), 1);
+        assert_eq!(queue.take_batch().0.len(), 1);
     }
 }

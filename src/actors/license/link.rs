@@ -4,31 +4,30 @@
 //! Heartbeats to another license server are sent by the leader, or by any replica on request. The
 //! response is stored in the log, so that all replicas have the same enterprise state.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use actix::fut::ActorFutureExt as _;
+use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
 use muster_proto::license_v2::HeartbeatRequest;
 use muster_proto::license_v2::api_client::ApiClient;
 use muster_proto::muster::log::v1::{
-    HeartbeatEnterprise, Internal, JoinLicenseServer, License as LogLicense, LicenseServerTie,
-    LicenseState, Rejection, RejectionKind, TakeLicenseServerAnswer, command,
+    ActivateEnterprise, Beat, HeartbeatEnterprise, Internal, JoinLicenseServer,
+    License as LogLicense, LicenseServerTie, LicenseState, Rejection, RejectionKind,
+    TakeLicenseServerAnswer, command,
 };
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::FleetCommands;
+use super::{LicenseActor, digest};
+use crate::context::ServerContext;
+use crate::context::mailbox::{Reply, Request};
 use crate::net::address::Address;
 use crate::net::dial::{self, DIAL_TIMEOUT, MESSAGE_BYTES_MAX};
-use crate::replica::Replica;
-use crate::replica::call::{Call, CallError};
-use crate::replica::leader_timer::LeaderTimer;
-use crate::replica::reader::Reader;
-use crate::runtime::clock::Clock;
+use crate::replica::{Call, CallError};
 use crate::secrets::data_key::{DataKey, EncryptionError};
 use crate::state::command::access_rule;
 use crate::state::enterprise::LicenseRegistration;
-use crate::state::secret::cluster_secret_digest;
-use crate::state::{LogTime, State, rejection};
+use crate::state::{State, rejection};
 
 /// The AEAD purpose, part of the stored format.
 const PURPOSE: &str = "secret of the own registration with another license server";
@@ -39,30 +38,28 @@ const INVALID_ID_OR_SECRET: &str = "cluster ID or secret is not valid";
 /// The timeout for a regular heartbeat, including the connection.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(1);
 
-const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// After a regular heartbeat that failed.
 const RETRY_INTERVAL: Duration = Duration::from_mins(5);
 
-#[derive(Clone)]
-pub struct LicenseServerLinkOptions {
-    /// The version that heartbeats report.
-    pub version: String,
-    /// Between two regular heartbeats.
-    pub interval: Duration,
-    /// Encrypts the secret for another license server.
-    pub data_key: Option<DataKey>,
-    pub clock: Arc<dyn Clock>,
+/// Activates the enterprise features of this server with a registration at a license server.
+pub struct RegisterServer {
+    /// The address as the caller has written it.
+    pub license_server: String,
+    /// `None`: this server itself. Another one must accept a heartbeat first.
+    pub remote: Option<Address>,
+    pub id: String,
+    pub secret: String,
 }
 
-/// Cheap to clone.
-#[derive(Clone)]
-pub struct LicenseServerLink {
-    fleet: FleetCommands,
-    reader: Reader,
-    replica: Replica,
-    options: LicenseServerLinkOptions,
-}
+/// Sends a heartbeat to this server itself or to the other license server. The reply is the
+/// resulting enterprise state, which stays unchanged if the heartbeat fails.
+pub struct SendOwnHeartbeat;
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+pub(super) struct SendHeartbeatIfDue;
 
 /// A registration with another license server.
 struct LicenseServerRegistration {
@@ -72,192 +69,188 @@ struct LicenseServerRegistration {
     secret: String,
 }
 
-impl LicenseServerLink {
-    pub fn new(
-        fleet: FleetCommands,
-        reader: Reader,
-        replica: Replica,
-        options: LicenseServerLinkOptions,
-    ) -> LicenseServerLink {
-        LicenseServerLink { fleet, reader, replica, options }
-    }
+impl Handler<Request<RegisterServer>> for LicenseActor {
+    type Result = Reply;
 
-    /// Registers this server with another license server, after a successful heartbeat to it.
-    pub async fn register(
-        &self,
-        call: Call,
-        address: Address,
-        license_server: String,
-        (id, secret): (String, String),
-    ) -> Result<(), CallError> {
-        let key = self.options.data_key.as_ref().ok_or(CallError::Encryption(
-            "the secret for another license server is only stored encrypted: give every replica \
-             the same --data-key-file",
-        ))?;
-        let sealed = key.encrypt(PURPOSE, &secret).map_err(|_| {
-            CallError::Encryption("cannot encrypt the secret for the license server")
-        })?;
-        let registration = LicenseServerRegistration { address, license_server, id, secret };
-        let view = self.reader.local();
-        let license = self.request_license(&registration, &view, call.deadline).await?;
-        let command = JoinLicenseServer {
-            tie: Some(registration.to_message()),
-            license: Some(license),
-            secret_sealed: sealed.into(),
-        };
-        self.fleet.commands.execute(call, command::Kind::JoinLicenseServer(command)).await
+    fn handle(&mut self, request: Request<RegisterServer>, _: &mut Self::Context) -> Self::Result {
+        Box::pin(register(self.server, request.call, request.message))
     }
+}
 
-    /// Sends a heartbeat to this server itself or to the other license server. Returns the
-    /// resulting enterprise state, which stays unchanged if the heartbeat fails.
-    pub async fn send_heartbeat(&self, call: Call) -> Result<LicenseState, CallError> {
-        let view = self.reader.read_linearizable(call.deadline).await?;
-        let elsewhere = view.enterprise().registration().filter(|tie| tie.is_remote());
-        let Some(membership) = elsewhere else {
-            return self.fleet.send_own_heartbeat(call, self.options.version.clone()).await;
-        };
-        let command = command::Kind::HeartbeatEnterprise(HeartbeatEnterprise::default());
-        let need = access_rule(&command);
-        let now = LogTime(self.options.clock.now().0);
-        view.check_access(Some(&call.caller), need, now).map_err(CallError::Rejected)?;
-        let registration = self.registration(membership)?;
-        let license = match self.request_license(&registration, &view, call.deadline).await {
-            Ok(license) => Some(license),
-            Err(CallError::Rejected(rejection))
-                if rejection.kind() == RejectionKind::IdOrSecretInvalid =>
-            {
-                None
-            }
-            Err(error) => return Err(error),
-        };
-        let command = TakeLicenseServerAnswer { tie: Some(registration.to_message()), license };
-        let kind = command::Kind::TakeLicenseServerAnswer(command);
-        self.fleet.execute_enterprise(call, kind).await
+impl Handler<Request<SendOwnHeartbeat, LicenseState>> for LicenseActor {
+    type Result = Reply<LicenseState>;
+
+    fn handle(
+        &mut self,
+        request: Request<SendOwnHeartbeat, LicenseState>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        Box::pin(send_heartbeat(self.server, request.call))
     }
+}
 
-    /// Sends regular heartbeats while this replica is the leader; never returns.
-    pub async fn send_heartbeats(self) -> ! {
-        let interval = CHECK_INTERVAL.min(self.options.interval);
-        let mut timer = LeaderTimer::new(self.replica.clone(), interval);
-        let mut failed: Option<Instant> = None;
-        loop {
-            timer.tick().await;
-            let rests =
-                failed.is_some_and(|at| at.elapsed() < RETRY_INTERVAL.min(self.options.interval));
-            if rests || !self.is_heartbeat_due() {
-                continue;
-            }
-            let call =
-                Call::internal(Internal::EnterpriseService, Instant::now() + HEARTBEAT_TIMEOUT);
-            let beaten = self.send_heartbeat(call).await;
+impl Handler<SendHeartbeatIfDue> for LicenseActor {
+    type Result = ResponseActFuture<Self, ()>;
+
+    fn handle(&mut self, _: SendHeartbeatIfDue, _: &mut Self::Context) -> Self::Result {
+        let pause = RETRY_INTERVAL.min(self.server.config.own_heartbeat_interval);
+        let is_paused = self.heartbeat_failed.is_some_and(|at| at.elapsed() < pause);
+        if is_paused || !is_heartbeat_due(self.server) {
+            return Box::pin(actix::fut::ready(()));
+        }
+        let call = Call::internal(Internal::EnterpriseService, Instant::now() + HEARTBEAT_TIMEOUT);
+        Box::pin(send_heartbeat(self.server, call).into_actor(self).map(|result, this, _| {
             // After a rejected heartbeat, the next one is still due.
-            failed = self.is_heartbeat_due().then(Instant::now);
-            match beaten {
-                Ok(LicenseState::HeartbeatFailed) => {
-                    tracing::error!(
-                        "heartbeat rejected by the license server, enterprise features are \
-                         disabled: register this server again"
-                    );
-                }
+            this.heartbeat_failed = is_heartbeat_due(this.server).then(Instant::now);
+            match result {
+                Ok(LicenseState::HeartbeatFailed) => tracing::error!(
+                    "heartbeat rejected by the license server, enterprise features are disabled: \
+                     register this server again"
+                ),
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(
-                        %error,
-                        "heartbeat failed, keeping the last known license state"
-                    );
+                    tracing::warn!(%error, "heartbeat failed, keeping the last known license state");
                 }
             }
-        }
+        }))
     }
+}
 
-    /// Whether the last successful heartbeat is an interval old. If this server's registration in its
-    /// own fleet was deleted, no heartbeats are sent (D-15).
-    fn is_heartbeat_due(&self) -> bool {
-        let view = self.reader.local();
-        let Some(membership) = view.enterprise().registration() else { return false };
-        let now = LogTime(self.options.clock.now().0);
-        let age = Duration::from_micros(now.0.saturating_sub(membership.last_heartbeat.0));
-        age >= self.options.interval
-            && (membership.is_remote() || view.fleet().get(&membership.id).is_some())
-    }
+async fn register(
+    server: &ServerContext,
+    call: Call,
+    message: RegisterServer,
+) -> Result<(), CallError> {
+    let RegisterServer { license_server, remote, id, secret } = message;
+    let Some(address) = remote else {
+        let version = server.config.compat_version.to_string();
+        let beat =
+            Some(Beat { secret_digest: digest(&id, &secret), id, version, ..Beat::default() });
+        return server.proposer().execute(call, ActivateEnterprise { license_server, beat }).await;
+    };
+    let key = server.data_key().ok_or(CallError::Encryption(
+        "the secret for another license server is only stored encrypted: give every replica the \
+         same --data-key-file",
+    ))?;
+    let encrypted = key
+        .encrypt(PURPOSE, &secret)
+        .map_err(|_| CallError::Encryption("cannot encrypt the secret for the license server"))?;
+    let registration = LicenseServerRegistration { address, license_server, id, secret };
+    let license =
+        request_license(server, &registration, &server.reader.local(), call.deadline).await?;
+    let command = JoinLicenseServer {
+        tie: Some(registration.to_message()),
+        license: Some(license),
+        secret_sealed: encrypted.into(),
+    };
+    server.proposer().execute(call, command).await
+}
 
-    fn registration(
-        &self,
-        membership: &LicenseRegistration,
-    ) -> Result<LicenseServerRegistration, CallError> {
-        let key = self.options.data_key.as_ref().ok_or(CallError::Encryption(
-            "cannot decrypt the secret for the license server: this replica has no --data-key-file",
-        ))?;
-        let secret = key.decrypt(PURPOSE, membership.secret_sealed()).map_err(|_| {
-            CallError::Encryption(
-                "cannot decrypt the secret for the license server: it was encrypted with \
-                 another data key",
-            )
-        })?;
-        let address = membership
-            .license_server
-            .parse()
-            .map_err(|_| CallError::LicenseServer("its address is invalid".to_owned()))?;
-        Ok(LicenseServerRegistration {
-            address,
-            license_server: membership.license_server.clone(),
-            id: membership.id.clone(),
-            secret,
-        })
-    }
+async fn send_heartbeat(server: &ServerContext, call: Call) -> Result<LicenseState, CallError> {
+    let state = server.reader.read_linearizable(call.deadline).await?;
+    let own = HeartbeatEnterprise { version: server.config.compat_version.to_string() };
+    let Some(stored) = state.enterprise().registration().filter(|it| it.is_remote()) else {
+        return Ok(server.proposer().execute(call, own).await?.state());
+    };
+    let rule = access_rule(&command::Kind::HeartbeatEnterprise(own));
+    state.check_access(Some(&call.caller), rule, server.now()).map_err(CallError::Rejected)?;
+    let registration = decrypt_registration(server, stored)?;
+    let license = match request_license(server, &registration, &state, call.deadline).await {
+        Ok(license) => Some(license),
+        Err(CallError::Rejected(it)) if it.kind() == RejectionKind::IdOrSecretInvalid => None,
+        Err(error) => return Err(error),
+    };
+    let command = TakeLicenseServerAnswer { tie: Some(registration.to_message()), license };
+    Ok(server.proposer().execute(call, command).await?.state())
+}
 
-    /// Sends a heartbeat over a new connection (D-23).
-    async fn request_license(
-        &self,
-        to: &LicenseServerRegistration,
-        view: &State,
-        deadline: Instant,
-    ) -> Result<LogLicense, CallError> {
-        let auth = view.auth();
-        let client_id =
-            auth.configuration().filter(|_| auth.is_on()).map(|it| it.client_id.clone());
-        let request = HeartbeatRequest {
-            id: to.id.clone(),
-            secret: to.secret.clone(),
-            version: self.options.version.clone(),
-            auth_enabled: auth.is_on(),
-            client_id: client_id.unwrap_or_default(),
-        };
-        let attempt = async {
-            let limit = deadline.saturating_duration_since(Instant::now()).min(DIAL_TIMEOUT);
-            let channel = dial::connect_outbound(&to.address, limit)
-                .await
-                .map_err(|error| CallError::LicenseServer(error.reason().to_owned()))?;
-            let mut client = ApiClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-            client.heartbeat(request).await.map_err(|status| heartbeat_error(&to.id, &status))
-        };
-        let response = tokio::time::timeout_at(deadline, attempt)
+/// Whether the last successful heartbeat is an interval old. If this server's registration in its
+/// own fleet was deleted, no heartbeats are sent (D-15).
+fn is_heartbeat_due(server: &ServerContext) -> bool {
+    let view = server.reader.local();
+    let Some(stored) = view.enterprise().registration() else { return false };
+    let now = server.now();
+    let age = Duration::from_micros(now.0.saturating_sub(stored.last_heartbeat.0));
+    age >= server.config.own_heartbeat_interval
+        && (stored.is_remote() || view.fleet().get(&stored.id).is_some())
+}
+
+fn decrypt_registration(
+    server: &ServerContext,
+    stored: &LicenseRegistration,
+) -> Result<LicenseServerRegistration, CallError> {
+    let key = server.data_key().ok_or(CallError::Encryption(
+        "cannot decrypt the secret for the license server: this replica has no --data-key-file",
+    ))?;
+    let secret = key.decrypt(PURPOSE, stored.secret_sealed()).map_err(|_| {
+        CallError::Encryption(
+            "cannot decrypt the secret for the license server: it was encrypted with \
+             another data key",
+        )
+    })?;
+    let address = stored
+        .license_server
+        .parse()
+        .map_err(|_| CallError::LicenseServer("its address is invalid".to_owned()))?;
+    Ok(LicenseServerRegistration {
+        address,
+        license_server: stored.license_server.clone(),
+        id: stored.id.clone(),
+        secret,
+    })
+}
+
+/// Sends a heartbeat over a new connection (D-23).
+async fn request_license(
+    server: &ServerContext,
+    to: &LicenseServerRegistration,
+    view: &State,
+    deadline: Instant,
+) -> Result<LogLicense, CallError> {
+    let auth = view.auth();
+    let client_id = auth.configuration().filter(|_| auth.is_on()).map(|it| it.client_id.clone());
+    let request = HeartbeatRequest {
+        id: to.id.clone(),
+        secret: to.secret.clone(),
+        version: server.config.compat_version.to_string(),
+        auth_enabled: auth.is_on(),
+        client_id: client_id.unwrap_or_default(),
+    };
+    let attempt = async {
+        let limit = deadline.saturating_duration_since(Instant::now()).min(DIAL_TIMEOUT);
+        let channel = dial::connect_outbound(&to.address, limit)
             .await
-            .map_err(|_| CallError::LicenseServer("context deadline exceeded".to_owned()))??;
-        let license = response
-            .into_inner()
-            .license
-            .ok_or_else(|| CallError::LicenseServer("the response has no license".to_owned()))?;
-        self.fleet.encrypt_code(LogLicense {
-            activation_code: license.activation_code,
-            expires: license.expires,
-            ..LogLicense::default()
-        })
-    }
+            .map_err(|error| CallError::LicenseServer(error.reason().to_owned()))?;
+        let mut client = ApiClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        client.heartbeat(request).await.map_err(|status| heartbeat_error(&to.id, &status))
+    };
+    let response = tokio::time::timeout_at(deadline, attempt)
+        .await
+        .map_err(|_| CallError::LicenseServer("context deadline exceeded".to_owned()))??;
+    let license = response
+        .into_inner()
+        .license
+        .ok_or_else(|| CallError::LicenseServer("the response has no license".to_owned()))?;
+    let license = LogLicense {
+        activation_code: license.activation_code,
+        expires: license.expires,
+        ..LogLicense::default()
+    };
+    server.replica.code_cipher().encrypt(license, &server.reader.local())
 }
 
 /// The command that stores the registration with another license server again, with its secret
 /// encrypted with the current key.
 pub fn reencrypt_registration(
-    membership: &LicenseRegistration,
+    stored: &LicenseRegistration,
     license: LogLicense,
     key: &DataKey,
 ) -> Result<JoinLicenseServer, EncryptionError> {
-    let secret = key.decrypt(PURPOSE, membership.secret_sealed())?;
+    let secret = key.decrypt(PURPOSE, stored.secret_sealed())?;
     let registration = LicenseServerTie {
-        license_server: membership.license_server.clone(),
-        id: membership.id.clone(),
-        secret_digest: cluster_secret_digest(&membership.id, &secret).to_vec().into(),
+        license_server: stored.license_server.clone(),
+        id: stored.id.clone(),
+        secret_digest: digest(&stored.id, &secret),
     };
     let secret_sealed = key.encrypt(PURPOSE, &secret)?.into();
     Ok(JoinLicenseServer { tie: Some(registration), license: Some(license), secret_sealed })
@@ -268,7 +261,7 @@ impl LicenseServerRegistration {
         LicenseServerTie {
             license_server: self.license_server.clone(),
             id: self.id.clone(),
-            secret_digest: cluster_secret_digest(&self.id, &self.secret).to_vec().into(),
+            secret_digest: digest(&self.id, &self.secret),
         }
     }
 }

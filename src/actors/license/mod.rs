@@ -1,56 +1,73 @@
-//! Commands for the license, the registered clusters and the server's own enterprise state;
-//! monitors the expiry of the license.
+//! The license actor owns the activation code and its expiry, the registered clusters, and this
+//! server's own registration with a license server.
 //!
-//! in:  methods of [`FleetCommands`], from `api::license`, `api::enterprise` and `serve`
-//! out: [`Proposer::propose`]
+//! Messages: [`ActivateCode`], [`RegisterCluster`], [`ChangeCluster`], [`RegisterServer`],
+//! [`SendOwnHeartbeat`], [`Bootstrap`], and the commands in `accept_commands!`.
+//! Timers: the check of the license; on the leader, the server's own heartbeat.
 
-pub(super) mod link;
+mod expiry;
+mod link;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use actix::{Actor, Context, Handler, Message};
 use muster_proto::muster::log::v1::{
-    self as log, ActivateEnterprise, ActivateLicense, AddCluster, Beat, BootstrapEnterprise,
-    ConfigureServer, ConfirmRestore, DeactivateEnterprise, DeleteCluster, HeartbeatEnterprise,
-    Internal, LicenseState, Rejection, RejectionKind, RemoveLicenseAndClusters, UpdateCluster,
-    command, reply,
+    self as log, ActivateLicense, AddCluster, BootstrapEnterprise, Rejection, RejectionKind,
+    UpdateCluster,
 };
 use prost_types::Timestamp;
 use tokio::time::Instant;
 
-use crate::license::code_cipher::ActivationCodeCipher;
-use crate::license::{TrustRoots, earlier_expiry};
-use crate::replica::call::{Call, CallError, NotDone};
-use crate::replica::proposer::Proposer;
-use crate::replica::reader::Reader;
-use crate::runtime::clock::{self, Clock};
-use crate::runtime::mailbox::{CommandSender, Job};
-use crate::runtime::supervisor::TaskGuard;
-use crate::secrets::entropy::{self, Entropy};
+use self::expiry::LicenseReport;
+pub use self::link::{RegisterServer, SendOwnHeartbeat, reencrypt_registration};
+use crate::context::ServerContext;
+use crate::context::mailbox::{On, ReplicaActor, Reply, Request};
+use crate::license::{Activation, CodeError, TrustRoots, earlier_expiry};
+use crate::replica::CallError;
+use crate::runtime::{clock, supervisor};
+use crate::secrets::entropy;
 use crate::state::level::Feature;
-use crate::state::license::is_in_grace;
 use crate::state::secret::cluster_secret_digest;
-use crate::state::{LogTime, State, limits, rejection};
+use crate::state::{limits, rejection};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
-#[derive(Clone)]
-pub struct FleetOptions {
+pub struct LicenseActor {
+    server: &'static ServerContext,
     /// The keys that may sign activation codes.
-    pub trust_roots: Arc<TrustRoots>,
-    /// Encrypts the activation codes.
-    pub code_cipher: ActivationCodeCipher,
-    pub clock: Arc<dyn Clock>,
-    pub entropy: Arc<dyn Entropy>,
+    trust_roots: Arc<TrustRoots>,
+    report: LicenseReport,
+    /// When the server's own last heartbeat failed.
+    heartbeat_failed: Option<Instant>,
 }
 
-/// The actor's handle. Cheap to clone.
-#[derive(Clone)]
-pub struct FleetCommands {
-    pub(super) commands: CommandSender,
-    reader: Reader,
-    options: FleetOptions,
+/// Verifies an activation code and stores it as the license. The reply is its expiry.
+pub struct ActivateCode {
+    pub code: String,
+    /// Can only shorten the license.
+    pub ends: Option<Timestamp>,
 }
+
+/// Registers a cluster. The reply is its secret, of which only a digest is stored.
+pub struct RegisterCluster(pub ClusterRegistration);
+
+/// Changes the fields of a registration that are not empty.
+pub struct ChangeCluster(pub ClusterRegistration);
+
+/// Sets the license and the server's own registration in one command, from the environment. Accepts
+/// an expired code.
+pub struct Bootstrap {
+    pub code: String,
+    pub cluster: ClusterRegistration,
+}
+
+accept_commands!(LicenseActor: DeleteCluster, RemoveLicenseAndClusters, DeactivateEnterprise,
+    ConfigureServer, ConfirmRestore);
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct CheckLicense;
 
 #[derive(Clone, Default)]
 pub struct ClusterRegistration {
@@ -77,252 +94,169 @@ impl std::fmt::Debug for ClusterRegistration {
     }
 }
 
-impl FleetCommands {
-    /// Starts the actor on the current actor thread.
-    pub fn start(
-        options: FleetOptions,
-        proposer: Proposer,
-        reader: Reader,
-        guard: TaskGuard,
-    ) -> FleetCommands {
-        let monitor = LicenseMonitor {
-            reader: reader.clone(),
-            clock: Arc::clone(&options.clock),
-            last_status: None,
-            code_cipher: options.code_cipher.clone(),
-            code_undecryptable: false,
-        };
-        let job: Job = Box::pin(async move { monitor.run().await });
-        let commands = CommandSender::start(proposer, guard, vec![job]);
-        FleetCommands { commands, reader, options }
-    }
+impl Actor for LicenseActor {
+    type Context = Context<LicenseActor>;
+}
 
-    /// Decrypts the activation code of a stored license.
-    pub fn decrypt_code(&self, license: &log::License) -> Result<String, CallError> {
-        self.options.code_cipher.decrypt(license)
-    }
+impl ReplicaActor for LicenseActor {
+    const NAME: &'static str = "license";
 
-    /// The license as it is stored in the log.
-    pub(super) fn encrypt_code(&self, license: log::License) -> Result<log::License, CallError> {
-        self.options.code_cipher.encrypt(license, &self.reader.local())
+    fn start_timers(&self, context: &mut Self::Context) {
+        let server = self.server;
+        server.license.every((CHECK_INTERVAL, On::AllReplicas), CheckLicense, server, context);
+        let interval = link::CHECK_INTERVAL.min(server.config.own_heartbeat_interval);
+        server.license.every((interval, On::Leader), link::SendHeartbeatIfDue, server, context);
     }
+}
 
-    /// Verifies an activation code and stores it as the license. `ends` can only shorten the
-    /// license.
-    ///
-    /// # Errors
-    /// [`CallError::CodeInvalid`], before anything is proposed.
-    pub async fn activate(
-        &self,
-        call: Call,
-        code: String,
-        ends: Option<Timestamp>,
-    ) -> Result<Option<Timestamp>, CallError> {
-        let license = self.verify(code, ends, ExpiryCheck::Required).await?;
-        let kind = command::Kind::ActivateLicense(ActivateLicense { license: Some(license) });
-        let reply = self.commands.send(call, kind).await?.reply;
-        let reply::Kind::LicenseActivated(activated) = reply else {
-            return Err(CallError::UnexpectedReply);
-        };
-        Ok(activated.expires)
-    }
+impl Handler<Request<ActivateCode, Option<Timestamp>>> for LicenseActor {
+    type Result = Reply<Option<Timestamp>>;
 
-    /// Deletes the license and all clusters.
-    pub async fn delete_all(&self, call: Call) -> Result<(), CallError> {
-        self.commands
-            .execute(call, command::Kind::RemoveLicenseAndClusters(RemoveLicenseAndClusters {}))
-            .await
-    }
-
-    /// Registers a cluster and returns its secret, of which only a digest is stored.
-    pub async fn add_cluster(
-        &self,
-        call: Call,
-        cluster: ClusterRegistration,
-    ) -> Result<String, CallError> {
-        check_secret(&cluster.secret)?;
-        let (secret, command) = self.add_cluster_command(cluster);
-        self.commands.execute(call, command::Kind::AddCluster(command)).await?;
-        Ok(secret)
-    }
-
-    /// Changes the fields that are not empty.
-    pub async fn update_cluster(
-        &self,
-        call: Call,
-        cluster: ClusterRegistration,
-    ) -> Result<(), CallError> {
-        check_secret(&cluster.secret)?;
-        if cluster.by_agent && !self.has_agent_secrets() {
-            return Err(CallError::Rejected(rejection::new(RejectionKind::CommandIncomplete)));
-        }
-        let secret_digest = if cluster.secret.is_empty() {
-            bytes::Bytes::new()
-        } else {
-            digest(&cluster.id, &cluster.secret)
-        };
-        let command = UpdateCluster {
-            secret_digest,
-            id: cluster.id,
-            address: cluster.address,
-            user_address: cluster.user_address,
-            cluster_deployment_id: cluster.deployment_id,
-            by_agent: cluster.by_agent,
-        };
-        self.commands.execute(call, command::Kind::UpdateCluster(command)).await
-    }
-
-    /// Deletes a registration; an unknown id is not an error.
-    pub async fn delete_cluster(&self, call: Call, id: String) -> Result<(), CallError> {
-        self.commands.execute(call, command::Kind::DeleteCluster(DeleteCluster { id })).await
-    }
-
-    /// Ends the quarantine of a restored state: from now on, heartbeats of unknown clusters are
-    /// rejected.
-    pub async fn confirm_restore(&self, call: Call) -> Result<(), CallError> {
-        self.commands.execute(call, command::Kind::ConfirmRestore(ConfirmRestore {})).await
-    }
-
-    /// Activates the enterprise features of this server under a registration in its own fleet.
-    pub async fn activate_enterprise(
-        &self,
-        call: Call,
-        license_server: String,
-        (id, secret): (String, String),
-        version: String,
-    ) -> Result<(), CallError> {
-        let heartbeat =
-            Beat { secret_digest: digest(&id, &secret), id, version, ..Beat::default() };
-        let command = ActivateEnterprise { license_server, beat: Some(heartbeat) };
-        self.commands.execute(call, command::Kind::ActivateEnterprise(command)).await
-    }
-
-    /// Sends this server's own heartbeat. Returns the resulting state of its enterprise features.
-    pub async fn send_own_heartbeat(
-        &self,
-        call: Call,
-        version: String,
-    ) -> Result<LicenseState, CallError> {
-        let kind = command::Kind::HeartbeatEnterprise(HeartbeatEnterprise { version });
-        self.execute_enterprise(call, kind).await
-    }
-
-    /// Executes a command whose reply is the enterprise state.
-    pub(super) async fn execute_enterprise(
-        &self,
-        call: Call,
-        kind: command::Kind,
-    ) -> Result<LicenseState, CallError> {
-        let reply = self.commands.send(call, kind).await?.reply;
-        let reply::Kind::EnterpriseState(state) = reply else {
-            return Err(CallError::UnexpectedReply);
-        };
-        Ok(state.state())
-    }
-
-    /// Deactivates the enterprise features of this server.
-    pub async fn deactivate_enterprise(&self, call: Call) -> Result<(), CallError> {
-        self.commands
-            .execute(call, command::Kind::DeactivateEnterprise(DeactivateEnterprise {}))
-            .await
-    }
-
-    /// Sets the license, the own registration and the own enterprise state in one command,
-    /// according to the environment. Accepts expired codes.
-    pub async fn bootstrap(
-        &self,
-        code: String,
-        cluster: ClusterRegistration,
-        version: String,
-        deadline: Instant,
-    ) -> Result<(), CallError> {
-        let license = self.verify(code, None, ExpiryCheck::Skipped).await?;
-        let license_server = cluster.address.clone();
-        let (_, cluster) = self.add_cluster_command(cluster);
-        let command = BootstrapEnterprise {
-            license: Some(license),
-            license_server,
-            cluster: Some(cluster),
-            version,
-        };
-        let call = Call::internal(Internal::LicenseServer, deadline);
-        self.commands.execute(call, command::Kind::BootstrapEnterprise(command)).await
-    }
-
-    /// Sets the ids of the server; the cluster id is permanent after the first call.
-    pub async fn configure_server(
-        &self,
-        deployment_id: String,
-        deadline: Instant,
-    ) -> Result<(), CallError> {
-        let cluster_id = entropy::uuid(self.options.entropy.as_ref());
-        let command = ConfigureServer { cluster_id, deployment_id };
-        let call = Call::internal(Internal::EnterpriseService, deadline);
-        self.commands.send(call, command::Kind::ConfigureServer(command)).await.map(drop)
-    }
-
-    fn has_agent_secrets(&self) -> bool {
-        self.reader.with_local(|state| state.has(Feature::AgentBesidePachd))
-    }
-
-    /// The command that registers `cluster`, and the secret in plaintext.
-    fn add_cluster_command(&self, cluster: ClusterRegistration) -> (String, AddCluster) {
-        let secret_generated = cluster.secret.is_empty();
-        let secret = if secret_generated {
-            entropy::url_secret(self.options.entropy.as_ref())
-        } else {
-            cluster.secret
-        };
-        let command = AddCluster {
-            secret_digest: digest(&cluster.id, &secret),
-            secret_generated,
-            by_agent: cluster.by_agent && !secret_generated && self.has_agent_secrets(),
-            id: cluster.id,
-            address: cluster.address,
-            user_address: cluster.user_address,
-            cluster_deployment_id: cluster.deployment_id,
-            enterprise_server: cluster.enterprise_server,
-        };
-        (secret, command)
-    }
-
-    /// Verifies a code on a blocking thread.
-    async fn verify(
-        &self,
-        code: String,
-        ends: Option<Timestamp>,
-        expired: ExpiryCheck,
-    ) -> Result<log::License, CallError> {
-        let keys = Arc::clone(&self.options.trust_roots);
-        let now = clock::to_message(self.options.clock.now());
-        let checked = tokio::task::spawn_blocking(move || {
-            let activation = match expired {
-                ExpiryCheck::Required => keys.verify(&code, &now),
-                ExpiryCheck::Skipped => keys.verify_even_if_expired(&code),
-            };
-            activation.map(|activation| (code, activation.claims))
-        });
-        let (activation_code, claims) = checked
-            .await
-            .map_err(|_| CallError::from(NotDone::Stopping))?
-            .map_err(CallError::CodeInvalid)?;
-        let expires = earlier_expiry(claims.expiry, ends);
-        self.encrypt_code(log::License {
-            activation_code,
-            expires: Some(expires),
-            customer: claims.customer,
-            max_clusters: claims.max_clusters,
-            // A requested expiry that shortens the license has no grace period.
-            grace_days: claims.grace_days.filter(|_| expires == claims.expiry),
-            ..log::License::default()
+    fn handle(
+        &mut self,
+        request: Request<ActivateCode, Option<Timestamp>>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        let (server, ActivateCode { code, ends }) = (self.server, request.message);
+        let now = clock::to_message(server.replica.time());
+        let license = self.license_of(code, ends, move |roots, code| roots.verify(code, &now));
+        Box::pin(async move {
+            let command = ActivateLicense { license: Some(license.await?) };
+            Ok(server.proposer().execute(request.call, command).await?.expires)
         })
     }
 }
 
-#[derive(Clone, Copy, Debug)]
-enum ExpiryCheck {
-    Required,
-    Skipped,
+impl Handler<Request<RegisterCluster, String>> for LicenseActor {
+    type Result = Reply<String>;
+
+    fn handle(
+        &mut self,
+        request: Request<RegisterCluster, String>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        let (server, RegisterCluster(cluster)) = (self.server, request.message);
+        Box::pin(async move {
+            check_secret(&cluster.secret)?;
+            let (secret, command) = add_cluster_command(server, cluster);
+            server.proposer().execute(request.call, command).await?;
+            Ok(secret)
+        })
+    }
+}
+
+impl Handler<Request<ChangeCluster>> for LicenseActor {
+    type Result = Reply;
+
+    fn handle(&mut self, request: Request<ChangeCluster>, _: &mut Self::Context) -> Self::Result {
+        let (server, ChangeCluster(cluster)) = (self.server, request.message);
+        Box::pin(async move {
+            check_secret(&cluster.secret)?;
+            if cluster.by_agent && !has_agent_secrets(server) {
+                return Err(CallError::Rejected(rejection::new(RejectionKind::CommandIncomplete)));
+            }
+            let secret = Some(&cluster.secret).filter(|secret| !secret.is_empty());
+            let command = UpdateCluster {
+                secret_digest: secret.map(|it| digest(&cluster.id, it)).unwrap_or_default(),
+                id: cluster.id,
+                address: cluster.address,
+                user_address: cluster.user_address,
+                cluster_deployment_id: cluster.deployment_id,
+                by_agent: cluster.by_agent,
+            };
+            server.proposer().execute(request.call, command).await
+        })
+    }
+}
+
+impl Handler<Request<Bootstrap>> for LicenseActor {
+    type Result = Reply;
+
+    fn handle(&mut self, request: Request<Bootstrap>, _: &mut Self::Context) -> Self::Result {
+        let (server, Bootstrap { code, cluster }) = (self.server, request.message);
+        let license = self.license_of(code, None, TrustRoots::verify_even_if_expired);
+        Box::pin(async move {
+            let command = BootstrapEnterprise {
+                license: Some(license.await?),
+                license_server: cluster.address.clone(),
+                cluster: Some(add_cluster_command(server, cluster).1),
+                version: server.config.compat_version.to_string(),
+            };
+            server.proposer().execute(request.call, command).await
+        })
+    }
+}
+
+impl Handler<CheckLicense> for LicenseActor {
+    type Result = ();
+
+    fn handle(&mut self, _: CheckLicense, _: &mut Self::Context) {
+        // At the start, the log is not applied yet.
+        if self.server.reader.has_caught_up() {
+            self.report.check(self.server);
+        }
+    }
+}
+
+impl LicenseActor {
+    pub fn new(server: &'static ServerContext, trust_roots: Arc<TrustRoots>) -> LicenseActor {
+        LicenseActor {
+            server,
+            trust_roots,
+            report: LicenseReport::default(),
+            heartbeat_failed: None,
+        }
+    }
+
+    /// The license of a code as it is stored. The signature is verified on a blocking thread.
+    fn license_of(
+        &self,
+        code: String,
+        ends: Option<Timestamp>,
+        verify: impl FnOnce(&TrustRoots, &str) -> Result<Activation, CodeError> + Send + 'static,
+    ) -> Reply<log::License> {
+        let (server, roots) = (self.server, Arc::clone(&self.trust_roots));
+        Box::pin(async move {
+            let (verified, code) =
+                supervisor::blocking(move || (verify(&roots, &code), code)).await;
+            let claims = verified.map_err(CallError::CodeInvalid)?.claims;
+            let expires = earlier_expiry(claims.expiry, ends);
+            let license = log::License {
+                activation_code: code,
+                expires: Some(expires),
+                customer: claims.customer,
+                max_clusters: claims.max_clusters,
+                // A requested expiry that shortens the license has no grace period.
+                grace_days: claims.grace_days.filter(|_| expires == claims.expiry),
+                ..log::License::default()
+            };
+            server.replica.code_cipher().encrypt(license, &server.reader.local())
+        })
+    }
+}
+
+fn has_agent_secrets(server: &ServerContext) -> bool {
+    server.reader.with_local(|state| state.has(Feature::AgentBesidePachd))
+}
+
+/// The secret of `cluster` in plaintext, and the command that registers it.
+fn add_cluster_command(
+    server: &ServerContext,
+    cluster: ClusterRegistration,
+) -> (String, AddCluster) {
+    let secret_generated = cluster.secret.is_empty();
+    let secret = if secret_generated { entropy::url_secret() } else { cluster.secret };
+    let command = AddCluster {
+        secret_digest: digest(&cluster.id, &secret),
+        secret_generated,
+        by_agent: cluster.by_agent && !secret_generated && has_agent_secrets(server),
+        id: cluster.id,
+        address: cluster.address,
+        user_address: cluster.user_address,
+        cluster_deployment_id: cluster.deployment_id,
+        enterprise_server: cluster.enterprise_server,
+    };
+    (secret, command)
 }
 
 /// Checked here, as the state gets only the digest of the secret.
@@ -338,106 +272,4 @@ fn check_secret(secret: &str) -> Result<(), CallError> {
 
 fn digest(id: &str, secret: &str) -> bytes::Bytes {
     cluster_secret_digest(id, secret).to_vec().into()
-}
-
-struct LicenseMonitor {
-    reader: Reader,
-    clock: Arc<dyn Clock>,
-    /// The license status at the last check.
-    last_status: Option<LicenseExpiryStatus>,
-    code_cipher: ActivationCodeCipher,
-    /// Whether the code could not be decrypted at the last check.
-    code_undecryptable: bool,
-}
-
-impl LicenseMonitor {
-    async fn run(mut self) -> ! {
-        let mut interval = tokio::time::interval(CHECK_INTERVAL);
-        loop {
-            interval.tick().await;
-            // At the start, the log is not applied yet.
-            if self.reader.has_caught_up() {
-                self.check_license();
-            }
-        }
-    }
-
-    /// Reports the license status in metrics, and its changes in the log.
-    fn check_license(&mut self) {
-        let view = self.reader.local();
-        let now = LogTime(self.clock.now().0);
-        let standing = LicenseExpiryStatus::of(&view, now);
-        for one in LicenseExpiryStatus::ALL {
-            let gauge = metrics::gauge!("muster_license_state", "state" => one.name());
-            gauge.set(if one == standing { 1.0 } else { 0.0 });
-        }
-        self.check_code(&view);
-        if self.last_status.replace(standing) == Some(standing) {
-            return;
-        }
-        match standing {
-            LicenseExpiryStatus::Expired => {
-                tracing::error!("license expired, only administrators can sign in: renew it");
-            }
-            LicenseExpiryStatus::Grace => {
-                tracing::warn!("license expired, in the grace period: renew it");
-            }
-            LicenseExpiryStatus::None => tracing::info!("no license activated"),
-            LicenseExpiryStatus::Active => tracing::info!("license is active"),
-        }
-    }
-
-    /// Reports if this replica cannot decrypt the activation code, because it has no data key or
-    /// another one than the replica that stored it.
-    fn check_code(&mut self, view: &State) {
-        let closed = self.code_cipher.is_undecryptable(view);
-        metrics::gauge!("muster_license_code_closed").set(if closed { 1.0 } else { 0.0 });
-        if closed && !self.code_undecryptable {
-            tracing::error!(
-                "cannot decrypt the activation code of the license, so heartbeats fail: give this \
-                 replica the same --data-key-file as the other replicas"
-            );
-        }
-        self.code_undecryptable = closed;
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LicenseExpiryStatus {
-    None,
-    Active,
-    /// Expired, but still valid for the days of grace.
-    Grace,
-    Expired,
-}
-
-impl LicenseExpiryStatus {
-    const ALL: [LicenseExpiryStatus; 4] = [
-        LicenseExpiryStatus::None,
-        LicenseExpiryStatus::Active,
-        LicenseExpiryStatus::Grace,
-        LicenseExpiryStatus::Expired,
-    ];
-
-    fn of(view: &State, now: LogTime) -> LicenseExpiryStatus {
-        let Some(license) = view.licensing().record() else { return LicenseExpiryStatus::None };
-        if is_in_grace(license, now) {
-            return LicenseExpiryStatus::Grace;
-        }
-        match view.license_state(now) {
-            LicenseState::Expired => LicenseExpiryStatus::Expired,
-            LicenseState::None | LicenseState::Active | LicenseState::HeartbeatFailed => {
-                LicenseExpiryStatus::Active
-            }
-        }
-    }
-
-    fn name(self) -> &'static str {
-        match self {
-            LicenseExpiryStatus::None => "none",
-            LicenseExpiryStatus::Active => "active",
-            LicenseExpiryStatus::Grace => "grace",
-            LicenseExpiryStatus::Expired => "expired",
-        }
-    }
 }

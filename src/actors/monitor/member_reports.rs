@@ -13,19 +13,19 @@ const CONTACT_AGE_MAX: Duration = Duration::from_secs(7);
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
 /// The view of the leader of one term.
-pub(crate) struct MemberReports {
+pub(super) struct MemberReports {
     leading_since: Instant,
     /// The replicas, and since when they are like this.
     observed: (Vec<GroupMemberState>, Instant),
 }
 
 impl MemberReports {
-    pub(crate) fn new(now: Instant) -> MemberReports {
+    pub(super) fn new(now: Instant) -> MemberReports {
         MemberReports { leading_since: now, observed: (Vec::new(), now) }
     }
 
     /// The replicas of the group, ordered by ID, if they differ from the `reported` ones.
-    pub(crate) fn changed(
+    pub(super) fn changed(
         &mut self,
         status: GroupStatus,
         reported: &[GroupMemberState],

@@ -1,79 +1,83 @@
 //! Proposes the events that only one replica knows of, such as a failed backup.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use muster_proto::muster::log::v1::command::Kind;
+use actix::fut::ActorFutureExt as _;
+use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
 use muster_proto::muster::log::v1::{FleetEventKind, Internal, RecordServerEvent};
-use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
-use crate::replica::call::{Call, CallError};
-use crate::replica::proposer::Proposer;
-use crate::replica::reader::Reader;
+use super::MonitorActor;
+use crate::actors::own_call;
+use crate::context::ServerContext;
+use crate::replica::CallError;
 
 /// Events that wait for a leader. Further ones are only in the log of this replica.
 const QUEUE_MAX: usize = 64;
-const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// An older event is dropped: it would be recorded with the wrong time.
 const AGE_MAX: Duration = Duration::from_mins(10);
 /// Between two equal events, for problems that come and go.
 const REPEAT_INTERVAL: Duration = Duration::from_mins(10);
 
-#[derive(Clone, Debug)]
-pub struct ServerEvents {
-    replica: String,
-    queue: mpsc::Sender<(Instant, RecordServerEvent)>,
+/// Records an event, with the name of the backup or certificate if there is one.
+#[derive(Clone, Message, PartialEq, Eq, PartialOrd, Ord)]
+#[rtype(result = "()")]
+pub struct ServerEvent(pub FleetEventKind, pub String);
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+pub(super) struct WriteEvents;
+
+#[derive(Default)]
+pub(super) struct EventQueue {
+    /// The oldest first.
+    waiting: VecDeque<(Instant, ServerEvent)>,
+    recent: BTreeMap<ServerEvent, Instant>,
 }
 
-pub struct ServerEventProposer {
-    queue: mpsc::Receiver<(Instant, RecordServerEvent)>,
-}
+impl Handler<ServerEvent> for MonitorActor {
+    type Result = ();
 
-impl ServerEvents {
-    pub fn new(replica: String) -> (ServerEvents, ServerEventProposer) {
-        let (sender, receiver) = mpsc::channel(QUEUE_MAX);
-        (ServerEvents { replica, queue: sender }, ServerEventProposer { queue: receiver })
-    }
-
-    /// Does not wait. `name` is that of the backup or certificate.
-    pub fn record(&self, kind: FleetEventKind, name: &str) {
-        let (replica, name) = (self.replica.clone(), name.to_owned());
-        let event = RecordServerEvent { kind: kind.into(), replica, name };
-        drop(self.queue.try_send((Instant::now(), event)));
-    }
-}
-
-impl ServerEventProposer {
-    pub async fn run(mut self, proposer: Proposer, reader: Reader) -> ! {
-        let mut recent: BTreeMap<(i32, String), Instant> = BTreeMap::new();
-        while let Some((happened, event)) = self.queue.recv().await {
-            recent.retain(|_, last| happened.duration_since(*last) < REPEAT_INTERVAL);
-            if *recent.entry((event.kind, event.name.clone())).or_insert(happened) != happened {
-                continue;
-            }
-            while happened.elapsed() < AGE_MAX && !propose(&proposer, &reader, &event).await {
-                sleep(RETRY_DELAY).await;
-            }
+    fn handle(&mut self, event: ServerEvent, _: &mut Self::Context) {
+        let EventQueue { waiting, recent } = &mut self.events;
+        recent.retain(|_, last| last.elapsed() < REPEAT_INTERVAL);
+        if waiting.len() < QUEUE_MAX && !recent.contains_key(&event) {
+            recent.insert(event.clone(), Instant::now());
+            waiting.push_back((Instant::now(), event));
         }
-        std::future::pending().await
     }
 }
 
-/// Returns false if it must be repeated. A duplicate is better than a lost alert.
-async fn propose(proposer: &Proposer, reader: &Reader, event: &RecordServerEvent) -> bool {
+impl Handler<WriteEvents> for MonitorActor {
+    type Result = ResponseActFuture<Self, ()>;
+
+    fn handle(&mut self, _: WriteEvents, _: &mut Self::Context) -> Self::Result {
+        self.events.waiting.retain(|(happened, _)| happened.elapsed() < AGE_MAX);
+        let written = write(self.server, self.events.waiting.clone()).into_actor(self);
+        Box::pin(written.map(|count, this, _| drop(this.events.waiting.drain(..count))))
+    }
+}
+
+/// Returns how many of the first events need no repetition. A duplicate is better than a lost alert.
+async fn write(server: &ServerContext, events: VecDeque<(Instant, ServerEvent)>) -> usize {
     // Replicas of the previous release do not know the command.
-    if !reader.with_local(|state| state.fleet().monitoring().is_enabled()) {
-        return false;
+    if !server.reader.with_local(|state| state.fleet().monitoring().is_enabled()) {
+        return 0;
     }
-    let call = Call::internal(Internal::LicenseServer, Instant::now() + ENTRY_TIMEOUT);
-    match proposer.execute(call, Kind::RecordServerEvent(event.clone())).await {
-        Ok(()) => true,
-        Err(CallError::NotDone(_) | CallError::MayBeDone) => false,
-        Err(error) => {
-            tracing::warn!(%error, kind = ?event.kind(), "cannot record an event");
-            true
+    let mut count = 0;
+    for (_, ServerEvent(kind, name)) in events {
+        let event = RecordServerEvent {
+            kind: kind.into(),
+            replica: server.replica.name().to_owned(),
+            name,
+        };
+        match server.proposer().execute(own_call(Internal::LicenseServer), event).await {
+            Ok(()) => (),
+            Err(CallError::NotDone(_) | CallError::MayBeDone) => break,
+            Err(error) => tracing::warn!(%error, ?kind, "cannot record an event"),
         }
+        count += 1;
     }
+    count
 }

@@ -10,9 +10,10 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::delivery_batch::with_jitter;
-use super::{Notifier, Target};
+use super::{Target, record_deliveries};
+use crate::context::ServerContext;
 use crate::fleet::notifications::alerts::{self, Alert, Labels, VALID_SECONDS};
-use crate::fleet::notifications::sender::SendError;
+use crate::fleet::notifications::sender::{SendError, wall_clock};
 use crate::runtime::supervisor;
 use crate::state::notifications::name_of;
 use crate::state::{LogTime, State};
@@ -27,7 +28,7 @@ const RETRY_DELAYS: [Duration; 3] =
     [Duration::from_secs(5), Duration::from_secs(30), RESEND_INTERVAL];
 
 pub(super) struct AlertmanagerTask {
-    notifier: Notifier,
+    server: &'static ServerContext,
     target: Target,
     /// Alerts that this Alertmanager has received.
     sent: BTreeMap<Labels, SentAlert>,
@@ -43,9 +44,9 @@ struct SentAlert {
 }
 
 impl AlertmanagerTask {
-    pub(super) fn new(notifier: Notifier, target: Target) -> AlertmanagerTask {
+    pub(super) fn new(server: &'static ServerContext, target: Target) -> AlertmanagerTask {
         let (sent, next_attempt) = (BTreeMap::new(), Instant::now());
-        AlertmanagerTask { notifier, target, sent, failures: 0, next_attempt }
+        AlertmanagerTask { server, target, sent, failures: 0, next_attempt }
     }
 
     /// Returns when the receiver was removed.
@@ -54,7 +55,7 @@ impl AlertmanagerTask {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let state = self.notifier.reader.local();
+            let state = self.server.reader.local();
             let Some(receiver) = self.target.receiver(&state).map(Arc::clone) else { return };
             if Instant::now() < self.next_attempt {
                 continue;
@@ -72,14 +73,14 @@ impl AlertmanagerTask {
         state: State,
         receiver: &Arc<ReceiverRecord>,
     ) -> Option<Result<(), SendError>> {
-        let (now, settings) = (self.notifier.now(), receiver.settings.clone()?);
+        let (now, settings) = (self.server.now(), receiver.settings.clone()?);
         // A large fleet may have many alerts.
         let active = supervisor::blocking(move || alerts::active(&state, &settings, now));
         let active = active.await;
         let changes = self.changes(&active);
         let mut result = None;
         for part in changes.chunks(ALERTS_PER_REQUEST) {
-            let now = self.notifier.sender.now();
+            let now = wall_clock();
             let body: Vec<Value> = part
                 .iter()
                 .map(|(labels, since)| match active.get(labels) {
@@ -87,7 +88,8 @@ impl AlertmanagerTask {
                     None => alerts::resolved(labels, *since, now),
                 })
                 .collect();
-            let sent = self.notifier.sender.send_alerts(receiver, &self.target.url, &body).await;
+            let sent =
+                self.server.notifications.send_alerts(receiver, &self.target.url, &body).await;
             self.target.count(&sent);
             let is_final = matches!(sent, Err(SendError::Unavailable(_) | SendError::Gone));
             result = Some(sent);
@@ -142,6 +144,6 @@ impl AlertmanagerTask {
             }),
             ..RecordDeliveries::default()
         };
-        self.notifier.record(record).await;
+        record_deliveries(self.server, record).await;
     }
 }

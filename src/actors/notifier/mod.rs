@@ -1,5 +1,8 @@
-//! Notifies receivers about the fleet, on the leader. Each URL of a receiver has its own task, so
-//! that a slow one delays nothing else.
+//! The notifier actor owns the receivers of notifications, and the deliveries to them.
+//!
+//! Messages: the commands in `accept_commands!`.
+//! Timers: on the leader, it keeps one task running for each URL of a receiver, so that a slow
+//! receiver delays no other.
 //!
 //! ```text
 //! events ──► WebhookTask ─────────┐
@@ -18,6 +21,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use actix::fut::ActorFutureExt as _;
+use actix::{Actor, Context, Handler, Message, ResponseActFuture, WrapFuture as _};
 use muster_cluster::group::RaftRole;
 use muster_proto::muster::log::v1::command::Kind;
 use muster_proto::muster::log::v1::{Internal, ReceiverKind, ReceiverRecord, RecordDeliveries};
@@ -26,36 +31,34 @@ use tokio_util::task::AbortOnDropHandle;
 
 use self::alertmanager::AlertmanagerTask;
 use self::webhook::WebhookTask;
+use super::{ENTRY_TIMEOUT, own_call};
+use crate::context::ServerContext;
+use crate::context::mailbox::{On, ReplicaActor};
+use crate::fleet::notifications::receiver_url;
 use crate::fleet::notifications::sender::SendError;
-use crate::fleet::notifications::{NotificationSender, receiver_url};
-use crate::replica::Replica;
-use crate::replica::call::{Call, CallError};
-use crate::replica::proposer::Proposer;
-use crate::replica::reader::Reader;
+use crate::replica::CallError;
 use crate::replica::secret_counts::is_key_of_group;
-use crate::runtime::clock::Clock;
-use crate::runtime::supervisor::Supervisor;
+use crate::runtime::supervisor::Policy;
+use crate::state::State;
 use crate::state::level::Feature;
 use crate::state::notifications::{ENCRYPTED_URL_PREFIX, urls_of};
-use crate::state::{LogTime, State};
 
 /// Between two searches for new receivers.
 const TICK: Duration = Duration::from_millis(500);
-/// The timeout for one log entry.
-const ENTRY_TIMEOUT: Duration = Duration::from_secs(10);
 const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-#[derive(Clone)]
-pub struct Notifier {
-    pub proposer: Proposer,
-    pub reader: Reader,
-    pub replica: Replica,
-    /// The group's time.
-    pub clock: Arc<dyn Clock>,
-    pub sender: NotificationSender,
-    /// Restarts the task of a URL after a panic.
-    pub supervisor: Supervisor,
+pub struct NotifierActor {
+    server: &'static ServerContext,
+    /// The term in which this replica leads, once its state has the previous leader's deliveries.
+    term: Option<u64>,
+    deliveries: BTreeMap<Target, AbortOnDropHandle<()>>,
 }
+
+accept_commands!(NotifierActor: SetReceiver, RemoveReceiver, RetryDeliveries);
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct UpdateDeliveries;
 
 /// One URL of a receiver.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,103 +71,113 @@ struct Target {
     kind: ReceiverKind,
 }
 
-impl Notifier {
-    /// Runs while this replica is the leader; never returns.
-    pub async fn run(self) -> ! {
-        let mut ticks = tokio::time::interval(TICK);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut tasks: BTreeMap<Target, AbortOnDropHandle<()>> = BTreeMap::new();
-        let mut leads_since = None;
-        loop {
-            ticks.tick().await;
-            let status = self.replica.group().status();
-            let term = (status.role == RaftRole::Leader).then_some(status.term);
-            if term != leads_since {
-                tasks.clear();
-                leads_since = None;
-                // The state must contain the deliveries of the previous leader.
-                let deadline = Instant::now() + ENTRY_TIMEOUT;
-                if term.is_none() || self.reader.read_linearizable(deadline).await.is_err() {
-                    continue;
-                }
-                leads_since = term;
-            }
-            if term.is_none() {
-                continue;
-            }
-            self.encrypt_plaintext_urls().await;
-            let targets = self.reader.with_local(targets);
-            tasks.retain(|target, task| targets.contains(target) && !task.is_finished());
-            for target in targets {
-                let start = |target: &Target| AbortOnDropHandle::new(self.start(target.clone()));
-                if !tasks.contains_key(&target) {
-                    tasks.insert(target.clone(), start(&target));
-                }
-            }
+impl Actor for NotifierActor {
+    type Context = Context<NotifierActor>;
+}
+
+impl ReplicaActor for NotifierActor {
+    const NAME: &'static str = "notifier";
+
+    fn start_timers(&self, context: &mut Self::Context) {
+        // On all replicas, because a former leader must stop its deliveries.
+        self.server.notifier.every((TICK, On::AllReplicas), UpdateDeliveries, self.server, context);
+    }
+}
+
+impl Handler<UpdateDeliveries> for NotifierActor {
+    type Result = ResponseActFuture<Self, ()>;
+
+    fn handle(&mut self, _: UpdateDeliveries, _: &mut Self::Context) -> Self::Result {
+        let (server, status) = (self.server, self.server.replica.group().status());
+        let term = (status.role == RaftRole::Leader).then_some(status.term);
+        let is_new = term != self.term;
+        if is_new {
+            self.deliveries.clear();
         }
+        let prepare = async move {
+            let term = term?;
+            if is_new {
+                server.reader.read_linearizable(Instant::now() + ENTRY_TIMEOUT).await.ok()?;
+            }
+            encrypt_plaintext_urls(server).await;
+            Some(term)
+        };
+        Box::pin(prepare.into_actor(self).map(|term, this, _| {
+            this.term = term;
+            if term.is_some() {
+                this.start_deliveries();
+            }
+        }))
+    }
+}
+
+impl NotifierActor {
+    pub fn new(server: &'static ServerContext) -> NotifierActor {
+        NotifierActor { server, term: None, deliveries: BTreeMap::new() }
     }
 
-    /// Encrypts the URLs that were stored without a data key or at a lower feature level.
-    async fn encrypt_plaintext_urls(&self) {
-        let Some(key) = self.sender.data_key() else { return };
-        let state = self.reader.local();
-        let has_plaintext = |receiver: &&Arc<ReceiverRecord>| {
-            urls_of(receiver).iter().any(|url| !url.starts_with(ENCRYPTED_URL_PREFIX))
-        };
-        let due: Vec<_> = state.receivers().iter().filter(has_plaintext).collect();
-        // With a wrong key, the URLs would be lost when the operator corrects it.
-        if due.is_empty()
-            || !state.has(Feature::EncryptedReceiverUrls)
-            || !is_key_of_group(&state, key)
-        {
+    /// Starts the tasks of new URLs, and stops those of removed ones.
+    fn start_deliveries(&mut self) {
+        let (server, targets) = (self.server, self.server.reader.with_local(targets));
+        self.deliveries.retain(|target, task| targets.contains(target) && !task.is_finished());
+        for target in targets {
+            self.deliveries.entry(target.clone()).or_insert_with(|| {
+                let start = move |delay| deliver(server, target.clone(), delay);
+                let task = server.supervisor.supervise("delivery", Policy::Restartable, start);
+                AbortOnDropHandle::new(tokio::spawn(task))
+            });
+        }
+    }
+}
+
+/// Returns when the receiver was removed, or the shutdown begins.
+async fn deliver(server: &'static ServerContext, target: Target, delay: Duration) {
+    let run = async {
+        tokio::time::sleep(delay).await;
+        if target.kind == ReceiverKind::Webhook {
+            WebhookTask::new(server, target).run().await;
+        } else {
+            AlertmanagerTask::new(server, target).run().await;
+        }
+    };
+    server.stopping.run_until_cancelled(run).await;
+}
+
+/// Encrypts the URLs that were stored without a data key or at a lower feature level.
+async fn encrypt_plaintext_urls(server: &ServerContext) {
+    let Some(key) = server.data_key() else { return };
+    let state = server.reader.local();
+    let has_plaintext = |receiver: &&Arc<ReceiverRecord>| {
+        urls_of(receiver).iter().any(|url| !url.starts_with(ENCRYPTED_URL_PREFIX))
+    };
+    let due: Vec<_> = state.receivers().iter().filter(has_plaintext).collect();
+    // With a wrong key, the URLs would be lost when the operator corrects it.
+    if due.is_empty() || !state.has(Feature::EncryptedReceiverUrls) || !is_key_of_group(&state, key)
+    {
+        return;
+    }
+    for command in due.into_iter().filter_map(|it| receiver_url::reencrypt(it, key)) {
+        let (call, receiver) = (own_call(Internal::LicenseServer), command.name.clone());
+        if let Err(error) = server.proposer().execute(call, command).await {
+            tracing::debug!(receiver, %error, "cannot encrypt the URLs of a receiver, retrying");
             return;
         }
-        for command in due.into_iter().filter_map(|it| receiver_url::reencrypt(it, key)) {
-            let call = Call::internal(Internal::LicenseServer, Instant::now() + ENTRY_TIMEOUT);
-            let receiver = command.name.clone();
-            if let Err(error) = self.proposer.execute(call, Kind::ReencryptReceiver(command)).await
-            {
-                tracing::debug!(receiver, %error, "cannot encrypt the URLs of a receiver, retrying");
-                return;
-            }
-            tracing::info!(receiver, "encrypted the URLs of a receiver");
-        }
+        tracing::info!(receiver, "encrypted the URLs of a receiver");
     }
+}
 
-    fn start(&self, target: Target) -> tokio::task::JoinHandle<()> {
-        let notifier = self.clone();
-        tokio::spawn(async move {
-            let deliver = || notifier.clone().deliver(target.clone());
-            notifier.supervisor.restart_after_panics("delivery", deliver).await;
-        })
-    }
-
-    async fn deliver(self, target: Target) {
-        if target.kind == ReceiverKind::Webhook {
-            WebhookTask::new(self, target).run().await;
-        } else {
-            AlertmanagerTask::new(self, target).run().await;
-        }
-    }
-
-    fn now(&self) -> LogTime {
-        LogTime(self.clock.now().0)
-    }
-
-    /// Records deliveries, with retries until this replica is not the leader any more. Returns the
-    /// log index.
-    async fn record(&self, record: RecordDeliveries) -> u64 {
-        loop {
-            let call = Call::internal(Internal::LicenseServer, Instant::now() + ENTRY_TIMEOUT);
-            let kind = Kind::RecordDeliveries(record.clone());
-            match self.proposer.propose(call, kind).await {
-                Ok(reply) => return reply.index,
-                // The receiver was removed.
-                Err(CallError::Rejected(_)) => return 0,
-                Err(error) => {
-                    tracing::debug!(%error, "cannot record the deliveries of notifications");
-                    tokio::time::sleep(RECORD_RETRY_DELAY).await;
-                }
+/// Records deliveries, with retries until this replica is not the leader any more. Returns the log
+/// index.
+async fn record_deliveries(server: &ServerContext, record: RecordDeliveries) -> u64 {
+    loop {
+        let kind = Kind::RecordDeliveries(record.clone());
+        match server.proposer().propose(own_call(Internal::LicenseServer), kind).await {
+            Ok(reply) => return reply.index,
+            // The receiver was removed.
+            Err(CallError::Rejected(_)) => return 0,
+            Err(error) => {
+                tracing::debug!(%error, "cannot record the deliveries of notifications");
+                tokio::time::sleep(RECORD_RETRY_DELAY).await;
             }
         }
     }

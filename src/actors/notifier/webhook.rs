@@ -6,7 +6,8 @@ use muster_proto::muster::log::v1::{ReceiverRecord, RecordDeliveries};
 use tokio::time::Instant;
 
 use super::delivery_batch::{Delivery, DeliveryBatch, RETRY_DELAYS, with_jitter};
-use super::{Notifier, Target};
+use super::{Target, record_deliveries};
+use crate::context::ServerContext;
 use crate::fleet::notifications::cloud_event::CloudEvent;
 use crate::fleet::notifications::sender::SendError;
 use crate::state::monitoring::events::EventLog;
@@ -24,7 +25,7 @@ const POSITION_EVENTS: u64 = 1000;
 const UNAVAILABLE_ATTEMPTS: usize = 5;
 
 pub(super) struct WebhookTask {
-    notifier: Notifier,
+    server: &'static ServerContext,
     target: Target,
     /// No event up to this number has to be sent.
     position: u64,
@@ -48,9 +49,9 @@ struct Outage {
 }
 
 impl WebhookTask {
-    pub(super) fn new(notifier: Notifier, target: Target) -> WebhookTask {
+    pub(super) fn new(server: &'static ServerContext, target: Target) -> WebhookTask {
         WebhookTask {
-            notifier,
+            server,
             target,
             position: 0,
             position_recorded: Instant::now(),
@@ -66,7 +67,7 @@ impl WebhookTask {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let state = self.notifier.reader.local();
+            let state = self.server.reader.local();
             let Some(receiver) = self.target.receiver(&state) else { return };
             if receiver.disabled || self.is_delayed(receiver) || state.index() < self.recorded_index
             {
@@ -75,7 +76,7 @@ impl WebhookTask {
             let record = self.send_batch(&state, receiver).await;
             if self.must_record(receiver, &record) {
                 self.position_recorded = Instant::now();
-                self.recorded_index = self.notifier.record(record).await;
+                self.recorded_index = record_deliveries(self.server, record).await;
             }
         }
     }
@@ -90,7 +91,7 @@ impl WebhookTask {
         let events = state.fleet().monitoring().events();
         self.position = self.position.max(receiver.position);
         self.warn_of_missing_events(events);
-        let now = self.notifier.now();
+        let now = self.server.now();
         let due = if std::mem::take(&mut self.has_recovered) { LogTime(u64::MAX) } else { now };
         let mut batch = DeliveryBatch::new(receiver, events, self.position, due);
         let started = Instant::now();
@@ -99,7 +100,7 @@ impl WebhookTask {
         {
             let event = CloudEvent::of(&delivery.event, state);
             let sent =
-                self.notifier.sender.send_event(receiver, &self.target.url, event, now).await;
+                self.server.notifications.send_event(receiver, &self.target.url, event, now).await;
             self.target.count(&sent);
             batch.set_result(
                 &self.target.url,

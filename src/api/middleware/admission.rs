@@ -1,17 +1,15 @@
 //! Admission of requests: concurrency limits and authorization.
 
-use std::sync::Arc;
-
 use tonic::{Request, Status};
 
 use super::concurrency::{ConcurrencyLimit, RequestPermit};
 use crate::api::caller::RequestTimeout;
 use crate::api::search::Search;
-use crate::replica::{Call, CallError, ReadConsistency, Reader, StateRead};
-use crate::runtime::clock::Clock;
+use crate::context::ServerContext;
+use crate::replica::{Call, CallError, ReadConsistency, StateRead};
 use crate::state::access::AccessRule;
 use crate::state::auth::principal::Principal;
-use crate::state::{LogTime, State, rpcs};
+use crate::state::{State, rpcs};
 
 /// Admits the requests of one kind. The access rule of a request is that of its RPC, see
 /// [`rpcs::RPCS`]; commands are authorized when they are applied.
@@ -19,8 +17,7 @@ use crate::state::{LogTime, State, rpcs};
 pub(crate) struct RequestAdmission {
     pub(crate) concurrency: ConcurrencyLimit,
     pub(crate) timeout: RequestTimeout,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) reader: Reader,
+    pub(crate) server: &'static ServerContext,
 }
 
 impl RequestAdmission {
@@ -31,7 +28,7 @@ impl RequestAdmission {
     pub(crate) fn admit<T>(&self, request: &Request<T>) -> Result<(RequestPermit, Call), Status> {
         let permit = self.concurrency.acquire()?;
         let call = self.timeout.read_metadata(request.metadata())?;
-        // Set by `audit_layer` and `request_metrics`.
+        // Set by `audit` and `request_metrics`.
         let origin = request.extensions().get().cloned().unwrap_or_default();
         let response_index = request.extensions().get().cloned().unwrap_or_default();
         Ok((permit, Call { origin, response_index, ..call }))
@@ -46,28 +43,23 @@ impl RequestAdmission {
         self.concurrency.searches.run(call.deadline, work).await
     }
 
-    /// The time for authorizing reads.
-    pub(crate) fn now(&self) -> LogTime {
-        LogTime(self.clock.now().0)
-    }
-
     /// The caller's principal, if it may call the RPC in this state.
     pub(crate) fn authorize(&self, state: &State, call: &Call) -> Result<Principal, Status> {
         let rule = rpcs::find(call.origin.rpc()).map_or(AccessRule::Internal, |rpc| rpc.access);
-        let principal = state.authorize_caller(Some(&call.caller), rule, self.now());
+        let principal = state.authorize_caller(Some(&call.caller), rule, self.server.now());
         Ok(principal.map_err(CallError::Rejected)?)
     }
 
     /// The current state (linearizable) and the caller's principal, if it may call the RPC.
     pub(crate) async fn current_state(&self, call: &Call) -> Result<(State, Principal), Status> {
-        let state = self.reader.read_linearizable_for(call).await?;
+        let state = self.server.reader.read_linearizable_for(call).await?;
         let principal = self.authorize(&state, call)?;
         Ok((state, principal))
     }
 
     /// The state with the consistency that the caller requests, if it may call the RPC.
     pub(crate) async fn requested_state(&self, call: &Call) -> Result<StateRead, Status> {
-        let read = self.reader.read(call).await?;
+        let read = self.server.reader.read(call).await?;
         match self.authorize(&read.state, call) {
             // The state of an observer may lack a token or role that the caller has just received.
             Err(_) if read.age.is_some() && call.consistency == ReadConsistency::Default => {

@@ -2,7 +2,6 @@
 //! and records calls that did not write a log entry. Log entries carry the context themselves.
 
 use std::error::Error as _;
-use std::sync::Arc;
 use std::task::{self, Poll};
 
 use futures::future::BoxFuture;
@@ -15,39 +14,31 @@ use tonic::transport::server::TcpConnectInfo;
 use tonic::{Code, Status};
 use tower::{Layer, Service};
 
-use crate::actors::Auditor;
 use crate::api::caller::{REQUEST_ID, TOKEN};
 use crate::api::status::RejectionSource;
-use crate::net::rate_limits::{RateLimits, peer_name};
+use crate::context::ServerContext;
+use crate::net::rate_limits::peer_name;
 use crate::replica::CallOrigin;
-use crate::secrets::entropy::{self, Entropy};
+use crate::secrets::entropy;
 use crate::state::audit::rejection_name;
 use crate::state::rpcs::{self, AuditPolicy, Rpc};
 use crate::state::{limits, secret};
 
-/// Cheap to clone, because it is cloned for each request.
-#[derive(Clone)]
-pub(crate) struct AuditLayer(Arc<AuditLayerOptions>);
-
-pub(crate) struct AuditLayerOptions {
-    pub(crate) auditor: Auditor,
-    pub(crate) entropy: Arc<dyn Entropy>,
-    /// Knows the trusted proxies.
-    pub(crate) limits: RateLimits,
-}
+#[derive(Clone, Copy)]
+pub(crate) struct AuditLayer(pub(crate) &'static ServerContext);
 
 impl<S> Layer<S> for AuditLayer {
     type Service = AuditedService<S>;
 
     fn layer(&self, inner: S) -> AuditedService<S> {
-        AuditedService { inner, layer: self.clone() }
+        AuditedService { inner, server: self.0 }
     }
 }
 
 #[derive(Clone)]
 pub(crate) struct AuditedService<S> {
     inner: S,
-    layer: AuditLayer,
+    server: &'static ServerContext,
 }
 
 impl<S> Service<Request<Body>> for AuditedService<S>
@@ -70,14 +61,14 @@ where
         };
         let origin = CallOrigin::new(Context {
             rpc: rpc.path.to_owned(),
-            peer: self.layer.0.peer(&request),
-            request_id: self.layer.0.request_id(request.headers()),
+            peer: peer(self.server, &request),
+            request_id: request_id(request.headers()),
         });
         let token = request.headers().get(TOKEN).cloned();
         request.extensions_mut().insert(origin.clone());
         request.extensions_mut().insert(rpc);
-        let layer = self.layer.clone();
-        let mut audited = AuditedRequest { layer, rpc, origin, token, is_finished: false };
+        let server = self.server;
+        let mut audited = AuditedRequest { server, rpc, origin, token, is_finished: false };
         let response = self.inner.call(request);
         Box::pin(async move {
             let response = response.await;
@@ -92,7 +83,7 @@ where
 
 /// A request that has no response yet.
 struct AuditedRequest {
-    layer: AuditLayer,
+    server: &'static ServerContext,
     rpc: &'static Rpc,
     origin: CallOrigin,
     token: Option<HeaderValue>,
@@ -100,10 +91,6 @@ struct AuditedRequest {
 }
 
 impl AuditedRequest {
-    fn auditor(&self) -> &Auditor {
-        &self.layer.0.auditor
-    }
-
     /// The audit record of the request, if it needs one and no log entry has it.
     fn finish(&mut self, response: &Response<Body>) -> Option<ServedCall> {
         self.is_finished = true;
@@ -126,21 +113,27 @@ impl AuditedRequest {
     /// it, a repeated activation of auth must not replace the token.
     fn uses_new_root_token(&self) -> bool {
         let Some(token) = &self.token else { return false };
-        self.auditor().is_unused_root_token(|| secret::token_digest(token.as_bytes()))
+        self.server.reader.with_local(|state| {
+            let auth = state.auth();
+            auth.has_unused_root() && auth.is_unused_root(&secret::token_digest(token.as_bytes()))
+        })
     }
 
     /// Records changes and reads of secrets before the response. Denied reads and denials of
     /// unauthenticated callers are recorded asynchronously, within a second.
     async fn record(&self, call: ServedCall) {
         if self.is_recorded_before_response(&call) {
-            self.auditor().record(call).await;
+            self.server.auditor.record(call).await;
         } else {
-            self.auditor().enqueue(&call);
+            self.server.auditor.enqueue(&call);
         }
     }
 
     fn is_recorded_before_response(&self, call: &ServedCall) -> bool {
-        let knows = |caller: &Caller| self.auditor().is_token_known(caller);
+        // Denials of unknown callers are easy to cause in large numbers.
+        let knows = |caller: &Caller| {
+            self.server.reader.local().authenticate(Some(caller), self.server.now()).is_ok()
+        };
         let is_unsure = TRANSIENT_CODES.iter().any(|code| call.refusal == code_name(*code));
         let is_served = call.refusal.is_empty();
         match self.rpc.audit {
@@ -158,7 +151,7 @@ impl Drop for AuditedRequest {
     fn drop(&mut self) {
         if !self.is_finished && !self.origin.is_logged() && self.origin.action().is_some() {
             let refusal = code_name(Code::Cancelled);
-            self.auditor().enqueue(&call_record(
+            self.server.auditor.enqueue(&call_record(
                 &self.origin,
                 self.token.as_ref(),
                 refusal,
@@ -171,33 +164,25 @@ impl Drop for AuditedRequest {
 /// Codes of transient failures. The outcome of the request is unknown.
 const TRANSIENT_CODES: [Code; 3] = [Code::Unavailable, Code::DeadlineExceeded, Code::Cancelled];
 
-impl AuditLayer {
-    pub(crate) fn new(way: AuditLayerOptions) -> AuditLayer {
-        AuditLayer(Arc::new(way))
-    }
+/// The request ID from the client, or a random one that is used only in the audit record, not
+/// as an idempotency key.
+fn request_id(headers: &HeaderMap) -> String {
+    let given = headers.get(REQUEST_ID).and_then(|name| name.to_str().ok());
+    let usable = given.filter(|name| (1..=limits::REQUEST_ID_BYTES_MAX).contains(&name.len()));
+    usable.map_or_else(entropy::uuid, ToOwned::to_owned)
 }
 
-impl AuditLayerOptions {
-    /// The request ID from the client, or a random one that is used only in the audit record, not
-    /// as an idempotency key.
-    fn request_id(&self, headers: &HeaderMap) -> String {
-        let given = headers.get(REQUEST_ID).and_then(|name| name.to_str().ok());
-        let usable = given.filter(|name| (1..=limits::REQUEST_ID_BYTES_MAX).contains(&name.len()));
-        usable.map_or_else(|| entropy::uuid(self.entropy.as_ref()), ToOwned::to_owned)
-    }
-
-    /// `host:port` of the client, with port 0 if a trusted proxy names the host; empty if it is
-    /// unknown.
-    fn peer(&self, request: &Request<Body>) -> String {
-        let info = request.extensions().get::<TcpConnectInfo>();
-        let connection = info.and_then(TcpConnectInfo::remote_addr);
-        let from =
-            self.limits.address_rules().client_address(request.extensions(), request.headers());
-        match (connection, from) {
-            (Some(connection), Some(from)) => peer_name(connection, from),
-            (Some(connection), None) => connection.to_string(),
-            (None, _) => String::new(),
-        }
+/// `host:port` of the client, with port 0 if a trusted proxy names the host; empty if it is
+/// unknown.
+fn peer(server: &ServerContext, request: &Request<Body>) -> String {
+    let info = request.extensions().get::<TcpConnectInfo>();
+    let connection = info.and_then(TcpConnectInfo::remote_addr);
+    let from =
+        server.limits.address_rules().client_address(request.extensions(), request.headers());
+    match (connection, from) {
+        (Some(connection), Some(from)) => peer_name(connection, from),
+        (Some(connection), None) => connection.to_string(),
+        (None, _) => String::new(),
     }
 }
 

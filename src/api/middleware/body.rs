@@ -20,7 +20,8 @@ use tower::{Layer, Service};
 
 use super::audit;
 use super::field_limits::FieldLimits;
-use super::size::{RequestTokens, SizeLimits, too_large};
+use super::size::{RequestTokens, limit_for_caller, too_large};
+use crate::context::ServerContext;
 use crate::net::rate_limits::retry;
 use crate::replica::CallOrigin;
 use crate::state::limits::REQUEST_BYTES_MAX;
@@ -33,15 +34,14 @@ const MESSAGE_HEADER_BYTES: usize = 5;
 
 #[derive(Clone)]
 pub(crate) struct BodyLayer {
-    timeout: Duration,
-    sizes: Arc<SizeLimits>,
+    server: &'static ServerContext,
     bytes_in_use: Arc<AtomicUsize>,
 }
 
 impl BodyLayer {
-    /// A body must be complete within `timeout`.
-    pub(crate) fn new(timeout: Duration, sizes: SizeLimits) -> BodyLayer {
-        BodyLayer { timeout, sizes: Arc::new(sizes), bytes_in_use: Arc::default() }
+    /// A body must be complete within the request timeout.
+    pub(crate) fn new(server: &'static ServerContext) -> BodyLayer {
+        BodyLayer { server, bytes_in_use: Arc::default() }
     }
 }
 
@@ -80,12 +80,12 @@ impl<S: Service<Request<Body>>> Service<Request<Body>> for BodyService<S> {
             rpc,
             tokens: RequestTokens::of(&parts.headers),
             is_gzip: encoding.is_some_and(|encoding| encoding == "gzip"),
-            sizes: Arc::clone(&self.layer.sizes),
+            server: self.layer.server,
             // Set by `audit_layer`.
             origin: parts.extensions.get().cloned().unwrap_or_default(),
         };
         let held = BodyMemory { bytes: 0, total: Arc::clone(&self.layer.bytes_in_use) };
-        let timeout = self.layer.timeout;
+        let timeout = self.layer.server.config.request_timeout;
         let body = Body::new(BufferedBody::Unread(Some(UnreadBody {
             body,
             sender,
@@ -101,14 +101,14 @@ struct RequestInfo {
     rpc: &'static Rpc,
     tokens: RequestTokens,
     is_gzip: bool,
-    sizes: Arc<SizeLimits>,
+    server: &'static ServerContext,
     origin: CallOrigin,
 }
 
 impl RequestInfo {
     /// The size limit of a request with more than [`REQUEST_BYTES_MAX`].
     async fn size_limit(&self) -> Result<usize, Status> {
-        let large = self.sizes.limit_for_caller(self.rpc, &self.tokens).await;
+        let large = limit_for_caller(self.server, self.rpc, &self.tokens).await;
         if let Some(rejection) = large.as_ref().err().and_then(audit::rejection) {
             self.origin.set_rejection(rejection.clone());
         }

@@ -2,9 +2,10 @@
 //! others.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
@@ -13,7 +14,7 @@ use crate::net::rate_limits::retry;
 
 /// The concurrency limits of one server. Cheap to clone.
 #[derive(Clone, Debug)]
-pub struct ConcurrencyLimits {
+pub(crate) struct ConcurrencyLimits {
     /// For heartbeats of registered clusters.
     pub(crate) heartbeats: ConcurrencyLimit,
     /// For all other requests of administrators and users.
@@ -111,7 +112,7 @@ impl<K: Clone + Ord> CallerLimits<K> {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<K, u32>> {
-        self.in_use.lock().unwrap_or_else(PoisonError::into_inner)
+        self.in_use.lock()
     }
 
     /// Acquires a permit for a caller without waiting.

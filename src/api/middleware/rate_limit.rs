@@ -12,8 +12,8 @@ use tonic::codegen::http::{Request, Response};
 use tower::{Layer, Service};
 
 use crate::api::caller;
-use crate::net::rate_limits::{Limit, RateLimits, display_network};
-use crate::replica::Reader;
+use crate::context::ServerContext;
+use crate::net::rate_limits::{Limit, display_network};
 use crate::state::State;
 use crate::state::access::AccessRule;
 use crate::state::rpcs::{RateClass, Rpc};
@@ -23,21 +23,14 @@ use crate::state::secret::{self, Digest};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientAddress(pub(crate) Option<IpAddr>);
 
-/// Cheap to clone, because it is cloned for each request.
-#[derive(Clone, Debug)]
-pub(crate) struct RateLimitLayer(Arc<LayerState>);
-
-#[derive(Debug)]
-struct LayerState {
-    limits: RateLimits,
-    reader: Reader,
-}
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RateLimitLayer(pub(crate) &'static ServerContext);
 
 impl<S> Layer<S> for RateLimitLayer {
     type Service = RateLimitService<S>;
 
     fn layer(&self, inner: S) -> RateLimitService<S> {
-        RateLimitService { inner, layer: self.clone() }
+        RateLimitService { inner, layer: *self }
     }
 }
 
@@ -57,17 +50,13 @@ struct PendingCharge {
 }
 
 impl RateLimitLayer {
-    pub(crate) fn new(limits: RateLimits, reader: Reader) -> RateLimitLayer {
-        RateLimitLayer(Arc::new(LayerState { limits, reader }))
-    }
-
     /// Applies the limits to a request. Returns what may be charged after the response.
     fn check(
         &self,
         request: &Request<Body>,
         from: IpAddr,
     ) -> Result<Option<PendingCharge>, tonic::Status> {
-        let LayerState { limits, reader } = &*self.0;
+        let ServerContext { limits, reader, .. } = self.0;
         let Some(site) = limits.address_key(from) else { return Ok(None) };
         let address = limits.key(site);
         // Set by `audit_layer`, except for reflection and for methods that do not exist.
@@ -128,7 +117,7 @@ impl RateLimitLayer {
     /// Charges failed attempts.
     fn charge_failure(&self, pending: PendingCharge, response: &Response<Body>) {
         // A new token may have been applied after the request arrived.
-        let LayerState { limits, reader } = &*self.0;
+        let ServerContext { limits, reader, .. } = self.0;
         let is_stranger =
             |digest| reader.with_local(|view| view.auth().tokens().get(&digest).is_none());
         if pending.unknown_token.is_some_and(is_stranger) {
@@ -188,7 +177,7 @@ where
             Ok(None) => return self.inner.call(request).boxed(),
             Err(refused) => return ready(Ok(refused.into_http())).boxed(),
         };
-        let guard = self.layer.clone();
+        let guard = self.layer;
         let response = self.inner.call(request);
         async move {
             let response = response.await;

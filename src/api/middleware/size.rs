@@ -1,7 +1,6 @@
 //! Size limits of requests: what the method needs for authorized callers, and a small limit for
 //! others.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -9,20 +8,15 @@ use tonic::Status;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 
 use crate::api::caller::{self, TOKEN};
-use crate::replica::{CallError, Reader};
-use crate::runtime::clock::Clock;
+use crate::context::ServerContext;
+use crate::replica::CallError;
+use crate::state::State;
 use crate::state::auth::principal::Principal;
 use crate::state::limits::REQUEST_BYTES_MAX;
 use crate::state::rpcs::Rpc;
-use crate::state::{LogTime, State};
 
 /// Timeout for authorizing the caller with the current state.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-
-pub(crate) struct SizeLimits {
-    reader: Reader,
-    clock: Arc<dyn Clock>,
-}
 
 /// The first two tokens of a request: a request with more than one is rejected.
 #[derive(Clone, Debug)]
@@ -35,34 +29,26 @@ impl RequestTokens {
     }
 }
 
-impl SizeLimits {
-    pub(crate) fn new(reader: Reader, clock: Arc<dyn Clock>) -> SizeLimits {
-        SizeLimits { reader, clock }
+/// The limit for a request to `rpc` with more than [`REQUEST_BYTES_MAX`].
+///
+/// # Errors
+/// The authorization error of the method, or that the request is too large for an open method.
+pub(crate) async fn limit_for_caller(
+    server: &ServerContext,
+    rpc: &Rpc,
+    tokens: &RequestTokens,
+) -> Result<usize, Status> {
+    let caller = caller::caller_of(tokens.0.iter().flatten().map(HeaderValue::as_bytes))?;
+    let authorize = |view: &State| view.authorize_caller(Some(&caller), rpc.access, server.now());
+    let mut principal = server.reader.with_local(authorize);
+    if principal.is_err() {
+        // This replica may not have applied a new token or role yet.
+        principal =
+            authorize(&server.reader.read_linearizable(Instant::now() + READ_TIMEOUT).await?);
     }
-
-    /// The limit for a request to `rpc` with more than [`REQUEST_BYTES_MAX`].
-    ///
-    /// # Errors
-    /// The authorization error of the method, or that the request is too large for an open method.
-    pub(crate) async fn limit_for_caller(
-        &self,
-        rpc: &Rpc,
-        tokens: &RequestTokens,
-    ) -> Result<usize, Status> {
-        let need = rpc.access;
-        let caller = caller::caller_of(tokens.0.iter().flatten().map(HeaderValue::as_bytes))?;
-        let authorize =
-            |view: &State| view.authorize_caller(Some(&caller), need, LogTime(self.clock.now().0));
-        let mut principal = self.reader.with_local(authorize);
-        if principal.is_err() {
-            // This replica may not have applied a new token or role yet.
-            principal =
-                authorize(&self.reader.read_linearizable(Instant::now() + READ_TIMEOUT).await?);
-        }
-        match principal.map_err(CallError::Rejected)? {
-            Principal::Unauthenticated => Err(too_large(REQUEST_BYTES_MAX)),
-            Principal::TokenOwner(_) | Principal::Internal(_) => Ok(rpc.bytes_max),
-        }
+    match principal.map_err(CallError::Rejected)? {
+        Principal::Unauthenticated => Err(too_large(REQUEST_BYTES_MAX)),
+        Principal::TokenOwner(_) | Principal::Internal(_) => Ok(rpc.bytes_max),
     }
 }
 

@@ -1,24 +1,19 @@
 //! `admin_v2.API`: the first call of every client. It never fails and works without a leader.
 
-use std::sync::Arc;
-
 use muster_proto::admin_v2::api_server::Api;
 use muster_proto::admin_v2::{ClusterInfo, InspectClusterRequest, WebResource};
 use muster_proto::versionpb_v2::Version;
 use tonic::{Request, Response, Status};
 
-use super::version::CompatVersion;
-use crate::replica::Reader;
-use crate::runtime::clock::Clock;
+use crate::config::CompatVersion;
+use crate::context::ServerContext;
 use crate::state::license::is_in_grace;
 use crate::state::server_info::ServerInfo;
 use crate::state::{LogTime, State};
 
 #[derive(Clone)]
 pub(crate) struct AdminService {
-    pub(crate) reader: Reader,
-    pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) version: CompatVersion,
+    pub(crate) server: &'static ServerContext,
 }
 
 #[tonic::async_trait]
@@ -27,16 +22,16 @@ impl Api for AdminService {
         &self,
         request: Request<InspectClusterRequest>,
     ) -> Result<Response<ClusterInfo>, Status> {
-        let view = self.reader.local();
+        let view = self.server.reader.local();
         let server = view.server();
         let client = request.into_inner().client_version;
         Ok(Response::new(ClusterInfo {
             id: server.cluster_id.clone(),
             deployment_id: deployment_id(server),
             warnings_ok: true,
-            warnings: version_warning(client.as_ref(), &self.version)
+            warnings: version_warning(client.as_ref(), &self.server.config.compat_version)
                 .into_iter()
-                .chain(grace_warning(&view, LogTime(self.clock.now().0)))
+                .chain(grace_warning(&view, self.server.now()))
                 .collect(),
             // Empty: this server has no archives and no pipelines.
             web_resources: Some(WebResource::default()),

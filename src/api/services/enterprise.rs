@@ -1,7 +1,5 @@
 //! `enterprise_v2.API`: this server's own registration with its license server, usually itself.
 
-use std::sync::Arc;
-
 use muster_proto::enterprise_v2::api_server::Api;
 use muster_proto::enterprise_v2::{
     ActivateRequest, ActivateResponse, DeactivateRequest, DeactivateResponse,
@@ -9,26 +7,23 @@ use muster_proto::enterprise_v2::{
     HeartbeatRequest, HeartbeatResponse, PauseRequest, PauseResponse, PauseStatusRequest,
     PauseStatusResponse, TokenInfo, UnpauseRequest, UnpauseResponse,
 };
-use muster_proto::muster::log::v1::LicenseState;
+use muster_proto::muster::log::v1::{DeactivateEnterprise, LicenseState};
 use tonic::{Request, Response, Status};
 
 use super::own_addresses::OwnAddresses;
-use super::version::CompatVersion;
-use crate::actors::{FleetCommands, LicenseServerLink};
+use crate::actors::license::{RegisterServer, SendOwnHeartbeat};
 use crate::api::middleware::admission::RequestAdmission;
 use crate::api::staleness::response_with_age;
+use crate::context::ServerContext;
 use crate::license::redact;
-use crate::replica::{CallError, Reader, StateRead};
+use crate::replica::{CallError, StateRead};
 use crate::state::State;
 
 #[derive(Clone)]
 pub(crate) struct EnterpriseService {
-    pub(crate) fleet: FleetCommands,
-    pub(crate) license_server_link: LicenseServerLink,
-    pub(crate) reader: Reader,
+    pub(crate) server: &'static ServerContext,
     pub(crate) admission: RequestAdmission,
-    pub(crate) own_addresses: Arc<OwnAddresses>,
-    pub(crate) version: CompatVersion,
+    pub(crate) own_addresses: OwnAddresses,
 }
 
 /// The state of this server's own license.
@@ -41,7 +36,7 @@ struct LicenseStatus {
 
 impl EnterpriseService {
     fn license_status(&self, view: &State) -> LicenseStatus {
-        let state = view.enterprise_state(self.admission.now());
+        let state = view.enterprise_state(self.server.now());
         let license = view.enterprise().license();
         let info = match state {
             LicenseState::None => None,
@@ -54,7 +49,8 @@ impl EnterpriseService {
                 Some(TokenInfo { expires: license.and_then(|license| license.expires) })
             }
         };
-        let code = license.map_or_else(|| Ok(String::new()), |it| self.fleet.decrypt_code(it));
+        let code = license
+            .map_or_else(|| Ok(String::new()), |it| self.server.replica.code_cipher().decrypt(it));
         LicenseStatus { state, info, code }
     }
 }
@@ -68,18 +64,14 @@ impl Api for EnterpriseService {
         let (_permit, call) = self.admission.admit(&request)?;
         // Checked before a connection to an address from the request.
         self.admission.current_state(&call).await?;
-        let request = request.into_inner();
-        let own_id = self.reader.local().server().cluster_id.clone();
-        let pair = (request.id, request.secret);
-        let server = request.license_server;
-        if let Some(address) =
-            self.own_addresses.find_remote(&server, &own_id, call.deadline).await?
-        {
-            self.license_server_link.register(call, address, server, pair).await?;
-        } else {
-            let version = self.version.to_string();
-            self.fleet.activate_enterprise(call, server, pair, version).await?;
-        }
+        let ActivateRequest { license_server, id, secret } = request.into_inner();
+        let own_id = self.server.reader.local().server().cluster_id.clone();
+        let remote =
+            self.own_addresses.find_remote(&license_server, &own_id, call.deadline).await?;
+        self.server
+            .license
+            .send(call, RegisterServer { license_server, remote, id, secret })
+            .await?;
         Ok(Response::new(ActivateResponse {}))
     }
 
@@ -89,12 +81,12 @@ impl Api for EnterpriseService {
     ) -> Result<Response<GetStateResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state: view, age } = self.admission.requested_state(&call).await?;
-        let standing = self.license_status(&view);
+        let status = self.license_status(&view);
         let response = GetStateResponse {
-            state: standing.state.into(),
-            info: standing.info,
+            state: status.state.into(),
+            info: status.info,
             // The state is returned even if this replica cannot decrypt the code.
-            activation_code: redact(&standing.code.unwrap_or_default()).unwrap_or_default(),
+            activation_code: redact(&status.code.unwrap_or_default()).unwrap_or_default(),
         };
         Ok(response_with_age(response, age))
     }
@@ -107,11 +99,11 @@ impl Api for EnterpriseService {
         call.origin.set_secret_read("enterprise");
         // Linearizable: a stale state may still have a revoked token.
         let (view, _) = self.admission.current_state(&call).await?;
-        let standing = self.license_status(&view);
+        let status = self.license_status(&view);
         Ok(Response::new(GetActivationCodeResponse {
-            state: standing.state.into(),
-            info: standing.info,
-            activation_code: standing.code?,
+            state: status.state.into(),
+            info: status.info,
+            activation_code: status.code?,
         }))
     }
 
@@ -120,7 +112,7 @@ impl Api for EnterpriseService {
         request: Request<HeartbeatRequest>,
     ) -> Result<Response<HeartbeatResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        let state = self.license_server_link.send_heartbeat(call).await?;
+        let state = self.server.license.send(call, SendOwnHeartbeat).await?;
         if state == LicenseState::HeartbeatFailed {
             // The call succeeds, as in Pachyderm (D-25).
             tracing::error!(
@@ -136,7 +128,7 @@ impl Api for EnterpriseService {
         request: Request<DeactivateRequest>,
     ) -> Result<Response<DeactivateResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        self.fleet.deactivate_enterprise(call).await?;
+        self.server.license.send(call, DeactivateEnterprise {}).await?;
         Ok(Response::new(DeactivateResponse {}))
     }
 

@@ -72,7 +72,7 @@ impl GroupChange {
         service: &ReplicaService,
         call: &Call,
     ) -> Result<Option<ReencryptedSecrets>, Status> {
-        let (group, deadline) = (service.replica.group(), call.deadline);
+        let (group, deadline) = (service.server.replica.group(), call.deadline);
         let changed = match self {
             GroupChange::Timeouts(it) => group.set_timeouts(fixed_timeouts(*it), deadline).await,
             GroupChange::LeaderPreference(it) => {

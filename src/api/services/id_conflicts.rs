@@ -10,9 +10,9 @@ use muster_proto::muster::log::v1::RejectionKind;
 use tonic::Status;
 use tonic::metadata::{MetadataMap, MetadataValue};
 
-use super::identity::WARNINGS;
-use crate::actors::ClusterRegistration;
+use crate::actors::license::ClusterRegistration;
 use crate::fleet::heartbeat_metadata;
+use crate::net::metadata::WARNINGS;
 use crate::replica::CallError;
 use crate::state::State;
 use crate::state::fleet::Cluster;

@@ -13,35 +13,32 @@ use muster_proto::license_v2::{
     ListClustersRequest, ListClustersResponse, ListUserClustersRequest, ListUserClustersResponse,
     UpdateClusterRequest, UpdateClusterResponse, UserClusterInfo,
 };
-use muster_proto::muster::log::v1::{Beat, RejectionKind};
+use muster_proto::muster::log::v1::{Beat, DeleteCluster, RejectionKind, RemoveLicenseAndClusters};
 use prost::Message;
 use tonic::{Request, Response, Status};
 
 use super::agent_heartbeat::AgentHeartbeat;
 use super::id_conflicts;
-use crate::actors::{ClusterRegistration, FleetCommands, HeartbeatAck, Heartbeats};
+use crate::actors::heartbeat::{self, HeartbeatAck};
+use crate::actors::license::{ActivateCode, ChangeCluster, ClusterRegistration, RegisterCluster};
 use crate::api::middleware::admission::RequestAdmission;
 use crate::api::middleware::rate_limit::ClientAddress;
 use crate::api::server::MESSAGE_BYTES_MAX;
 use crate::api::staleness::response_with_age;
 use crate::api::times::check_time;
+use crate::context::ServerContext;
 use crate::fleet::heartbeat_metadata;
-use crate::net::rate_limits::{AttemptOutcome, RateLimits};
-use crate::replica::{CallError, Reader, StateRead};
+use crate::net::rate_limits::AttemptOutcome;
+use crate::replica::{CallError, StateRead};
 use crate::state::fleet::Cluster;
 use crate::state::license::effective_expiry;
 use crate::state::secret::cluster_secret_digest;
 
 #[derive(Clone)]
 pub(crate) struct LicenseService {
-    pub(crate) fleet: FleetCommands,
-    pub(crate) heartbeats: Heartbeats,
-    pub(crate) reader: Reader,
+    pub(crate) server: &'static ServerContext,
     pub(crate) admission: RequestAdmission,
     pub(crate) heartbeat_admission: RequestAdmission,
-    pub(crate) limits: RateLimits,
-    /// The license is set by the environment, so the API cannot change it.
-    pub(crate) key_from_environment: bool,
 }
 
 #[tonic::async_trait]
@@ -53,14 +50,15 @@ impl Api for LicenseService {
         let (_permit, call) = self.admission.admit(&request)?;
         // Checked before the code, so that unauthorized callers cannot test codes.
         self.admission.current_state(&call).await?;
-        if self.key_from_environment {
+        if self.server.config.environment.license_key.is_some() {
             return Err(Status::failed_precondition(
                 "license.Activate() is disabled when the license key is configured via environment",
             ));
         }
         let request = request.into_inner();
         check_time("expires", request.expires.as_ref())?;
-        let expires = self.fleet.activate(call, request.activation_code, request.expires).await?;
+        let message = ActivateCode { code: request.activation_code, ends: request.expires };
+        let expires = self.server.license.send(call, message).await?;
         Ok(Response::new(ActivateResponse { info: Some(TokenInfo { expires }) }))
     }
 
@@ -74,10 +72,10 @@ impl Api for LicenseService {
         let (view, _) = self.admission.current_state(&call).await?;
         let license = view.licensing().record();
         let response = GetActivationCodeResponse {
-            state: view.license_state(self.admission.now()).into(),
+            state: view.license_state(self.server.now()).into(),
             info: license.map(|license| TokenInfo { expires: license.expires }),
             activation_code: match license {
-                Some(license) => self.fleet.decrypt_code(license)?,
+                Some(license) => self.server.replica.code_cipher().decrypt(license)?,
                 None => String::new(),
             },
         };
@@ -89,7 +87,7 @@ impl Api for LicenseService {
         request: Request<DeleteAllRequest>,
     ) -> Result<Response<DeleteAllResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        self.fleet.delete_all(call).await?;
+        self.server.license.send(call, RemoveLicenseAndClusters {}).await?;
         Ok(Response::new(DeleteAllResponse {}))
     }
 
@@ -109,9 +107,11 @@ impl Api for LicenseService {
             secret: request.secret,
             by_agent,
         };
-        let added = self.fleet.add_cluster(call, cluster.clone()).await;
+        let added = self.server.license.send(call, RegisterCluster(cluster.clone())).await;
         let secret = added.map_err(|error| {
-            self.reader.with_local(|view| id_conflicts::registration_error(error, &cluster, view))
+            self.server
+                .reader
+                .with_local(|view| id_conflicts::registration_error(error, &cluster, view))
         })?;
         Ok(Response::new(AddClusterResponse { secret }))
     }
@@ -122,7 +122,7 @@ impl Api for LicenseService {
     ) -> Result<Response<DeleteClusterResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let id = request.into_inner().id;
-        self.fleet.delete_cluster(call, id).await?;
+        self.server.license.send(call, DeleteCluster { id }).await?;
         Ok(Response::new(DeleteClusterResponse {}))
     }
 
@@ -156,8 +156,8 @@ impl Api for LicenseService {
             secret: request.secret,
             by_agent,
         };
-        let previous = self.reader.with_local(|view| view.fleet().get(&cluster.id).cloned());
-        self.fleet.update_cluster(call, cluster.clone()).await?;
+        let previous = self.server.reader.with_local(|view| view.fleet().get(&cluster.id).cloned());
+        self.server.license.send(call, ChangeCluster(cluster.clone())).await?;
         let mut response = Response::new(UpdateClusterResponse {});
         if let Some(previous) = previous {
             id_conflicts::warn_if_taken_over(&previous, &cluster, response.metadata_mut());
@@ -172,12 +172,14 @@ impl Api for LicenseService {
         let (_permit, call) = self.heartbeat_admission.admit(&request)?;
         let client = request.extensions().get::<ClientAddress>().and_then(|origin| origin.0);
         let (metadata, _, request) = request.into_parts();
-        let attempt = self.limits.check_heartbeat(client, &request.id).inspect_err(|_| {
-            metrics::counter!("muster_heartbeats_total", "result" => "limited").increment(1);
-        })?;
-        let agent = AgentHeartbeat::read(&metadata, &request.id, &self.reader, call.deadline).await;
+        let attempt =
+            self.server.limits.check_heartbeat(client, &request.id).inspect_err(|_| {
+                metrics::counter!("muster_heartbeats_total", "result" => "limited").increment(1);
+            })?;
+        let agent =
+            AgentHeartbeat::read(&metadata, &request.id, &self.server.reader, call.deadline).await;
         let interval = agent.as_ref().map(|agent| agent.interval);
-        let heartbeat_record = Beat {
+        let beat = Beat {
             secret_digest: cluster_secret_digest(&request.id, &request.secret).to_vec().into(),
             id: request.id,
             version: request.version,
@@ -186,9 +188,9 @@ impl Api for LicenseService {
             report: agent.and_then(|agent| agent.report),
         };
         let started = Instant::now();
-        let result = self.heartbeats.record(heartbeat_record, &call).await.and_then(
+        let result = heartbeat::record(self.server, beat, &call).await.and_then(
             |HeartbeatAck { license }| {
-                let activation_code = self.fleet.decrypt_code(&license)?;
+                let activation_code = self.server.replica.code_cipher().decrypt(&license)?;
                 // Includes the grace period, because the cluster only knows this expiry.
                 Ok(LicenseRecord { activation_code, expires: effective_expiry(&license) })
             },

@@ -1,6 +1,5 @@
 //! `muster.v1.Membership`: membership changes by operators and joining replicas.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use muster_cluster::group::{MembershipError, ProposeError};
@@ -18,20 +17,18 @@ use tonic::{Code, Request, Response, Status};
 use super::auto_join::{self, AutoJoinKey};
 use super::group_settings::{self, GroupChange};
 use super::replica::{ReplicaService, display_name, parse_id};
-use crate::actors::Auditor;
 use crate::api::middleware::admission::RequestAdmission;
 use crate::api::status::required;
-use crate::replica::{Call, Replica};
+use crate::context::ServerContext;
+use crate::replica::Call;
 use crate::runtime::clock;
-use crate::secrets::entropy::{self, Entropy};
+use crate::secrets::entropy;
 
 #[derive(Clone)]
 pub(crate) struct MembershipService {
-    pub(crate) replicas: ReplicaService,
-    pub(crate) replica: Replica,
-    pub(crate) auditor: Auditor,
+    pub(crate) server: &'static ServerContext,
     pub(crate) admission: RequestAdmission,
-    pub(crate) entropy: Arc<dyn Entropy>,
+    pub(crate) replicas: ReplicaService,
     pub(crate) auto_join_key: Option<AutoJoinKey>,
 }
 
@@ -44,25 +41,28 @@ const REPLICA_NAMES_MAX: usize = 8;
 impl MembershipService {
     /// The resource of an audit record about these replicas.
     fn replica_names(&self, ids: &[String], force: bool) -> String {
-        let mut named: Vec<String> =
-            ids.iter().take(REPLICA_NAMES_MAX).map(|id| display_name(&self.replica, id)).collect();
+        let mut named: Vec<String> = ids
+            .iter()
+            .take(REPLICA_NAMES_MAX)
+            .map(|id| display_name(&self.server.replica, id))
+            .collect();
         if ids.len() > REPLICA_NAMES_MAX {
             named.push(format!("{} more", ids.len() - REPLICA_NAMES_MAX));
         }
         format!("replica {}{}", named.join(", "), if force { ", forced" } else { "" })
     }
 
-    /// Applies one change. The error is the request and its field that is missing.
+    /// Applies one change. Only authorized callers get the error of an incomplete request.
     async fn change(
         &self,
         call: &Call,
-        change: Result<GroupChange, (&str, &str)>,
+        change: Result<GroupChange, Status>,
     ) -> Result<Response<MembershipResponse>, Status> {
         match change {
             Ok(change) => group_settings::apply(&self.replicas, call, &[change]).await?,
-            Err((request, field)) => {
+            Err(incomplete) => {
                 self.admission.current_state(call).await?;
-                return Err(required(request, field));
+                return Err(incomplete);
             }
         };
         Ok(Response::new(MembershipResponse::default()))
@@ -71,7 +71,7 @@ impl MembershipService {
     /// Records the removal of this replica before it starts, because the replica may stop before it
     /// can record the result.
     async fn record_own_removal(&self, leaving: &[String], call: &Call) {
-        let own = self.replica.group().status().me.to_string();
+        let own = self.server.replica.group().status().me.to_string();
         let Some(act) = call.origin.action().filter(|_| leaving.contains(&own)) else { return };
         let begun = ServedCall {
             caller: Some(call.caller.clone()),
@@ -80,7 +80,7 @@ impl MembershipService {
             refusal: String::new(),
             count: 1,
         };
-        self.auditor.record(begun).await;
+        self.server.auditor.record(begun).await;
     }
 }
 
@@ -97,9 +97,10 @@ impl membership_server::Membership for MembershipService {
             0 => JOIN_TOKEN_TTL,
             seconds => Duration::from_secs(seconds).min(JOIN_TOKEN_TTL_MAX),
         };
-        let token = entropy::join_token(self.entropy.as_ref());
+        let token = entropy::join_token();
         let digest = JoinDigest::new(&token);
-        let expires = self.replica.group().create_join_token(digest, ttl, call.deadline).await;
+        let expires =
+            self.server.replica.group().create_join_token(digest, ttl, call.deadline).await;
         let expires = Some(clock::to_message(expires.map_err(membership_error)?));
         Ok(Response::new(MintJoinTokenResponse { token, expires }))
     }
@@ -110,17 +111,18 @@ impl membership_server::Membership for MembershipService {
         let JoinRequest { token, name, peer_address, zone, .. } = &request;
         call.origin.set_action(format!("replica {} at {}", request.name, request.peer_address));
         if self.auto_join_key.as_ref().is_some_and(|key| key.authorizes(&request)) {
-            let prepared = auto_join::prepare(self.replica.group(), &request, call.deadline).await;
+            let prepared =
+                auto_join::prepare(self.server.replica.group(), &request, call.deadline).await;
             prepared.map_err(membership_error)?;
         }
         let digest = JoinDigest::new(token);
         let joined =
-            self.replica.group().join(digest, name, peer_address, zone, call.deadline).await;
+            self.server.replica.group().join(digest, name, peer_address, zone, call.deadline).await;
         let admission = joined.map_err(membership_error)?;
         let (id, admission) = (admission.replica.to_string(), admission.encode().to_vec());
         call.origin
             .set_action(format!("replica {} ({id}) at {}", request.name, request.peer_address));
-        let (epoch, groups_before) = self.replica.lineage();
+        let (epoch, groups_before) = self.server.replica.lineage();
         tracing::info!(
             name = request.name,
             address = request.peer_address,
@@ -138,7 +140,8 @@ impl membership_server::Membership for MembershipService {
         call.origin.set_action(self.replica_names(&request.ids, request.force));
         self.admission.current_state(&call).await?;
         let ids = parse_ids(&request.ids)?;
-        let promoted = self.replica.group().promote(&ids, request.force, call.deadline).await;
+        let promoted =
+            self.server.replica.group().promote(&ids, request.force, call.deadline).await;
         promoted.map_err(membership_error)?;
         Ok(Response::new(MembershipResponse::default()))
     }
@@ -154,8 +157,9 @@ impl membership_server::Membership for MembershipService {
         self.record_own_removal(&request.ids, &call).await;
         let (ids, force) = (parse_ids(&request.ids)?, request.force);
         let command = MembershipCommand::Remove { ids: ids.clone(), force };
-        let change = self.replica.group().remove(&ids, force, call.deadline);
-        let changed = self.replica.change_after_drain(&ids, command, call.deadline, change).await;
+        let change = self.server.replica.group().remove(&ids, force, call.deadline);
+        let changed =
+            self.server.replica.change_after_drain(&ids, command, call.deadline, change).await;
         changed.map_err(membership_error)?;
         Ok(Response::new(MembershipResponse::default()))
     }
@@ -173,8 +177,9 @@ impl membership_server::Membership for MembershipService {
         self.record_own_removal(std::slice::from_ref(&request.old), &call).await;
         let (old, new, force) = (parse_id(&request.old)?, parse_id(&request.new)?, request.force);
         let command = MembershipCommand::Replace { old, new, force };
-        let change = self.replica.group().replace(old, new, force, call.deadline);
-        let changed = self.replica.change_after_drain(&[old], command, call.deadline, change).await;
+        let change = self.server.replica.group().replace(old, new, force, call.deadline);
+        let changed =
+            self.server.replica.change_after_drain(&[old], command, call.deadline, change).await;
         changed.map_err(membership_error)?;
         Ok(Response::new(MembershipResponse::default()))
     }
@@ -188,7 +193,7 @@ impl membership_server::Membership for MembershipService {
         let forced = if request.force { ", forced" } else { "" };
         call.origin.set_action(format!("change {}{forced}", request.change));
         self.admission.current_state(&call).await?;
-        let group = self.replica.group();
+        let group = self.server.replica.group();
         let cancelled = group.cancel_change(request.change, request.force, call.deadline).await;
         cancelled.map_err(membership_error)?;
         Ok(Response::new(MembershipResponse::default()))
@@ -220,11 +225,8 @@ impl membership_server::Membership for MembershipService {
     ) -> Result<Response<MembershipResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let until = request.into_inner().until;
-        self.change(
-            &call,
-            until.map(GroupChange::AcceptClock).ok_or(("AcceptClockRequest", "until")),
-        )
-        .await
+        let change = until.map(GroupChange::AcceptClock);
+        self.change(&call, change.ok_or_else(|| required("AcceptClockRequest", "until"))).await
     }
 
     async fn set_leader_preference(
@@ -233,11 +235,10 @@ impl membership_server::Membership for MembershipService {
     ) -> Result<Response<MembershipResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let preference = request.into_inner().preference;
+        let change = preference.map(GroupChange::LeaderPreference);
         self.change(
             &call,
-            preference
-                .map(GroupChange::LeaderPreference)
-                .ok_or(("SetLeaderPreferenceRequest", "preference")),
+            change.ok_or_else(|| required("SetLeaderPreferenceRequest", "preference")),
         )
         .await
     }
@@ -248,11 +249,8 @@ impl membership_server::Membership for MembershipService {
     ) -> Result<Response<MembershipResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let timeouts = request.into_inner().timeouts;
-        self.change(
-            &call,
-            timeouts.map(GroupChange::Timeouts).ok_or(("SetTimeoutsRequest", "timeouts")),
-        )
-        .await
+        let change = timeouts.map(GroupChange::Timeouts);
+        self.change(&call, change.ok_or_else(|| required("SetTimeoutsRequest", "timeouts"))).await
     }
 }
 

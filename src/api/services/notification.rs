@@ -1,8 +1,5 @@
 //! `muster.v1.Notification`: receivers of notifications about the fleet.
 
-use std::sync::Arc;
-
-use muster_proto::muster::log::v1::command::Kind;
 use muster_proto::muster::log::v1::{
     self as log, ReceiverKind, ReceiverRecord, ReceiverSettings, Severity,
 };
@@ -18,12 +15,13 @@ use super::fleet::{event_message, require_monitoring};
 use crate::api::middleware::admission::RequestAdmission;
 use crate::api::staleness::response_with_age;
 use crate::api::status::required;
+use crate::context::ServerContext;
 use crate::fleet::notifications::{
-    NotificationSender, check_receiver_url, encrypt_webhook_secret, is_webhook_secret, receiver_url,
+    check_receiver_url, encrypt_webhook_secret, is_webhook_secret, receiver_url,
 };
-use crate::replica::{CallError, Proposer, StateRead};
+use crate::replica::{CallError, StateRead};
 use crate::secrets::data_key::DataKey;
-use crate::secrets::entropy::{self, Entropy};
+use crate::secrets::entropy;
 use crate::state::level::Feature;
 use crate::state::monitoring::events::severity_name;
 use crate::state::notifications::{audited_resource, queue_len, urls_of};
@@ -33,13 +31,8 @@ const SEVERITIES: [Severity; 3] = [Severity::Info, Severity::Warning, Severity::
 
 #[derive(Clone)]
 pub(crate) struct NotificationService {
+    pub(crate) server: &'static ServerContext,
     pub(crate) admission: RequestAdmission,
-    pub(crate) proposer: Proposer,
-    pub(crate) sender: NotificationSender,
-    /// Generates secrets.
-    pub(crate) entropy: Arc<dyn Entropy>,
-    /// Encrypts secrets.
-    pub(crate) data_key: Option<DataKey>,
 }
 
 #[tonic::async_trait]
@@ -50,12 +43,11 @@ impl notification_server::Notification for NotificationService {
     ) -> Result<Response<ListReceiversResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
-        let (key, time) =
-            (self.data_key.clone(), state.time().max(self.admission.now()).to_proto());
+        let (key, time) = (self.server.data_key(), state.time().max(self.server.now()).to_proto());
         // The length of a queue takes a search of the events.
         let receivers = self.admission.search(&call, move |search| {
             let receivers = search.scan(state.receivers().iter());
-            receivers.filter_map(|it| status_message(&state, it, key.as_ref())).collect()
+            receivers.filter_map(|it| status_message(&state, it, key)).collect()
         });
         let response = ListReceiversResponse { receivers: receivers.await?, time };
         Ok(response_with_age(response, age))
@@ -71,7 +63,7 @@ impl notification_server::Notification for NotificationService {
         let SetReceiverRequest { receiver, mut secret, new_secret, replace } = request.into_inner();
         let receiver = receiver.ok_or_else(|| required("SetReceiverRequest", "receiver"))?;
         let mut settings = receiver_settings(receiver)?;
-        settings.urls = stored_urls(&settings, &state, self.data_key.as_ref())?;
+        settings.urls = stored_urls(&settings, &state, self.server.data_key())?;
         let is_webhook = settings.kind() == ReceiverKind::Webhook;
         if !is_webhook && (new_secret || !secret.is_empty()) {
             return Err(Status::invalid_argument("only webhooks have a secret"));
@@ -84,17 +76,17 @@ impl notification_server::Notification for NotificationService {
         let is_new = state.receivers().get(&settings.name).is_none();
         let mut generated = String::new();
         if is_webhook && secret.is_empty() && (is_new || new_secret) {
-            generated = entropy::webhook_secret(self.entropy.as_ref());
+            generated = entropy::webhook_secret();
             secret.clone_from(&generated);
         }
         let secret_sealed = if secret.is_empty() {
             bytes::Bytes::new()
         } else {
-            encrypt_webhook_secret(&settings.name, &secret, self.data_key.as_ref())
+            encrypt_webhook_secret(&settings.name, &secret, self.server.data_key())
                 .map_err(|error| Status::failed_precondition(error.to_string()))?
         };
         let command = log::SetReceiver { settings: Some(settings), secret_sealed, replace };
-        self.proposer.execute(call, Kind::SetReceiver(command)).await?;
+        self.server.notifier.send(call, command).await?;
         Ok(Response::new(SetReceiverResponse { secret: generated }))
     }
 
@@ -106,7 +98,7 @@ impl notification_server::Notification for NotificationService {
         let (state, _) = self.admission.current_state(&call).await?;
         require_monitoring(&state)?;
         let command = log::RemoveReceiver { name: request.into_inner().name };
-        self.proposer.execute(call, Kind::RemoveReceiver(command)).await?;
+        self.server.notifier.send(call, command).await?;
         Ok(Response::new(RemoveReceiverResponse {}))
     }
 
@@ -116,11 +108,11 @@ impl notification_server::Notification for NotificationService {
     ) -> Result<Response<TestReceiverResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let name = request.into_inner().name;
-        call.origin.set_action(self.admission.reader.with_local(|it| audited_resource(&name, it)));
+        call.origin.set_action(self.server.reader.with_local(|it| audited_resource(&name, it)));
         let (state, _) = self.admission.current_state(&call).await?;
         let receiver = state.receivers().require(&name).map_err(CallError::Rejected)?;
-        let results = self.sender.send_test(receiver, &state, self.entropy.as_ref()).await;
-        let time = self.admission.now().to_proto();
+        let results = self.server.notifications.send_test(receiver, &state).await;
+        let time = self.server.now().to_proto();
         let attempts =
             results.into_iter().map(|it| DeliveryAttempt { url: it.url, time, error: it.error });
         Ok(Response::new(TestReceiverResponse { attempts: attempts.collect() }))
@@ -136,7 +128,7 @@ impl notification_server::Notification for NotificationService {
         let name = request.into_inner().name;
         let failed = state.receivers().get(&name).map_or(0, |receiver| receiver.failed.len());
         let command = log::RetryDeliveries { name };
-        self.proposer.execute(call, Kind::RetryDeliveries(command)).await?;
+        self.server.notifier.send(call, command).await?;
         let deliveries = u64::try_from(failed).unwrap_or(u64::MAX);
         Ok(Response::new(RetryDeliveriesResponse { deliveries }))
     }
@@ -194,8 +186,7 @@ fn stored_urls(
             None => Ok(url),
         }
     };
-    // One more than the limit is enough for the state to reject the command.
-    given.urls.iter().take(limits::RECEIVER_URLS_MAX + 1).map(stored_url).collect()
+    given.urls.iter().map(stored_url).collect()
 }
 
 fn status_message(

@@ -20,14 +20,14 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The addresses of this server.
 #[derive(Clone, Debug)]
-pub struct OwnAddresses {
+pub(crate) struct OwnAddresses {
     port: u16,
     addresses: Vec<Address>,
 }
 
 impl OwnAddresses {
     /// `port` is the API port, `others` are further addresses. Invalid addresses are ignored.
-    pub fn new(port: u16, others: &[String]) -> OwnAddresses {
+    pub(crate) fn new(port: u16, others: &[String]) -> OwnAddresses {
         OwnAddresses {
             port,
             addresses: others.iter().filter_map(|text| text.parse().ok()).collect(),

@@ -7,12 +7,13 @@ use muster_proto::muster::v1::{
 use tonic::{Request, Response, Status};
 
 use super::identity::IdentityService;
-use crate::actors::GrantCommands;
+use crate::actors::identity::ReplaceSigningKeys;
 use crate::api::middleware::admission::RequestAdmission;
+use crate::context::ServerContext;
 
 #[derive(Clone)]
 pub(crate) struct ProviderService {
-    pub(crate) grants: GrantCommands,
+    pub(crate) server: &'static ServerContext,
     pub(crate) admission: RequestAdmission,
     pub(crate) identity: IdentityService,
 }
@@ -35,7 +36,7 @@ impl provider_server::Provider for ProviderService {
         let (_permit, call) = self.admission.admit(&request)?;
         // Checked first, because generating a key is expensive.
         self.admission.current_state(&call).await?;
-        let kid = self.grants.replace_keys(call).await?;
+        let kid = self.server.identity.send(call, ReplaceSigningKeys).await?;
         Ok(Response::new(RotateSigningKeyResponse { kid }))
     }
 }

@@ -21,10 +21,11 @@ use tokio::io::AsyncReadExt as _;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
+use crate::actors::identity::ReencryptSecrets;
 use crate::api::middleware::admission::RequestAdmission;
 use crate::api::stream::{ResponseStream, StreamAdmission, StreamSender};
+use crate::context::ServerContext;
 use crate::replica::{Call, CallOrigin, DiskHealth, Replica, ReplicaInfo};
-use crate::secrets::reencryption::Reencryption;
 use crate::state::LogTime;
 
 /// Size of a snapshot chunk.
@@ -41,29 +42,28 @@ pub type DiagnosticsSource = Arc<dyn Fn(DiagnosticsRequest) -> DiagnosticsRespon
 
 #[derive(Clone)]
 pub(crate) struct ReplicaService {
-    pub(crate) diagnostics: DiagnosticsSource,
-    pub(crate) replica: Replica,
+    pub(crate) server: &'static ServerContext,
     pub(crate) admission: RequestAdmission,
     pub(crate) snapshots: StreamAdmission,
-    pub(crate) reencryption: Reencryption,
+    pub(crate) diagnostics: DiagnosticsSource,
 }
 
 impl ReplicaService {
     /// Authorizes with the local state, so that operators can inspect a replica without a quorum.
     fn authorize_read(&self, call: &Call) -> Result<(), Status> {
-        self.admission.authorize(&self.admission.reader.local(), call).map(drop)
+        self.admission.authorize(&self.server.reader.local(), call).map(drop)
     }
 
     /// Re-encrypts all stored secrets with the current data key.
     pub(crate) async fn reencrypt(&self, call: &Call) -> Result<ReencryptedSecrets, Status> {
-        let own = self.replica.info();
+        let own = self.server.replica.info();
         if let Some(problem) = data_key_problem(&self.group_status().await, &own) {
             return Err(Status::failed_precondition(problem));
         }
-        if !self.replica.is_leader() {
+        if !self.server.replica.is_leader() {
             self.transfer_leadership(Some(&own.id), call.deadline).await?;
         }
-        let done = self.reencryption.run(call.deadline).await?;
+        let done = self.server.identity.send(call.clone(), ReencryptSecrets).await?;
         let names: Vec<String> = done.reencrypted.into_iter().collect();
         let left = done.remaining.into_iter().map(|(secret, reason)| SecretLeft { secret, reason });
         Ok(ReencryptedSecrets { reencrypted: names, left: left.collect() })
@@ -71,7 +71,7 @@ impl ReplicaService {
 
     /// The status of all members, requested from each of them now.
     async fn group_status(&self) -> GroupStatus {
-        let (own, group) = (self.replica.info(), self.replica.group());
+        let (own, group) = (self.server.replica.info(), self.server.replica.group());
         let reports = group.request_peer_status(PEER_STATUS_TIMEOUT).await;
         let replicas = own.members.iter().map(|it| {
             let id = it.member.id.to_string();
@@ -121,14 +121,14 @@ impl ReplicaService {
     /// Transfers leadership to the replica `to`, or to the most up-to-date one.
     async fn transfer_leadership(&self, to: Option<&str>, deadline: Instant) -> Result<(), Status> {
         let to = to.map(parse_id).transpose()?;
-        let transferred = self.replica.group().transfer_leader(to, deadline).await;
+        let transferred = self.server.replica.group().transfer_leader(to, deadline).await;
         transferred.map_err(|error| {
             Status::failed_precondition(format!("leadership transfer failed: {error}"))
         })
     }
 
     async fn save_snapshot_file(&self) -> Result<(SnapshotMeta, PathBuf), Status> {
-        let saved = self.replica.group().save_snapshot().await;
+        let saved = self.server.replica.group().save_snapshot().await;
         saved.map_err(|error| {
             Status::failed_precondition(format!("cannot save a snapshot: {error}"))
         })
@@ -261,7 +261,7 @@ impl replica_server::Replica for ReplicaService {
     ) -> Result<Response<ReplicaStatus>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         self.authorize_read(&call)?;
-        Ok(Response::new(replica_status(self.replica.info())))
+        Ok(Response::new(replica_status(self.server.replica.info())))
     }
 
     async fn group(
@@ -281,7 +281,7 @@ impl replica_server::Replica for ReplicaService {
         if request.get_ref().only_metrics {
             call.origin.set_plain_read();
         } else {
-            call.origin.set_action(format!("diagnostics of {}", self.replica.info().name));
+            call.origin.set_action(format!("diagnostics of {}", self.server.replica.info().name));
         }
         self.authorize_read(&call)?;
         let (collect, request) = (Arc::clone(&self.diagnostics), request.into_inner());
@@ -294,13 +294,16 @@ impl replica_server::Replica for ReplicaService {
     ) -> Result<Response<TransferLeaderResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let to = request.into_inner().to;
-        let target =
-            if to.is_empty() { "any replica".to_owned() } else { display_name(&self.replica, &to) };
+        let target = if to.is_empty() {
+            "any replica".to_owned()
+        } else {
+            display_name(&self.server.replica, &to)
+        };
         call.origin.set_action(format!("leadership to {target}"));
         self.admission.current_state(&call).await?;
         let to = Some(to.as_str()).filter(|to| !to.is_empty());
         self.transfer_leadership(to, call.deadline).await?;
-        let leader = self.replica.group().status().leader;
+        let leader = self.server.replica.group().status().leader;
         let leader = leader.map(|leader| leader.to_string()).unwrap_or_default();
         Ok(Response::new(TransferLeaderResponse { leader }))
     }

@@ -1,19 +1,19 @@
 //! `muster.v1.Restore`: operator requests after a restore.
 
-use muster_proto::muster::log::v1::RestoreCause;
+use muster_proto::muster::log::v1::{ConfirmRestore, RestoreCause};
 use muster_proto::muster::v1::{
     ConfirmRestoreRequest, ConfirmRestoreResponse, RestoreOrigin, RestoreStatus,
     RestoreStatusRequest, StrayCluster, restore_server,
 };
 use tonic::{Request, Response, Status};
 
-use crate::actors::FleetCommands;
 use crate::api::middleware::admission::RequestAdmission;
+use crate::context::ServerContext;
 use crate::state::{LogTime, State};
 
 #[derive(Clone)]
 pub(crate) struct RestoreService {
-    pub(crate) fleet: FleetCommands,
+    pub(crate) server: &'static ServerContext,
     pub(crate) admission: RequestAdmission,
 }
 
@@ -25,7 +25,7 @@ impl restore_server::Restore for RestoreService {
     ) -> Result<Response<RestoreStatus>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let (view, _) = self.admission.current_state(&call).await?;
-        Ok(Response::new(restore_status(&view, self.admission.now())))
+        Ok(Response::new(restore_status(&view, self.server.now())))
     }
 
     async fn confirm(
@@ -33,7 +33,7 @@ impl restore_server::Restore for RestoreService {
         request: Request<ConfirmRestoreRequest>,
     ) -> Result<Response<ConfirmRestoreResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        self.fleet.confirm_restore(call).await?;
+        self.server.license.send(call, ConfirmRestore {}).await?;
         tracing::info!("restored state confirmed, rejecting heartbeats of unknown clusters");
         Ok(Response::new(ConfirmRestoreResponse {}))
     }

@@ -26,7 +26,7 @@ use super::preface::ClientConnection;
 use super::tls::ApiTls;
 use crate::api::middleware::metadata_size;
 use crate::net::connection_limits::{Connection, Connections, LogThrottle};
-use crate::secrets::entropy::{self, Entropy};
+use crate::secrets::entropy;
 
 /// Concurrent requests per connection.
 const STREAMS_MAX: u32 = 1024;
@@ -46,15 +46,14 @@ const KEEPALIVE_IDLE: Duration = Duration::from_mins(1);
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Accepts connections for one service.
-pub(crate) struct Listener {
-    pub(crate) tcp: TcpListener,
+pub struct Listener {
+    pub tcp: TcpListener,
     /// Limits the number of open connections.
-    pub(crate) connections: Connections,
+    pub connections: Connections,
     /// `None`: plaintext.
-    pub(crate) tls: Option<ApiTls>,
+    pub tls: Option<ApiTls>,
     /// Clients must reconnect after about this time.
-    pub(crate) connection_age: Duration,
-    pub(crate) entropy: Arc<dyn Entropy>,
+    pub connection_age: Duration,
 }
 
 impl Listener {
@@ -69,7 +68,7 @@ impl Listener {
         let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
         let mut warnings = LogThrottle::default();
         while let Some((stream, connection)) = self.next_connection(&mut warnings, &stop).await {
-            let age = random_age(self.connection_age, entropy::seed(self.entropy.as_ref()));
+            let age = random_age(self.connection_age, entropy::seed());
             let info = stream.connect_info();
             let (service, stop) = (service.clone(), stop.clone());
             let Some(tls) = &self.tls else {

@@ -5,10 +5,11 @@
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, BytesMut};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// A full buffer is written before it accepts more, so a client that does not read needs no more
@@ -49,7 +50,7 @@ pub(crate) fn coalesce<IO>(io: IO) -> (CoalescedWrites<IO>, WriteDriver<IO>) {
 }
 
 fn lock<IO>(shared: &SharedConnection<IO>) -> MutexGuard<'_, BufferedConnection<IO>> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
+    shared.lock()
 }
 
 impl<IO: AsyncWrite + Unpin> WriteDriver<IO> {
@@ -160,7 +161,7 @@ mod tests {
             _: &mut Context<'_>,
             bytes: &[u8],
         ) -> Poll<io::Result<usize>> {
-            self.0.lock().unwrap().push(bytes.len());
+            self.0.lock().push(bytes.len());
             Poll::Ready(Ok(bytes.len()))
         }
 
@@ -182,14 +183,14 @@ mod tests {
                 connection.write_all(&[0; 2000]).await.unwrap();
                 connection.flush().await.unwrap();
             }
-            while sizes.lock().unwrap().is_empty() {
+            while sizes.lock().is_empty() {
                 tokio::task::yield_now().await;
             }
             connection.write_all(b"last").await.unwrap();
             connection.shutdown().await.unwrap();
         };
         driver.drive(protocol).await.unwrap();
-        assert_eq!(*sizes.lock().unwrap(), [20_000, 4]);
+        assert_eq!(*sizes.lock(), [20_000, 4]);
     }
 
     #[tokio::test]

@@ -10,6 +10,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use h2::client::SendRequest;
 use muster::net::address::Address;
 use muster::net::dial::{self, TrustedCertificates};
+use muster::net::metadata::TOKEN;
 use muster::net::server_certificate::ServerVerifier;
 use prost::Message;
 use rustls::pki_types::ServerName;
@@ -104,7 +105,7 @@ impl Connection {
             .header(header::CONTENT_TYPE, "application/grpc")
             .header(header::TE, "trailers");
         if let Some(token) = token {
-            request = request.header("authn-token", token.as_encoded_bytes());
+            request = request.header(TOKEN, token.as_encoded_bytes());
         }
         request.body(()).map_err(|error| Status::internal(error.to_string()))
     }

@@ -1,7 +1,8 @@
 //! Benchmark of heartbeats.
 
 use clap::Args;
-use muster::secrets::entropy::{self, SystemEntropy};
+use muster::net::metadata::TOKEN;
+use muster::secrets::entropy;
 use muster_proto::license_v2::api_client::ApiClient;
 use muster_proto::license_v2::{AddClusterRequest, HeartbeatRequest};
 use tonic::metadata::{Ascii, MetadataValue};
@@ -45,8 +46,8 @@ pub(super) struct BenchClusters {
 
 impl BenchClusters {
     pub(super) fn new(token: Option<MetadataValue<Ascii>>) -> BenchClusters {
-        let run = entropy::uuid(&SystemEntropy);
-        BenchClusters { run, secret: entropy::url_secret(&SystemEntropy), token }
+        let run = entropy::uuid();
+        BenchClusters { run, secret: entropy::url_secret(), token }
     }
 
     fn id(&self, number: u64) -> String {
@@ -63,7 +64,7 @@ impl BenchClusters {
                     ..AddClusterRequest::default()
                 });
                 if let Some(token) = &self.token {
-                    request.metadata_mut().insert("authn-token", token.clone());
+                    request.metadata_mut().insert(TOKEN, token.clone());
                 }
                 async move { ApiClient::new(channel).add_cluster(request).await.map(drop) }
             });

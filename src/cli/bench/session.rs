@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use muster::net::metadata::TOKEN;
 use muster::runtime::clock::{Clock as _, SystemClock};
-use muster::secrets::entropy::{self, SystemEntropy};
+use muster::secrets::entropy;
 use muster::state::secret;
 use muster_proto::auth_v2::api_client::ApiClient as AuthClient;
 use muster_proto::auth_v2::{
@@ -64,7 +65,7 @@ impl Session {
     pub(super) async fn measure(&self) -> Result<Vec<Part>, Failure> {
         let token = read_token(&self.token_file)?;
         let channels = self.load.connect().await?;
-        let run = entropy::uuid(&SystemEntropy);
+        let run = entropy::uuid();
         let connections = self.load.connections_to_measure().await?;
         let bench = Setup { channels, connections, token, run };
         let fleet = BenchClusters::new(Some(bench.token.clone()));
@@ -235,7 +236,7 @@ fn server() -> Resource {
 
 pub(super) fn signed<T>(message: T, token: &MetadataValue<Ascii>) -> Request<T> {
     let mut request = Request::new(message);
-    request.metadata_mut().insert("authn-token", token.clone());
+    request.metadata_mut().insert(TOKEN, token.clone());
     request
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use muster::net::address::Address;
 use muster::net::dial::{self, DIAL_TIMEOUT, DialError, MESSAGE_BYTES_MAX, TrustedCertificates};
+use muster::net::metadata::{TOKEN, WARNINGS};
 use muster_proto::admin_v2::api_client::ApiClient as AdminClient;
 use muster_proto::admin_v2::{ClusterInfo, InspectClusterRequest};
 use muster_proto::auth_v2::AuthenticateRequest;
@@ -66,7 +67,6 @@ pub(crate) struct Server {
 
 /// The metadata key for the maximum staleness in requests, and the actual one in responses.
 const STALENESS_KEY: &str = "staleness";
-const WARNINGS_KEY: &str = "muster-warning-bin";
 
 /// Adds the token, the staleness and the remaining time to every request.
 #[derive(Clone, Debug)]
@@ -79,7 +79,7 @@ pub(crate) struct RequestMetadata {
 impl Interceptor for RequestMetadata {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(token) = &self.token {
-            request.metadata_mut().insert("authn-token", token.clone());
+            request.metadata_mut().insert(TOKEN, token.clone());
         }
         if let Some(staleness) = &self.staleness {
             request.metadata_mut().insert(STALENESS_KEY, staleness.clone());
@@ -319,7 +319,7 @@ impl Server {
         {
             output::write_stderr_line(&format!("this response may be {age} old"));
         }
-        for warning in response.metadata().get_all_bin(WARNINGS_KEY) {
+        for warning in response.metadata().get_all_bin(WARNINGS) {
             if let Ok(warning) = warning.to_bytes() {
                 output::write_stderr_line(&format!(
                     "warning: {}",

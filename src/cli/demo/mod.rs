@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use muster::license;
 use muster::runtime::clock::{self, Clock, SystemClock};
-use muster::secrets::entropy::{self, SystemEntropy};
+use muster::secrets::entropy;
 use time::format_description::well_known::Iso8601;
 use time::{Duration as Days, OffsetDateTime};
 use tokio::signal::unix::{SignalKind, signal};
@@ -110,7 +110,7 @@ impl Demo {
         let now = OffsetDateTime::from_unix_timestamp(clock::to_message(SystemClock.now()).seconds);
         let until = now.unwrap_or(OffsetDateTime::UNIX_EPOCH) + Days::days(LICENSE_DAYS);
         setup::set_up(&replicas, &secrets, until).await?;
-        let run = entropy::uuid(&SystemEntropy);
+        let run = entropy::uuid();
         let mut fleet = SimulatedClusters::new(run, secrets.fleet_secret, replicas.licenses());
         fleet.register(self.members.into()).await?;
         Ok((replicas, fleet, until.date().format(&Iso8601::DATE).unwrap_or_default()))
@@ -181,10 +181,10 @@ impl DemoSecrets {
         if !key.try_exists()? {
             let pair = license::keygen(LICENSE_BITS).map_err(io::Error::other)?;
             fs::write(folder.join("license.pub"), &pair.public)?;
-            write_secret(&folder.join("bootstrap-token"), &entropy::uuid(&SystemEntropy))?;
-            write_secret(&folder.join("fleet-secret"), &entropy::url_secret(&SystemEntropy))?;
+            write_secret(&folder.join("bootstrap-token"), &entropy::uuid())?;
+            write_secret(&folder.join("fleet-secret"), &entropy::url_secret())?;
             // With a newline, because `muster auth use-auth-token` reads a line.
-            let root_token = format!("{}\n", entropy::uuid(&SystemEntropy));
+            let root_token = format!("{}\n", entropy::uuid());
             write_secret(&folder.join("root-token"), &root_token)?;
             // Written last: it marks the folder as complete.
             write_secret(&key, &pair.private)?;

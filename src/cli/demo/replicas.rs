@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
+use muster::net::metadata::TOKEN;
 use muster_proto::auth_v2::api_client::ApiClient as AuthClient;
 use muster_proto::enterprise_v2::api_client::ApiClient as EnterpriseClient;
 use muster_proto::license_v2::api_client::ApiClient as LicenseClient;
@@ -48,7 +49,7 @@ pub(super) struct RootToken(MetadataValue<Ascii>);
 
 impl Interceptor for RootToken {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        request.metadata_mut().insert("authn-token", self.0.clone());
+        request.metadata_mut().insert(TOKEN, self.0.clone());
         Ok(request)
     }
 }

@@ -1,10 +1,11 @@
 //! Simulated clusters that send heartbeats through any replica that responds.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use muster_proto::license_v2::api_client::ApiClient;
 use muster_proto::license_v2::{AddClusterRequest, HeartbeatRequest, ListClustersRequest};
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
@@ -237,6 +238,6 @@ fn is_transient(status: &Status) -> bool {
     )
 }
 
-fn lock(member: &Mutex<SimulatedCluster>) -> std::sync::MutexGuard<'_, SimulatedCluster> {
-    member.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(member: &Mutex<SimulatedCluster>) -> parking_lot::MutexGuard<'_, SimulatedCluster> {
+    member.lock()
 }

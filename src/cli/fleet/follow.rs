@@ -4,7 +4,8 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use muster::net::address::Address;
-use muster::secrets::entropy::{self, SystemEntropy};
+use muster::runtime::backoff::Backoff;
+use muster::secrets::entropy;
 use muster_text::escape::escape;
 use tokio::time::{sleep, sleep_until, timeout};
 use tonic::{Code, Status, Streaming};
@@ -15,9 +16,7 @@ use crate::client::remote::Connection;
 use crate::output::{self, Failure};
 
 const TICK: Duration = Duration::from_secs(1);
-/// The limits of the time before the next attempt, which doubles with each one.
-const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
-const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
+const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
 
 pub(super) trait Subscription {
     type Message;
@@ -60,7 +59,7 @@ async fn receive_all(
     subscription: &mut impl Subscription,
 ) -> Result<(), Failure> {
     let mut server = connection.connect(invocation).await?;
-    let mut delay = RETRY_DELAY_MIN;
+    let mut delays = RETRY_DELAYS;
     let mut has_started = false;
     loop {
         let (received, end) = receive_stream(&server, subscription).await?;
@@ -70,13 +69,13 @@ async fn receive_all(
             return Err(fleet_failure(&server, what, &status));
         }
         if received {
-            delay = RETRY_DELAY_MIN;
+            delays = RETRY_DELAYS;
             let (address, reason) = (&server.address, escape(status.message()));
             output::write_stderr_line(&format!(
                 "warning: the stream of {address} has ended, reconnecting: {reason}"
             ));
         }
-        server = reconnect(connection, invocation, &server.address, &mut delay).await?;
+        server = reconnect(connection, invocation, &server.address, &mut delays).await?;
     }
 }
 
@@ -113,12 +112,11 @@ async fn reconnect(
     connection: &Connection,
     invocation: &Invocation,
     failed: &Address,
-    delay: &mut Duration,
+    delays: &mut Backoff,
 ) -> Result<Server, Failure> {
     let mut is_reported = false;
     loop {
-        sleep(random_part(*delay)).await;
-        *delay = delay.saturating_mul(2).min(RETRY_DELAY_MAX);
+        sleep(random_part(delays.next_delay())).await;
         match connection.connect_to_other(invocation, failed).await {
             Err(failure) if failure.is_no_response() => {
                 if !is_reported {
@@ -134,7 +132,7 @@ async fn reconnect(
 /// Spreads the connections of many clients after a replica has stopped.
 fn random_part(delay: Duration) -> Duration {
     let milliseconds = u64::try_from(delay.as_millis()).unwrap_or(u64::MAX);
-    Duration::from_millis(entropy::seed(&SystemEntropy) % milliseconds.saturating_add(1))
+    Duration::from_millis(entropy::seed() % milliseconds.saturating_add(1))
 }
 
 /// Whether the request can succeed later or at another replica.

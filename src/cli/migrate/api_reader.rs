@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use muster::state::auth::principal::USER_PREFIX;
+use muster::state::fleet::OWN_ID;
 use muster_proto::admin_v2::InspectClusterRequest;
 use muster_proto::auth_v2::{
     ExtractAuthTokensRequest, GetConfigurationRequest, GetGroupsForPrincipalRequest,
@@ -17,7 +18,7 @@ use muster_proto::license_v2::{
 };
 use tonic::{Code, Status};
 
-use super::server_data::{OWN_ID, ServerData};
+use super::server_data::ServerData;
 use crate::client::connect::Server;
 use crate::client::failures::is_auth_inactive;
 use crate::format::go_format;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use muster::secrets::entropy::{self, SystemEntropy};
+use muster::secrets::entropy;
 use muster_proto::auth_v2::{self, TokenInfo};
 use muster_proto::muster::v1::StatusRequest;
 use muster_proto::{enterprise_v2, identity_v2, license_v2};
@@ -41,7 +41,7 @@ pub(super) async fn execute(
         let mut result = Ok(());
         if matches!(step, Step::Auth(_)) && !is_auth_on {
             // Only the hash of the previous root token is known, and the import needs a token.
-            let new = || temporary_token.insert(entropy::client_secret(&SystemEntropy)).clone();
+            let new = || temporary_token.insert(entropy::client_secret()).clone();
             let token = generated_root_token.map_or_else(new, str::to_owned);
             result = activate_auth(server, &token).await;
             server.set_token(&token)?;
@@ -85,7 +85,7 @@ async fn activate_auth(server: &Server, token: &str) -> Result<(), Status> {
 
 /// All attempts get the same request ID, so that the request is executed once.
 async fn retry<T>(attempt: impl AsyncFn(&str) -> Result<T, Status>) -> Result<T, Status> {
-    let id = entropy::uuid(&SystemEntropy);
+    let id = entropy::uuid();
     for _ in 1..ATTEMPTS_MAX {
         match attempt(&id).await {
             Err(status) if is_temporary(&status) => tokio::time::sleep(RETRY_DELAY).await,

@@ -4,16 +4,17 @@ use std::collections::BTreeMap;
 use std::mem::take;
 
 use muster::secrets::data_key::DataKey;
-use muster::secrets::entropy::{self, SystemEntropy};
+use muster::secrets::entropy;
 use muster::state::State;
 use muster::state::auth::principal::{ALL_CLUSTER_USERS, ROOT, USER_PREFIX};
 use muster::state::auth::roles;
+use muster::state::fleet::OWN_ID;
 use muster::state::secret::token_digest;
 use muster_proto::auth_v2::{RoleBinding, TokenInfo};
 use muster_proto::license_v2::AddClusterRequest;
 use muster_proto::muster::log::v1::LicenseState;
 
-use super::server_data::{OWN_ID, ServerData};
+use super::server_data::ServerData;
 use super::state_builder::StateBuilder;
 use super::step::{Existing, Step, roles_of};
 
@@ -78,7 +79,7 @@ impl Plan {
             group.clusters.sort_by(|one, other| one.id.cmp(&other.id));
             group.tokens.sort_by(|one, other| one.hashed_token.cmp(&other.hashed_token));
         }
-        let key = key.or_else(|| DataKey::from_text(&entropy::client_secret(&SystemEntropy)));
+        let key = key.or_else(|| DataKey::from_text(&entropy::client_secret()));
         let builder = key.ok_or_else(|| "it is too short".to_owned()).and_then(StateBuilder::new);
         let builder = builder.map_err(essential("data key"))?;
         let plan = Plan { omissions: take(&mut source.omissions), ..Plan::default() };
@@ -156,7 +157,7 @@ impl Planner {
         // Only the server itself uses this address and this secret.
         OWN_ADDRESS.clone_into(&mut own.address);
         if own.secret.is_empty() {
-            own.secret = entropy::client_secret(&SystemEntropy);
+            own.secret = entropy::client_secret();
         }
         let own = AddClusterRequest { id, enterprise_server: true, ..own };
         self.add_essential(Step::OwnRegistration(own))
@@ -172,7 +173,7 @@ impl Planner {
             );
         }
         let cluster = Some(take(&mut source.cluster_id)).filter(|id| !id.is_empty());
-        let cluster = cluster.unwrap_or_else(|| entropy::uuid(&SystemEntropy));
+        let cluster = cluster.unwrap_or_else(entropy::uuid);
         self.builder.set_ids(cluster, deployment).map_err(essential("deployment ID"))
     }
 
@@ -184,7 +185,7 @@ impl Planner {
             }
             return self.add_essential(Step::Auth(tokens.remove(at)));
         }
-        let token = entropy::client_secret(&SystemEntropy);
+        let token = entropy::client_secret();
         let root = Step::Auth(TokenInfo {
             subject: ROOT.to_owned(),
             expiration: None,

@@ -9,9 +9,6 @@ use muster_proto::license_v2::AddClusterRequest;
 
 use super::plan::Omission;
 
-/// The ID with which an enterprise server registers itself.
-pub(crate) const OWN_ID: &str = "localhost";
-
 /// `Debug` of the messages omits their secrets.
 #[derive(Debug, Default)]
 pub(crate) struct ServerData {

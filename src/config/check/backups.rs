@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Check;
-use crate::actors::BackupOptions;
+use crate::backup::BackupOptions;
 use crate::backup::{BackupStore, Destination, Retention};
 use crate::config::values;
 

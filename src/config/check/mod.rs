@@ -21,11 +21,11 @@ use std::time::Duration;
 use muster_cluster::folder;
 use muster_cluster::types::is_valid_replica_name;
 
+use super::CompatVersion;
 use super::definitions::SETTINGS;
 use super::resolved::{Config, ListenAddress};
 use super::settings::{FILE, SettingSource, Settings};
 use super::{ConfigError, values};
-use crate::api::CompatVersion;
 use crate::net::address::Address;
 use crate::secrets::redact;
 

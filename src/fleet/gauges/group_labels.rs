@@ -2,7 +2,8 @@
 //! limited. The state allows only letters, digits, `-`, `_` and `.` in them, so they need no escapes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::state::limits;
 
@@ -45,7 +46,7 @@ impl GroupLabels {
         numbers: impl IntoIterator<Item = (Group, [u64; N])>,
         other_tier: &str,
     ) -> BTreeMap<Group, [u64; N]> {
-        let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shown = self.shown.lock();
         shown.insert(Group::default());
         let mut sums: BTreeMap<Group, [u64; N]> =
             shown.iter().map(|group| (group.clone(), [0; N])).collect();

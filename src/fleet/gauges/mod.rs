@@ -7,9 +7,8 @@ mod version_counts;
 
 pub use scan::FleetScanner;
 
-use std::sync::{Mutex, PoisonError};
-
 use metrics::{counter, gauge};
+use parking_lot::Mutex;
 
 use self::group_labels::GroupLabels;
 use crate::runtime::telemetry::to_f64;
@@ -72,7 +71,7 @@ impl FleetGauges {
     }
 
     fn count_transitions(&self, transitions: &Transitions) {
-        let mut counted = self.transitions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counted = self.transitions.lock();
         let Some(earlier) = counted.replace(transitions.clone()) else {
             // Prometheus needs the zeros to see the first change.
             for from in Status::ALL {

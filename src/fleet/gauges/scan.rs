@@ -12,7 +12,7 @@ use super::group_labels::{Group, GroupLabels};
 use super::state_label;
 use super::version_counts::VersionLabels;
 use crate::replica::Reader;
-use crate::runtime::clock::Clock;
+use crate::runtime::clock::{Clock as _, SystemClock};
 use crate::runtime::supervisor;
 use crate::runtime::telemetry::to_f64;
 use crate::state::fleet::Cluster;
@@ -40,20 +40,19 @@ const ALERTED: [Status; 3] = [Status::Lost, Status::Missing, Status::Pending];
 #[derive(Clone)]
 pub struct FleetScanner {
     reader: Reader,
-    clock: Arc<dyn Clock>,
     labels: Arc<ScanLabels>,
 }
 
 impl FleetScanner {
-    pub fn new(reader: Reader, clock: Arc<dyn Clock>) -> FleetScanner {
-        FleetScanner { reader, clock, labels: Arc::default() }
+    pub fn new(reader: Reader) -> FleetScanner {
+        FleetScanner { reader, labels: Arc::default() }
     }
 
     /// Scans the fleet regularly; never returns.
     pub async fn run(self) -> ! {
         loop {
             let started = Instant::now();
-            let (state, now) = (self.reader.local(), LogTime(self.clock.now().0));
+            let (state, now) = (self.reader.local(), LogTime(SystemClock.now().0));
             let labels = Arc::clone(&self.labels);
             supervisor::blocking(move || {
                 scan(&state, now).publish(&labels);

@@ -2,10 +2,10 @@
 //! limited.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 
 use metrics::gauge;
 use muster_text::escape::escape;
+use parking_lot::Mutex;
 
 use crate::runtime::telemetry::to_f64;
 use crate::state::State;
@@ -38,7 +38,7 @@ impl VersionLabels {
         }
         let mut by_frequency: Vec<(&str, u64)> = counts.into_iter().collect();
         by_frequency.sort_by(|a, b| b.1.cmp(&a.1).then(a.0.cmp(b.0)));
-        let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shown = self.shown.lock();
         let mut labels: BTreeMap<String, u64> =
             shown.iter().map(|version| (version.clone(), 0)).collect();
         let mut other = 0;

@@ -1,7 +1,6 @@
 //! Sends requests to receivers of notifications.
 
 use std::error::Error;
-use std::sync::Arc;
 
 use muster_proto::muster::log::v1::{ReceiverKind, ReceiverRecord};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
@@ -12,9 +11,9 @@ use super::cloud_event::CloudEvent;
 use super::{receiver_url, webhook_secret};
 use crate::net::client_tls::{ClientTlsOptions, TrustedRoots};
 use crate::net::http_client::{HttpClient, HttpError, check_address, read_body};
-use crate::runtime::clock::Clock;
+use crate::runtime::clock::{Clock as _, SystemClock};
 use crate::secrets::data_key::DataKey;
-use crate::secrets::entropy::{self, Entropy};
+use crate::secrets::entropy;
 use crate::state::notifications::name_of;
 use crate::state::{LogTime, State, limits};
 
@@ -34,8 +33,6 @@ const REASON_BYTES_MAX: usize = 4096;
 pub struct NotificationSender {
     http: HttpClient,
     data_key: Option<DataKey>,
-    /// The wall clock, which receivers compare with their own.
-    clock: Arc<dyn Clock>,
 }
 
 /// Why a request failed. The texts contain nothing of the response.
@@ -71,17 +68,12 @@ impl NotificationSender {
     pub fn new(
         roots: &TrustedRoots,
         data_key: Option<DataKey>,
-        clock: Arc<dyn Clock>,
     ) -> Result<NotificationSender, String> {
         let http = HttpClient::new(&ClientTlsOptions::with_roots(roots))?;
-        Ok(NotificationSender { http, data_key, clock })
+        Ok(NotificationSender { http, data_key })
     }
 
-    pub(crate) fn now(&self) -> LogTime {
-        LogTime(self.clock.now().0)
-    }
-
-    pub(crate) fn data_key(&self) -> Option<&DataKey> {
+    fn data_key(&self) -> Option<&DataKey> {
         self.data_key.as_ref()
     }
 
@@ -102,7 +94,7 @@ impl NotificationSender {
         let unavailable = |error: &dyn Error| SendError::Unavailable(error.to_string());
         let secrets = webhook_secret::decrypt(receiver, self.data_key.as_ref(), now)
             .map_err(|error| unavailable(&error))?;
-        let timestamp = self.now().0 / 1_000_000;
+        let timestamp = wall_clock().0 / 1_000_000;
         let signature = webhook_secret::sign(&secrets, &event.id, timestamp, &event.body);
         let mut headers = HeaderMap::new();
         headers.insert(
@@ -151,21 +143,16 @@ impl NotificationSender {
     }
 
     /// Sends a sample to all URLs of a receiver.
-    pub async fn send_test(
-        &self,
-        receiver: &ReceiverRecord,
-        state: &State,
-        entropy: &dyn Entropy,
-    ) -> Vec<TestResult> {
+    pub async fn send_test(&self, receiver: &ReceiverRecord, state: &State) -> Vec<TestResult> {
         let Some(settings) = &receiver.settings else { return Vec::new() };
-        let id = format!("test-{}", entropy::uuid(entropy));
+        let id = format!("test-{}", entropy::uuid());
         let masked = receiver_url::masked(receiver, self.data_key());
         let results = settings.urls.iter().map(async |url| {
             let sent = if settings.kind() == ReceiverKind::Webhook {
-                let event = CloudEvent::sample(id.clone(), self.now().0, state);
+                let event = CloudEvent::sample(id.clone(), wall_clock().0, state);
                 self.send_event(receiver, url, event, state.time()).await
             } else {
-                self.send_alerts(receiver, url, &[alerts::sample(state, self.now())]).await
+                self.send_alerts(receiver, url, &[alerts::sample(state, wall_clock())]).await
             };
             sent.err().map(|error| error.text().to_owned()).unwrap_or_default()
         });
@@ -182,6 +169,11 @@ impl NotificationSender {
         let sent = self.http.send(Method::POST, url, headers, body.into_bytes()).await;
         sent.map_err(|error| SendError::Unavailable(describe(&error)))
     }
+}
+
+/// The time that receivers compare with their own.
+pub(crate) fn wall_clock() -> LogTime {
+    LogTime(SystemClock.now().0)
 }
 
 fn check_status(status: StatusCode) -> Result<(), SendError> {

@@ -96,7 +96,7 @@ mod tests {
     use muster_proto::muster::log::v1::ReceiverSettings;
 
     use super::*;
-    use crate::secrets::entropy::{self, SystemEntropy};
+    use crate::secrets::entropy;
 
     #[test]
     fn signatures_are_those_of_the_specification() {
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn secrets_have_a_prefix_and_a_minimum_length() {
-        assert!(is_webhook_secret(&entropy::webhook_secret(&SystemEntropy)));
+        assert!(is_webhook_secret(&entropy::webhook_secret()));
         let short = format!("whsec_{}", STANDARD.encode([1; 23]));
         for wrong in ["", "whsec_", "MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw", "whsec_!", &short] {
             assert!(!is_webhook_secret(wrong), "{wrong}");

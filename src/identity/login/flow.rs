@@ -2,7 +2,6 @@
 //! `state`.
 
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use muster_proto::auth_v2::OidcConfig;
@@ -14,16 +13,15 @@ use tokio::time::Instant;
 
 use super::error::SignInError;
 use super::oidc_config::DecryptedOidcConfig;
-use crate::actors::{Auditor, AuthCommands, LoginProblem};
-use crate::identity::oidc_client::{CodeExchange, LoginSecrets, OidcError, OidcUser, RelyingParty};
-use crate::replica::{ATTEMPT_TIMEOUT, Call, CallError, CallOrigin, RETRY_DELAY, Reader, Replica};
-use crate::runtime::clock::Clock;
-use crate::secrets::data_key::DataKey;
-use crate::secrets::entropy::{self, Entropy};
+use crate::actors::audit::LoginProblem;
+use crate::context::ServerContext;
+use crate::identity::oidc_client::{CodeExchange, LoginSecrets, OidcError, OidcUser};
+use crate::replica::{Call, CallError, CallOrigin};
+use crate::secrets::entropy;
+use crate::state::State;
 use crate::state::auth::logins::{LoginProgress, OidcLogin};
 use crate::state::level::Feature;
 use crate::state::secret::{Digest, nonce_digest, token_digest};
-use crate::state::{LogTime, State};
 
 /// Associated data of encrypted PKCE verifiers. Part of the stored format.
 const VERIFIER_PURPOSE: &str = "verifier of a login";
@@ -36,34 +34,9 @@ const CALLBACK: &str = "GET /authorization-code/callback";
 /// For the whole callback request.
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(30);
 
-#[derive(Clone, Debug)]
-pub struct SignInOptions {
-    /// Encrypts client secrets and PKCE verifiers.
-    pub data_key: Option<DataKey>,
-    /// Time between the start of a login and its callback.
-    pub login_lifetime: Duration,
-    /// Lifetime of session tokens.
-    pub session_lifetime: Duration,
-}
-
-/// Dependencies of [`SignIn`].
-#[derive(Clone)]
-pub struct SignInParts {
-    pub auth: AuthCommands,
-    pub auditor: Auditor,
-    pub reader: Reader,
-    pub replica: Replica,
-    pub relying_party: Arc<RelyingParty>,
-    pub clock: Arc<dyn Clock>,
-    pub entropy: Arc<dyn Entropy>,
-}
-
-/// Signs users in. Cheap to clone.
-#[derive(Clone)]
-pub struct SignIn {
-    pub(super) parts: SignInParts,
-    pub(super) options: Arc<SignInOptions>,
-}
+/// Logs users in to this server.
+#[derive(Clone, Copy)]
+pub struct SignIn(pub &'static ServerContext);
 
 /// A started login.
 #[derive(Clone, PartialEq, Eq)]
@@ -109,10 +82,6 @@ impl fmt::Debug for AuthorizationResponse {
 }
 
 impl SignIn {
-    pub fn new(parts: SignInParts, options: SignInOptions) -> SignIn {
-        SignIn { parts, options: Arc::new(options) }
-    }
-
     /// Checks that there is a provider at the issuer's URL. With `localhost_issuer` this server is
     /// the provider, which may be configured before it is reachable, so it is not contacted (D-46).
     pub async fn check_issuer(&self, configuration: &OidcConfig) -> Result<(), OidcError> {
@@ -126,7 +95,7 @@ impl SignIn {
         if configuration.localhost_issuer {
             return Ok(());
         }
-        self.parts.relying_party.check_issuer(configuration).await
+        self.0.relying_party.check_issuer(configuration).await
     }
 
     /// Starts a login. `address` is the client's network, for the limit of pending logins per
@@ -136,15 +105,14 @@ impl SignIn {
         address: String,
         deadline: Instant,
     ) -> Result<StartedLogin, SignInError> {
-        let view = self.parts.reader.read_linearizable(deadline).await?;
+        let view = self.0.reader.read_linearizable(deadline).await?;
         let DecryptedOidcConfig(configuration) = self.oidc_config(&view)?;
-        let entropy = self.parts.entropy.as_ref();
-        let state = entropy::url_secret(entropy);
-        let nonce = entropy::url_secret(entropy);
-        let verifier = entropy::pkce_verifier(entropy);
+        let state = entropy::url_secret();
+        let nonce = entropy::url_secret();
+        let verifier = entropy::pkce_verifier();
         let secrets =
             LoginSecrets { state: state.clone(), nonce: nonce.clone(), verifier: verifier.clone() };
-        let authorization = self.parts.relying_party.authorization_url(&configuration, secrets);
+        let authorization = self.0.relying_party.authorization_url(&configuration, secrets);
         let authorization = match tokio::time::timeout_at(deadline, authorization).await {
             Ok(authorization) => authorization?,
             Err(_) => return Err(OidcError::Timeout.into()),
@@ -155,13 +123,13 @@ impl SignIn {
             login_digest: token_digest(&state).to_vec().into(),
             nonce_digest: nonce_digest(&nonce).to_vec().into(),
             pkce_verifier_sealed: pkce_verifier_sealed.into(),
-            ttl_seconds: self.options.login_lifetime.as_secs(),
+            ttl_seconds: self.0.config.login_lifetime.as_secs(),
             // Replicas of older releases would drop the field, and the states would diverge.
             address: if view.has(Feature::ReplacedLogins) { address } else { String::new() },
             ..StartLogin::default()
         };
         let call = Call::internal(Internal::AuthServer, deadline);
-        self.parts.auth.start_login(call, login).await?;
+        self.0.session.send(call, login).await?;
         Ok(StartedLogin { url: authorization.url, state })
     }
 
@@ -231,13 +199,13 @@ impl SignIn {
             sealed => Some(self.decrypt_verifier(sealed)?),
         };
         let response = CodeExchange { code, issuer, nonce: login.nonce, verifier };
-        let user = self.parts.relying_party.user_from_code(&configuration, response).await;
+        let user = self.0.relying_party.user_from_code(&configuration, response).await;
         let origin = CallOrigin::new(Context { rpc: CALLBACK.to_owned(), ..Context::default() });
         match &user {
             Ok(user) => self.report_groups_overage(user, &origin),
             Err(error) => {
                 let resource = format!("login: {error}");
-                self.parts.auditor.report_login(LoginProblem::Failed, &origin, resource);
+                self.0.auditor.report_login(LoginProblem::Failed, &origin, resource);
             }
         }
         match user {
@@ -258,39 +226,23 @@ impl SignIn {
     pub(super) fn report_groups_overage(&self, user: &OidcUser, origin: &CallOrigin) {
         if user.has_groups_overage {
             let resource = format!("login: user:{}", user.email);
-            self.parts.auditor.report_login(LoginProblem::GroupsOverage, origin, resource);
+            self.0.auditor.report_login(LoginProblem::GroupsOverage, origin, resource);
         }
     }
 
     async fn store_result(&self, command: FinishLogin, deadline: Instant) -> Result<(), CallError> {
-        loop {
-            let attempt = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
-            let call = Call::internal(Internal::AuthServer, attempt);
-            match self.parts.auth.finish_login(call, command.clone()).await {
-                Err(error) if self.parts.replica.should_retry(&error, deadline) => {
-                    tokio::time::sleep(RETRY_DELAY).await;
-                }
-                result => return result,
-            }
-        }
+        let call = |attempt| Call::internal(Internal::AuthServer, attempt);
+        self.0.replica.retry(deadline, |at| self.0.session.send(call(at), command.clone())).await
     }
 
     /// A linearizable read, with retries until `deadline`.
     pub(super) async fn current(&self, deadline: Instant) -> Result<State, CallError> {
-        loop {
-            let attempt = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
-            match self.parts.reader.read_linearizable(attempt).await {
-                Err(error) if self.parts.replica.should_retry(&error, deadline) => {
-                    tokio::time::sleep(RETRY_DELAY).await;
-                }
-                result => return result,
-            }
-        }
+        self.0.replica.retry(deadline, |attempt| self.0.reader.read_linearizable(attempt)).await
     }
 
     pub(super) fn oidc_config(&self, view: &State) -> Result<DecryptedOidcConfig, SignInError> {
         let stored = view.auth().configuration().ok_or(SignInError::NotConfigured)?;
-        Ok(DecryptedOidcConfig::decrypt(stored, self.options.data_key.as_ref())?)
+        Ok(DecryptedOidcConfig::decrypt(stored, self.0.data_key())?)
     }
 
     pub(super) fn login<'a>(
@@ -298,18 +250,17 @@ impl SignIn {
         view: &'a State,
         digest: &Digest,
     ) -> Result<&'a OidcLogin, CallError> {
-        let now = LogTime(self.parts.clock.now().0);
-        view.auth().logins().find(digest, now).map_err(CallError::Rejected)
+        view.auth().logins().find(digest, self.0.now()).map_err(CallError::Rejected)
     }
 
     fn encrypt_verifier(&self, verifier: &str) -> Result<Vec<u8>, SignInError> {
-        let key = self.options.data_key.as_ref().ok_or(SignInError::NoKeyForVerifier)?;
+        let key = self.0.data_key().ok_or(SignInError::NoKeyForVerifier)?;
         let sealed = key.encrypt(VERIFIER_PURPOSE, verifier);
         Ok(sealed.map_err(crate::secrets::data_key::SecretEncryptionError::NotEncrypted)?)
     }
 
     fn decrypt_verifier(&self, sealed: &[u8]) -> Result<String, SignInError> {
-        let key = self.options.data_key.as_ref().ok_or(SignInError::NoKeyForVerifier)?;
+        let key = self.0.data_key().ok_or(SignInError::NoKeyForVerifier)?;
         Ok(key
             .decrypt(VERIFIER_PURPOSE, sealed)
             .map_err(crate::secrets::data_key::SecretEncryptionError::NotDecrypted)?)
@@ -355,11 +306,10 @@ fn failed_login(digest: &Digest) -> FinishLogin {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::secrets::entropy::SystemEntropy;
 
     #[test]
     fn invalid_states_are_rejected() {
-        state_digest(&entropy::url_secret(&SystemEntropy)).unwrap();
+        state_digest(&entropy::url_secret()).unwrap();
         for bad in
             ["", ".", "a", &"a".repeat(30), &"a".repeat(32), &"=".repeat(31), &"é".repeat(31)]
         {

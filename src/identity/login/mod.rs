@@ -1,9 +1,9 @@
-//! Sign-in of users to this server at an OpenID Connect provider, with this server as the relying
+//! Login of users to this server at an OpenID Connect provider, with this server as the relying
 //! party. The provider may be this server itself, see `provider`.
 //!
 //! ```text
 //! api ──► SignIn ──► oidc_client (HTTP to the provider)
-//! web ──┘    └─────► AuthCommands, Reader
+//! web ──┘    └─────► session actor
 //! ```
 //!
 //! Logins are records in the replicated state, so each step of a login may reach another replica.
@@ -13,9 +13,7 @@ mod flow;
 mod oidc_config;
 mod token;
 
-pub use self::flow::{
-    AuthorizationResponse, LoginOutcome, SignIn, SignInOptions, SignInParts, StartedLogin,
-};
+pub use self::flow::{AuthorizationResponse, LoginOutcome, SignIn, StartedLogin};
 pub use error::SignInError;
 pub use oidc_config::{DecryptedOidcConfig, encrypt_oidc_config};
 

@@ -36,7 +36,7 @@ impl SignIn {
                 LoginProgress::SignedIn { subject, .. } => {
                     let command = IssueUserToken {
                         subject: subject.clone(),
-                        ttl_seconds: self.options.session_lifetime.as_secs(),
+                        ttl_seconds: self.0.config.session_lifetime.as_secs(),
                         login_digest: digest.to_vec().into(),
                         ..IssueUserToken::default()
                     };
@@ -47,7 +47,7 @@ impl SignIn {
                 }
                 LoginProgress::Started => (),
             }
-            if self.parts.replica.is_draining() {
+            if self.0.replica.is_draining() {
                 return Err(CallError::from(NotDone::Stopping).into());
             }
             if Instant::now() + RETRY_DELAY >= deadline {
@@ -55,7 +55,7 @@ impl SignIn {
             }
             tokio::time::sleep(RETRY_DELAY).await;
             // A stale read is sufficient, because it is repeated.
-            view = self.parts.reader.local();
+            view = self.0.reader.local();
         }
     }
 
@@ -68,17 +68,17 @@ impl SignIn {
     ) -> Result<String, SignInError> {
         let view = self.current(deadline).await?;
         let DecryptedOidcConfig(configuration) = self.oidc_config(&view)?;
-        let user = self.parts.relying_party.user_from_id_token(&configuration, id_token);
+        let user = self.0.relying_party.user_from_id_token(&configuration, id_token);
         let user =
             tokio::time::timeout_at(deadline, user).await.unwrap_or(Err(OidcError::Timeout))?;
         self.report_groups_overage(&user, origin);
-        let now = Duration::from_micros(self.parts.clock.now().0);
+        let now = Duration::from_micros(self.0.now().0);
         let remaining = Duration::from_secs(user.expires_at).saturating_sub(now);
         // A token without `iat` counts as older than any revocation.
         let issued_us = user.issued_at.saturating_mul(1_000_000).max(1);
         let command = IssueUserToken {
             subject: format!("{}{}", principal::USER_PREFIX, user.email),
-            ttl_seconds: remaining.min(self.options.session_lifetime).as_secs(),
+            ttl_seconds: remaining.min(self.0.config.session_lifetime).as_secs(),
             groups: Some(groups_claim(&user.groups)),
             id_token_issued_us: if view.has(Feature::RevokedGrants) { issued_us } else { 0 },
             ..IssueUserToken::default()
@@ -100,7 +100,7 @@ impl SignIn {
         origin: &CallOrigin,
         deadline: Instant,
     ) -> Result<String, CallError> {
-        let token = entropy::uuid(self.parts.entropy.as_ref());
+        let token = entropy::uuid();
         let digest = token_digest(&token);
         let command = IssueUserToken { token_digest: digest.to_vec().into(), ..command };
         let mut is_uncertain = false;
@@ -108,13 +108,13 @@ impl SignIn {
             let attempt = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
             let call = Call::internal(Internal::AuthServer, attempt);
             let call = Call { origin: origin.clone(), ..call };
-            match self.parts.auth.issue_user_token(call, command.clone()).await {
-                Ok(()) => return Ok(token),
+            match self.0.session.send(call, command.clone()).await {
+                Ok(_) => return Ok(token),
                 Err(error @ CallError::Rejected(_)) => {
                     let is_issued = is_uncertain && self.is_issued(&digest, deadline).await?;
                     return if is_issued { Ok(token) } else { Err(error) };
                 }
-                Err(error) if self.parts.replica.should_retry(&error, deadline) => {
+                Err(error) if self.0.replica.should_retry(&error, deadline) => {
                     is_uncertain |= error == CallError::MayBeDone;
                     tokio::time::sleep(RETRY_DELAY).await;
                 }

@@ -1,7 +1,7 @@
 //! Discovery of an issuer (OpenID Connect Discovery): its metadata and keys, with a cache.
 
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use muster_proto::auth_v2::OidcConfig;
@@ -10,6 +10,7 @@ use openidconnect::url::Url;
 use openidconnect::{
     AsyncHttpClient, DiscoveryError, HttpRequest, HttpResponse, IssuerUrl, JsonWebKeySet,
 };
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
 
@@ -128,7 +129,7 @@ impl ProviderCache {
     }
 
     fn lock_entry(&self) -> MutexGuard<'_, Option<CacheEntry>> {
-        self.entry.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entry.lock()
     }
 
     fn cached(&self, source: &CacheKey) -> Option<Result<RemoteProvider, OidcError>> {

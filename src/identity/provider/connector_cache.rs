@@ -2,9 +2,9 @@
 //! configuration changes.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use muster_proto::muster::log::v1 as log;
+use parking_lot::Mutex;
 
 use super::secrets;
 use crate::identity::connectors::{
@@ -30,7 +30,7 @@ impl ConnectorCache {
         record: &log::Connector,
         key: &DataKey,
     ) -> Result<Connector, ConnectorError> {
-        let mut opened = self.opened.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut opened = self.opened.lock();
         if let Some((cached, connector)) = opened.get(&record.id)
             && cached == record
         {

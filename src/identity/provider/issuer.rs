@@ -2,6 +2,9 @@
 
 use openidconnect::url::Url;
 
+/// What `pachctl auth activate` sets without `--issuer`, also when it is repeated.
+pub const DEFAULT_ISSUER: &str = "http://pachd:1658/";
+
 /// The configured issuer URL. Its text is used unchanged, because applications compare it exactly.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Issuer {

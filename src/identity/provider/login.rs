@@ -9,8 +9,8 @@ use super::authorization_request::{
 use super::connector_cache::drop_groups_of_other_connectors;
 use super::scopes::Scopes;
 use super::transaction::{TRANSACTION_BYTES_MAX, Transaction};
-use super::{Provider, ProviderView, call};
-use crate::actors::LoginProblem;
+use super::{Provider, ProviderView};
+use crate::actors::audit::LoginProblem;
 use crate::identity::connectors::{
     ConnectorCallback, ConnectorError, ConnectorIdentity, ConnectorLoginRequest, LoginMethod,
     LoginRequirements,
@@ -137,8 +137,7 @@ impl Provider {
         parameters: &Parameters,
     ) -> Result<StartedTransaction, LoginError> {
         let request = view.parse_request(parameters).map_err(LoginError::InvalidRequest)?;
-        let (clock, entropy) = (&self.0.parts.clock, &self.0.parts.entropy);
-        let transaction = Transaction::new(request, connector, entropy.as_ref(), clock.now());
+        let transaction = Transaction::new(request, connector, self.0.server.replica.time());
         self.start_transaction(view, transaction).await
     }
 
@@ -170,8 +169,8 @@ impl Provider {
         id: &str,
         sealed: &str,
     ) -> Option<PendingLogin> {
-        let key = self.0.data_key.as_ref()?;
-        let transaction = Transaction::decrypt(sealed, key, self.0.parts.clock.now())?;
+        let key = self.0.server.data_key()?;
+        let transaction = Transaction::decrypt(sealed, key, self.0.server.replica.time())?;
         let record = view.state.identity().connectors().get(&transaction.connector)?;
         let prompt = match self.0.connectors.open(record, key).ok()?.login_method() {
             LoginMethod::Password { prompt } => Some(prompt),
@@ -226,9 +225,8 @@ impl Provider {
         // have removed `prompt` or `max_age` from the URL.
         let result = connector.handle_callback(arrival).await;
         if result == Err(ConnectorError::CodeRejected) && !login.transaction.is_repeated {
-            let (clock, entropy) = (&self.0.parts.clock, &self.0.parts.entropy);
             let connector = &login.transaction.connector;
-            let retry = Transaction::new(request.clone(), connector, entropy.as_ref(), clock.now());
+            let retry = Transaction::new(request.clone(), connector, self.0.server.replica.time());
             let retry = Transaction { is_repeated: true, ..retry };
             return self.start_transaction(view, retry).await.map(CallbackOutcome::Retry);
         }
@@ -245,7 +243,7 @@ impl Provider {
     /// The redirect URI of a connector. None for password connectors.
     pub fn redirect_uri(&self, view: &ProviderView, connector: &str) -> Option<String> {
         let record = view.state.identity().connectors().get(connector)?;
-        let opened = self.0.connectors.open(record, self.0.data_key.as_ref()?).ok()?;
+        let opened = self.0.connectors.open(record, self.0.server.data_key()?).ok()?;
         let callback = view.issuer.endpoint_url("/callback");
         (opened.login_method() == LoginMethod::Redirect)
             .then(|| opened.effective_redirect_uri(&callback).to_owned())
@@ -263,7 +261,7 @@ impl Provider {
         let key = self.data_key()?;
         if identity.has_groups_overage {
             let resource = format!("login at {}: user:{}", login.connector, identity.email);
-            self.0.parts.auditor.report_login(LoginProblem::GroupsOverage, origin, resource);
+            self.0.server.auditor.report_login(LoginProblem::GroupsOverage, origin, resource);
         }
         drop_groups_of_other_connectors(
             &mut identity,
@@ -288,14 +286,7 @@ impl Provider {
             redirect_uri: request.redirect_uri.clone(),
             challenge: request.challenge.clone(),
         };
-        let grants = &self.0.parts.grants;
-        self.0
-            .parts
-            .replica
-            .retry(deadline, async |attempt| {
-                grants.issue_code(call(attempt, origin), command.clone()).await
-            })
-            .await?;
+        self.execute(command, origin, deadline).await?;
         Ok(request.success_url(&view.issuer, &code))
     }
 
@@ -310,7 +301,7 @@ impl Provider {
     }
 
     fn data_key(&self) -> Result<&DataKey, LoginError> {
-        self.0.data_key.as_ref().ok_or(LoginError::NoDataKey)
+        self.0.server.data_key().ok_or(LoginError::NoDataKey)
     }
 }
 

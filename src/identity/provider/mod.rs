@@ -1,9 +1,9 @@
 //! The built-in OpenID Connect provider, like Dex. Users authenticate with the connectors of
-//! [`connectors`]. The HTTP endpoints are in `web::provider`.
+//! [`super::connectors`]. The HTTP endpoints are in `web::provider`.
 //!
 //! ```text
 //! web::provider ──► Provider ──► Connector (the identity provider)
-//!                      └───────► Grants, Reader
+//!                      └───────► identity actor
 //! ```
 //!
 //! A pending login is stored encrypted in a browser cookie ([`transaction`]), so only authenticated
@@ -29,12 +29,19 @@ pub mod transaction;
 pub mod validation;
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use actix::Handler;
 use muster_proto::muster::log::v1::Internal;
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
+
+use crate::actors::identity::IdentityActor;
+use crate::context::ServerContext;
+use crate::context::mailbox::Request;
+use crate::replica::Command;
 
 pub use self::login::{
     CallbackOutcome, ConnectorChoice, LoginError, PendingLogin, StartedTransaction,
@@ -44,37 +51,20 @@ pub use self::tokens::{TokenError, TokenRequest, TokenResponse};
 use self::connector_cache::ConnectorCache;
 use self::issuer::Issuer;
 use self::keys::TokenSigner;
-use super::connectors as directory;
-use crate::actors::{Auditor, GrantCommands, SigningKeyGenerator};
-use crate::replica::{ATTEMPT_TIMEOUT, Call, CallError, CallOrigin, RETRY_DELAY, Reader, Replica};
-use crate::runtime::clock::Clock;
-use crate::secrets::data_key::DataKey;
-use crate::secrets::entropy::{self, Entropy};
+use crate::replica::{ATTEMPT_TIMEOUT, Call, CallError, CallOrigin, RETRY_DELAY};
 use crate::state::State;
-use crate::state::identity::IdentityState;
 
 /// For the linearizable read of [`Provider::try_current`].
 const TRY_CURRENT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Concurrent reads of [`Provider::try_current`].
 const TRY_CURRENT_CONCURRENCY: usize = 16;
 
-#[derive(Clone)]
-pub struct ProviderParts {
-    pub grants: GrantCommands,
-    pub auditor: Auditor,
-    pub reader: Reader,
-    pub replica: Replica,
-    pub clock: Arc<dyn Clock>,
-    pub entropy: Arc<dyn Entropy>,
-}
-
 /// The OpenID Connect provider. Cheap to clone.
 #[derive(Clone)]
 pub struct Provider(Arc<Inner>);
 
 struct Inner {
-    parts: ProviderParts,
-    data_key: Option<DataKey>,
+    server: &'static ServerContext,
     connectors: ConnectorCache,
     signer: Mutex<Option<Arc<TokenSigner>>>,
     try_current_permits: Semaphore,
@@ -105,25 +95,18 @@ impl ProviderView {
 }
 
 impl Provider {
-    pub fn new(
-        parts: ProviderParts,
-        data_key: Option<DataKey>,
-        options: directory::ConnectorOptions,
-    ) -> Provider {
-        let connectors = ConnectorCache::new(options);
-        let (signer, newest) = (Mutex::default(), Semaphore::new(TRY_CURRENT_CONCURRENCY));
+    pub fn new(server: &'static ServerContext) -> Provider {
         Provider(Arc::new(Inner {
-            parts,
-            data_key,
-            connectors,
-            signer,
-            try_current_permits: newest,
+            server,
+            connectors: ConnectorCache::new(server.connectors.clone()),
+            signer: Mutex::default(),
+            try_current_permits: Semaphore::new(TRY_CURRENT_CONCURRENCY),
         }))
     }
 
     /// The local, possibly stale state. None without an issuer URL.
     pub fn view(&self) -> Option<ProviderView> {
-        provider_view(self.0.parts.reader.local())
+        provider_view(self.0.server.reader.local())
     }
 
     /// The public keys as a JWK set. Waits until `deadline` for the first key, which the leader
@@ -148,22 +131,40 @@ impl Provider {
 
     /// The linearizable state, with retries until `deadline`.
     async fn current(&self, deadline: Instant) -> Result<Option<ProviderView>, CallError> {
-        self.0
-            .parts
-            .replica
-            .retry(deadline, async |attempt| self.0.parts.reader.read_linearizable(attempt).await)
+        let ServerContext { replica, reader, .. } = self.0.server;
+        replica
+            .retry(deadline, |attempt| reader.read_linearizable(attempt))
             .await
             .map(provider_view)
+    }
+
+    /// Sends a command to the identity actor, with retries until `deadline`.
+    async fn execute<C>(
+        &self,
+        command: C,
+        origin: &CallOrigin,
+        deadline: Instant,
+    ) -> Result<C::Reply, CallError>
+    where
+        C: Command<Reply: Send> + Clone + Send + 'static,
+        IdentityActor: Handler<Request<C, C::Reply>>,
+    {
+        let ServerContext { replica, identity, .. } = self.0.server;
+        let call = |attempt| Call {
+            origin: origin.clone(),
+            ..Call::internal(Internal::AuthServer, attempt)
+        };
+        replica.retry(deadline, |attempt| identity.send(call(attempt), command.clone())).await
     }
 
     /// The current signing key. The decrypted key is cached.
     fn signer(&self, view: &ProviderView) -> Option<Arc<TokenSigner>> {
         let key = view.state.identity().keys().current()?;
-        let mut cached = self.0.signer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.0.signer.lock();
         if let Some(signer) = cached.as_ref().filter(|signer| signer.kid() == key.kid) {
             return Some(Arc::clone(signer));
         }
-        match TokenSigner::decrypt(key, self.0.data_key.as_ref()?) {
+        match TokenSigner::decrypt(key, self.0.server.data_key()?) {
             Ok(signer) => Some(Arc::clone(cached.insert(Arc::new(signer)))),
             Err(error) => {
                 tracing::error!(%error, "cannot decrypt the signing key: check --data-key-file");
@@ -176,34 +177,4 @@ impl Provider {
 fn provider_view(state: State) -> Option<ProviderView> {
     let issuer = Issuer::new(&state.identity().config()?.issuer)?;
     Some(ProviderView { state, issuer })
-}
-
-fn call(deadline: Instant, origin: &CallOrigin) -> Call {
-    Call { origin: origin.clone(), ..Call::internal(Internal::AuthServer, deadline) }
-}
-
-/// Generates signing keys and encrypts them with `data_key`.
-pub fn key_maker(data_key: DataKey, entropy: Arc<dyn Entropy>) -> SigningKeyGenerator {
-    let other = data_key.clone();
-    let draw = move || {
-        let key = keys::generate(entropy::uuid(entropy.as_ref()), &data_key);
-        key.inspect_err(|error| tracing::error!(%error, "cannot generate a signing key")).ok()
-    };
-    SigningKeyGenerator {
-        generate: Arc::new(draw),
-        is_undecryptable: Arc::new(move |it| is_undecryptable(it, &other)),
-    }
-}
-
-/// Whether the signing key can never be decrypted: `data_key` fails for it, but decrypts other
-/// secrets, or there are none. If it fails for these too, this replica has the wrong data key.
-fn is_undecryptable(identity: &IdentityState, data_key: &DataKey) -> bool {
-    if identity.keys().current().is_none_or(|key| keys::is_decryptable(key, data_key)) {
-        return false;
-    }
-    let secrets = identity.clients().iter().map(|it| secrets::decrypt_client_secret(it, data_key));
-    let configs =
-        identity.connectors().iter().map(|it| secrets::decrypt_connector_config(it, data_key));
-    let mut others = secrets.chain(configs).peekable();
-    others.peek().is_none() || others.any(|opened| opened.is_ok())
 }

@@ -23,13 +23,13 @@ impl Provider {
         let revoked = view.state.identity().revoked_grants().user_revoked_at(&user_of(grant));
         let Some(LogTime(revoked)) = revoked else { return };
         let next_second = (revoked - revoked % SECOND_US).saturating_add(SECOND_US);
-        let remaining = next_second.saturating_sub(self.0.parts.clock.now().0);
+        let remaining = next_second.saturating_sub(self.0.server.replica.time().0);
         tokio::time::sleep(Duration::from_micros(remaining.min(SECOND_US))).await;
     }
 
     /// The claim `principal` of an access token.
     pub(super) fn encrypt_principal(&self, grant: &Grant) -> Result<String, TokenError> {
-        let key = self.0.data_key.as_ref().ok_or(TokenError::Unavailable)?;
+        let key = self.0.server.data_key().ok_or(TokenError::Unavailable)?;
         let encrypted = key.encrypt(PRINCIPAL_PURPOSE, &user_of(grant));
         Ok(URL_SAFE_NO_PAD.encode(encrypted.map_err(|_| TokenError::Unavailable)?))
     }
@@ -39,7 +39,7 @@ impl Provider {
         let email = claims.user.get("email").and_then(serde_json::Value::as_str);
         let user = email.map(|email| format!("{USER_PREFIX}{email}")).or_else(|| {
             let encrypted = URL_SAFE_NO_PAD.decode(&claims.principal).ok()?;
-            self.0.data_key.as_ref()?.decrypt(PRINCIPAL_PURPOSE, &encrypted).ok()
+            self.0.server.data_key()?.decrypt(PRINCIPAL_PURPOSE, &encrypted).ok()
         });
         let issued = LogTime(claims.iat.saturating_mul(SECOND_US));
         user.is_some_and(|user| view.state.identity().revoked_grants().covers(&user, issued))

@@ -17,13 +17,13 @@ use super::keys::{self, TokenKind, TokenSigner};
 use super::scopes::Scopes;
 use super::subject::subject;
 use super::transaction::{decode_refresh_token, encode_refresh_token};
-use super::{ATTEMPT_TIMEOUT, Provider, ProviderView, call, client_auth, login, pkce, secrets};
+use super::{ATTEMPT_TIMEOUT, Provider, ProviderView, client_auth, login, pkce, secrets};
 use crate::identity::connectors::ConnectorError;
 use crate::replica::{CallError, CallOrigin};
 use crate::secrets::data_key::DataKey;
 use crate::secrets::entropy;
+use crate::state::limits;
 use crate::state::secret::token_digest;
-use crate::state::{LogTime, limits};
 
 /// Default lifetime of ID tokens.
 const ID_LIFETIME: Duration = Duration::from_hours(24);
@@ -150,7 +150,7 @@ impl Provider {
         if token.is_empty() {
             return Err(TokenError::InvalidRequest("token is missing"));
         }
-        let refresh = self.0.data_key.as_ref().and_then(|key| decode_refresh_token(token, key));
+        let refresh = self.0.server.data_key().and_then(|key| decode_refresh_token(token, key));
         let grant_id = match refresh {
             Some((grant_id, _)) => Some(grant_id),
             None => self
@@ -160,10 +160,7 @@ impl Provider {
         };
         let Some(grant_id) = grant_id else { return Ok(()) };
         let end = EndGrant { grant_id, client_id: client.id.clone() };
-        let ended = self.0.parts.replica.retry(request.deadline, async |attempt| {
-            self.0.parts.grants.revoke(call(attempt, request.origin), end.clone()).await
-        });
-        Ok(ended.await?)
+        Ok(self.execute(end, request.origin, request.deadline).await?)
     }
 
     /// Handles a userinfo request: the claims as JSON, or none if the access token is invalid.
@@ -200,7 +197,7 @@ impl Provider {
     /// The groups of a grant. None if it is no longer stored.
     fn groups_of_grant(&self, view: &ProviderView, grant_id: &str) -> Option<Vec<String>> {
         let identity = view.state.identity();
-        let now = LogTime(self.0.parts.clock.now().0);
+        let now = self.0.server.now();
         let renewed = identity.refresh_tokens().get(grant_id, now).and_then(|it| it.grant.as_ref());
         let grant = renewed.or_else(|| identity.codes().of_grant(grant_id)?.grant.as_ref())?;
         Some(grant.person.as_ref()?.groups.clone())
@@ -226,7 +223,7 @@ impl Provider {
         }
         let shown = client_auth::parse_credentials(request.authorization, request.form)?;
         let client = view.state.identity().clients().get(&shown.client_id);
-        let secret = match (client, &self.0.data_key) {
+        let secret = match (client, self.0.server.data_key()) {
             (Some(client), Some(key)) => {
                 secrets::decrypt_client_secret(client, key).map_err(|_| TokenError::Unavailable)?
             }
@@ -260,8 +257,7 @@ impl Provider {
         let signer = self.wait_for_signer(view, request.deadline).await?;
         self.wait_after_revocation(view, grant).await;
         let now = self.now();
-        let mut attempt_bytes = vec![0; ATTEMPT_BYTES];
-        self.0.parts.entropy.fill(&mut attempt_bytes);
+        let attempt_bytes = entropy::bytes::<ATTEMPT_BYTES>().to_vec();
         let scopes = Scopes::stored(&grant.scopes);
         // No refresh token if the connector cannot refresh the identity.
         let is_refreshable = grant.person.as_ref().is_some_and(|it| !it.memory_sealed.is_empty());
@@ -275,9 +271,7 @@ impl Provider {
             attempt: attempt_bytes.into(),
             refresh_seconds,
         };
-        let granted = self.0.parts.replica.retry(request.deadline, async |attempt| {
-            self.0.parts.grants.redeem_code(call(attempt, request.origin), command.clone()).await
-        });
+        let granted = self.execute(command, request.origin, request.deadline);
         let granted = granted.await?.ok_or(TokenError::InvalidGrant(REUSED_GRANT))?;
         self.sign_tokens(view, &signer, granted, &scopes, Some(code), now)
     }
@@ -289,10 +283,10 @@ impl Provider {
         request: &TokenRequest<'_>,
     ) -> Result<TokenResponse, TokenError> {
         let not_good = TokenError::InvalidGrant(INVALID_GRANT);
-        let key = self.0.data_key.as_ref().ok_or(TokenError::Unavailable)?;
+        let key = self.0.server.data_key().ok_or(TokenError::Unavailable)?;
         let (grant_id, generation) =
             decode_refresh_token(request.form.get("refresh_token"), key).ok_or(not_good)?;
-        let now = LogTime(self.0.parts.clock.now().0);
+        let now = self.0.server.now();
         let family = view.state.identity().refresh_tokens().get(&grant_id, now);
         let grant = family.and_then(|it| it.grant.as_ref()).ok_or(not_good)?;
         if grant.client_id != client.id {
@@ -317,13 +311,7 @@ impl Provider {
         // The identity provider may have replaced its own refresh token, so the new one must be
         // stored even if the deadline has almost passed.
         let deadline = request.deadline.max(Instant::now() + ATTEMPT_TIMEOUT);
-        let granted = self.0.parts.replica.retry(deadline, async |attempt| {
-            self.0
-                .parts
-                .grants
-                .redeem_refresh_token(call(attempt, request.origin), command.clone())
-                .await
-        });
+        let granted = self.execute(command, request.origin, deadline);
         let granted = granted.await?.ok_or(TokenError::InvalidGrant(REUSED_GRANT))?;
         self.sign_tokens(view, &signer, granted, &scopes, None, now)
     }
@@ -416,7 +404,7 @@ impl Provider {
             client_id: grant.client_id.clone(),
             connector_id: grant.connector_id.clone(),
             scope: scopes.text(),
-            jti: format!("{grant_id}.{}", entropy::uuid(self.0.parts.entropy.as_ref())),
+            jti: format!("{grant_id}.{}", entropy::uuid()),
             iat: now,
             exp: now.saturating_add(expires_in),
             groups_omitted,
@@ -443,7 +431,7 @@ impl Provider {
             user: about,
         };
         let id_token = signer.sign(TokenKind::Id, &id).map_err(sign)?;
-        let refresh_token = match (generation, &self.0.data_key) {
+        let refresh_token = match (generation, self.0.server.data_key()) {
             (0, _) | (_, None) => None,
             (_, Some(key)) => Some(
                 encode_refresh_token(&grant_id, generation, key)
@@ -461,7 +449,7 @@ impl Provider {
     /// Seconds since the Unix epoch, from this replica's clock: if the leader's clock is ahead, its
     /// tokens would not be valid yet at other replicas.
     pub(super) fn now(&self) -> u64 {
-        self.0.parts.clock.now().0 / 1_000_000
+        self.0.server.replica.time().0 / 1_000_000
     }
 }
 

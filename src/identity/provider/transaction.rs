@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::authorization_request::AuthorizationRequest;
 use crate::secrets::data_key::{DataKey, EncryptionError};
-use crate::secrets::entropy::{self, Entropy};
+use crate::secrets::entropy;
 
 /// Associated data of encrypted transactions. Must not change.
 const PURPOSE: &str = "login at the identity provider";
@@ -40,18 +40,13 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    pub fn new(
-        request: AuthorizationRequest,
-        connector: &str,
-        entropy: &dyn Entropy,
-        now: Timestamp,
-    ) -> Transaction {
+    pub fn new(request: AuthorizationRequest, connector: &str, now: Timestamp) -> Transaction {
         Transaction {
-            id: entropy::url_secret(entropy),
+            id: entropy::url_secret(),
             request,
             connector: connector.to_owned(),
-            nonce: entropy::url_secret(entropy),
-            verifier: entropy::pkce_verifier(entropy),
+            nonce: entropy::url_secret(),
+            verifier: entropy::pkce_verifier(),
             expires: now.0.saturating_add(LIFETIME),
             is_repeated: false,
         }
@@ -97,7 +92,6 @@ pub fn decode_refresh_token(token: &str, key: &DataKey) -> Option<(String, u64)>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::secrets::entropy::SystemEntropy;
 
     fn key(text: &str) -> DataKey {
         DataKey::from_text(&text.repeat(32)).unwrap()
@@ -116,7 +110,7 @@ mod tests {
             login_hint: String::new(),
             select_account: false,
         };
-        Transaction::new(request, "ldap", &SystemEntropy, Timestamp(1))
+        Transaction::new(request, "ldap", Timestamp(1))
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::str::FromStr;
 
+use ipnet::Ipv6Net;
 use tonic::codegen::http::{Extensions, HeaderMap};
 use tonic::transport::server::TcpConnectInfo;
 
@@ -11,10 +12,7 @@ const FORWARDED: &str = "x-forwarded-for";
 
 /// An IP network such as `10.0.0.0/8`, or a single address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Network {
-    address: u128,
-    mask: u128,
-}
+pub struct Network(Ipv6Net);
 
 impl FromStr for Network {
     type Err = &'static str;
@@ -24,24 +22,20 @@ impl FromStr for Network {
             "is not a network such as 10.0.0.0/8, 2001:db8::/32 or 192.0.2.1";
         let (address, prefix) = match text.split_once('/') {
             Some((address, prefix)) => {
-                (address, Some(prefix.parse::<u32>().map_err(|_| INVALID_NETWORK)?))
+                (address, Some(prefix.parse::<u8>().map_err(|_| INVALID_NETWORK)?))
             }
             None => (text, None),
         };
         let address: IpAddr = address.parse().map_err(|_| INVALID_NETWORK)?;
         let before = if address.is_ipv4() { 96 } else { 0 };
         let bits = prefix.map_or(128, |prefix| prefix.saturating_add(before));
-        if bits > 128 {
-            return Err(INVALID_NETWORK);
-        }
-        let mask = u128::MAX.checked_shl(128 - bits).unwrap_or(0);
-        Ok(Network { address: ipv6_bits(address) & mask, mask })
+        Ipv6Net::new(ipv6_bits(address).into(), bits).map(Network).map_err(|_| INVALID_NETWORK)
     }
 }
 
 impl Network {
     fn contains(self, address: IpAddr) -> bool {
-        ipv6_bits(address) & self.mask == self.address
+        self.0.contains(&Ipv6Addr::from(ipv6_bits(address)))
     }
 }
 

@@ -2,13 +2,13 @@
 //!
 //! | policy | started with | after a failure |
 //! | --- | --- | --- |
-//! | essential | [`Supervisor::essential`], or a [`TaskGuard`] for an actor or thread | the process exits |
+//! | essential | [`Supervisor::essential`], or a [`TaskGuard`] for a thread | the process exits |
 //! | restartable | [`Supervisor::restartable`] | the task starts again, and the replica reports a problem |
 //! | once | [`Supervisor::once`] | the process exits; the task may finish |
 //!
 //! A task that works on the replicated state is restartable: the same state could make it panic on
-//! each replica, and the group must keep serving heartbeats. `src/serve/mod.rs` starts the tasks of a
-//! replica, and `docs/monitoring.md` lists them.
+//! each replica, and the group must keep serving heartbeats. `src/serve/mod.rs` starts the actors and
+//! tasks of a replica, and `docs/internals/actors.md` lists them.
 
 #[cfg(debug_assertions)]
 mod injected_panic;
@@ -23,11 +23,23 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// The delay before a restart doubles between these two.
-const RESTART_DELAY_MIN: Duration = Duration::from_secs(1);
-const RESTART_DELAY_MAX: Duration = Duration::from_mins(1);
+use super::backoff::Backoff;
+
+/// The delays before restarts.
+const RESTART_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
+/// After a task has run this long, the delays start again with the shortest.
+const STABLE_TIME: Duration = Duration::from_mins(1);
 /// How long a restart counts as a problem: long enough for an alert.
 const RESTART_REPORT_TIME: Duration = Duration::from_mins(10);
+
+/// What happens after a panic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Policy {
+    /// The process exits.
+    Essential,
+    /// The task starts again.
+    Restartable,
+}
 
 /// A task has ended that the process needs. The log has the message of a panic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,7 +53,7 @@ pub struct Supervisor {
     last_restart: watch::Sender<Option<(&'static str, Instant)>>,
 }
 
-/// Held by an essential actor or thread. Reports a failure when it is dropped.
+/// Held by an essential thread. Reports a failure when it is dropped.
 #[derive(Debug)]
 pub struct TaskGuard {
     failure: Option<TaskFailure>,
@@ -85,35 +97,44 @@ impl Supervisor {
         let (supervisor, guard) = (self.clone(), self.guard(name));
         tokio::spawn(async move {
             let _guard = guard;
-            supervisor.restart_after_panics(name, move || task(state.clone())).await;
+            let start = move |delay| {
+                let task = task(state.clone());
+                tokio::time::sleep(delay).then(|()| task)
+            };
+            supervisor.supervise(name, Policy::Restartable, start).await;
         })
     }
 
-    /// Runs a task until it returns. For tasks that another task starts and stops.
-    pub async fn restart_after_panics<F: Future>(
+    /// Runs a task as a part of the current one, until it returns. `start` gets the time by which
+    /// it must delay its work after a panic; zero at first.
+    pub async fn supervise<F: Future>(
         &self,
         name: &'static str,
-        mut start: impl FnMut() -> F,
+        policy: Policy,
+        mut start: impl FnMut(Duration) -> F,
     ) {
+        if policy == Policy::Essential {
+            run(name, start(Duration::ZERO)).await;
+            return;
+        }
         let restarts = metrics::counter!("muster_task_restarts_total", "task" => name);
-        let mut delay = RESTART_DELAY_MIN;
+        let (mut delays, mut delay) = (RESTART_DELAYS, Duration::ZERO);
         loop {
             let started = Instant::now();
-            if catch_panic(name, start()).await.is_ok() {
+            if catch_panic(name, start(delay)).await.is_ok() {
                 return;
             }
-            if started.elapsed() > RESTART_DELAY_MAX {
-                delay = RESTART_DELAY_MIN;
+            if started.elapsed() > delay + STABLE_TIME {
+                delays = RESTART_DELAYS;
             }
+            delay = delays.next_delay();
             tracing::error!(task = name, ?delay, "task panicked, restarting it: report this bug");
             self.last_restart.send_replace(Some((name, Instant::now())));
             restarts.increment(1);
-            tokio::time::sleep(delay).await;
-            delay = (delay * 2).min(RESTART_DELAY_MAX);
         }
     }
 
-    /// Makes an actor or thread essential, which must hold the guard as long as it runs.
+    /// Makes a thread essential, which must hold the guard as long as it runs.
     pub fn guard(&self, name: &'static str) -> TaskGuard {
         TaskGuard { failure: Some(TaskFailure(name)), first_failure: self.first_failure.clone() }
     }

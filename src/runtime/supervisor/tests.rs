@@ -51,7 +51,7 @@ async fn a_restartable_task_starts_again_after_a_panic_of_its_blocking_work() {
     });
     assert_eq!(supervisor.recently_restarted(), None);
     let (first, second) = (starts.recv().await.unwrap(), starts.recv().await.unwrap());
-    assert!(second - first >= RESTART_DELAY_MIN);
+    assert!(second - first >= Duration::from_secs(1));
     assert_eq!(supervisor.recently_restarted(), Some("job"));
     assert_eq!(failure(&supervisor), None);
 }

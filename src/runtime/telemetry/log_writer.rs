@@ -3,11 +3,12 @@
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use muster_text::escape::escape_log_line;
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tracing_subscriber::fmt::MakeWriter;
 
 use super::recent_lines::RecentLines;
@@ -59,7 +60,7 @@ impl LogQueue {
     }
 
     fn lock(&self) -> MutexGuard<'_, LogQueueState> {
-        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock()
     }
 
     fn push(&self, line: &[u8]) {
@@ -80,7 +81,7 @@ impl LogQueue {
         state.is_writing = false;
         self.0.changed.notify_all();
         while state.waiting.is_empty() {
-            state = self.0.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+            self.0.changed.wait(&mut state);
         }
         state.is_writing = true;
         std::mem::take(&mut state.waiting)
@@ -100,7 +101,7 @@ impl LogQueue {
     /// Waits until all lines are written, at most for `timeout`.
     fn flush_within(&self, timeout: Duration) {
         let is_busy = |state: &mut LogQueueState| state.is_writing || !state.waiting.is_empty();
-        drop(self.0.changed.wait_timeout_while(self.lock(), timeout, is_busy));
+        self.0.changed.wait_while_for(&mut self.lock(), is_busy, timeout);
     }
 }
 

@@ -10,6 +10,7 @@ use std::collections::BinaryHeap;
 use std::ops::Bound;
 use std::sync::Arc;
 
+pub use self::registration::OWN_ID;
 pub use cluster::Cluster;
 pub use heartbeats::check_heartbeat;
 pub(super) use heartbeats::record_heartbeat;

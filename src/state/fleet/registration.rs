@@ -21,7 +21,7 @@ use crate::state::time::LogTime;
 use crate::state::{State, limits, rejection};
 
 /// ID and address with which `license activate` registers the server itself.
-const OWN_ID: &str = "localhost";
+pub const OWN_ID: &str = "localhost";
 const OWN_ADDRESS: &str = "grpc://localhost:1653";
 
 impl State {

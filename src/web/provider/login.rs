@@ -14,7 +14,7 @@ use super::super::page::{NO_FORMS, secure_response};
 use super::cookies;
 use super::pages::{self, PasswordForm};
 use super::server::ProviderServerState;
-use crate::actors::LoginProblem;
+use crate::actors::audit::LoginProblem;
 use crate::identity::provider::authorization_request::{
     AuthorizationRejection, Parameters, RequestError,
 };

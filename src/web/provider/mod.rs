@@ -9,4 +9,4 @@ mod pages;
 mod server;
 mod tokens;
 
-pub use server::{ProviderServerOptions, serve};
+pub use server::serve;

@@ -1,7 +1,6 @@
 //! The HTTP server of the provider, and its routes.
 
 use std::net::TcpListener;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -16,14 +15,15 @@ use tracing::Instrument as _;
 use super::login::LoginPageRequest;
 use super::pages::{self, MaybeStale};
 use super::tokens::{self, TokenEndpoint};
-use crate::actors::Auditor;
+use crate::actors::audit::Auditor;
+use crate::context::ServerContext;
 use crate::identity::provider::authorization_request::Parameters;
 use crate::identity::provider::issuer::Issuer;
 use crate::identity::provider::{Provider, ProviderView, discovery};
 use crate::net::connection_limits::Connections;
 use crate::net::rate_limits::{Limit, RateLimits, SecretAttempt};
 use crate::replica::CallOrigin;
-use crate::secrets::entropy::{self, Entropy};
+use crate::secrets::entropy;
 use crate::web::server::{REQUEST_TIMEOUT, WebTls, client_addresses, run};
 
 const FORM_BYTES_MAX: usize = 64 << 10;
@@ -37,20 +37,10 @@ const HSTS: HeaderValue = HeaderValue::from_static("max-age=31536000");
 const KEYS_AGE: &str = "public, max-age=600";
 const DISCOVERY_AGE: &str = "public, max-age=300";
 
-/// Dependencies of the server.
-pub struct ProviderServerOptions {
-    pub provider: Provider,
-    pub limits: RateLimits,
-    pub auditor: Auditor,
-    pub entropy: Arc<dyn Entropy>,
-    pub connections: Connections,
-}
-
 pub(super) struct ProviderServerState {
     pub(super) provider: Provider,
-    pub(super) auditor: Auditor,
+    pub(super) auditor: &'static Auditor,
     limits: RateLimits,
-    entropy: Arc<dyn Entropy>,
     /// Whether the port uses TLS.
     is_encrypted: bool,
     /// Whether the mismatch of scheme and port was logged.
@@ -102,7 +92,7 @@ impl ProviderServerState {
         CallOrigin::new(Context {
             rpc: format!("{} {}", request.method(), request.path()),
             peer: self.limits.peer_name(request.peer_addr(), &client_addresses(request).1),
-            request_id: entropy::uuid(self.entropy.as_ref()),
+            request_id: entropy::uuid(),
         })
     }
 }
@@ -113,11 +103,13 @@ pub fn serve(
     listener: Option<TcpListener>,
     own: TcpListener,
     tls: Option<WebTls>,
-    options: ProviderServerOptions,
+    context: &'static ServerContext,
+    connections: Connections,
 ) -> std::io::Result<actix_web::dev::Server> {
-    let ProviderServerOptions { provider, limits, auditor, entropy, connections } = options;
+    let (provider, limits, auditor) =
+        (Provider::new(context), context.limits.clone(), &context.auditor);
     let (is_encrypted, warned) = (tls.is_some(), AtomicBool::new(false));
-    let server = ProviderServerState { provider, auditor, limits, entropy, is_encrypted, warned };
+    let server = ProviderServerState { provider, auditor, limits, is_encrypted, warned };
     let server = web::Data::new(server);
     let app = move || App::new().app_data(server.clone()).default_service(web::to(handle_request));
     run(connections, app, listener, Some(own), tls)
@@ -195,8 +187,7 @@ async fn route_request(
             wrong_method("GET, HEAD")
         }
         _ if is_read || is_post => {
-            let reference: String =
-                entropy::uuid(server.entropy.as_ref()).chars().take(REFERENCE_CHARS).collect();
+            let reference: String = entropy::uuid().chars().take(REFERENCE_CHARS).collect();
             let visit = LoginPageRequest {
                 server,
                 view,

@@ -17,6 +17,9 @@ const FORBIDDEN_READERS: &[&str] = &[
     "parse_x509_pem",
 ];
 
+/// The ways to write a command to the log.
+const WRITES: &[&str] = &["Proposer", ".propose"];
+
 /// Folders, texts that their code must not contain, and the reason.
 const FORBIDDEN: &[(&str, &[&str], &str)] = &[
     (
@@ -45,6 +48,10 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
     ("cluster/src", FORBIDDEN_READERS, "use muster-text to read files of users"),
     ("src", FORBIDDEN_READERS, "use muster-text to read files of users"),
     ("src/cli", &["raft::"], "the command line is independent of the storage"),
+    ("src/api", WRITES, "send a message to an actor"),
+    ("src/identity", WRITES, "send a message to an actor"),
+    ("src/serve", WRITES, "send a message to an actor"),
+    ("src/web", WRITES, "send a message to an actor"),
     ("proto/src", &["muster_cluster", "muster::state"], "messages have no dependencies"),
 ];
 
@@ -55,10 +62,12 @@ fn modules_depend_only_on_the_listed_modules() {
     for file in source_files("src") {
         let module = module_of(&file);
         let used = dependencies.entry(module.clone()).or_default();
-        used.extend(code_lines(&read(&file)).iter().flat_map(|(_, line)| modules_in(line)));
+        // The command line is a crate of its own.
+        let prefix = if module == "cli" { "muster::" } else { "crate::" };
+        used.extend(code_lines(&read(&file)).iter().flat_map(|(_, line)| modules_in(line, prefix)));
         used.remove(&module);
     }
-    dependencies.remove("lib");
+    dependencies.retain(|module, _| module != "lib" && module != "main");
     let mut list = String::new();
     for (module, used) in dependencies {
         let used: Vec<String> = used.into_iter().collect();
@@ -331,14 +340,12 @@ fn full_paths(tree: &str) -> Vec<String> {
     paths
 }
 
-/// The modules after `crate::` or `muster::` on a line.
-fn modules_in(line: &str) -> Vec<String> {
+/// The modules after `prefix` on a line.
+fn modules_in(line: &str, prefix: &str) -> Vec<String> {
     let mut modules = Vec::new();
-    for prefix in ["crate::", "muster::"] {
-        for (at, _) in line.match_indices(prefix) {
-            if !line[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_' || c == ':') {
-                modules.push(first_name(&line[at + prefix.len()..]));
-            }
+    for (at, _) in line.match_indices(prefix) {
+        if !line[..at].ends_with(|c: char| c.is_alphanumeric() || c == '_' || c == ':') {
+            modules.push(first_name(&line[at + prefix.len()..]));
         }
     }
     modules.retain(|name| name.starts_with(|c: char| c.is_ascii_lowercase()));

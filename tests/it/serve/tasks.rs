@@ -15,7 +15,7 @@ const EXIT_INTERNAL: i32 = 70;
 
 /// The names of the tasks with this policy in the manual.
 fn documented(policy: &str) -> BTreeSet<&'static str> {
-    let rows = include_str!("../../../docs/monitoring.md").lines();
+    let rows = include_str!("../../../docs/internals/actors.md").lines();
     let cells = rows.map(|row| row.split(" | ").collect::<Vec<_>>());
     let names = cells.filter(|cells| cells.get(1) == Some(&policy)).map(|cells| cells[0]);
     names.flat_map(|names| names.split('`').skip(1).step_by(2)).collect()
@@ -32,9 +32,24 @@ fn the_manual_lists_each_task_with_its_policy() {
         let names = arguments.flatten().filter_map(|it| it.trim_start().strip_prefix('"'));
         names.filter_map(|it| it.split('"').next()).collect()
     };
-    let essential = started(&[".essential(", ".guard(", "start_server(supervisor,"]);
-    assert_eq!(essential, documented("essential"));
-    assert_eq!(started(&[".restartable(", ".restart_after_panics("]), documented("restartable"));
+    let actors = |policy: &str| {
+        let starts = sources[0].split(".start(supervisor, ").skip(1);
+        let starts = starts.filter(|it| it.starts_with(policy));
+        let names = starts.filter_map(|it| it.split("|| ").nth(1)?.split("Actor::new").next());
+        names.map(str::to_lowercase).collect::<Vec<_>>()
+    };
+    for (policy, calls, actors) in [
+        (
+            "essential",
+            &[".essential(", ".guard(", "start_server(supervisor,"][..],
+            actors("Essential"),
+        ),
+        ("restartable", &[".restartable(", ".supervise("], actors("Restartable")),
+    ] {
+        let mut names = started(calls);
+        names.extend(actors.iter().map(String::as_str));
+        assert_eq!(names, documented(policy));
+    }
     assert_eq!(started(&[".once("]), documented("once"));
 }
 
@@ -81,6 +96,32 @@ async fn restartable_tasks_are_reported_and_work_again_after_a_panic() {
     assert!(!replicas.log_text(0).contains("stopped unexpectedly"));
 }
 
+#[tokio::test]
+async fn each_actor_has_a_queue_length_and_a_handling_time() {
+    let backups = tempfile::tempdir().unwrap();
+    let flags = ["--backup-schedule", "0 0 * * *", "--backup-to", backups.path().to_str().unwrap()];
+    let replicas = Replicas::start_with(1, Setup::with_flags(&flags));
+    let client = replicas.client(0);
+    let metric = |name: &str, actor: &str| {
+        replicas.metric(0, &format!("muster_actor_{name}{{actor=\"{actor}\"}}"))
+    };
+    client.activate(&code()).await.unwrap();
+    let secret = client.add("pach-1", "grpc://member:1").await.unwrap();
+    for _ in 0..3 {
+        client.heartbeat("pach-1", &secret, "2.11.6").await.unwrap();
+    }
+    assert_eq!(metric("handling_seconds_count", "heartbeat"), Some(3));
+    // The read of a secret waits for its audit record.
+    let cli = Cli::connected(&replicas.pachd_address(0));
+    assert_eq!(cli.run(&["license", "get-state"]).code, 0);
+    for actor in
+        ["license", "session", "heartbeat", "identity", "audit", "monitor", "notifier", "backup"]
+    {
+        wait::until(actor, || metric("handling_seconds_count", actor).filter(|count| *count > 0));
+        wait::until(actor, || metric("queue_length", actor).filter(|length| *length == 0));
+    }
+}
+
 #[test]
 #[cfg_attr(not(debug_assertions), ignore = "release builds cannot inject a panic")]
 fn a_panic_of_a_delivery_does_not_restart_the_notifier() {
@@ -102,7 +143,7 @@ fn a_panic_of_a_delivery_does_not_restart_the_notifier() {
 #[cfg_attr(not(debug_assertions), ignore = "release builds cannot inject a panic")]
 fn a_replica_exits_after_a_panic_of_an_essential_task() {
     let mut replicas = Replicas::prepare(1, Setup::default());
-    for task in ["api", "ops", "identity-provider", "server-events", "config-reload"] {
+    for task in ["api", "ops", "identity-provider", "heartbeat", "audit", "config-reload"] {
         let mut command = replicas.command(0);
         replicas.launch_command(0, command.env(PANIC, task));
         replicas.wait_ready();

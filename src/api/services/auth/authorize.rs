@@ -25,7 +25,7 @@ impl AuthService {
     ) -> Result<WhoAmIResponse, Status> {
         let view = self.current_state(&call).await?;
         let token = view
-            .authenticate(Some(&call.caller), self.admission.now())
+            .authenticate(Some(&call.caller), self.server.now())
             .map_err(CallError::Rejected)?;
         Ok(WhoAmIResponse {
             username: token.subject.to_string(),

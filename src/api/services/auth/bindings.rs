@@ -36,7 +36,7 @@ impl AuthService {
             principal: request.principal,
             roles: request.roles,
         };
-        self.commands.modify_role_binding(call, binding).await?;
+        self.server.session.send(call, binding).await?;
         Ok(ModifyRoleBindingResponse {})
     }
 

@@ -4,12 +4,13 @@ use muster_proto::auth_v2::{
     GetConfigurationRequest, GetConfigurationResponse, OidcConfig, SetConfigurationRequest,
     SetConfigurationResponse,
 };
+use muster_proto::muster::log::v1::ConfigureAuth;
 use tokio::time::timeout_at;
 use tonic::transport::Uri;
 use tonic::{Code, Request, Status};
 
 use super::AuthService;
-use crate::identity::login::{DecryptedOidcConfig, encrypt_oidc_config};
+use crate::identity::login::{DecryptedOidcConfig, SignIn, encrypt_oidc_config};
 use crate::replica::Call;
 use crate::secrets::data_key::SecretEncryptionError;
 
@@ -23,7 +24,7 @@ impl AuthService {
         let (view, _) = self.admission.current_state(&call).await?;
         let configuration = match view.auth().configuration() {
             Some(stored) => {
-                let opened = DecryptedOidcConfig::decrypt(stored, self.data_key.as_ref());
+                let opened = DecryptedOidcConfig::decrypt(stored, self.server.data_key());
                 opened.map_err(configuration_error)?.0
             }
             None => OidcConfig::default(),
@@ -45,12 +46,12 @@ impl AuthService {
                 check(&given)?;
                 self.check_issuer(&call, &given).await?;
                 Some(
-                    encrypt_oidc_config(given, self.data_key.as_ref())
+                    encrypt_oidc_config(given, self.server.data_key())
                         .map_err(configuration_error)?,
                 )
             }
         };
-        self.commands.configure(call, stored).await?;
+        self.server.session.send(call, ConfigureAuth { configuration: stored }).await?;
         Ok(SetConfigurationResponse {})
     }
 }
@@ -58,7 +59,7 @@ impl AuthService {
 impl AuthService {
     async fn check_issuer(&self, call: &Call, given: &OidcConfig) -> Result<(), Status> {
         const WRONG: &str = "provided OIDC issuer does not implement OIDC protocol";
-        let response = timeout_at(call.deadline, self.sign_in.check_issuer(given)).await;
+        let response = timeout_at(call.deadline, SignIn(self.server).check_issuer(given)).await;
         let response = response.map_err(|_| {
             Status::unavailable(format!("{WRONG}: the issuer did not respond in time"))
         })?;

@@ -21,7 +21,7 @@ impl AuthService {
     ) -> Result<SetGroupsForUserResponse, Status> {
         let request = request.into_inner();
         let groups = SetGroups { principal: request.username, groups: request.groups };
-        self.commands.set_groups(call, groups).await?;
+        self.server.session.send(call, groups).await?;
         Ok(SetGroupsForUserResponse {})
     }
 
@@ -33,7 +33,7 @@ impl AuthService {
         let request = request.into_inner();
         let members =
             ModifyMembers { group: request.group, add: request.add, remove: request.remove };
-        self.commands.modify_members(call, members).await?;
+        self.server.session.send(call, members).await?;
         Ok(ModifyMembersResponse {})
     }
 

@@ -8,7 +8,7 @@ use tonic::{Code, Request, Status};
 
 use super::{AuthService, with_context};
 use crate::api::middleware::rate_limit::ClientAddress;
-use crate::identity::login::SignInError;
+use crate::identity::login::{SignIn, SignInError};
 use crate::identity::oidc_client::OidcError;
 use crate::net::rate_limits::display_network;
 use crate::replica::{Call, CallError};
@@ -22,7 +22,7 @@ impl AuthService {
     ) -> Result<GetOidcLoginResponse, Status> {
         let client = request.extensions().get::<ClientAddress>().and_then(|origin| origin.0);
         let address = client.map(display_network).unwrap_or_default();
-        let login = self.sign_in.start_login(address, call.deadline).await;
+        let login = SignIn(self.server).start_login(address, call.deadline).await;
         let login = login.map_err(|error| {
             let is_configured = !matches!(error, SignInError::NotConfigured);
             let status = error.into();
@@ -41,7 +41,7 @@ impl AuthService {
         request: Request<AuthenticateRequest>,
     ) -> Result<AuthenticateResponse, Status> {
         let deadline = call.deadline.min(self.short_deadline());
-        let view = self.reader.read_linearizable(deadline).await?;
+        let view = self.server.reader.read_linearizable(deadline).await?;
         if !view.auth().is_on() {
             let off = rejection::new(RejectionKind::AuthNotActivated);
             return Err(CallError::Rejected(off).into());
@@ -49,13 +49,15 @@ impl AuthService {
         let client = request.extensions().get::<ClientAddress>().and_then(|origin| origin.0);
         let request = request.into_inner();
         let token = if !request.oidc_state.is_empty() {
-            let site = client.and_then(|client| self.limits.address_key(client));
+            let site = client.and_then(|client| self.server.limits.address_key(client));
             let _share = site.map(|site| self.login_address_limits.acquire(site)).transpose()?;
-            self.sign_in
+            SignIn(self.server)
                 .issue_token_for_login(&request.oidc_state, &call.origin, call.deadline)
                 .await
         } else if !request.id_token.is_empty() {
-            self.sign_in.issue_token_for_id_token(&request.id_token, &call.origin, deadline).await
+            SignIn(self.server)
+                .issue_token_for_id_token(&request.id_token, &call.origin, deadline)
+                .await
         } else {
             return Err(Status::invalid_argument(
                 "unrecognized authentication mechanism (old pachd?)",

@@ -8,8 +8,6 @@ mod login;
 mod pagination;
 mod tokens;
 
-use std::time::Duration;
-
 use muster_proto::auth_v2::api_server::Api;
 use muster_proto::auth_v2::{
     ActivateRequest, ActivateResponse, AuthenticateRequest, AuthenticateResponse, AuthorizeRequest,
@@ -30,21 +28,16 @@ use muster_proto::auth_v2::{
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use crate::actors::AuthCommands;
 use crate::api::middleware::admission::RequestAdmission;
 use crate::api::middleware::concurrency::AddressLimits;
 use crate::api::status::required;
-use crate::identity::login::SignIn;
-use crate::net::rate_limits::RateLimits;
-use crate::replica::{Call, Reader};
-use crate::secrets::data_key::DataKey;
+use crate::context::ServerContext;
+use crate::replica::Call;
 use crate::state::State;
 
 #[derive(Clone)]
 pub(crate) struct AuthService {
-    pub(crate) commands: AuthCommands,
-    pub(crate) sign_in: SignIn,
-    pub(crate) reader: Reader,
+    pub(crate) server: &'static ServerContext,
     pub(crate) admission: RequestAdmission,
     /// For starting a login, which may wait for the identity provider.
     pub(crate) login_start_admission: RequestAdmission,
@@ -52,25 +45,18 @@ pub(crate) struct AuthService {
     pub(crate) login_admission: RequestAdmission,
     /// Limits concurrent `Authenticate` calls per client address.
     pub(crate) login_address_limits: AddressLimits,
-    pub(crate) limits: RateLimits,
-    /// For all other requests.
-    pub(crate) request_timeout: Duration,
-    /// Encrypts the client secret.
-    pub(crate) data_key: Option<DataKey>,
-    /// The root token is set by the environment, so the API cannot change it.
-    pub(crate) root_token_from_environment: bool,
 }
 
 type RpcResult<T> = Result<Response<T>, Status>;
 
 impl AuthService {
     async fn current_state(&self, call: &Call) -> Result<State, Status> {
-        Ok(self.reader.read_linearizable_for(call).await?)
+        Ok(self.server.reader.read_linearizable_for(call).await?)
     }
 
     /// The deadline of a request that does not wait for the user.
     fn short_deadline(&self) -> Instant {
-        Instant::now() + self.request_timeout
+        Instant::now() + self.server.config.request_timeout
     }
 
     /// Returns `wrong`, but only to callers that are authorized; others get the authorization

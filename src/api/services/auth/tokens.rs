@@ -8,18 +8,21 @@ use muster_proto::auth_v2::{
     RevokeAuthTokenResponse, RevokeAuthTokensForUserRequest, RevokeAuthTokensForUserResponse,
     RotateRootTokenRequest, RotateRootTokenResponse, TokenInfo,
 };
-use muster_proto::muster::log::v1::{RejectionKind, RestoreToken};
+use muster_proto::muster::log::v1::{DeactivateAuth, RejectionKind, RestoreToken, RevokeToken};
 use prost_types::Timestamp;
-use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
-use super::super::identity::WARNINGS;
 use super::{AuthService, pagination, required};
+use crate::actors::session::{
+    ActivateWithRootToken, CreateRobotToken, DeleteExpired, ReplaceRootToken, RevokePrincipal,
+};
 use crate::api::times::{check_time, check_ttl};
+use crate::api::warnings::with_warnings;
 use crate::replica::{Call, CallError};
 use crate::state::auth::principal::USER_PREFIX;
 use crate::state::level::Feature;
 use crate::state::limits;
+use crate::state::secret::token_digest;
 
 /// Shorter root tokens may be guessed.
 const ROOT_TOKEN_BYTES_SAFE: usize = 22;
@@ -32,7 +35,7 @@ impl AuthService {
     ) -> Result<ActivateResponse, Status> {
         let given = request.into_inner().root_token;
         check_root_token(&given)?;
-        let pach_token = self.commands.activate(call, given).await?;
+        let pach_token = self.server.session.send(call, ActivateWithRootToken(given)).await?;
         tracing::info!("auth activated");
         Ok(ActivateResponse { pach_token })
     }
@@ -42,7 +45,7 @@ impl AuthService {
         call: Call,
         _request: Request<DeactivateRequest>,
     ) -> Result<DeactivateResponse, Status> {
-        self.commands.deactivate(call).await?;
+        self.server.session.send(call, DeactivateAuth {}).await?;
         tracing::info!("auth deactivated");
         Ok(DeactivateResponse {})
     }
@@ -53,7 +56,7 @@ impl AuthService {
         request: Request<RotateRootTokenRequest>,
     ) -> Result<RotateRootTokenResponse, Status> {
         let given = request.into_inner().root_token;
-        if self.root_token_from_environment {
+        if self.server.config.environment.root_token.is_some() {
             let wrong = Status::failed_precondition(
                 "RotateRootToken() is disabled when the root token is configured in the \
                  environment",
@@ -63,7 +66,12 @@ impl AuthService {
         if let Err(wrong) = check_root_token(&given) {
             return self.reject_if_authorized(&call, wrong).await;
         }
-        let root_token = self.commands.rotate_root(call, given).await.map_err(rotation_error)?;
+        let root_token = self
+            .server
+            .session
+            .send(call, ReplaceRootToken(given))
+            .await
+            .map_err(rotation_error)?;
         Ok(RotateRootTokenResponse { root_token })
     }
 
@@ -76,7 +84,11 @@ impl AuthService {
         if let Err(wrong) = check_ttl(request.ttl) {
             return self.reject_if_authorized(&call, wrong).await;
         }
-        let issued = self.commands.issue_robot_token(call, request.robot, request.ttl).await;
+        let issued = self
+            .server
+            .session
+            .send(call, CreateRobotToken { robot: request.robot, ttl_seconds: request.ttl })
+            .await;
         Ok(GetRobotTokenResponse { token: issued? })
     }
 
@@ -85,9 +97,9 @@ impl AuthService {
         call: Call,
         request: Request<RevokeAuthTokenRequest>,
     ) -> Result<RevokeAuthTokenResponse, Status> {
-        let token = request.into_inner().token;
-        let number = self.commands.revoke(call, &token).await?;
-        Ok(RevokeAuthTokenResponse { number: number_message(number) })
+        let token_digest = token_digest(&request.get_ref().token).to_vec().into();
+        let removed = self.server.session.send(call, RevokeToken { token_digest }).await?;
+        Ok(RevokeAuthTokenResponse { number: number_message(removed.number) })
     }
 
     pub(super) async fn revoke_user_tokens(
@@ -96,20 +108,16 @@ impl AuthService {
         request: Request<RevokeAuthTokensForUserRequest>,
     ) -> Result<Response<RevokeAuthTokensForUserResponse>, Status> {
         let subject = request.into_inner().username;
-        let removed = self.commands.revoke_all_of(call, subject.clone()).await?;
-        let ends_grants = self.reader.local().has(Feature::RevokedGrants);
+        let removed = self.server.session.send(call, RevokePrincipal(subject.clone())).await?;
+        let ends_grants = self.server.reader.with_local(|state| state.has(Feature::RevokedGrants));
         let number = number_message(removed.number);
-        let mut response = Response::new(RevokeAuthTokensForUserResponse { number });
         let refresh_tokens = ends_grants.then_some(removed.refresh_tokens);
         let is_unmatched =
             subject.starts_with(USER_PREFIX) && number == 0 && refresh_tokens == Some(0);
         let unmatched =
             is_unmatched.then(|| "no stored token has this name, whose case matters".to_owned());
-        for warning in unmatched.into_iter().chain(revocation_warning(&subject, refresh_tokens)) {
-            let value = MetadataValue::from_bytes(warning.as_bytes());
-            response.metadata_mut().append_bin(WARNINGS, value);
-        }
-        Ok(response)
+        let warnings = unmatched.into_iter().chain(revocation_warning(&subject, refresh_tokens));
+        Ok(with_warnings(RevokeAuthTokensForUserResponse { number }, warnings))
     }
 
     pub(super) async fn delete_expired_tokens(
@@ -117,7 +125,7 @@ impl AuthService {
         call: Call,
         _request: Request<DeleteExpiredAuthTokensRequest>,
     ) -> Result<DeleteExpiredAuthTokensResponse, Status> {
-        self.commands.delete_expired(call).await?;
+        self.server.session.send(call, DeleteExpired).await?;
         Ok(DeleteExpiredAuthTokensResponse {})
     }
 
@@ -139,7 +147,7 @@ impl AuthService {
         request: Request<RestoreAuthTokenRequest>,
     ) -> Result<RestoreAuthTokenResponse, Status> {
         match restore_command(request.into_inner().token) {
-            Ok(token) => self.commands.restore(call, token).await?,
+            Ok(token) => self.server.session.send(call, token).await?,
             Err(wrong) => {
                 return self.reject_if_authorized(&call, wrong).await;
             }

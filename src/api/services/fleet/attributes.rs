@@ -1,6 +1,5 @@
 //! Changes of attributes.
 
-use muster_proto::muster::log::v1::command::Kind;
 use muster_proto::muster::log::v1::{Label, SetClusterAttributes};
 use muster_proto::muster::v1::{ClusterFilter, SetAttributesRequest};
 use prost_types::{Duration, Timestamp};
@@ -10,13 +9,12 @@ use super::query::Query;
 use crate::api::search::Search;
 use crate::api::status::{id_without_spaces, partly_done};
 use crate::api::times::check_time;
-use crate::replica::{Call, CallError, Proposer};
+use crate::context::ServerContext;
+use crate::fleet::schedule::COMMAND_BYTES;
+use crate::replica::{Call, CallError};
 use crate::state::level::Feature;
 use crate::state::monitoring::attributes::AttributeChange;
 use crate::state::{LogTime, State, limits};
-
-/// Bytes of the IDs in one command, which must fit into a log entry.
-const COMMAND_BYTES: usize = 512 << 10;
 
 /// IDs in a response.
 pub(super) const SHOWN_MAX: usize = 100;
@@ -92,7 +90,7 @@ pub(super) fn select(
 
 /// Applies the command to all clusters, in several log entries if there are many.
 pub(super) async fn apply(
-    proposer: &Proposer,
+    server: &ServerContext,
     call: &Call,
     command: &SetClusterAttributes,
     ids: &[String],
@@ -101,13 +99,10 @@ pub(super) async fn apply(
     let mut changed = 0;
     for clusters in ids.chunks((COMMAND_BYTES / longest).clamp(1, limits::CLUSTERS_PER_COMMAND_MAX))
     {
-        let mut call = call.clone();
-        if changed > 0 {
-            // The request ID belongs to the first entry. Repeating the others changes nothing.
-            call.request_id = String::new();
-        }
+        // Repeating the entries after the first changes nothing.
+        let call = if changed == 0 { call.clone() } else { call.without_request_id() };
         let command = SetClusterAttributes { clusters: clusters.to_vec(), ..command.clone() };
-        let executed = proposer.execute(call, Kind::SetClusterAttributes(command)).await;
+        let executed = server.monitor.send(call, command).await;
         executed.map_err(|error| partial_failure(error.into(), changed, ids.len()))?;
         changed += clusters.len();
     }

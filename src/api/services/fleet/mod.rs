@@ -23,16 +23,17 @@ use crate::api::middleware::admission::RequestAdmission;
 use crate::api::staleness::response_with_age;
 use crate::api::status::required;
 use crate::api::stream::{ResponseStream, StreamAdmission};
-use crate::replica::{Call, CallError, Proposer, StateRead};
+use crate::context::ServerContext;
+use crate::replica::{Call, CallError, StateRead};
 use crate::state::level::Feature;
 use crate::state::monitoring::maintenance::check_window;
 use crate::state::{LogTime, State};
 
 #[derive(Clone)]
 pub(crate) struct FleetService {
+    pub(crate) server: &'static ServerContext,
     pub(crate) admission: RequestAdmission,
     pub(crate) watchers: StreamAdmission,
-    pub(crate) proposer: Proposer,
 }
 
 #[tonic::async_trait]
@@ -40,7 +41,7 @@ impl fleet_server::Fleet for FleetService {
     async fn list(&self, request: Request<ListRequest>) -> Result<Response<ListResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
-        let now = self.admission.now();
+        let now = self.server.now();
         let request = request.into_inner();
         let query = Query::new(request.filter.as_ref(), &request.id_prefix)?;
         let page = move |search: &_| query::page(search, &state, now, &query, &request);
@@ -53,7 +54,7 @@ impl fleet_server::Fleet for FleetService {
     ) -> Result<Response<DescribeResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
-        let now = time(&state, self.admission.now());
+        let now = time(&state, self.server.now());
         let id = request.into_inner().id;
         let describe = move |search: &_| cluster::describe(search, &state, &id, now);
         Ok(response_with_age(self.admission.search(&call, describe).await??, age))
@@ -65,7 +66,7 @@ impl fleet_server::Fleet for FleetService {
     ) -> Result<Response<SummaryResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
-        let now = time(&state, self.admission.now());
+        let now = time(&state, self.server.now());
         let summary = move |search: &_| query::summary(search, &state, now);
         Ok(response_with_age(self.admission.search(&call, summary).await?, age))
     }
@@ -106,14 +107,14 @@ impl fleet_server::Fleet for FleetService {
         if query.is_unrestricted() {
             return Err(required("SetAttributesRequest", "filter"));
         }
-        let now = time(&state, self.admission.now());
+        let now = time(&state, self.server.now());
         let change = command.clone();
         let select = move |search: &_| attributes::select(search, &state, now, &query, &change);
         let ids = self.admission.search(&call, select).await??;
         if request.dry_run {
             call.origin.set_plain_read();
         } else {
-            attributes::apply(&self.proposer, &call, &command, &ids).await?;
+            attributes::apply(self.server, &call, &command, &ids).await?;
         }
         Ok(Response::new(SetAttributesResponse {
             changed: u64::try_from(ids.len()).unwrap_or(u64::MAX),
@@ -138,7 +139,7 @@ impl fleet_server::Fleet for FleetService {
             end_us: end.0,
             reason: window.reason,
         };
-        let now = time(&state, self.admission.now());
+        let now = time(&state, self.server.now());
         let selector = check_window(&window, &state, now).map_err(CallError::Rejected)?;
         let clusters = self.admission.search(&call, move |search| {
             let clusters = search.scan(state.fleet().iter());
@@ -149,7 +150,7 @@ impl fleet_server::Fleet for FleetService {
             call.origin.set_plain_read();
         } else {
             let command = log::StartMaintenance { window: Some(window) };
-            self.proposer.execute(call, log::command::Kind::StartMaintenance(command)).await?;
+            self.server.monitor.send(call, command).await?;
         }
         Ok(Response::new(StartMaintenanceResponse {
             clusters: u64::try_from(clusters).unwrap_or(u64::MAX),
@@ -163,7 +164,7 @@ impl fleet_server::Fleet for FleetService {
         let (_permit, call) = self.admission.admit(&request)?;
         self.monitored_state(&call).await?;
         let command = log::EndMaintenance { name: request.into_inner().name };
-        self.proposer.execute(call, log::command::Kind::EndMaintenance(command)).await?;
+        self.server.monitor.send(call, command).await?;
         Ok(Response::new(EndMaintenanceResponse {}))
     }
 
@@ -184,7 +185,7 @@ impl fleet_server::Fleet for FleetService {
             region: outage.region,
         };
         let command = log::DeclareOutage { outage: Some(outage) };
-        self.proposer.execute(call, log::command::Kind::DeclareOutage(command)).await?;
+        self.server.monitor.send(call, command).await?;
         Ok(Response::new(DeclareOutageResponse {}))
     }
 }

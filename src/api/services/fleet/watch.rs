@@ -28,7 +28,7 @@ pub(super) async fn send(
     let query = Arc::new(query);
     let mut is_first = true;
     loop {
-        let now = time(&state, sender.admission().now());
+        let now = time(&state, sender.admission().server.now());
         if is_first || index != Some(state.index()) {
             let (view, wanted) = (state.clone(), Arc::clone(&query));
             match sender.search(move |search| changes(search, &view, &wanted, index?, now)).await? {

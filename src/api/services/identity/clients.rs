@@ -6,15 +6,15 @@ use muster_proto::identity_v2::{
     DeleteOidcClientResponse, GetOidcClientRequest, GetOidcClientResponse, ListOidcClientsRequest,
     ListOidcClientsResponse, OidcClient, UpdateOidcClientRequest, UpdateOidcClientResponse,
 };
-use muster_proto::muster::log::v1::command::Kind;
-use muster_proto::muster::log::v1::{self as log, reply};
+use muster_proto::muster::log::v1 as log;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
 use super::{ID_NOT_FOUND, IdentityService, decryption_error, required, setup_error};
 use crate::api::services::id_conflicts;
 use crate::identity::provider::{secrets, validation};
-use crate::replica::{Call, CallError};
+use crate::net::metadata::DEPLOYMENT_ID;
+use crate::replica::Call;
 use crate::secrets::entropy;
 use crate::state::State;
 use crate::state::level::Feature;
@@ -22,8 +22,6 @@ use crate::state::level::Feature;
 /// The metadata key with the names of the fields to update, separated by commas. Without it, empty
 /// fields are not updated (D-62).
 const FIELD_MASK: &str = "muster-fields";
-/// The metadata key with the deployment ID of the cluster for which a client is created.
-const DEPLOYMENT_ID: &str = "muster-deployment-id-bin";
 const UPDATABLE_FIELDS: [&str; 4] = ["name", "redirect_uris", "trusted_peers", "secret"];
 
 impl IdentityService {
@@ -39,24 +37,21 @@ impl IdentityService {
         let mut given = asked.clone();
         let is_generated = given.secret.is_empty();
         if is_generated {
-            given.secret = entropy::client_secret(self.entropy.as_ref());
+            given.secret = entropy::client_secret();
         }
-        let stored = validation::check_client(given, self.data_key.as_ref());
+        let stored = validation::check_client(given, self.server.data_key());
         let mut stored = stored.map_err(|error| setup_error(&error))?;
         stored.owner = owner;
         let command =
             log::CreateClient { client: Some(stored.clone()), secret_generated: is_generated };
         // A repeated request gets the secret that was generated for the first one.
-        let proposed = self.proposer.propose(call, Kind::CreateClient(command)).await;
+        let proposed = self.server.identity.send(call, command).await;
         let explain = |error| {
-            let known = self.admission.reader.local().identity().clients().get(&asked.id).cloned();
+            let known = self.server.reader.local().identity().clients().get(&asked.id).cloned();
             let known = known.and_then(|known| self.with_secret(&known).ok());
             id_conflicts::client_error(error, &asked, known)
         };
-        let reply = proposed.map_err(explain)?.reply;
-        let reply::Kind::ClientCreated(created) = reply else {
-            return Err(CallError::UnexpectedReply.into());
-        };
+        let created = proposed.map_err(explain)?;
         if stored.secret_sealed != created.secret_sealed {
             tracing::warn!(
                 id = stored.id,
@@ -86,7 +81,7 @@ impl IdentityService {
                 return Err(Status::invalid_argument("update client: no client secret supplied"));
             }
             let sealed =
-                secrets::encrypt_client_secret(&given.id, &given.secret, self.data_key.as_ref());
+                secrets::encrypt_client_secret(&given.id, &given.secret, self.server.data_key());
             sealed.map_err(|error| setup_error(&error.into()))?
         } else {
             Bytes::new()
@@ -101,7 +96,7 @@ impl IdentityService {
             secret_sealed,
         };
         let id = change.id.clone();
-        self.proposer.execute(call, Kind::UpdateClient(change)).await?;
+        self.server.identity.send(call, change).await?;
         self.warn_if_own_client(&id, "changed");
         Ok(UpdateOidcClientResponse {})
     }
@@ -140,7 +135,7 @@ impl IdentityService {
     ) -> Result<DeleteOidcClientResponse, Status> {
         let id = request.into_inner().id;
         let command = log::DeleteClient { id: id.clone() };
-        self.proposer.execute(call, Kind::DeleteClient(command)).await?;
+        self.server.identity.send(call, command).await?;
         self.warn_if_own_client(&id, "deleted");
         Ok(DeleteOidcClientResponse {})
     }
@@ -151,7 +146,7 @@ impl IdentityService {
         let is_own = |view: &State| {
             view.auth().configuration().is_some_and(|it| it.localhost_issuer && it.client_id == id)
         };
-        if self.admission.reader.with_local(is_own) {
+        if self.server.reader.with_local(is_own) {
             tracing::warn!(
                 id,
                 what,

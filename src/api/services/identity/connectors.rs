@@ -6,7 +6,6 @@ use muster_proto::identity_v2::{
     ListIdpConnectorsRequest, ListIdpConnectorsResponse, UpdateIdpConnectorRequest,
     UpdateIdpConnectorResponse,
 };
-use muster_proto::muster::log::v1::command::Kind;
 use muster_proto::muster::log::v1::{Connector, CreateConnector, DeleteConnector, UpdateConnector};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
@@ -37,8 +36,7 @@ impl IdentityService {
         self.reject_if_set_by_environment("Create")?;
         let checked = self.validate(given)?;
         let connector = Some(checked.record.clone());
-        let command = Kind::CreateConnector(CreateConnector { connector });
-        self.proposer.execute(call, command).await?;
+        self.server.identity.send(call, CreateConnector { connector }).await?;
         Ok(with_warnings(CreateIdpConnectorResponse {}, warnings(&view, &checked)))
     }
 
@@ -64,8 +62,7 @@ impl IdentityService {
             }
         };
         let connector = Some(checked.record.clone());
-        let command = Kind::UpdateConnector(UpdateConnector { connector });
-        self.proposer.execute(call, command).await?;
+        self.server.identity.send(call, UpdateConnector { connector }).await?;
         Ok(with_warnings(UpdateIdpConnectorResponse {}, warnings(&view, &checked)))
     }
 
@@ -102,12 +99,12 @@ impl IdentityService {
         self.admission.current_state(&call).await?;
         self.reject_if_set_by_environment("Delete")?;
         let id = request.into_inner().id;
-        self.proposer.execute(call, Kind::DeleteConnector(DeleteConnector { id })).await?;
+        self.server.identity.send(call, DeleteConnector { id }).await?;
         Ok(DeleteIdpConnectorResponse {})
     }
 
     fn reject_if_set_by_environment(&self, verb: &str) -> Result<(), Status> {
-        if !self.from_environment.connectors {
+        if self.server.config.environment.identity.connectors.is_none() {
             return Ok(());
         }
         Err(Status::failed_precondition(format!(
@@ -117,7 +114,7 @@ impl IdentityService {
     }
 
     pub(super) fn validate(&self, given: IdpConnector) -> Result<CheckedConnector, Status> {
-        validation::check_connector(given, &self.connectors, self.data_key.as_ref())
+        validation::check_connector(given, &self.server.connectors, self.server.data_key())
             .map_err(|error| setup_error(&error))
     }
 

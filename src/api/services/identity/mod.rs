@@ -6,8 +6,6 @@ mod clients;
 mod connectors;
 mod settings;
 
-use std::sync::Arc;
-
 use muster_proto::identity_v2::api_server::Api;
 use muster_proto::identity_v2::{
     CreateIdpConnectorRequest, CreateIdpConnectorResponse, CreateOidcClientRequest,
@@ -20,70 +18,36 @@ use muster_proto::identity_v2::{
     UpdateIdpConnectorResponse, UpdateOidcClientRequest, UpdateOidcClientResponse,
 };
 use muster_proto::muster::log::v1::DeleteIdentity;
-use muster_proto::muster::log::v1::command::Kind;
-use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
 use crate::api::middleware::admission::RequestAdmission;
 use crate::api::status::required;
-use crate::identity::connectors::ConnectorOptions;
+use crate::context::ServerContext;
 use crate::identity::provider::validation::ValidationError;
-use crate::replica::{Call, Proposer};
+use crate::replica::Call;
 use crate::secrets::data_key::{DataKey, EncryptionError, SecretEncryptionError};
-use crate::secrets::entropy::Entropy;
 
 /// [M] Unknown connector or client.
 const ID_NOT_FOUND: &str = "ID does not exist";
 
-/// Which settings come from the environment of this replica, so that the API cannot change them.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct FromEnvironment {
-    /// The settings of the provider.
-    pub settings: bool,
-    pub connectors: bool,
-    /// Whether the port of the identity provider uses TLS, which the issuer URL must match.
-    pub uses_tls: bool,
-}
-
 #[derive(Clone)]
 pub(crate) struct IdentityService {
-    pub(crate) proposer: Proposer,
+    pub(crate) server: &'static ServerContext,
     pub(crate) admission: RequestAdmission,
-    pub(crate) entropy: Arc<dyn Entropy>,
-    /// Encrypts secrets.
-    pub(crate) data_key: Option<DataKey>,
-    /// Used to validate connectors.
-    pub(crate) connectors: ConnectorOptions,
-    pub(crate) from_environment: FromEnvironment,
 }
 
 type RpcResult<T> = Result<Response<T>, Status>;
 
-/// The metadata key for warnings in a response: one value for each, in UTF-8.
-pub(crate) const WARNINGS: &str = "muster-warning-bin";
-/// All warnings of one response. Clients accept about 8 KiB of metadata.
-const WARNING_BYTES_MAX: usize = 4096;
-
-/// A response with warnings for the administrator in its metadata, because the messages have no
-/// field for them.
+/// The warnings are also logged, as pachctl does not print them.
 fn with_warnings<T>(message: T, warnings: impl IntoIterator<Item = String>) -> Response<T> {
-    let mut response = Response::new(message);
-    let mut bytes_left = WARNING_BYTES_MAX;
-    for warning in warnings {
-        tracing::warn!("identity provider: {warning}");
-        if let Some(left) = bytes_left.checked_sub(warning.len()) {
-            bytes_left = left;
-            let value = MetadataValue::from_bytes(warning.as_bytes());
-            response.metadata_mut().append_bin(WARNINGS, value);
-        }
-    }
-    response
+    let logged = warnings.into_iter().inspect(|it| tracing::warn!("identity provider: {it}"));
+    crate::api::warnings::with_warnings(message, logged)
 }
 
 impl IdentityService {
     /// The key that decrypts secrets.
     fn decryption_key(&self) -> Result<&DataKey, Status> {
-        self.data_key.as_ref().ok_or_else(|| undecryptable(SecretEncryptionError::NoKeyToDecrypt))
+        self.server.data_key().ok_or_else(|| undecryptable(SecretEncryptionError::NoKeyToDecrypt))
     }
 
     async fn delete_everything(
@@ -91,8 +55,8 @@ impl IdentityService {
         call: Call,
         _request: Request<DeleteAllRequest>,
     ) -> RpcResult<DeleteAllResponse> {
-        let clients = self.admission.reader.with_local(|view| view.identity().clients().len());
-        self.proposer.execute(call, Kind::DeleteIdentity(DeleteIdentity {})).await?;
+        let clients = self.server.reader.with_local(|view| view.identity().clients().len());
+        self.server.identity.send(call, DeleteIdentity {}).await?;
         let warning = (clients > 0).then(|| {
             format!("all connectors and OIDC clients ({clients}) were deleted: their logins fail")
         });

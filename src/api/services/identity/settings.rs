@@ -4,17 +4,14 @@ use muster_proto::identity_v2::{
     GetIdentityServerConfigRequest, GetIdentityServerConfigResponse, IdentityServerConfig,
     SetIdentityServerConfigRequest, SetIdentityServerConfigResponse,
 };
-use muster_proto::muster::log::v1::command::Kind;
 use muster_proto::muster::log::v1::{ConfigureIdentity, IdentityConfig};
 use tonic::{Request, Response, Status};
 
 use super::{IdentityService, required, setup_error, with_warnings};
+use crate::identity::provider::issuer::DEFAULT_ISSUER;
 use crate::identity::provider::validation;
 use crate::replica::Call;
 use crate::state::State;
-
-/// What `pachctl auth activate` sets without `--issuer`, also when it is repeated.
-const DEFAULT_ISSUER: &str = "http://pachd:1658/";
 
 impl IdentityService {
     pub(super) async fn configure(
@@ -25,7 +22,7 @@ impl IdentityService {
         let (view, _) = self.admission.current_state(&call).await?;
         let given = request.into_inner().config;
         let given = given.ok_or_else(|| required("SetIdentityServerConfigRequest", "Config"))?;
-        if self.from_environment.settings {
+        if self.server.config.environment.identity.settings.is_some() {
             return Err(Status::failed_precondition(
                 "identity.SetIdentityServerConfig() is disable when the Identity Config is set via \
                  environment.",
@@ -35,8 +32,9 @@ impl IdentityService {
         let changes = check_change(&view, &mut config)?;
         let is_plain = config.issuer.starts_with("http://");
         let command = ConfigureIdentity { config: Some(config) };
-        self.proposer.execute(call, Kind::ConfigureIdentity(command)).await?;
-        let warning = (is_plain && self.from_environment.uses_tls).then(|| {
+        self.server.identity.send(call, command).await?;
+        let uses_tls = self.server.config.api_tls.is_some() && !self.server.config.plaintext_login;
+        let warning = (is_plain && uses_tls).then(|| {
             "the issuer URL starts with http://, but the identity port uses TLS: logins fail \
              unless a proxy in front of it accepts HTTP"
                 .to_owned()

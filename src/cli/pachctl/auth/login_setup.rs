@@ -4,6 +4,8 @@
 //! failure undoes only what this run created.
 
 use clap::Args;
+use muster::identity::provider::issuer::DEFAULT_ISSUER;
+use muster::net::metadata::{DEPLOYMENT_ID, WARNINGS};
 use muster_proto::auth_v2::{GetConfigurationRequest, OidcConfig, SetConfigurationRequest};
 use muster_proto::identity_v2::{
     CreateOidcClientRequest, DeleteOidcClientRequest, GetIdentityServerConfigRequest,
@@ -18,15 +20,12 @@ use crate::client::connect::Server;
 use crate::client::failures::failure_without_code;
 use crate::output::Failure;
 
-const DEFAULT_ISSUER: &str = "http://pachd:1658/";
 const DEFAULT_REDIRECT: &str = "http://localhost:30657/authorization-code/callback";
 const DEFAULT_CLIENT_ID: &str = "pachd";
 const DEFAULT_SCOPES: [&str; 4] = ["email", "profile", "groups", "openid"];
 
 const ID_EXISTS: &str = "ID already exists";
 const ID_UNKNOWN: &str = "ID does not exist";
-const DEPLOYMENT_ID_KEY: &str = "muster-deployment-id-bin";
-const WARNINGS_KEY: &str = "muster-warning-bin";
 
 const CLIENT_FAILED: &str = "failed to configure OIDC client ID";
 const SKIP_HINT: &str = "auth is active; --only-activate skips the identity provider";
@@ -232,7 +231,7 @@ impl LoginSetup<'_> {
         let deployment = if info.deployment_id.is_empty() { &info.id } else { &info.deployment_id };
         let mut request = Request::new(CreateOidcClientRequest { client: Some(client.clone()) });
         let deployment = MetadataValue::from_bytes(deployment.as_bytes());
-        request.metadata_mut().insert_bin(DEPLOYMENT_ID_KEY, deployment);
+        request.metadata_mut().insert_bin(DEPLOYMENT_ID, deployment);
         let created =
             self.provider.call(self.provider.identity().create_oidc_client(request)).await;
         let secret = match created {
@@ -262,7 +261,7 @@ impl LoginSetup<'_> {
         requested: &OidcClient,
         rejection: &Status,
     ) -> bool {
-        let is_conflict = rejection.metadata().get_bin(WARNINGS_KEY).is_some();
+        let is_conflict = rejection.metadata().get_bin(WARNINGS).is_some();
         self.is_own()
             && requested.redirect_uris.iter().all(|uri| known.redirect_uris.contains(uri))
             && !is_conflict

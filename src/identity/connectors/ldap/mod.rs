@@ -11,9 +11,10 @@ mod messages;
 mod settings;
 mod transport;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 

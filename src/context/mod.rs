@@ -1,0 +1,68 @@
+//! What all handlers and actors of a replica share.
+
+pub mod mailbox;
+
+use std::fmt;
+
+use tokio_util::sync::CancellationToken;
+
+use self::mailbox::Mailbox;
+use crate::actors::audit::Auditor;
+use crate::actors::backup::BackupActor;
+use crate::actors::heartbeat::Heartbeats;
+use crate::actors::identity::IdentityActor;
+use crate::actors::license::LicenseActor;
+use crate::actors::monitor::MonitorActor;
+use crate::actors::notifier::NotifierActor;
+use crate::actors::session::SessionActor;
+use crate::config::Config;
+use crate::fleet::notifications::NotificationSender;
+use crate::identity::connectors::ConnectorOptions;
+use crate::identity::oidc_client::RelyingParty;
+use crate::net::rate_limits::RateLimits;
+use crate::replica::{Reader, Replica};
+use crate::runtime::supervisor::Supervisor;
+use crate::secrets::data_key::DataKey;
+use crate::state::LogTime;
+
+/// A process has one context, which lives until the exit. So it is passed as `&'static`, and no
+/// request has to count references.
+pub struct ServerContext {
+    pub license: Mailbox<LicenseActor>,
+    pub session: Mailbox<SessionActor>,
+    pub heartbeats: Heartbeats,
+    pub identity: Mailbox<IdentityActor>,
+    pub auditor: Auditor,
+    pub monitor: Mailbox<MonitorActor>,
+    pub notifier: Mailbox<NotifierActor>,
+    pub backup: Mailbox<BackupActor>,
+
+    /// The settings at the start. A reload does not change them.
+    pub config: Config,
+    pub replica: Replica,
+    pub reader: Reader,
+    pub limits: RateLimits,
+    pub connectors: ConnectorOptions,
+    pub relying_party: RelyingParty,
+    pub notifications: NotificationSender,
+    pub supervisor: Supervisor,
+    /// Cancelled when the shutdown begins: timers stop, while requests are still served.
+    pub stopping: CancellationToken,
+}
+
+impl ServerContext {
+    /// The group's time, by which licenses and tokens expire.
+    pub fn now(&self) -> LogTime {
+        LogTime(self.replica.time().0)
+    }
+
+    pub fn data_key(&self) -> Option<&DataKey> {
+        self.config.data_key.as_ref()
+    }
+}
+
+impl fmt::Debug for ServerContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ServerContext")
+    }
+}

@@ -1,0 +1,87 @@
+//! Reads the files and opens the ports of a replica, so that a mistake in the configuration stops
+//! the start before the replica joins its group.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use muster_cluster::net::PeerTls;
+use tokio::net::TcpListener;
+
+use super::certificates::CertificateReloader;
+use super::expiry::ExpiryMonitor;
+use super::{ServeError, startup};
+use crate::api::ApiTls;
+use crate::config::Config;
+use crate::fleet::notifications::NotificationSender;
+use crate::identity::connectors::ConnectorOptions;
+use crate::identity::oidc_client::RelyingParty;
+use crate::license::TrustRoots;
+use crate::web::WebTls;
+
+/// Any free port.
+const LOOPBACK_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+
+/// What is built from keys and certificates.
+pub(super) struct Resources {
+    pub(super) trust_roots: TrustRoots,
+    pub(super) relying_party: RelyingParty,
+    pub(super) connectors: ConnectorOptions,
+    pub(super) notifications: NotificationSender,
+    pub(super) certificates: CertificateReloader,
+    pub(super) expiry: ExpiryMonitor,
+}
+
+pub(super) struct Endpoints {
+    pub(super) api: TcpListener,
+    pub(super) peer: TcpListener,
+    pub(super) ops: TcpListener,
+    /// This and the next are `None` if another process uses the default port.
+    pub(super) login: Option<TcpListener>,
+    pub(super) identity: Option<TcpListener>,
+    /// The identity provider for this replica itself (`localhost_issuer`).
+    pub(super) loopback: TcpListener,
+    pub(super) api_tls: Option<ApiTls>,
+    pub(super) peer_tls: Option<PeerTls>,
+    pub(super) web_tls: Option<WebTls>,
+}
+
+impl Resources {
+    pub(super) fn open(config: &Config) -> Result<(Resources, Endpoints), ServeError> {
+        let trust_roots = startup::trust_roots(config)?;
+        let api_tls = startup::load_api_tls(config)?;
+        let web_tls = api_tls.as_ref().filter(|_| !config.plaintext_login);
+        let web_tls = web_tls.map(|tls| WebTls::new(tls.certificate())).transpose();
+        let web_tls = web_tls.map_err(ServeError::WebTls)?;
+        let loopback = startup::listen("identity-listen", LOOPBACK_ADDRESS)?;
+        let roots = startup::issuer_roots(config)?;
+        let relying_party = startup::relying_party(config, &roots, loopback.local_addr()?)?;
+        let notifications = NotificationSender::new(&roots, config.data_key.clone());
+        let peer_tls = startup::load_peer_tls(config)?;
+        let mut expiry = ExpiryMonitor::new(config);
+        expiry.check_certificates();
+        if let Some(problem) =
+            peer_tls.as_ref().and_then(|tls| startup::peer_certificate_problem(config, tls))
+        {
+            tracing::error!("{}", ServeError::PeerCertificate(problem));
+        }
+        let resources = Resources {
+            trust_roots,
+            relying_party,
+            connectors: startup::connector_options(config, roots),
+            notifications: notifications.map_err(ServeError::RelyingParty)?,
+            certificates: CertificateReloader::new(config, api_tls.as_ref(), peer_tls.as_ref()),
+            expiry,
+        };
+        let endpoints = Endpoints {
+            api: startup::listen("grpc-listen", config.grpc_listen)?,
+            peer: startup::listen("peer-listen", config.peer_listen)?,
+            ops: startup::listen("ops-listen", config.ops_listen)?,
+            login: startup::listen_for_logins("login-listen", config.login_listen)?,
+            identity: startup::listen_for_logins("identity-listen", config.identity_listen)?,
+            loopback,
+            api_tls,
+            peer_tls,
+            web_tls,
+        };
+        Ok((resources, endpoints))
+    }
+}
