@@ -23,6 +23,17 @@ const WARNINGS_MAX: usize = 16;
 /// Characters of a key in a warning.
 const KEY_CHARS_MAX: usize = 100;
 
+pub fn parse_config(config: &str) -> Result<Value, ConnectorConfigError> {
+    serde_json::from_str(config).map_err(|error| {
+        let reason = if error.is_eof() {
+            "unexpected end of JSON input".to_owned()
+        } else {
+            format!("invalid JSON at line {}, column {}", error.line(), error.column())
+        };
+        ConnectorConfigError::InvalidJson(reason)
+    })
+}
+
 impl<'a> ConfigObject<'a> {
     pub(super) fn new(config: &'a Value) -> Result<ConfigObject<'a>, ConnectorConfigError> {
         let object = config.as_object();
@@ -122,12 +133,12 @@ impl<'a> ConfigObject<'a> {
     ) -> Result<Vec<ConfigObject<'a>>, ConnectorConfigError> {
         let path = format!("{}{key}.", self.path);
         let warnings = Rc::clone(&self.warnings);
-        let form = |it: &'a Value| {
+        let nested = |it: &'a Value| {
             Some(ConfigObject::from_map(path.clone(), Some(it.as_object()?), Rc::clone(&warnings)))
         };
         let objects = match self.take(key) {
             None => return Ok(Vec::new()),
-            Some(value) => value.as_array().map(|values| values.iter().map(form).collect()),
+            Some(value) => value.as_array().map(|values| values.iter().map(nested).collect()),
         };
         objects.flatten().ok_or_else(|| self.type_error(key, "a list of objects"))
     }
@@ -189,19 +200,19 @@ mod tests {
 
     #[test]
     fn keys_are_case_insensitive_and_exact_matches_take_precedence() {
-        let config = json!({"ClientId": "a", "NAME": "other", "name": "exact", "none": null});
-        let mut form = ConfigObject::new(&config).unwrap();
-        assert_eq!(form.string("clientID").unwrap(), "a");
-        assert_eq!(form.string("name").unwrap(), "exact");
-        assert_eq!(form.string("none").unwrap(), "");
-        form.warn_unknown_keys();
-        assert_eq!(form.warnings(), ["\"NAME\" is unknown and has no effect"]);
+        let json = json!({"ClientId": "a", "NAME": "other", "name": "exact", "none": null});
+        let mut config = ConfigObject::new(&json).unwrap();
+        assert_eq!(config.string("clientID").unwrap(), "a");
+        assert_eq!(config.string("name").unwrap(), "exact");
+        assert_eq!(config.string("none").unwrap(), "");
+        config.warn_unknown_keys();
+        assert_eq!(config.warnings(), ["\"NAME\" is unknown and has no effect"]);
     }
 
     #[test]
     fn type_errors_name_the_key() {
-        let config = json!({"username": 5});
-        let error = ConfigObject::new(&config).unwrap().string("username").unwrap_err();
+        let json = json!({"username": 5});
+        let error = ConfigObject::new(&json).unwrap().string("username").unwrap_err();
         assert_eq!(error.to_string(), "unable to deserialize JSON: username must be a string");
         let error = ConfigObject::new(&json!([])).err().unwrap();
         assert!(error.to_string().ends_with("the configuration must be an object"), "{error}");
@@ -210,14 +221,14 @@ mod tests {
 
     #[test]
     fn type_errors_name_the_path() {
-        let config = json!({"A": {"b": [{"c": 1}], "d": ["x", 2]}});
-        let mut form = ConfigObject::new(&config).unwrap();
-        let mut inner = form.object("a").unwrap();
+        let json = json!({"A": {"b": [{"c": 1}], "d": ["x", 2]}});
+        let mut config = ConfigObject::new(&json).unwrap();
+        let mut inner = config.object("a").unwrap();
         let error = inner.objects("b").unwrap()[0].string("c").unwrap_err().to_string();
         assert!(error.ends_with("a.b.c must be a string"), "{error}");
         let error = inner.strings("d").unwrap_err().to_string();
         assert!(error.ends_with("a.d must be a list of strings"), "{error}");
-        assert!(form.object("none").unwrap().remaining.is_empty());
+        assert!(config.object("none").unwrap().remaining.is_empty());
     }
 
     #[test]

@@ -1,4 +1,10 @@
-const SUPPORTED: &str = "ldap, oidc, mockCallback, mockPassword";
+//! Errors of configurations and of logins.
+
+use super::TYPES;
+
+/// Types that Pachyderm supports. Without a row in [`TYPES`], they are unsupported but not unknown.
+const PACHYDERM_TYPES: &str = "atlassian-crowd authproxy bitbucket-cloud gitea github gitlab \
+    google keystone linkedin microsoft oauth openshift saml samlExperimental";
 
 /// Errors of a connector's configuration. The texts up to the first colon are Pachyderm's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -6,7 +12,7 @@ pub enum ConnectorConfigError {
     #[error("unknown connector type \"{}\"", hide_names_with_spaces(.0).escape_debug())]
     UnknownType(String),
     /// Pachyderm supports the type, this server does not.
-    #[error("connectors of type \"{0}\" are not supported: use one of {SUPPORTED}")]
+    #[error("connectors of type \"{0}\" are not supported: use one of {all}", all = type_names())]
     NotSupported(String),
     /// The configuration is not JSON, or a value has the wrong type.
     #[error("unable to deserialize JSON: {0}")]
@@ -14,6 +20,19 @@ pub enum ConnectorConfigError {
     /// A setting is missing or invalid.
     #[error("unable to open connector: {0}")]
     InvalidSetting(String),
+}
+
+/// The error for a type without a row in [`TYPES`].
+pub(super) fn unsupported_type(kind: &str) -> ConnectorConfigError {
+    if PACHYDERM_TYPES.split(' ').any(|name| name == kind) {
+        ConnectorConfigError::NotSupported(kind.to_owned())
+    } else {
+        ConnectorConfigError::UnknownType(kind.to_owned())
+    }
+}
+
+fn type_names() -> String {
+    TYPES.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
 }
 
 pub(super) fn invalid_setting(reason: impl Into<String>) -> ConnectorConfigError {

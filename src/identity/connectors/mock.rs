@@ -1,26 +1,94 @@
 //! Mock connectors with one fixed user, for tests and demonstrations.
 
+use async_trait::async_trait;
+use openidconnect::url::Url;
+
 use super::config_object::{ConfigObject, check_required};
-use super::error::ConnectorConfigError;
-use super::{ConnectorIdentity, ConnectorLoginRequest};
+use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
+use super::interface::{IdentitySource, LoginMethod, PasswordConnector, RedirectConnector};
+use super::restrictions::Restrictions;
+use super::{
+    ConnectorCallback, ConnectorIdentity, ConnectorLoginRequest, ConnectorOptions, DEFAULT_PROMPT,
+    LoginRequirements,
+};
 
 /// Accepts one configured user name and password.
-pub(super) struct MockPassword {
+struct MockPassword {
     username: String,
     password: String,
 }
 
-impl MockPassword {
-    pub(super) fn new(form: &mut ConfigObject<'_>) -> Result<MockPassword, ConnectorConfigError> {
-        let mock =
-            MockPassword { username: form.string("username")?, password: form.string("password")? };
-        check_required("username", &mock.username)?;
-        check_required("password", &mock.password)?;
-        Ok(mock)
+/// Redirects directly to the callback.
+struct MockCallback;
+
+pub(super) fn create_password(
+    config: &mut ConfigObject<'_>,
+    options: &ConnectorOptions,
+) -> Result<LoginMethod, ConnectorConfigError> {
+    let (username, password) = (config.string("username")?, config.string("password")?);
+    check_required("username", &username)?;
+    check_required("password", &password)?;
+    check_allowed(options)?;
+    Ok(LoginMethod::Password(Box::new(MockPassword { username, password })))
+}
+
+pub(super) fn create_callback(
+    _: &mut ConfigObject<'_>,
+    options: &ConnectorOptions,
+) -> Result<LoginMethod, ConnectorConfigError> {
+    check_allowed(options)?;
+    Ok(LoginMethod::Redirect(Box::new(MockCallback)))
+}
+
+fn check_allowed(options: &ConnectorOptions) -> Result<(), ConnectorConfigError> {
+    let reason = "mock connectors are for tests only: to allow them, start every replica with \
+                  --allow-mock-connectors";
+    if options.allow_mocks { Ok(()) } else { Err(invalid_setting(reason)) }
+}
+
+impl IdentitySource for MockPassword {
+    fn has_groups(&self) -> bool {
+        false
+    }
+}
+
+#[async_trait]
+impl PasswordConnector for MockPassword {
+    fn prompt(&self) -> &str {
+        DEFAULT_PROMPT
     }
 
-    pub(super) fn check_password(&self, login: &str, password: &str) -> Option<ConnectorIdentity> {
-        (login == self.username && password == self.password).then(|| mock_identity(&[]))
+    async fn check_password(
+        &self,
+        login: &str,
+        password: &str,
+        _: LoginRequirements,
+        _: &Restrictions,
+    ) -> Result<Option<ConnectorIdentity>, ConnectorError> {
+        Ok((login == self.username && password == self.password).then(|| mock_identity(&[])))
+    }
+}
+
+impl IdentitySource for MockCallback {
+    fn has_groups(&self) -> bool {
+        true
+    }
+}
+
+#[async_trait]
+impl RedirectConnector for MockCallback {
+    async fn login_url(&self, request: ConnectorLoginRequest) -> Result<String, ConnectorError> {
+        let reason = "the connector supports only a URL as redirect URI";
+        Url::parse_with_params(&request.callback, [("state", request.state)])
+            .map(String::from)
+            .map_err(|_| ConnectorError::InvalidConfig(reason.to_owned()))
+    }
+
+    async fn handle_callback(
+        &self,
+        _: ConnectorCallback,
+    ) -> Result<ConnectorIdentity, ConnectorError> {
+        Ok(mock_identity(&["authors"]))
     }
 }
 
@@ -38,14 +106,4 @@ pub(super) fn mock_identity(groups: &[&str]) -> ConnectorIdentity {
         password_changed_us: 0,
         has_groups_overage: false,
     }
-}
-
-/// Groups of the user with `mockCallback`.
-pub(super) const GROUPS: &[&str] = &["authors"];
-
-/// Redirects directly to the callback.
-pub(super) fn callback_url(departure: &ConnectorLoginRequest) -> Option<String> {
-    let mut url = openidconnect::url::Url::parse(&departure.callback).ok()?;
-    url.query_pairs_mut().append_pair("state", &departure.state);
-    Some(url.into())
 }

@@ -1,6 +1,6 @@
 //! Mock connectors, restrictions and invalid configurations.
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::runtime::clock::SystemClock;
@@ -34,10 +34,10 @@ fn invalid_configs_are_rejected_with_pachyderms_texts() {
 
 #[test]
 fn unsupported_type_error_lists_supported_types() {
-    let text = config_error("github", &json!({}));
-    assert!(
-        text.contains("\"github\" are not supported") && text.contains("mockPassword"),
-        "{text}"
+    assert_eq!(
+        config_error("github", &json!({})),
+        "connectors of type \"github\" are not supported: use one of ldap, oidc, mockCallback, \
+         mockPassword"
     );
 }
 
@@ -58,7 +58,7 @@ fn mock_connectors_need_the_option() {
 async fn mock_password_connector_checks_the_password() {
     let config = json!({"Username": "admin", "PASSWORD": "password"});
     let connector = Connector::new("mockPassword", &config, &options(true)).unwrap();
-    assert_eq!(connector.login_method(), LoginMethod::Password { prompt: "Username".to_owned() });
+    assert_eq!(connector.password_prompt(), Some("Username"));
     let check =
         |login, password| connector.check_password(login, password, LoginRequirements::default());
     let found = check("admin", "password").await.unwrap().unwrap();
@@ -74,13 +74,13 @@ async fn mock_password_connector_checks_the_password() {
 #[tokio::test]
 async fn mock_callback_connector_redirects_to_the_callback() {
     let connector = Connector::new("mockCallback", &json!({}), &options(true)).unwrap();
-    assert_eq!(connector.login_method(), LoginMethod::Redirect);
+    assert_eq!(connector.password_prompt(), None);
     let (nonce, verifier, requirements) =
         (String::new(), String::new(), LoginRequirements::default());
     let callback = "http://h/dex/callback".to_owned();
     let state = "a&b".to_owned();
     let (login_hint, select_account) = (String::new(), false);
-    let departure = ConnectorLoginRequest {
+    let request = ConnectorLoginRequest {
         callback,
         state,
         nonce,
@@ -89,17 +89,17 @@ async fn mock_callback_connector_redirects_to_the_callback() {
         login_hint,
         select_account,
     };
-    let url = connector.login_url(departure.clone()).await.unwrap();
+    let url = connector.login_url(request.clone()).await.unwrap();
     assert_eq!(url, "http://h/dex/callback?state=a%26b");
-    let ConnectorLoginRequest { callback, nonce, verifier, .. } = departure;
-    let arrival = ConnectorCallback { callback, query: Vec::new(), nonce, verifier, requirements };
-    assert_eq!(connector.handle_callback(arrival).await.unwrap().groups, ["authors"]);
+    let ConnectorLoginRequest { callback, nonce, verifier, .. } = request;
+    let response = ConnectorCallback { callback, query: Vec::new(), nonce, verifier, requirements };
+    assert_eq!(connector.handle_callback(response).await.unwrap().groups, ["authors"]);
 }
 
 #[tokio::test]
 async fn restrictions_apply_to_logins_and_refreshes() {
     let open = |config: Value| Connector::new("mockCallback", &config, &options(true)).unwrap();
-    let arrival = || ConnectorCallback {
+    let response = || ConnectorCallback {
         callback: String::new(),
         query: Vec::new(),
         nonce: String::new(),
@@ -108,10 +108,10 @@ async fn restrictions_apply_to_logins_and_refreshes() {
     };
     let free = open(json!({}));
     assert_eq!(free.missing_restrictions(), ["allowedEmailDomains", "groupPrefix"]);
-    let known = free.handle_callback(arrival()).await.unwrap();
+    let known = free.handle_callback(response()).await.unwrap();
     let strict = open(json!({"allowedEmailDomains": ["company.example"]}));
     let refused = |error: ConnectorError| matches!(error, ConnectorError::Denied(_));
-    assert!(refused(strict.handle_callback(arrival()).await.unwrap_err()));
+    assert!(refused(strict.handle_callback(response()).await.unwrap_err()));
     let again = strict.refresh(known.clone(), LoginRequirements::default()).await;
     assert!(refused(again.unwrap_err()), "also for users who signed in before the restriction");
     let prefixed = open(json!({"groupPrefix": "p:"}));

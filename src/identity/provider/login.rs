@@ -12,7 +12,7 @@ use super::transaction::{TRANSACTION_BYTES_MAX, Transaction};
 use super::{Provider, ProviderView, call};
 use crate::actors::LoginProblem;
 use crate::identity::connectors::{
-    ConnectorCallback, ConnectorError, ConnectorIdentity, ConnectorLoginRequest, LoginMethod,
+    Connector, ConnectorCallback, ConnectorError, ConnectorIdentity, ConnectorLoginRequest,
     LoginRequirements,
 };
 use crate::replica::{CallError, CallOrigin};
@@ -153,11 +153,9 @@ impl Provider {
         if sealed.len() > TRANSACTION_BYTES_MAX {
             return Err(LoginError::TooLong);
         }
-        let url = match connector.login_method() {
-            LoginMethod::Password { .. } => None,
-            LoginMethod::Redirect => {
-                Some(connector.login_url(connector_login_request(view, &transaction)).await?)
-            }
+        let url = match connector.password_prompt() {
+            Some(_) => None,
+            None => Some(connector.login_url(connector_login_request(view, &transaction)).await?),
         };
         Ok(StartedTransaction { id: transaction.id, sealed, url })
     }
@@ -173,10 +171,7 @@ impl Provider {
         let key = self.0.data_key.as_ref()?;
         let transaction = Transaction::decrypt(sealed, key, self.0.parts.clock.now())?;
         let record = view.state.identity().connectors().get(&transaction.connector)?;
-        let prompt = match self.0.connectors.open(record, key).ok()?.login_method() {
-            LoginMethod::Password { prompt } => Some(prompt),
-            LoginMethod::Redirect => None,
-        };
+        let prompt = self.0.connectors.open(record, key).ok()?.password_prompt().map(str::to_owned);
         let name = record.name.clone();
         (transaction.id == id).then_some(PendingLogin { transaction, prompt, name })
     }
@@ -191,8 +186,8 @@ impl Provider {
         (origin, deadline): (&CallOrigin, Instant),
     ) -> Result<Option<String>, LoginError> {
         let connector = self.connector(view, &login.transaction)?;
-        let wants = requirements_of_request(&login.transaction.request);
-        let checked = connector.check_password(name, password, wants).await;
+        let requirements = requirements_of_request(&login.transaction.request);
+        let checked = connector.check_password(name, password, requirements).await;
         match view.check_denial(&login.transaction.request, checked)? {
             None => Ok(None),
             Some(identity) => {
@@ -212,19 +207,19 @@ impl Provider {
         (origin, deadline): (&CallOrigin, Instant),
     ) -> Result<CallbackOutcome, LoginError> {
         let connector = self.connector(view, &login.transaction)?;
-        let ConnectorLoginRequest { callback, nonce, verifier, requirements: wants, .. } =
+        let ConnectorLoginRequest { callback, nonce, verifier, requirements, .. } =
             connector_login_request(view, &login.transaction);
-        let arrival = ConnectorCallback {
+        let response = ConnectorCallback {
             callback,
             query: parameters.into_pairs(),
             nonce,
             verifier,
-            requirements: wants,
+            requirements,
         };
         let request = &login.transaction.request;
         // The time of the authentication comes from the identity provider, because the user could
         // have removed `prompt` or `max_age` from the URL.
-        let result = connector.handle_callback(arrival).await;
+        let result = connector.handle_callback(response).await;
         if result == Err(ConnectorError::CodeRejected) && !login.transaction.is_repeated {
             let (clock, entropy) = (&self.0.parts.clock, &self.0.parts.entropy);
             let connector = &login.transaction.connector;
@@ -246,9 +241,7 @@ impl Provider {
     pub fn redirect_uri(&self, view: &ProviderView, connector: &str) -> Option<String> {
         let record = view.state.identity().connectors().get(connector)?;
         let opened = self.0.connectors.open(record, self.0.data_key.as_ref()?).ok()?;
-        let callback = view.issuer.endpoint_url("/callback");
-        (opened.login_method() == LoginMethod::Redirect)
-            .then(|| opened.effective_redirect_uri(&callback).to_owned())
+        opened.effective_redirect_uri(&view.issuer.endpoint_url("/callback")).map(str::to_owned)
     }
 
     /// Stores the identity under the authorization code and returns the redirect to the
@@ -299,11 +292,7 @@ impl Provider {
         Ok(request.success_url(&view.issuer, &code))
     }
 
-    fn connector(
-        &self,
-        view: &ProviderView,
-        login: &Transaction,
-    ) -> Result<crate::identity::connectors::Connector, LoginError> {
+    fn connector(&self, view: &ProviderView, login: &Transaction) -> Result<Connector, LoginError> {
         let record = view.state.identity().connectors().get(&login.connector);
         let record = record.ok_or(LoginError::ConnectorUnknown)?;
         Ok(self.0.connectors.open(record, self.data_key()?)?)

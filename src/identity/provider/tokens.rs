@@ -342,8 +342,8 @@ impl Provider {
             self.0.connectors.open(record, key).map_err(|error| refresh_error(&error))?;
         let identity =
             login::connector_identity(grant, key).map_err(|_| TokenError::Unavailable)?;
-        let wants = login::requirements_of_scopes(&Scopes::stored(&grant.scopes));
-        match connector.refresh(identity, wants).await {
+        let requirements = login::requirements_of_scopes(&Scopes::stored(&grant.scopes));
+        match connector.refresh(identity, requirements).await {
             Ok(Some(mut refreshed)) => {
                 let connectors = view.state.identity().connectors();
                 drop_groups_of_other_connectors(

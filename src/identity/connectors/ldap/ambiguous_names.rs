@@ -28,7 +28,7 @@ type Found = Result<(Vec<LdapEntry>, bool), ConnectorError>;
 
 impl LdapConnector {
     /// Logs the warnings in the background, unless that was done recently.
-    pub(in super::super) fn log_ambiguous_names(&self, restrictions: &Restrictions) {
+    pub(super) fn log_ambiguous_names(&self, restrictions: &Restrictions) {
         let mut compared = self.names_compared.lock().unwrap_or_else(PoisonError::into_inner);
         if compared.is_some_and(|last| last.elapsed() < LOG_INTERVAL) {
             return;

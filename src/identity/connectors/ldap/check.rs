@@ -8,36 +8,33 @@ use super::connection::LdapConnection;
 use super::entry::LdapEntry;
 use super::settings::{GroupSearch, LdapSearch, LdapSettings, requested_attributes};
 use super::{
-    LdapConnector, account, ambiguous_names, find_user, is_valid_credential, load_identity,
-    run_with_timeout,
+    account, ambiguous_names, find_user, is_valid_credential, load_identity, run_with_timeout,
 };
 
 /// How many users and groups are read. Single entries may lack attributes, such as those of service
 /// accounts.
 const SAMPLE_SIZE: usize = 100;
 
-impl LdapConnector {
-    pub(in super::super) async fn check(
-        &self,
-        user: Option<&str>,
-        restrictions: &Restrictions,
-    ) -> CheckReport {
-        let (settings, user) = (Arc::clone(&self.settings), user.map(str::to_owned));
-        let checked = run_with_timeout(async move {
-            let mut report = CheckReport::default();
-            run_checks(&settings, user, &mut report).await;
-            Ok(report)
-        });
-        let mut report = checked.await.unwrap_or_else(|error| {
-            let mut report = CheckReport::default();
-            report.record::<()>(format!("query {}", address(&self.settings)), Err(error));
-            report
-        });
-        if report.steps.iter().all(|step| step.error.is_none()) {
-            report.warnings = ambiguous_names::warnings(&self.settings, restrictions).await;
-        }
+pub(super) async fn report(
+    settings: &Arc<LdapSettings>,
+    user: Option<&str>,
+    restrictions: &Restrictions,
+) -> CheckReport {
+    let (shared, user) = (Arc::clone(settings), user.map(str::to_owned));
+    let checked = run_with_timeout(async move {
+        let mut report = CheckReport::default();
+        run_checks(&shared, user, &mut report).await;
+        Ok(report)
+    });
+    let mut report = checked.await.unwrap_or_else(|error| {
+        let mut report = CheckReport::default();
+        report.record::<()>(format!("query {}", address(settings)), Err(error));
         report
+    });
+    if report.steps.iter().all(|step| step.error.is_none()) {
+        report.warnings = ambiguous_names::warnings(settings, restrictions).await;
     }
+    report
 }
 
 async fn run_checks(
@@ -114,8 +111,8 @@ async fn load_user(
     }
     let entry = find_user(&mut connection, settings, &login).await?.ok_or(UNKNOWN)?;
     account::check_usable(&entry, settings.clock.now().0)?;
-    let wants = LoginRequirements { groups: true, ..LoginRequirements::default() };
-    load_identity(connection, settings, &entry, login, wants).await
+    let requirements = LoginRequirements { groups: true, ..LoginRequirements::default() };
+    load_identity(connection, settings, &entry, login, requirements).await
 }
 
 /// The first entries that have the attribute `present`. Fails if there are none.

@@ -185,7 +185,7 @@ fn check_result(result: &LdapResult) -> Result<(), ConnectorError> {
 
 /// Converts an error of the ldap3 crate. If the relay closed the connection, its reason is
 /// returned.
-#[expect(clippy::needless_pass_by_value, reason = "the shape that `map_err` wants")]
+#[expect(clippy::needless_pass_by_value, reason = "the signature that `map_err` needs")]
 fn ldap_error(cut: &CloseReason, error: LdapError) -> ConnectorError {
     if let Some(reason) = cut.get() {
         return reason.clone();

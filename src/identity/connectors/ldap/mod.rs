@@ -14,6 +14,7 @@ mod transport;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
@@ -23,48 +24,48 @@ pub use self::messages::{MessageDecoder, MessageError};
 use self::settings::LdapSettings;
 use super::config_object::ConfigObject;
 use super::error::{ConnectorConfigError, ConnectorError};
-use super::{ConnectorIdentity, ConnectorOptions, LoginRequirements};
+use super::interface::{CheckRequest, IdentitySource, LoginMethod, PasswordConnector};
+use super::restrictions::Restrictions;
+use super::{CheckReport, ConnectorIdentity, ConnectorOptions, LoginRequirements};
 
 /// For a whole login or refresh.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
 const CREDENTIAL_BYTES_MAX: usize = 1024;
 
-pub(super) struct LdapConnector {
+struct LdapConnector {
     settings: Arc<LdapSettings>,
     /// When a login last started the search for ambiguous names.
     names_compared: Mutex<Option<Instant>>,
 }
 
-impl LdapConnector {
-    pub(super) fn new(
-        form: &mut ConfigObject<'_>,
-        options: &ConnectorOptions,
-    ) -> Result<LdapConnector, ConnectorConfigError> {
-        let settings = Arc::new(LdapSettings::new(form, options)?);
-        Ok(LdapConnector { settings, names_compared: Mutex::default() })
-    }
+pub(super) fn create(
+    config: &mut ConfigObject<'_>,
+    options: &ConnectorOptions,
+) -> Result<LoginMethod, ConnectorConfigError> {
+    let settings = Arc::new(LdapSettings::new(config, options)?);
+    let connector = LdapConnector { settings, names_compared: Mutex::default() };
+    Ok(LoginMethod::Password(Box::new(connector)))
+}
 
-    pub(super) fn has_groups(&self) -> bool {
-        self.settings.groups.is_some()
-    }
-
-    pub(super) fn prompt(&self) -> &str {
+#[async_trait]
+impl PasswordConnector for LdapConnector {
+    fn prompt(&self) -> &str {
         &self.settings.prompt
     }
 
-    /// Checks user name and password. None if one of them is wrong.
-    pub(super) async fn check_password(
+    async fn check_password(
         &self,
         login: &str,
         password: &str,
-        wants: LoginRequirements,
+        requirements: LoginRequirements,
+        restrictions: &Restrictions,
     ) -> Result<Option<ConnectorIdentity>, ConnectorError> {
         if !is_valid_credential(login) || !is_valid_credential(password) {
             return Ok(None);
         }
         let (settings, login, password) =
             (Arc::clone(&self.settings), login.to_owned(), password.to_owned());
-        run_with_timeout(async move {
+        let checked = run_with_timeout(async move {
             let mut connection = LdapConnection::open(&settings).await?;
             connection.bind_for_search(&settings).await?;
             let found = find_user(&mut connection, &settings, &login).await?;
@@ -82,20 +83,27 @@ impl LdapConnector {
                 return Ok(None);
             };
             account::check_enabled(&person, settings.clock.now().0)?;
-            if wants.groups && settings.groups.is_some() {
+            if requirements.groups && settings.groups.is_some() {
                 connection.bind_for_search(&settings).await?;
             }
-            load_identity(connection, &settings, &person, login, wants).await.map(Some)
-        })
-        .await
+            load_identity(connection, &settings, &person, login, requirements).await.map(Some)
+        });
+        Ok(checked.await?.inspect(|_| self.log_ambiguous_names(restrictions)))
+    }
+}
+
+#[async_trait]
+impl IdentitySource for LdapConnector {
+    fn has_groups(&self) -> bool {
+        self.settings.groups.is_some()
     }
 
     /// Refreshes the identity with a new user search. There is no password for a bind, so the
     /// entry must show that the account is still usable and has the password of the login.
-    pub(super) async fn refresh(
+    async fn refresh(
         &self,
         known: ConnectorIdentity,
-        wants: LoginRequirements,
+        requirements: LoginRequirements,
     ) -> Result<Option<ConnectorIdentity>, ConnectorError> {
         let settings = Arc::clone(&self.settings);
         run_with_timeout(async move {
@@ -109,7 +117,7 @@ impl LdapConnector {
             account::check_usable(&person, settings.clock.now().0)?;
             account::check_same_password(&person, &known)?;
             let mut identity_now =
-                load_identity(connection, &settings, &person, login, wants).await?;
+                load_identity(connection, &settings, &person, login, requirements).await?;
             // This server of the directory may lag behind that of the login.
             identity_now.password_changed_us =
                 identity_now.password_changed_us.max(known.password_changed_us);
@@ -117,6 +125,14 @@ impl LdapConnector {
             Ok(Some(identity_now).filter(|identity_now| identity_now.user_id == known.user_id))
         })
         .await
+    }
+
+    async fn check(&self, request: CheckRequest<'_>) -> CheckReport {
+        check::report(&self.settings, request.user, request.restrictions).await
+    }
+
+    fn can_search_users(&self) -> bool {
+        true
     }
 }
 
@@ -163,7 +179,7 @@ async fn load_identity(
     settings: &LdapSettings,
     person: &LdapEntry,
     login: String,
-    wants: LoginRequirements,
+    requirements: LoginRequirements,
 ) -> Result<ConnectorIdentity, ConnectorError> {
     let users = &settings.users;
     let missing = |attribute: &str| {
@@ -179,7 +195,7 @@ async fn load_identity(
     let email = users.address(person).ok_or_else(|| missing(users.address_attribute()))?;
     let preferred_username = attribute_value(&users.preferred_name_attribute)?;
     let groups = match &settings.groups {
-        Some(groups) if wants.groups => {
+        Some(groups) if requirements.groups => {
             groups::search_groups(&mut connection, groups, person).await?
         }
         _ => Vec::new(),

@@ -73,21 +73,21 @@ pub(super) struct UserMatcher {
 
 impl LdapSettings {
     pub(super) fn new(
-        form: &mut ConfigObject<'_>,
+        config: &mut ConfigObject<'_>,
         options: &ConnectorOptions,
     ) -> Result<LdapSettings, ConnectorConfigError> {
-        let address = form.string("host")?;
+        let address = config.string("host")?;
         check_required("host", &address)?;
-        let plain = form.boolean("insecureNoSSL")?.unwrap_or_default();
-        let start_tls = form.boolean("startTLS")?.unwrap_or_default();
-        let tls = Arc::new(tls_config(form, options)?);
+        let plain = config.boolean("insecureNoSSL")?.unwrap_or_default();
+        let start_tls = config.boolean("startTLS")?.unwrap_or_default();
+        let tls = Arc::new(tls_config(config, options)?);
         let (encryption, default_port) = match (plain, start_tls) {
             (true, _) => (Encryption::Disabled, 389),
             (false, true) => (Encryption::StartTls(tls), 389),
             (false, false) => (Encryption::Tls(tls), 636),
         };
         if plain {
-            form.warn("insecureNoSSL sends passwords in plain text: remove it, or set startTLS");
+            config.warn("insecureNoSSL sends passwords in plain text: remove it, or set startTLS");
         }
         let (host, port) = parse_host(&address)?;
         let settings = LdapSettings {
@@ -95,14 +95,14 @@ impl LdapSettings {
             port: port.unwrap_or(default_port),
             addresses: DnsCache::default(),
             encryption,
-            bind_dn: form.string("bindDN")?,
-            bind_password: form.string("bindPW")?,
-            prompt: form.string_or("usernamePrompt", DEFAULT_PROMPT)?,
-            users: UserSearch::new(form.object("userSearch")?)?,
-            groups: GroupSearch::new(form.object("groupSearch")?)?,
+            bind_dn: config.string("bindDN")?,
+            bind_password: config.string("bindPW")?,
+            prompt: config.string_or("usernamePrompt", DEFAULT_PROMPT)?,
+            users: UserSearch::new(config.object("userSearch")?)?,
+            groups: GroupSearch::new(config.object("groupSearch")?)?,
             clock: Arc::clone(&options.clock),
         };
-        let mut kerberos = form.object("kerberos")?;
+        let mut kerberos = config.object("kerberos")?;
         if kerberos.boolean("enabled")?.unwrap_or_default() {
             return Err(invalid_setting("kerberos is not supported"));
         }
@@ -114,30 +114,30 @@ impl LdapSettings {
 }
 
 impl UserSearch {
-    fn new(mut form: ConfigObject<'_>) -> Result<UserSearch, ConnectorConfigError> {
-        let logins = form.strings("username")?;
-        let place = LdapSearch::new(&mut form, "userSearch")?;
+    fn new(mut config: ConfigObject<'_>) -> Result<UserSearch, ConnectorConfigError> {
+        let logins = config.strings("username")?;
+        let place = LdapSearch::new(&mut config, "userSearch")?;
         if place.base_dn.is_empty() || logins.is_empty() || logins.iter().any(String::is_empty) {
             return Err(invalid_setting("userSearch.baseDN and userSearch.username are required"));
         }
-        let email_suffix = form.string("emailSuffix")?;
+        let email_suffix = config.string("emailSuffix")?;
         let default_email = if email_suffix.is_empty() { "mail" } else { "" };
         let users = UserSearch {
             search: place,
             login_attributes: logins,
-            id_attribute: form.string_or("idAttr", "uid")?,
-            name_attribute: form.string("nameAttr")?,
-            preferred_name_attribute: form.string("preferredUsernameAttr")?,
-            email_attribute: form.string_or("emailAttr", default_email)?,
+            id_attribute: config.string_or("idAttr", "uid")?,
+            name_attribute: config.string("nameAttr")?,
+            preferred_name_attribute: config.string("preferredUsernameAttr")?,
+            email_attribute: config.string_or("emailAttr", default_email)?,
             email_suffix,
         };
-        form.warn_unknown_keys();
+        config.warn_unknown_keys();
         let source = users.address_attribute();
         let is_source = |it: &String| it.eq_ignore_ascii_case(source);
         let is_unique =
             is_source(&users.id_attribute) || users.login_attributes.iter().any(is_source);
         if !users.email_suffix.is_empty() && !is_unique {
-            form.warn(
+            config.warn(
                 "userSearch.emailSuffix is added to nameAttr, so users with the same name are one \
                  principal: set nameAttr to the login name, or use emailAttr instead",
             );
@@ -194,20 +194,20 @@ impl UserSearch {
 }
 
 impl GroupSearch {
-    fn new(mut form: ConfigObject<'_>) -> Result<Option<GroupSearch>, ConnectorConfigError> {
-        let place = LdapSearch::new(&mut form, "groupSearch")?;
+    fn new(mut config: ConfigObject<'_>) -> Result<Option<GroupSearch>, ConnectorConfigError> {
+        let place = LdapSearch::new(&mut config, "groupSearch")?;
         let mut matchers = Vec::new();
-        for mut matcher in form.objects("userMatchers")? {
+        for mut matcher in config.objects("userMatchers")? {
             matchers.push(UserMatcher::new(&mut matcher)?);
             matcher.warn_unknown_keys();
         }
         // A single matcher may also be set without a list.
-        let only = UserMatcher::new(&mut form)?;
+        let only = UserMatcher::new(&mut config)?;
         if matchers.is_empty() {
             matchers.push(only);
         }
-        let name = form.string("nameAttr")?;
-        form.warn_unknown_keys();
+        let name = config.string("nameAttr")?;
+        config.warn_unknown_keys();
         if place.base_dn.is_empty() {
             return Ok(None);
         }
@@ -230,32 +230,32 @@ impl GroupSearch {
 }
 
 impl UserMatcher {
-    fn new(form: &mut ConfigObject<'_>) -> Result<UserMatcher, ConnectorConfigError> {
+    fn new(config: &mut ConfigObject<'_>) -> Result<UserMatcher, ConnectorConfigError> {
         Ok(UserMatcher {
-            user: form.string("userAttr")?,
-            group: form.string("groupAttr")?,
-            nested_group: form.string("recursionGroupAttr")?,
+            user: config.string("userAttr")?,
+            group: config.string("groupAttr")?,
+            nested_group: config.string("recursionGroupAttr")?,
         })
     }
 }
 
 impl LdapSearch {
-    fn new(form: &mut ConfigObject<'_>, name: &str) -> Result<LdapSearch, ConnectorConfigError> {
-        let mut filter = form.string("filter")?;
+    fn new(config: &mut ConfigObject<'_>, name: &str) -> Result<LdapSearch, ConnectorConfigError> {
+        let mut filter = config.string("filter")?;
         if !filter.is_empty() && !filter.starts_with('(') {
             filter = format!("({filter})");
         }
         if !filter.is_empty() && parse_filter(&filter).is_err() {
             return Err(invalid_setting(format!("{name}.filter must be an LDAP filter")));
         }
-        let scope = match form.string("scope")?.as_str() {
+        let scope = match config.string("scope")?.as_str() {
             "" | "sub" => Scope::Subtree,
             "one" => Scope::OneLevel,
             _ => return Err(invalid_setting(format!("{name}.scope must be sub or one"))),
         };
-        let base = form.string("baseDN")?;
+        let base = config.string("baseDN")?;
         if !base.split(',').all(|part| base.is_empty() || part.contains('=')) {
-            form.warn(format!(
+            config.warn(format!(
                 "{name}.baseDN must be a distinguished name such as ou=people,dc=example"
             ));
         }
@@ -298,17 +298,17 @@ fn parse_host(address: &str) -> Result<(String, Option<u16>), ConnectorConfigErr
 
 /// A `rootCA` replaces all other CA certificates.
 fn tls_config(
-    form: &mut ConfigObject<'_>,
+    config: &mut ConfigObject<'_>,
     options: &ConnectorOptions,
 ) -> Result<ClientConfig, ConnectorConfigError> {
-    let (path, data) = (form.pem("rootCA")?, form.pem("rootCAData")?);
+    let (path, data) = (config.pem("rootCA")?, config.pem("rootCAData")?);
     let roots = if data.is_empty() { path } else { data };
     let roots =
         if roots.is_empty() { Ok(options.roots.clone()) } else { TrustedRoots::from_pem(&roots) };
-    let client_certificate = (form.pem("clientCert")?, form.pem("clientKey")?);
+    let client_certificate = (config.pem("clientCert")?, config.pem("clientKey")?);
     let trust = ClientTlsOptions {
         roots: roots.map_err(|reason| invalid_setting(format!("rootCA: {reason}")))?,
-        skip_verify: form.boolean("insecureSkipVerify")?.unwrap_or_default(),
+        skip_verify: config.boolean("insecureSkipVerify")?.unwrap_or_default(),
         client_certificate: Some(client_certificate)
             .filter(|(certificate, _)| !certificate.is_empty()),
     };

@@ -145,7 +145,7 @@ async fn relay(
     }
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "the shape that `map_err` wants")]
+#[expect(clippy::needless_pass_by_value, reason = "the signature that `map_err` needs")]
 fn message_error(error: MessageError) -> ConnectorError {
     tracing::warn!(%error, "invalid LDAP response, closing the connection");
     match error {
@@ -156,7 +156,7 @@ fn message_error(error: MessageError) -> ConnectorError {
     }
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "the shape that `map_err` wants")]
+#[expect(clippy::needless_pass_by_value, reason = "the signature that `map_err` needs")]
 fn connection_error(error: std::io::Error) -> ConnectorError {
     if let Some(reason) = outbound::certificate_error(&error) {
         let reason = format!("the server certificate is not trusted: {reason}: set rootCAData");

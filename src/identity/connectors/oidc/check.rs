@@ -4,13 +4,11 @@ use super::super::{CheckReport, ConnectorError, with_timeout};
 use super::{OidcConnector, connector_error};
 
 impl OidcConnector {
-    pub(in super::super) async fn check(&self, callback: Option<&str>) -> CheckReport {
-        let mut report = CheckReport::default();
-        self.run_checks(callback, &mut report).await;
-        report
-    }
-
-    async fn run_checks(&self, callback: Option<&str>, report: &mut CheckReport) -> Option<()> {
+    pub(super) async fn run_checks(
+        &self,
+        callback: Option<&str>,
+        report: &mut CheckReport,
+    ) -> Option<()> {
         let no_issuer = "this server has no issuer: run muster idp set-config";
         let callback = callback.ok_or_else(|| ConnectorError::InvalidConfig(no_issuer.to_owned()));
         let config = callback.and_then(|callback| self.client_config_for(callback));

@@ -27,11 +27,11 @@ type Claim = Vec<String>;
 
 impl ClaimMapping {
     pub(super) fn new(
-        form: &mut ConfigObject<'_>,
+        config: &mut ConfigObject<'_>,
         needs_email: bool,
     ) -> Result<ClaimMapping, ConnectorConfigError> {
-        let overrides = form.boolean("overrideClaimMapping")?.unwrap_or_default();
-        let mut mapping = form.object("claimMapping")?;
+        let overrides = config.boolean("overrideClaimMapping")?.unwrap_or_default();
+        let mut mapping = config.object("claimMapping")?;
         let mut claim = |name: &str| -> Result<Claim, ConnectorConfigError> {
             let mut names = vec![name.to_owned()];
             match mapping.string(name)? {
@@ -44,17 +44,17 @@ impl ClaimMapping {
         let (preferred_username, email, groups) =
             (claim("preferred_username")?, claim("email")?, claim("groups")?);
         mapping.warn_unknown_keys();
-        let with_groups = form.boolean("insecureEnableGroups")?.unwrap_or_default();
-        let trusts_email = form.boolean("insecureSkipEmailVerified")?.unwrap_or_default();
+        let with_groups = config.boolean("insecureEnableGroups")?.unwrap_or_default();
+        let trusts_email = config.boolean("insecureSkipEmailVerified")?.unwrap_or_default();
         if trusts_email {
-            form.warn(
+            config.warn(
                 "insecureSkipEmailVerified accepts unverified addresses: a user who enters another \
                  user's address at the provider signs in as that user",
             );
         }
         Ok(ClaimMapping {
-            user_id: form.string_or("userIDKey", "sub")?,
-            username: form.string_or("userNameKey", "name")?,
+            user_id: config.string_or("userIDKey", "sub")?,
+            username: config.string_or("userNameKey", "name")?,
             preferred_username,
             email,
             groups,

@@ -5,14 +5,16 @@ mod claims;
 
 use std::sync::Arc;
 
+use async_trait::async_trait;
 use muster_proto::auth_v2::OidcConfig;
 use openidconnect::url::Url;
 
 use self::claims::ClaimMapping;
 use super::config_object::{ConfigObject, check_required, decode_pem};
 use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
+use super::interface::{CheckRequest, IdentitySource, LoginMethod, RedirectConnector};
 use super::{
-    ConnectorCallback, ConnectorIdentity, ConnectorLoginRequest, ConnectorOptions,
+    CheckReport, ConnectorCallback, ConnectorIdentity, ConnectorLoginRequest, ConnectorOptions,
     LoginRequirements,
 };
 use crate::identity::oidc_client::{
@@ -21,7 +23,7 @@ use crate::identity::oidc_client::{
 use crate::net::client_tls::ClientTlsOptions;
 use crate::state::secret::nonce_digest;
 
-pub(super) struct OidcConnector {
+struct OidcConnector {
     relying_party: RelyingParty,
     /// This server as a client of the provider.
     client_config: OidcConfig,
@@ -36,64 +38,47 @@ pub(super) struct OidcConnector {
     claim_mapping: ClaimMapping,
 }
 
+pub(super) fn create(
+    config: &mut ConfigObject<'_>,
+    options: &ConnectorOptions,
+) -> Result<LoginMethod, ConnectorConfigError> {
+    for key in ["hostedDomains", "issuerAlias", "providerDiscoveryOverrides", "claimModifications"]
+    {
+        config.reject(key)?;
+    }
+    if config.string("pkceChallenge")? == "plain" {
+        return Err(invalid_setting(
+            "pkceChallenge must be S256, which is used whenever the provider supports it",
+        ));
+    }
+    let mut scopes = config.strings("scopes")?;
+    if scopes.is_empty() {
+        scopes = vec!["profile".to_owned(), "email".to_owned()];
+    }
+    let asks_for_email = scopes.iter().any(|scope| scope == "email");
+    let oidc = OidcConnector {
+        relying_party: create_relying_party(config, options)?,
+        client_config: OidcConfig {
+            issuer: url_setting(config, "issuer")?,
+            client_id: config.string("clientID")?,
+            client_secret: config.string("clientSecret")?,
+            redirect_uri: config.string("redirectURI")?,
+            scopes,
+            ..OidcConfig::default()
+        },
+        skip_callback_check: config
+            .boolean("insecureSkipIssuerCallbackDomainCheck")?
+            .unwrap_or_default(),
+        requests_userinfo: config.boolean("getUserInfo")?.unwrap_or_default(),
+        consent_prompt: config.string("promptType")?,
+        acr_values: config.strings("acrValues")?.join(" "),
+        claim_mapping: ClaimMapping::new(config, asks_for_email)?,
+    };
+    check_required("clientID", &oidc.client_config.client_id)?;
+    Ok(LoginMethod::Redirect(Box::new(oidc)))
+}
+
 impl OidcConnector {
-    pub(super) fn new(
-        form: &mut ConfigObject<'_>,
-        options: &ConnectorOptions,
-    ) -> Result<OidcConnector, ConnectorConfigError> {
-        for key in
-            ["hostedDomains", "issuerAlias", "providerDiscoveryOverrides", "claimModifications"]
-        {
-            form.reject(key)?;
-        }
-        if form.string("pkceChallenge")? == "plain" {
-            return Err(invalid_setting(
-                "pkceChallenge must be S256, which is used whenever the provider supports it",
-            ));
-        }
-        let mut scopes = form.strings("scopes")?;
-        if scopes.is_empty() {
-            scopes = vec!["profile".to_owned(), "email".to_owned()];
-        }
-        let asks_for_email = scopes.iter().any(|scope| scope == "email");
-        let oidc = OidcConnector {
-            relying_party: create_relying_party(form, options)?,
-            client_config: OidcConfig {
-                issuer: url_setting(form, "issuer")?,
-                client_id: form.string("clientID")?,
-                client_secret: form.string("clientSecret")?,
-                redirect_uri: form.string("redirectURI")?,
-                scopes,
-                ..OidcConfig::default()
-            },
-            skip_callback_check: form
-                .boolean("insecureSkipIssuerCallbackDomainCheck")?
-                .unwrap_or_default(),
-            requests_userinfo: form.boolean("getUserInfo")?.unwrap_or_default(),
-            consent_prompt: form.string("promptType")?,
-            acr_values: form.strings("acrValues")?.join(" "),
-            claim_mapping: ClaimMapping::new(form, asks_for_email)?,
-        };
-        check_required("clientID", &oidc.client_config.client_id)?;
-        Ok(oidc)
-    }
-
-    pub(super) fn has_groups(&self) -> bool {
-        self.claim_mapping.reads_groups
-    }
-
-    /// The redirect URI that is used, where `callback` is this server's.
-    pub(super) fn effective_redirect_uri<'a>(&'a self, callback: &'a str) -> &'a str {
-        let configured = &self.client_config.redirect_uri;
-        if self.skip_callback_check && !configured.is_empty() { configured } else { callback }
-    }
-
-    /// The configured redirect URI, if it must be this server's.
-    pub(super) fn required_redirect_uri(&self) -> Option<&str> {
-        let configured = Some(self.client_config.redirect_uri.as_str());
-        configured.filter(|uri| !uri.is_empty() && !self.skip_callback_check)
-    }
-
     /// The client configuration for a login with this redirect URI.
     fn client_config_for(&self, callback: &str) -> Result<OidcConfig, ConnectorError> {
         let mut client_config = self.client_config.clone();
@@ -107,25 +92,25 @@ impl OidcConnector {
         }
         Ok(client_config)
     }
+}
 
-    pub(super) async fn login_url(
-        &self,
-        departure: ConnectorLoginRequest,
-    ) -> Result<String, ConnectorError> {
-        let client_config = self.client_config_for(&departure.callback)?;
+#[async_trait]
+impl RedirectConnector for OidcConnector {
+    async fn login_url(&self, request: ConnectorLoginRequest) -> Result<String, ConnectorError> {
+        let client_config = self.client_config_for(&request.callback)?;
         let ConnectorLoginRequest {
             state,
             nonce,
             verifier,
-            requirements: wants,
+            requirements,
             login_hint,
             select_account,
             ..
-        } = departure;
-        let drawn = LoginSecrets { state, nonce, verifier };
+        } = request;
+        let secrets = LoginSecrets { state, nonce, verifier };
         let authorization = self
             .relying_party
-            .authorization_url(&client_config, drawn)
+            .authorization_url(&client_config, secrets)
             .await
             .map_err(connector_error)?;
         let mut url = Url::parse(&authorization.url)
@@ -134,13 +119,13 @@ impl OidcConnector {
             url.query_pairs_mut().append_pair("acr_values", &self.acr_values);
         }
         let mut prompts = Vec::new();
-        if wants.reauthenticate {
+        if requirements.reauthenticate {
             prompts.push("login");
         }
         if select_account {
             prompts.push("select_account");
         }
-        if wants.offline_access {
+        if requirements.offline_access {
             url.query_pairs_mut().append_pair("access_type", "offline");
             prompts.push(if self.consent_prompt.is_empty() {
                 "consent"
@@ -155,19 +140,19 @@ impl OidcConnector {
         if !login_hint.is_empty() {
             url.query_pairs_mut().append_pair("login_hint", &login_hint);
         }
-        if let Some(seconds) = wants.max_age {
+        if let Some(seconds) = requirements.max_age {
             url.query_pairs_mut().append_pair("max_age", &seconds.to_string());
         }
         Ok(url.into())
     }
 
-    pub(super) async fn handle_callback(
+    async fn handle_callback(
         &self,
-        arrival: ConnectorCallback,
+        response: ConnectorCallback,
     ) -> Result<ConnectorIdentity, ConnectorError> {
-        let client_config = self.client_config_for(&arrival.callback)?;
+        let client_config = self.client_config_for(&response.callback)?;
         let parameter = |key: &str| {
-            let pair = arrival.query.iter().find(|(name, _)| name == key);
+            let pair = response.query.iter().find(|(name, _)| name == key);
             pair.map(|(_, value)| value.clone())
         };
         if let Some(error) = parameter("error") {
@@ -176,30 +161,47 @@ impl OidcConnector {
             return Err(ConnectorError::Denied("the identity provider returned an error"));
         }
         let code = parameter("code");
-        let response = CodeExchange {
+        let exchange = CodeExchange {
             code: code
                 .ok_or(ConnectorError::InvalidResponse("the callback has no authorization code"))?,
             issuer: parameter("iss"),
-            nonce: nonce_digest(&arrival.nonce),
-            verifier: Some(arrival.verifier),
+            nonce: nonce_digest(&response.nonce),
+            verifier: Some(response.verifier),
         };
         let account = self
             .relying_party
-            .account_from_code(&client_config, response, self.requests_userinfo)
+            .account_from_code(&client_config, exchange, self.requests_userinfo)
             .await
             .map_err(connector_error)?;
-        let memory = connector_data(&account, None, arrival.requirements);
+        let data = connector_data(&account, None, response.requirements);
         Ok(ConnectorIdentity {
-            connector_data: memory,
+            connector_data: data,
             ..self.claim_mapping.identity(&account.claims)?
         })
     }
 
+    fn effective_redirect_uri<'a>(&'a self, callback: &'a str) -> &'a str {
+        let configured = &self.client_config.redirect_uri;
+        if self.skip_callback_check && !configured.is_empty() { configured } else { callback }
+    }
+
+    fn required_redirect_uri(&self) -> Option<&str> {
+        let configured = Some(self.client_config.redirect_uri.as_str());
+        configured.filter(|uri| !uri.is_empty() && !self.skip_callback_check)
+    }
+}
+
+#[async_trait]
+impl IdentitySource for OidcConnector {
+    fn has_groups(&self) -> bool {
+        self.claim_mapping.reads_groups
+    }
+
     /// Refreshes the identity. None if the provider rejects the refresh token.
-    pub(super) async fn refresh(
+    async fn refresh(
         &self,
         known: ConnectorIdentity,
-        wants: LoginRequirements,
+        requirements: LoginRequirements,
     ) -> Result<Option<ConnectorIdentity>, ConnectorError> {
         let Some((subject, token)) =
             known.connector_data.as_deref().and_then(|it| it.split_once('\n'))
@@ -215,19 +217,25 @@ impl OidcConnector {
         match refreshed.await.map_err(connector_error)? {
             None => Ok(None),
             Some(account) => {
-                let memory = connector_data(&account, Some(token), wants);
+                let data = connector_data(&account, Some(token), requirements);
                 if !account.is_complete {
                     let groups = self.claim_mapping.groups(&account.claims)?;
                     let groups = groups.unwrap_or(known.groups);
-                    return Ok(Some(ConnectorIdentity { connector_data: memory, groups, ..known }));
+                    return Ok(Some(ConnectorIdentity { connector_data: data, groups, ..known }));
                 }
                 let identity = ConnectorIdentity {
-                    connector_data: memory,
+                    connector_data: data,
                     ..self.claim_mapping.identity(&account.claims)?
                 };
                 Ok(Some(identity).filter(|identity| identity.user_id == known.user_id))
             }
         }
+    }
+
+    async fn check(&self, request: CheckRequest<'_>) -> CheckReport {
+        let mut report = CheckReport::default();
+        self.run_checks(request.callback, &mut report).await;
+        report
     }
 }
 
@@ -235,33 +243,34 @@ impl OidcConnector {
 fn connector_data(
     account: &Account,
     old_token: Option<&str>,
-    wants: LoginRequirements,
+    requirements: LoginRequirements,
 ) -> Option<String> {
-    let token = account.refresh_token.as_deref().or(old_token).filter(|_| wants.offline_access);
+    let token =
+        account.refresh_token.as_deref().or(old_token).filter(|_| requirements.offline_access);
     token.map(|token| format!("{}\n{token}", account.subject))
 }
 
 fn create_relying_party(
-    form: &mut ConfigObject<'_>,
+    config: &mut ConfigObject<'_>,
     options: &ConnectorOptions,
 ) -> Result<RelyingParty, ConnectorConfigError> {
     let mut roots = options.roots.clone();
-    for certificate in form.strings("rootCAs")? {
+    for certificate in config.strings("rootCAs")? {
         let pem = decode_pem(&certificate).ok_or_else(|| {
             invalid_setting("rootCAs must hold PEM or base64 of PEM, not file paths")
         })?;
         roots =
             roots.with_pem(&pem).map_err(|reason| invalid_setting(format!("rootCAs: {reason}")))?;
     }
-    let skip_verify = form.boolean("insecureSkipVerify")?.unwrap_or_default();
+    let skip_verify = config.boolean("insecureSkipVerify")?.unwrap_or_default();
     let trust = ClientTlsOptions { roots, skip_verify, client_certificate: None };
-    let secret_in_body = form.boolean("basicAuthUnsupported")?.unwrap_or_default();
+    let secret_in_body = config.boolean("basicAuthUnsupported")?.unwrap_or_default();
     RelyingParty::for_connector(&trust, secret_in_body, Arc::clone(&options.clock))
         .map_err(invalid_setting)
 }
 
-fn url_setting(form: &mut ConfigObject<'_>, key: &str) -> Result<String, ConnectorConfigError> {
-    let text = form.string(key)?;
+fn url_setting(config: &mut ConfigObject<'_>, key: &str) -> Result<String, ConnectorConfigError> {
+    let text = config.string(key)?;
     let is_http = Url::parse(&text).is_ok_and(|url| matches!(url.scheme(), "http" | "https"));
     if is_http {
         Ok(text)

@@ -28,8 +28,8 @@ pub(super) struct Restrictions {
 }
 
 impl Restrictions {
-    pub(super) fn new(form: &mut ConfigObject<'_>) -> Result<Restrictions, ConnectorConfigError> {
-        let domains = form.strings("allowedEmailDomains")?;
+    pub(super) fn new(config: &mut ConfigObject<'_>) -> Result<Restrictions, ConnectorConfigError> {
+        let domains = config.strings("allowedEmailDomains")?;
         let domains = domains.iter().map(|text| AllowedDomain::parse(text));
         let domains = domains.collect::<Option<Vec<_>>>().ok_or_else(|| {
             invalid_setting(
@@ -37,7 +37,7 @@ impl Restrictions {
             )
         })?;
         let groups_filter =
-            match form.string("groupsFilter")? {
+            match config.string("groupsFilter")? {
                 none if none.is_empty() => None,
                 pattern => {
                     let pattern = Regex::new(&pattern);
@@ -48,9 +48,9 @@ impl Restrictions {
             };
         Ok(Restrictions {
             domains,
-            group_prefix: form.string(GROUP_PREFIX)?,
+            group_prefix: config.string(GROUP_PREFIX)?,
             groups_filter,
-            allowed_groups: form.strings("allowedGroups")?,
+            allowed_groups: config.strings("allowedGroups")?,
         })
     }
 
@@ -120,7 +120,7 @@ fn denied(identity: &ConnectorIdentity, reason: &'static str) -> ConnectorError 
 
 /// The `groupPrefix` of a connector's configuration, or empty.
 pub fn reserved_group_prefix(config: &Value) -> String {
-    let prefix = ConfigObject::new(config).and_then(|mut form| form.string(GROUP_PREFIX));
+    let prefix = ConfigObject::new(config).and_then(|mut object| object.string(GROUP_PREFIX));
     prefix.unwrap_or_default()
 }
 

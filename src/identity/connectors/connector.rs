@@ -1,0 +1,177 @@
+//! A configured connector of any type, with its restrictions and timeouts.
+
+use std::fmt;
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use super::config_object::ConfigObject;
+use super::error::{ConnectorConfigError, ConnectorError, invalid_setting, unsupported_type};
+use super::interface::{
+    CheckRequest, IdentitySource, LoginMethod, PasswordConnector, RedirectConnector,
+};
+use super::restrictions::Restrictions;
+use super::{
+    CheckReport, ConnectorCallback, ConnectorIdentity, ConnectorLoginRequest, ConnectorOptions,
+    LoginRequirements, TYPES, with_timeout,
+};
+
+/// A connector with a valid configuration. Cheap to clone. Caches the provider's metadata, so reuse
+/// it.
+#[derive(Clone)]
+pub struct Connector(Arc<Inner>);
+
+struct Inner {
+    method: LoginMethod,
+    restrictions: Restrictions,
+    warnings: Vec<String>,
+}
+
+impl fmt::Debug for Connector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Connector")
+    }
+}
+
+impl Connector {
+    /// Validates `config` and creates the connector. Makes no network requests.
+    pub fn new(
+        kind: &str,
+        config: &Value,
+        options: &ConnectorOptions,
+    ) -> Result<Connector, ConnectorConfigError> {
+        let row = TYPES.iter().find(|(name, _)| *name == kind);
+        let (_, create) = row.ok_or_else(|| unsupported_type(kind))?;
+        let mut config = ConfigObject::new(config)?;
+        let restrictions = Restrictions::new(&mut config)?;
+        let method = create(&mut config, options)?;
+        config.warn_unknown_keys();
+        let warnings = config.warnings();
+        let connector = Connector(Arc::new(Inner { method, restrictions, warnings }));
+        if connector.0.restrictions.needs_groups() && !connector.source().has_groups() {
+            let reason = "allowedGroups needs groupSearch or insecureEnableGroups: without them \
+                          users have no groups";
+            return Err(invalid_setting(reason));
+        }
+        Ok(connector)
+    }
+
+    pub fn warnings(&self) -> &[String] {
+        &self.0.warnings
+    }
+
+    /// Missing settings that restrict e-mail addresses and groups. Without them, the operator of
+    /// the identity provider can sign in as a user of another connector.
+    pub fn missing_restrictions(&self) -> Vec<&'static str> {
+        let restrictions = &self.0.restrictions;
+        let mut missing = Vec::new();
+        if restrictions.allows_any_email() {
+            missing.push("allowedEmailDomains");
+        }
+        if restrictions.allows_any_group() && self.source().has_groups() {
+            missing.push("groupPrefix");
+        }
+        missing
+    }
+
+    /// The redirect URI that is used, where `callback` is this server's. None for password
+    /// connectors.
+    pub fn effective_redirect_uri<'a>(&'a self, callback: &'a str) -> Option<&'a str> {
+        Some(self.redirect().ok()?.effective_redirect_uri(callback))
+    }
+
+    /// The configured redirect URI, if it must be this server's.
+    pub fn required_redirect_uri(&self) -> Option<&str> {
+        self.redirect().ok()?.required_redirect_uri()
+    }
+
+    /// Label of the user name field. None for redirect connectors.
+    pub fn password_prompt(&self) -> Option<&str> {
+        Some(self.password().ok()?.prompt())
+    }
+
+    /// Tries the requests of a login that need no user's credentials, and searches the login name
+    /// `user`. `callback` is this server's redirect URI, if it has an issuer.
+    pub async fn check(&self, callback: Option<&str>, user: Option<&str>) -> CheckReport {
+        let restrictions = &self.0.restrictions;
+        let mut report = self.source().check(CheckRequest { callback, user, restrictions }).await;
+        if let Some(found) = report.user.take() {
+            report.user = report.record("apply the restrictions", restrictions.apply(found));
+        }
+        report
+    }
+
+    /// Whether [`Connector::check`] can search a user.
+    pub fn can_search_users(&self) -> bool {
+        self.source().can_search_users()
+    }
+
+    /// Checks user name and password. None if one of them is wrong.
+    pub async fn check_password(
+        &self,
+        login: &str,
+        password: &str,
+        mut requirements: LoginRequirements,
+    ) -> Result<Option<ConnectorIdentity>, ConnectorError> {
+        let restrictions = &self.0.restrictions;
+        requirements.groups |= restrictions.needs_groups();
+        let found = self.password()?.check_password(login, password, requirements, restrictions);
+        found.await?.map(|identity| restrictions.apply(identity)).transpose()
+    }
+
+    /// The authorization URL for the browser.
+    pub async fn login_url(
+        &self,
+        request: ConnectorLoginRequest,
+    ) -> Result<String, ConnectorError> {
+        with_timeout(self.redirect()?.login_url(request)).await
+    }
+
+    /// Handles the callback and returns the identity of the user.
+    pub async fn handle_callback(
+        &self,
+        response: ConnectorCallback,
+    ) -> Result<ConnectorIdentity, ConnectorError> {
+        let identity = with_timeout(self.redirect()?.handle_callback(response)).await?;
+        self.0.restrictions.apply(identity)
+    }
+
+    /// Refreshes the identity. None if the identity provider no longer knows the user, and
+    /// [`ConnectorError::Denied`] if the user may no longer sign in.
+    pub async fn refresh(
+        &self,
+        known: ConnectorIdentity,
+        mut requirements: LoginRequirements,
+    ) -> Result<Option<ConnectorIdentity>, ConnectorError> {
+        let restrictions = &self.0.restrictions;
+        requirements.groups |= restrictions.needs_groups();
+        let known = restrictions.remove_prefix(known);
+        let found = with_timeout(self.source().refresh(known, requirements)).await?;
+        found.map(|identity| restrictions.apply(identity)).transpose()
+    }
+
+    fn source(&self) -> &dyn IdentitySource {
+        match &self.0.method {
+            LoginMethod::Password(connector) => &**connector,
+            LoginMethod::Redirect(connector) => &**connector,
+        }
+    }
+
+    fn password(&self) -> Result<&dyn PasswordConnector, ConnectorError> {
+        match &self.0.method {
+            LoginMethod::Password(connector) => Ok(&**connector),
+            LoginMethod::Redirect(_) => Err(supports_only("redirect")),
+        }
+    }
+
+    fn redirect(&self) -> Result<&dyn RedirectConnector, ConnectorError> {
+        match &self.0.method {
+            LoginMethod::Redirect(connector) => Ok(&**connector),
+            LoginMethod::Password(_) => Err(supports_only("password")),
+        }
+    }
+}
+
+fn supports_only(method: &str) -> ConnectorError {
+    ConnectorError::InvalidConfig(format!("the connector supports {method} logins only"))
+}
