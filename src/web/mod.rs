@@ -1,6 +1,9 @@
-//! HTTP pages for browsers, without JavaScript: the redirect URI for sign-in to this server,
-//! `/authorization-code/callback`, and the endpoints of the built-in provider ([`provider`]). Every
-//! replica can serve them, because pending logins are replicated or stored in a cookie.
+//! The HTTP servers: the redirect URI for sign-in to this server ([`serve`]), the built-in provider
+//! ([`provider`]), and probes and metrics ([`ops`]). Every replica can serve the pages, because
+//! pending logins are replicated or stored in a cookie.
+//!
+//! A page is a route, a handler and a template in `templates/` that extends `layout.html`.
+//! Templates escape all values, and pages contain no JavaScript.
 
 mod callback;
 pub mod ops;
@@ -8,4 +11,5 @@ mod page;
 pub mod provider;
 mod server;
 
-pub use server::{SHUTDOWN_TIMEOUT, WebTls, serve};
+pub use callback::serve;
+pub use server::{SHUTDOWN_TIMEOUT, WebTls};

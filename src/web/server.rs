@@ -1,4 +1,4 @@
-//! HTTP servers for browsers.
+//! The setup of all HTTP servers.
 
 use std::any::Any;
 use std::net::{IpAddr, TcpListener};
@@ -6,27 +6,39 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix_tls::accept::rustls_0_23::TlsStream;
-use actix_web::body::MessageBody;
-use actix_web::dev::{Server, ServiceFactory, ServiceRequest, ServiceResponse};
+use actix_web::dev::Server;
 use actix_web::rt::net::TcpStream;
-use actix_web::{App, Error, HttpRequest, HttpResponse, HttpServer, web};
+use actix_web::web::{self, ServiceConfig};
+use actix_web::{App, HttpRequest, HttpServer, Route, guard};
 use rustls::ServerConfig;
 use rustls::server::ResolvesServerCert;
 
-use super::callback::{self, CallbackState};
-use crate::identity::login::SignIn;
 use crate::net::connection_limits::Connections;
-use crate::net::rate_limits::RateLimits;
 
-/// Long operations run on other threads.
-const WORKERS: usize = 2;
-/// For receiving a request.
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long idle connections are kept. Load balancers usually close theirs after 60 s, and must do
-/// so first: otherwise they may send a request on a closing connection.
-const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(75);
-/// For open requests at shutdown.
+/// For open requests of browsers at shutdown.
 pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The threads and timeouts of a server.
+pub(super) struct ServerSettings {
+    pub(super) workers: usize,
+    /// For receiving a request.
+    pub(super) request_timeout: Duration,
+    /// How long idle connections are kept.
+    pub(super) keep_alive: Duration,
+    /// For open requests at shutdown.
+    pub(super) shutdown_timeout: Duration,
+}
+
+/// The settings of servers for browsers.
+pub(super) const PAGES: ServerSettings = ServerSettings {
+    // Long operations run on other threads.
+    workers: 2,
+    request_timeout: Duration::from_secs(10),
+    // Load balancers usually close idle connections after 60 s, and must do so first: otherwise
+    // they may send a request on a closing connection.
+    keep_alive: Duration::from_secs(75),
+    shutdown_timeout: SHUTDOWN_TIMEOUT,
+};
 
 /// TLS settings of the server.
 #[derive(Clone)]
@@ -50,71 +62,35 @@ impl WebTls {
     }
 }
 
-/// Serves `/authorization-code/callback` on `listener`, while the result is polled.
-pub fn serve(
-    listener: TcpListener,
-    tls: Option<WebTls>,
-    sign_in: SignIn,
-    limits: RateLimits,
+/// Serves `routes` on each of the listeners, while the result is polled. They are a trait object,
+/// so that the generic code of actix is compiled once for all servers.
+pub(super) fn run(
+    settings: &ServerSettings,
+    listeners: Vec<(TcpListener, Option<WebTls>)>,
     connections: Connections,
+    routes: Arc<dyn Fn(&mut ServiceConfig) + Send + Sync>,
 ) -> std::io::Result<Server> {
-    let callbacks = web::Data::new(CallbackState::new(sign_in, limits));
-    let app = move || {
-        App::new()
-            .app_data(callbacks.clone())
-            .route("/", web::get().to(root))
-            .route("/", web::head().to(root))
-            .route(callback::PATH, web::get().to(callback::handle_callback))
-            // Link checkers send HEAD requests, which must not use the authorization code.
-            .route(callback::PATH, web::head().to(root))
-            .default_service(web::to(callback::not_found))
-    };
-    run(connections, app, Some(listener), None, tls)
-}
-
-/// Serves `app` on `listener`, with TLS if `tls` is set, and without TLS on `plain`.
-pub(super) fn run<F, T, B>(
-    connections: Connections,
-    app: F,
-    listener: Option<TcpListener>,
-    plain: Option<TcpListener>,
-    tls: Option<WebTls>,
-) -> std::io::Result<Server>
-where
-    F: Fn() -> App<T> + Send + Clone + 'static,
-    T: ServiceFactory<
-            ServiceRequest,
-            Config = (),
-            Response = ServiceResponse<B>,
-            Error = Error,
-            InitError = (),
-        > + 'static,
-    B: MessageBody + 'static,
-{
-    let max = connections.max().div_ceil(WORKERS);
-    let mut server = HttpServer::new(app)
+    let max = connections.max().div_ceil(settings.workers);
+    let mut server = HttpServer::new(move || App::new().configure(&*routes))
         .on_connect(move |io, held| {
             if let Some(connection) = tcp(io).and_then(|it| connections.accept_or_shut_down(it)) {
                 // The guard is dropped with the connection.
                 held.insert(connection);
             }
         })
-        .workers(WORKERS)
+        .workers(settings.workers)
         .max_connections(max)
-        // The default is 256: as many unfinished TLS handshakes would block all other clients.
-        .max_connection_rate(max)
-        .client_request_timeout(REQUEST_TIMEOUT)
-        .keep_alive(KEEP_ALIVE_TIMEOUT)
-        .shutdown_timeout(SHUTDOWN_TIMEOUT.as_secs())
+        .client_request_timeout(settings.request_timeout)
+        .keep_alive(settings.keep_alive)
+        .shutdown_timeout(settings.shutdown_timeout.as_secs())
         .disable_signals();
-    if let Some(plain) = plain {
-        server = server.listen(plain)?;
+    for (listener, tls) in listeners {
+        server = match tls {
+            None => server.listen(listener)?,
+            // The default rate is 256: as many unfinished handshakes would block all other clients.
+            Some(tls) => server.max_connection_rate(max).listen_rustls_0_23(listener, tls.0)?,
+        };
     }
-    server = match (listener, tls) {
-        (None, _) => server,
-        (Some(listener), None) => server.listen(listener)?,
-        (Some(listener), Some(WebTls(config))) => server.listen_rustls_0_23(listener, config)?,
-    };
     Ok(server.run())
 }
 
@@ -130,7 +106,7 @@ pub(super) fn client_addresses(request: &HttpRequest) -> (Option<IpAddr>, Vec<&s
     (request.peer_addr().map(|peer| peer.ip()), forwarded)
 }
 
-/// For health checks.
-async fn root() -> HttpResponse {
-    HttpResponse::Ok().content_type("text/plain; charset=utf-8").body("ok\n")
+/// Matches GET, and HEAD, which many monitoring systems send.
+pub(super) fn get_or_head() -> Route {
+    web::route().guard(guard::Any(guard::Get()).or(guard::Head()))
 }

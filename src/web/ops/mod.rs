@@ -8,13 +8,21 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actix_web::dev::Server;
-use actix_web::rt::net::TcpStream;
-use actix_web::{App, HttpRequest, HttpResponse, HttpServer, Route, guard, web};
+use actix_web::web::{self, ServiceConfig};
+use actix_web::{HttpRequest, HttpResponse};
 
+use super::server::{self, ServerSettings, get_or_head};
 use crate::fleet::gauges::FleetGauges;
 use crate::net::connection_limits::Connections;
 use crate::replica::{Reader, Replica};
 use crate::runtime::watchdog::RuntimeWatchdog;
+
+const SETTINGS: ServerSettings = ServerSettings {
+    workers: 1,
+    request_timeout: Duration::from_secs(5),
+    keep_alive: Duration::from_secs(30),
+    shutdown_timeout: Duration::from_secs(1),
+};
 
 /// The data behind probes and metrics. Cheap to clone.
 #[derive(Clone)]
@@ -55,37 +63,16 @@ impl Ops {
 /// Serves `/livez`, `/readyz`, `/startupz`, `/leaderz`, `/healthz` and `/metrics` while the result
 /// is polled.
 pub fn serve(listener: TcpListener, ops: Ops, connections: Connections) -> std::io::Result<Server> {
-    let max = connections.max();
-    let server = HttpServer::new(move || {
-        App::new()
-            .app_data(web::Data::new(ops.clone()))
+    let routes = move |app: &mut ServiceConfig| {
+        app.app_data(web::Data::new(ops.clone()))
             .route("/livez", get_or_head().to(livez))
             .route("/readyz", get_or_head().to(readyz))
             .route("/startupz", get_or_head().to(startupz))
             .route("/leaderz", get_or_head().to(leaderz))
             .route("/healthz", get_or_head().to(healthz))
-            .route("/metrics", get_or_head().to(metrics))
-    })
-    .on_connect(move |io, held| {
-        let stream = io.downcast_ref::<TcpStream>();
-        if let Some(connection) = stream.and_then(|it| connections.accept_or_shut_down(it)) {
-            // Dropped with the connection.
-            held.insert(connection);
-        }
-    })
-    .workers(1)
-    .max_connections(max)
-    .disable_signals()
-    .shutdown_timeout(1)
-    .keep_alive(Duration::from_secs(30))
-    .listen(listener)?
-    .run();
-    Ok(server)
-}
-
-/// Matches GET, and HEAD, which many monitoring systems send.
-fn get_or_head() -> Route {
-    web::route().guard(guard::Any(guard::Get()).or(guard::Head()))
+            .route("/metrics", get_or_head().to(metrics));
+    };
+    server::run(&SETTINGS, vec![(listener, None)], connections, Arc::new(routes))
 }
 
 /// Fails if a restart would help: the group's thread or the API's runtime is blocked, or peers

@@ -1,12 +1,132 @@
-//! HTTP endpoints and pages of the built-in OpenID Connect provider, below the path of its issuer
-//! URL.
-//!
-//! Configured names, user input and request parameters are escaped in all pages.
+//! The HTTP server of the built-in OpenID Connect provider, and its routes below the path of the
+//! issuer URL.
 
 mod cookies;
 mod login;
 mod pages;
-mod server;
+mod request;
 mod tokens;
 
-pub use server::{ProviderServerOptions, serve};
+use std::future::ready;
+use std::net::TcpListener;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_web::dev::Server;
+use actix_web::http::Method;
+use actix_web::http::header::{CACHE_CONTROL, ContentType};
+use actix_web::middleware::from_fn;
+use actix_web::web::{self, ServiceConfig};
+use actix_web::{HttpResponse, Resource, Route, Scope, guard};
+use tokio::time::Instant;
+
+use self::request::{ProviderRequest, ServerState, read_form, strip_issuer_path};
+use super::page::security_headers;
+use super::server::{self, PAGES, WebTls, get_or_head};
+use crate::actors::Auditor;
+use crate::identity::provider::{Provider, discovery};
+use crate::net::connection_limits::Connections;
+use crate::net::rate_limits::RateLimits;
+use crate::secrets::entropy::Entropy;
+
+/// For the generation of the first signing key.
+const KEY_TIMEOUT: Duration = Duration::from_secs(5);
+/// A new key is published one day before it is used.
+const KEYS_CACHE_CONTROL: &str = "public, max-age=600";
+const DISCOVERY_CACHE_CONTROL: &str = "public, max-age=300";
+
+/// Dependencies of the server.
+pub struct ProviderServerOptions {
+    pub provider: Provider,
+    pub limits: RateLimits,
+    pub auditor: Auditor,
+    pub entropy: Arc<dyn Entropy>,
+    pub connections: Connections,
+}
+
+/// Serves the provider on `listener`, with TLS if `tls` is set, and without TLS on `own`, for
+/// requests of this replica.
+pub fn serve(
+    listener: Option<TcpListener>,
+    own: TcpListener,
+    tls: Option<WebTls>,
+    options: ProviderServerOptions,
+) -> std::io::Result<Server> {
+    let connections = options.connections.clone();
+    let state = web::Data::new(ServerState::new(options, tls.is_some()));
+    let app = move |app: &mut ServiceConfig| {
+        let root = web::scope("")
+            // Health checks work before the issuer is configured.
+            .route("/", web::to(root))
+            .route("/healthz", web::to(healthz))
+            .service(routes().wrap(from_fn(strip_issuer_path)));
+        app.app_data(state.clone()).service(root.wrap(from_fn(read_form)).wrap(security_headers()));
+    };
+    let mut listeners = vec![(own, None)];
+    listeners.extend(listener.map(|listener| (listener, tls)));
+    server::run(&PAGES, listeners, connections, Arc::new(app))
+}
+
+/// The routes below the issuer's path. For other methods, a `resource` responds with 405 and a
+/// `route` with 404.
+fn routes() -> Scope {
+    let select_connector = async |request: &ProviderRequest| request.select_connector();
+    web::scope("")
+        .route("/", get_or_head().to(root))
+        .route("/healthz", get_or_head().to(healthz))
+        .service(
+            web::resource("/.well-known/openid-configuration").route(get_or_head().to(metadata)),
+        )
+        .service(web::resource("/keys").route(get_or_head().to(keys)))
+        .service(write_only("/token").post(tokens::issue))
+        .service(write_only("/token/revoke").post(tokens::revoke))
+        .route("/userinfo", get_head_or_post().to(tokens::userinfo))
+        .route("/auth", login::page(get_head_or_post(), select_connector))
+        .route("/auth/{connector}", login::page(get_head_or_post(), ProviderRequest::start_login))
+        .route(
+            "/auth/{connector}/login",
+            login::page(get_head_or_post(), ProviderRequest::handle_password_form),
+        )
+        .service(
+            web::resource("/callback")
+                .route(login::page(web::get(), ProviderRequest::handle_callback))
+                // Link checkers send HEAD requests, which must not use the authorization code.
+                .head(|| ready("ok")),
+        )
+        .default_service(web::to(|| ready(pages::NOT_FOUND.response())))
+}
+
+fn get_head_or_post() -> Route {
+    web::route().guard(guard::Any(guard::Get()).or(guard::Head()).or(guard::Post()))
+}
+
+/// A resource with nothing to read, so that GET and HEAD get 404 and not 405.
+fn write_only(path: &str) -> Resource {
+    let writes = guard::fn_guard(|it| !matches!(it.head().method, Method::GET | Method::HEAD));
+    web::resource(path).guard(writes)
+}
+
+async fn root() -> &'static str {
+    "200 OK"
+}
+
+async fn healthz() -> &'static str {
+    "Health check passed"
+}
+
+async fn metadata(request: ProviderRequest) -> HttpResponse {
+    json_document(discovery::document(request.view.issuer()), DISCOVERY_CACHE_CONTROL)
+}
+
+async fn keys(request: ProviderRequest) -> HttpResponse {
+    match request.provider().keys(Instant::now() + KEY_TIMEOUT).await {
+        Some(keys) => json_document(keys, KEYS_CACHE_CONTROL),
+        None => pages::NO_KEY.response(),
+    }
+}
+
+fn json_document(json: String, cache_control: &str) -> HttpResponse {
+    let mut response = HttpResponse::Ok();
+    response.insert_header((CACHE_CONTROL, cache_control)).content_type(ContentType::json());
+    response.body(json)
+}

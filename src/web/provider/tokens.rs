@@ -3,16 +3,13 @@
 use std::time::Duration;
 
 use actix_web::http::StatusCode;
-use actix_web::http::header::{AUTHORIZATION, HeaderMap, RETRY_AFTER, WWW_AUTHENTICATE};
-use actix_web::{HttpRequest, HttpResponse};
-use muster_proto::muster::log::v1::caller::Who;
-use muster_proto::muster::log::v1::{Anonymous, Caller, ServedCall};
+use actix_web::http::header::{AUTHORIZATION, PRAGMA, RETRY_AFTER, WWW_AUTHENTICATE};
+use actix_web::{HttpResponse, HttpResponseBuilder};
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::server::ProviderServerState;
-use crate::identity::provider::authorization_request::Parameters;
-use crate::identity::provider::{Provider, TokenError, TokenRequest};
+use super::request::ProviderRequest;
+use crate::identity::provider::{TokenError, TokenRequest};
 
 /// For one request. Shorter than the timeout of applications, which is 3.5 s for some, so that they
 /// receive the error and can retry.
@@ -20,63 +17,59 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Value of `Retry-After`, in seconds.
 const RETRY_AFTER_SECONDS: u64 = 1;
 
-/// `/token` and `/token/revoke`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum TokenEndpoint {
-    Tokens,
-    Revocation,
+/// `/token`.
+pub(super) async fn issue(request: ProviderRequest) -> HttpResponse {
+    authenticated(&request, async |parameters| {
+        let tokens = request.provider().issue_tokens(parameters).await?;
+        Ok(uncached_response(StatusCode::OK).json(tokens))
+    })
+    .await
 }
 
-/// Handles a request with client authentication.
-pub(super) async fn handle_token_request(
-    server: &ProviderServerState,
-    request: &HttpRequest,
-    form: &Parameters,
-    endpoint: TokenEndpoint,
+/// `/token/revoke`.
+pub(super) async fn revoke(request: ProviderRequest) -> HttpResponse {
+    authenticated(&request, async |parameters| {
+        request.provider().revoke(parameters).await?;
+        Ok(uncached_response(StatusCode::OK).finish())
+    })
+    .await
+}
+
+/// Runs an operation that authenticates the client. Wrong secrets are rate limited and audited.
+async fn authenticated(
+    request: &ProviderRequest,
+    operation: impl AsyncFnOnce(TokenRequest<'_>) -> Result<HttpResponse, TokenError>,
 ) -> HttpResponse {
-    let authorization = authorization_header(request.headers());
-    let origin = server.origin(request);
+    let (authorization, origin) = (authorization_header(request), request.origin());
     let deadline = Instant::now() + REQUEST_TIMEOUT;
-    let token_request = TokenRequest { authorization, form, origin: &origin, deadline };
-    let guess = match server.check_secret_limit(request, Some(&token_request.client_id())) {
-        Ok(guess) => guess,
+    let parameters = TokenRequest { authorization, form: &request.form, origin: &origin, deadline };
+    let client = parameters.client_id();
+    let attempt = match request.check_secret_limit(&client) {
+        Ok(attempt) => attempt,
         Err(seconds) => {
-            let mut answer = error_response(TokenError::Unavailable, false);
-            *answer.status_mut() = StatusCode::TOO_MANY_REQUESTS;
-            answer.headers_mut().insert(RETRY_AFTER, seconds.into());
-            return answer;
+            let mut response = error_response(TokenError::Unavailable, false);
+            *response.status_mut() = StatusCode::TOO_MANY_REQUESTS;
+            response.headers_mut().insert(RETRY_AFTER, seconds.into());
+            return response;
         }
     };
-    let result = match endpoint {
-        TokenEndpoint::Tokens => server.provider.issue_tokens(token_request).await.map(Some),
-        TokenEndpoint::Revocation => server.provider.revoke(token_request).await.map(|()| None),
-    };
+    let result = operation(parameters).await;
     match &result {
         Err(TokenError::InvalidClient) => {
-            server.auditor.enqueue(&ServedCall {
-                caller: Some(Caller { who: Some(Who::Anonymous(Anonymous {})) }),
-                context: origin.context().cloned(),
-                resource: format!("client:{}", token_request.client_id()),
-                refusal: "CLIENT_SECRET_WRONG".to_owned(),
-                count: 1,
-            });
+            request.audit_refusal(format!("client:{client}"), "CLIENT_SECRET_WRONG");
         }
         // These errors do not show whether the secret was correct.
-        Err(TokenError::Unavailable | TokenError::InvalidRequest(_)) => guess.not_checked(),
+        Err(TokenError::Unavailable | TokenError::InvalidRequest(_)) => attempt.not_checked(),
         Ok(_)
         | Err(
             TokenError::InvalidGrant(_)
             | TokenError::InvalidScope
             | TokenError::UnsupportedGrantType,
         ) => {
-            guess.succeeded();
+            attempt.succeeded();
         }
     }
-    match result {
-        Ok(Some(tokens)) => uncached_response(StatusCode::OK).json(tokens),
-        Ok(None) => uncached_response(StatusCode::OK).finish(),
-        Err(error) => error_response(error, authorization.is_some()),
-    }
+    result.unwrap_or_else(|error| error_response(error, authorization.is_some()))
 }
 
 fn error_response(error: TokenError, by_header: bool) -> HttpResponse {
@@ -88,36 +81,31 @@ fn error_response(error: TokenError, by_header: bool) -> HttpResponse {
         TokenError::UnsupportedGrantType => (StatusCode::BAD_REQUEST, "unsupported_grant_type"),
         TokenError::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, "temporarily_unavailable"),
     };
-    let mut answer = uncached_response(status);
+    let mut response = uncached_response(status);
     if status == StatusCode::UNAUTHORIZED && by_header {
-        answer.insert_header((WWW_AUTHENTICATE, "Basic realm=\"muster\""));
+        response.insert_header((WWW_AUTHENTICATE, "Basic realm=\"muster\""));
     }
     if error == TokenError::Unavailable {
-        answer.insert_header((RETRY_AFTER, RETRY_AFTER_SECONDS));
+        response.insert_header((RETRY_AFTER, RETRY_AFTER_SECONDS));
     }
-    answer.json(json!({"error": name, "error_description": error.to_string()}))
+    response.json(json!({"error": name, "error_description": error.to_string()}))
 }
 
 /// `/userinfo`.
-pub(super) async fn userinfo(
-    provider: &Provider,
-    request: &HttpRequest,
-    form: &Parameters,
-) -> HttpResponse {
-    let authorization =
-        authorization_header(request.headers()).and_then(|header| header.split_once(' '));
+pub(super) async fn userinfo(request: ProviderRequest) -> HttpResponse {
+    let authorization = authorization_header(&request).and_then(|header| header.split_once(' '));
     let token = match authorization {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => token.trim(),
         Some(_) => "",
-        None => form.get("access_token"),
+        None => request.form.get("access_token"),
     };
     if token.is_empty() {
         let challenge = (WWW_AUTHENTICATE, "Bearer realm=\"muster\"");
         return uncached_response(StatusCode::UNAUTHORIZED).insert_header(challenge).finish();
     }
-    match provider.userinfo(token, Instant::now() + REQUEST_TIMEOUT).await {
-        Ok(Some(about)) => {
-            uncached_response(StatusCode::OK).content_type("application/json").body(about)
+    match request.provider().userinfo(token, Instant::now() + REQUEST_TIMEOUT).await {
+        Ok(Some(claims)) => {
+            uncached_response(StatusCode::OK).content_type("application/json").body(claims)
         }
         Ok(None) => {
             let challenge = (WWW_AUTHENTICATE, "Bearer realm=\"muster\", error=\"invalid_token\"");
@@ -128,16 +116,14 @@ pub(super) async fn userinfo(
     }
 }
 
-fn authorization_header(headers: &HeaderMap) -> Option<&str> {
-    headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok())
+fn authorization_header(request: &ProviderRequest) -> Option<&str> {
+    request.http.headers().get(AUTHORIZATION).and_then(|value| value.to_str().ok())
 }
 
-/// A response that must not be cached (RFC 6749, section 5.1).
-fn uncached_response(status: StatusCode) -> actix_web::HttpResponseBuilder {
-    let mut answer = HttpResponse::build(status);
-    answer
-        .insert_header(("Cache-Control", "no-store"))
-        .insert_header(("Pragma", "no-cache"))
-        .insert_header(("X-Content-Type-Options", "nosniff"));
-    answer
+/// A response that must not be cached (RFC 6749, section 5.1). `Cache-Control` is among the
+/// security headers.
+fn uncached_response(status: StatusCode) -> HttpResponseBuilder {
+    let mut response = HttpResponse::build(status);
+    response.insert_header((PRAGMA, "no-cache"));
+    response
 }

@@ -20,7 +20,7 @@ use crate::support::provider::{
     start_provider_without_waiting, userinfo,
 };
 use crate::support::replicas::Replicas;
-use crate::support::wait;
+use crate::support::{http, wait};
 
 #[tokio::test]
 async fn each_step_of_a_login_can_use_another_replica() {
@@ -223,7 +223,7 @@ async fn a_login_can_be_continued_only_in_its_browser() {
     let query = authorization_query("app", "openid groups", &[]);
     let choice = browser.get(&provider_url(&replicas, 0, &format!("/auth?{query}"))).await;
     assert_eq!(choice.status, 200);
-    for text in ["The else", "The test", "&lt;app&gt;"] {
+    for text in ["The else", "The test", "&#60;app&#62;"] {
         assert!(choice.body.contains(text), "{}", choice.body);
     }
     assert!(!choice.body.contains("<app>"));
@@ -246,7 +246,7 @@ async fn a_login_can_be_continued_only_in_its_browser() {
     // These headers would restrict where the application redirects the browser, and its windows.
     assert!(!rejected.header("content-security-policy").contains("form-action"));
     assert_eq!(rejected.header("cross-origin-opener-policy"), "");
-    assert!(rejected.body.contains("value=\"&lt;b&gt;\""), "{}", rejected.body);
+    assert!(rejected.body.contains("value=\"&#60;b&#62;\""), "{}", rejected.body);
     let right = [("login", "admin"), ("password", "password")];
     let cross_site = [("sec-fetch-site", "cross-site")];
     assert_eq!(browser.request(&form, Some(&right), &cross_site).await.status, 400);
@@ -332,7 +332,7 @@ async fn errors_are_sent_only_to_registered_redirect_uris() {
     let mut browser = Browser::default();
     let redirect = browser.get(&login_url(&replicas, "test", &query)).await;
     let form = browser.get(&redirect.location).await;
-    assert!(form.body.contains("value=\"ann&quot;@x\""), "{}", form.body);
+    assert!(form.body.contains("value=\"ann&#34;@x\""), "{}", form.body);
     let top = provider_url(&replicas, 0, "").replace("/dex", "/");
     assert_eq!(Browser::default().get(&top).await.body, "200 OK");
     let basic = [("authorization", "Basic YXBwOng=")];
@@ -409,6 +409,51 @@ async fn incomplete_requests_time_out() {
     let read = stream.read_to_string(&mut response);
     tokio::time::timeout(Duration::from_secs(30), read).await.unwrap().unwrap();
     assert!(response.starts_with("HTTP/1.1 408 "), "{response}");
+}
+
+#[tokio::test]
+async fn routes_follow_the_path_of_the_issuer() {
+    let replicas = start_provider(1).await;
+    let client = replicas.client(0);
+    let root = IdentityAdmin::new(&client);
+    let request = |method: &str, path: &str| {
+        let headers = [("content-length", "0")];
+        http::request(replicas.replica(0).identity, method, path, &headers).unwrap()
+    };
+    for prefix in ["", "/a%20b/c", "/dex"] {
+        let issuer = format!("https://id.example{prefix}");
+        root.set_config(IdentityServerConfig { issuer, ..root.config().await }).await.unwrap();
+        for (method, path, status, header) in [
+            ("GET", "/keys", 200, "cache-control: public, max-age=600"),
+            ("POST", "/keys", 405, "allow: GET, HEAD"),
+            ("POST", "/callback", 405, "allow: GET, HEAD"),
+            ("PUT", "/token", 405, "allow: POST"),
+            ("POST", "/token", 401, "cache-control: no-store"),
+            ("GET", "/token", 404, "x-frame-options: DENY"),
+            ("PUT", "/auth", 404, "strict-transport-security: max-age=31536000"),
+        ] {
+            let response = request(method, &format!("{prefix}{path}"));
+            let has_header = response.head.lines().any(|line| line == header);
+            assert!(response.status == status && has_header, "{prefix}{path}: {response:?}");
+        }
+    }
+    for (path, status) in [("/dex", 200), ("/healthz", 200), ("/keys", 404), ("/dexx/auth", 404)] {
+        assert_eq!(request("GET", path).status, status, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn connector_ids_are_encoded_in_paths() {
+    let replicas = start_provider(1).await;
+    let (id, config) = ("a/b+c%41é", r#"{"username":"admin","password":"password"}"#);
+    create_connector(&replicas.client(0), id, "mockPassword", config).await;
+    let query = authorization_query("app", "openid", &[("connector_id", id)]);
+    let mut browser = Browser::default();
+    let start = browser.get(&provider_url(&replicas, 0, &format!("/auth?{query}"))).await.location;
+    assert!(start.starts_with(&login_url(&replicas, "a%2Fb%2Bc%2541%C3%A9", "")), "{start}");
+    let form = browser.get(&start).await.location;
+    let signed_in = browser.post(&form, &[("login", "admin"), ("password", "password")]).await;
+    assert!(signed_in.location.starts_with(REDIRECT_URI), "{signed_in:?}");
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! HTTP routes. The identity provider has no table of them, so a replica is asked for each path.
+//! HTTP routes. A replica is asked for each path, because actix cannot list them.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,6 @@ use crate::support::provider::start_provider_with_flags;
 use crate::support::{http, ports};
 
 const ISSUER_PATH: &str = "/dex";
-/// Routes that are matched by segments, so that the source code does not contain their paths.
-const SEGMENTED: [&str; 3] = ["/auth", "/auth/test", "/auth/test/login"];
 
 #[tokio::test]
 async fn http_routes_stay() {
@@ -22,9 +20,11 @@ async fn http_routes_stay() {
     let mut paths: BTreeSet<String> =
         released.items().map(|item| item.split_once(' ').unwrap().1.to_owned()).collect();
     if is_new_release() {
-        let found = captures(r#""(/[\w./-]*)""#, &*SOURCES);
-        for path in found.iter().map(String::as_str).chain(SEGMENTED) {
-            paths.extend([path.to_owned(), format!("{ISSUER_PATH}{path}")]);
+        let found = captures(r#""(/[\w./{}-]*)""#, &*SOURCES);
+        for path in found.iter().map(|path| path.replace("{connector}", "test")) {
+            if !path.contains('{') {
+                paths.extend([format!("{ISSUER_PATH}{path}"), path]);
+            }
         }
     }
     let mut list = List::default();

@@ -1,39 +1,61 @@
-//! The redirect URI for sign-in to this server.
+//! The HTTP server of the redirect URI for sign-in to this server.
 
+mod pages;
+
+use std::future::ready;
+use std::net::TcpListener;
 use std::sync::Arc;
 
-use actix_web::http::header::{ACCEPT, HeaderMap, RETRY_AFTER};
-use actix_web::{HttpRequest, HttpResponse, web};
+use actix_web::dev::Server;
+use actix_web::http::header::RETRY_AFTER;
+use actix_web::web::{self, ServiceConfig};
+use actix_web::{HttpRequest, HttpResponse};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 
-use super::page::{Page, html_response, text_response};
-use super::server::client_addresses;
+use self::pages::Page;
+use super::page::security_headers;
+use super::server::{self, PAGES, WebTls, client_addresses, get_or_head};
 use crate::identity::login::{AuthorizationResponse, LoginOutcome, SignIn, SignInError};
+use crate::net::connection_limits::Connections;
 use crate::net::rate_limits::{Limit, RateLimits};
 use crate::replica::CallError;
 
 /// The same path as in Pachyderm.
-pub(super) const PATH: &str = "/authorization-code/callback";
+const PATH: &str = "/authorization-code/callback";
 
 const CONCURRENT_CALLBACKS_MAX: usize = 256;
 /// Bytes of a query: authorization codes have up to 4 KiB.
 const QUERY_BYTES_MAX: usize = 16 << 10;
 
-pub(super) struct CallbackState {
+struct CallbackState {
     sign_in: SignIn,
     limits: RateLimits,
-    permits: Arc<Semaphore>,
+    permits: Semaphore,
 }
 
-impl CallbackState {
-    pub(super) fn new(sign_in: SignIn, limits: RateLimits) -> CallbackState {
-        CallbackState {
-            sign_in,
-            limits,
-            permits: Arc::new(Semaphore::new(CONCURRENT_CALLBACKS_MAX)),
-        }
-    }
+/// Serves `/authorization-code/callback` on `listener`, while the result is polled.
+pub fn serve(
+    listener: TcpListener,
+    tls: Option<WebTls>,
+    sign_in: SignIn,
+    limits: RateLimits,
+    connections: Connections,
+) -> std::io::Result<Server> {
+    let permits = Semaphore::new(CONCURRENT_CALLBACKS_MAX);
+    let state = web::Data::new(CallbackState { sign_in, limits, permits });
+    let app = move |app: &mut ServiceConfig| {
+        let ok = || ready("ok\n");
+        let not_found = |request: HttpRequest| ready(Page::NotFound.response(&request));
+        let routes = web::scope("")
+            .route("/", get_or_head().to(ok))
+            .route(PATH, web::get().to(handle_callback))
+            // Link checkers send HEAD requests, which must not use the authorization code.
+            .route(PATH, web::head().to(ok))
+            .default_service(web::to(not_found));
+        app.app_data(state.clone()).service(routes.wrap(security_headers()));
+    };
+    server::run(&PAGES, vec![(listener, tls)], connections, Arc::new(app))
 }
 
 /// Authorization response (RFC 6749, section 4.1.2; RFC 9207). Duplicate parameters make the whole
@@ -46,34 +68,29 @@ struct Query {
     iss: Option<String>,
 }
 
-pub(super) async fn handle_callback(
+async fn handle_callback(
     request: HttpRequest,
     callbacks: web::Data<CallbackState>,
 ) -> HttpResponse {
     let (peer, forwarded) = client_addresses(&request);
-    if let Err(seconds) = callbacks.limits.check_page(Limit::Callback, peer, &forwarded) {
-        metrics::counter!("muster_login_callbacks_total", "outcome" => Page::TooMany.metric_label())
-            .increment(1);
-        let mut answer = respond(request.headers(), Page::TooMany);
-        answer.headers_mut().insert(RETRY_AFTER, seconds.into());
-        return answer;
-    }
-    let shown = match parse_query(request.query_string()) {
-        None => Page::Invalid,
-        Some(callback) => {
-            let state = callback.state.clone();
-            let shown = finish_login(&callbacks, callback).await;
-            tracing::info!(login = redacted_state(&state), outcome = ?shown, "login callback handled");
-            shown
+    let allowed = callbacks.limits.check_page(Limit::Callback, peer, &forwarded);
+    let page = match allowed.map(|()| parse_query(request.query_string())) {
+        Err(_) => Page::TooMany,
+        Ok(None) => Page::Invalid,
+        Ok(Some(callback)) => {
+            let login = redacted_state(&callback.state);
+            let page = finish_login(&callbacks, callback).await;
+            tracing::info!(login, outcome = ?page, "login callback handled");
+            page
         }
     };
-    metrics::counter!("muster_login_callbacks_total", "outcome" => shown.metric_label())
+    metrics::counter!("muster_login_callbacks_total", "outcome" => page.metric_label())
         .increment(1);
-    respond(request.headers(), shown)
-}
-
-pub(super) async fn not_found(request: HttpRequest) -> HttpResponse {
-    respond(request.headers(), Page::NotFound)
+    let mut response = page.response(&request);
+    if let Err(seconds) = allowed {
+        response.headers_mut().insert(RETRY_AFTER, seconds.into());
+    }
+    response
 }
 
 /// Parses an authorization response. None if it is invalid.
@@ -92,7 +109,7 @@ fn parse_query(query: &str) -> Option<AuthorizationResponse> {
 }
 
 async fn finish_login(callbacks: &CallbackState, callback: AuthorizationResponse) -> Page {
-    let Ok(_place) = callbacks.permits.try_acquire() else { return Page::Busy };
+    let Ok(_permit) = callbacks.permits.try_acquire() else { return Page::Busy };
     match callbacks.sign_in.finish_login(callback).await {
         Ok(LoginOutcome::SignedIn) => Page::SignedIn,
         Ok(LoginOutcome::Denied) => Page::Denied,
@@ -110,12 +127,6 @@ async fn finish_login(callbacks: &CallbackState, callback: AuthorizationResponse
             Page::Unavailable
         }
     }
-}
-
-fn respond(headers: &HeaderMap, shown: Page) -> HttpResponse {
-    let accepts = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
-    let is_browser = accepts.is_some_and(|accepts| accepts.contains("text/html"));
-    if is_browser { html_response(shown) } else { text_response(shown) }
 }
 
 /// The first half of a `state`, for the log: identifies the login, but is not sufficient to obtain

@@ -1,0 +1,199 @@
+//! A request to the provider: the middleware that prepares it, its rate limits and its audit
+//! records.
+
+use std::future::{Ready, ready};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use actix_web::body::BoxBody;
+use actix_web::dev::{Payload, ServiceRequest, ServiceResponse};
+use actix_web::error::ErrorInternalServerError;
+use actix_web::http::header::{HeaderValue, STRICT_TRANSPORT_SECURITY};
+use actix_web::http::{Method, StatusCode, Uri};
+use actix_web::middleware::Next;
+use actix_web::{Error, FromRequest, HttpMessage as _, HttpRequest, HttpResponse, web};
+use muster_proto::muster::log::v1::caller::Who;
+use muster_proto::muster::log::v1::{Anonymous, Caller, Context, ServedCall};
+
+use super::{ProviderServerOptions, pages};
+use crate::actors::LoginProblem;
+use crate::identity::provider::authorization_request::Parameters;
+use crate::identity::provider::issuer::Issuer;
+use crate::identity::provider::{Provider, ProviderView};
+use crate::net::rate_limits::{Limit, SecretAttempt};
+use crate::replica::CallOrigin;
+use crate::secrets::entropy;
+use crate::web::server::{PAGES, client_addresses};
+
+const FORM_BYTES_MAX: usize = 64 << 10;
+/// Length of the error number on error pages and in the log.
+const REFERENCE_CHARS: usize = 8;
+/// One year.
+const HSTS: HeaderValue = HeaderValue::from_static("max-age=31536000");
+
+pub(super) struct ServerState {
+    options: ProviderServerOptions,
+    /// Whether the port uses TLS, and no mismatch with the issuer's scheme was logged yet.
+    checks_scheme: AtomicBool,
+}
+
+impl ServerState {
+    pub(super) fn new(options: ProviderServerOptions, uses_tls: bool) -> ServerState {
+        ServerState { options, checks_scheme: AtomicBool::new(uses_tls) }
+    }
+
+    /// Warns once if the issuer URL starts with `http://`, but the port uses TLS.
+    fn check_scheme(&self, issuer: &Issuer) {
+        if !issuer.is_https() && self.checks_scheme.swap(false, Ordering::Relaxed) {
+            tracing::warn!(
+                issuer = issuer.text(),
+                "issuer URL starts with http://, but this port uses TLS: change it with muster idp \
+                 set-config"
+            );
+        }
+    }
+}
+
+/// Middleware that reads the body of each request within limits, and keeps the form of a POST.
+pub(super) async fn read_form(
+    payload: web::Payload,
+    request: ServiceRequest,
+    next: Next<BoxBody>,
+) -> Result<ServiceResponse, Error> {
+    let body = payload.to_bytes_limited(FORM_BYTES_MAX);
+    let status = match tokio::time::timeout(PAGES.request_timeout, body).await {
+        Ok(Ok(Ok(body))) => {
+            if request.method() == Method::POST {
+                request.extensions_mut().insert(Parameters::parse(&String::from_utf8_lossy(&body)));
+            }
+            return next.call(request).await;
+        }
+        Ok(Ok(Err(_))) => StatusCode::BAD_REQUEST,
+        Ok(Err(_)) => StatusCode::PAYLOAD_TOO_LARGE,
+        Err(_) => StatusCode::REQUEST_TIMEOUT,
+    };
+    Ok(request.into_response(HttpResponse::build(status).force_close().finish()))
+}
+
+/// Middleware that lets routes match the path below the issuer's, which may change at any time.
+/// `HttpRequest::path` stays the whole path.
+pub(super) async fn strip_issuer_path(
+    server: web::Data<ServerState>,
+    mut request: ServiceRequest,
+    next: Next<BoxBody>,
+) -> Result<ServiceResponse, Error> {
+    let provider = &server.options.provider;
+    let view = match provider.view() {
+        None => provider.try_current().await,
+        view => view,
+    };
+    let Some(view) = view else { return Ok(request.into_response(pages::NOT_SET_UP.response())) };
+    server.check_scheme(view.issuer());
+    let allows_hsts = view.issuer().allows_hsts();
+    let mut response = match path_below(view.issuer(), request.path()) {
+        None => request.into_response(pages::NOT_FOUND.response()),
+        Some(path) => {
+            request.match_info_mut().get_mut().update(&path);
+            request.extensions_mut().insert(view);
+            next.call(request).await?
+        }
+    };
+    if allows_hsts {
+        response.headers_mut().insert(STRICT_TRANSPORT_SECURITY, HSTS);
+    }
+    Ok(response)
+}
+
+fn path_below(issuer: &Issuer, path: &str) -> Option<Uri> {
+    match path.strip_prefix(issuer.path())? {
+        "" => Some(Uri::from_static("/")),
+        rest if rest.starts_with('/') => rest.parse().ok(),
+        _ => None,
+    }
+}
+
+/// The argument of all handlers below the issuer's path.
+pub(super) struct ProviderRequest {
+    pub(super) http: HttpRequest,
+    pub(super) view: ProviderView,
+    /// The form of a POST request, else empty.
+    pub(super) form: Parameters,
+    server: web::Data<ServerState>,
+    id: String,
+}
+
+impl FromRequest for ProviderRequest {
+    type Error = Error;
+    type Future = Ready<Result<ProviderRequest, Error>>;
+
+    fn from_request(http: &HttpRequest, _: &mut Payload) -> Self::Future {
+        let server = http.app_data::<web::Data<ServerState>>().cloned();
+        let view = http.extensions_mut().remove::<ProviderView>();
+        let request = server.zip(view).map(|(server, view)| ProviderRequest {
+            http: http.clone(),
+            view,
+            form: http.extensions_mut().remove().unwrap_or_default(),
+            id: entropy::uuid(server.options.entropy.as_ref()),
+            server,
+        });
+        ready(request.ok_or_else(|| ErrorInternalServerError("the route is not below the issuer")))
+    }
+}
+
+impl ProviderRequest {
+    pub(super) fn provider(&self) -> &Provider {
+        &self.server.options.provider
+    }
+
+    /// The error number, on error pages and in all log lines of a login page.
+    pub(super) fn reference(&self) -> &str {
+        self.id.get(..REFERENCE_CHARS).unwrap_or(&self.id)
+    }
+
+    /// Checks the rate limits before a password of the user `name` is verified. The error is the
+    /// number of seconds until a retry.
+    pub(super) fn check_password_limit(
+        &self,
+        connector: &str,
+        name: &str,
+    ) -> Result<SecretAttempt, u64> {
+        let (peer, forwarded) = client_addresses(&self.http);
+        self.server.options.limits.check_password(peer, &forwarded, (connector, name))
+    }
+
+    /// Checks the rate limits before a client secret is verified.
+    pub(super) fn check_secret_limit(&self, client: &str) -> Result<SecretAttempt, u64> {
+        let (peer, forwarded) = client_addresses(&self.http);
+        self.server.options.limits.check_secret(peer, &forwarded, Some(client))
+    }
+
+    /// Checks the rate limit for new logins or callbacks.
+    pub(super) fn check_page_limit(&self, limit: Limit) -> Result<(), u64> {
+        let (peer, forwarded) = client_addresses(&self.http);
+        self.server.options.limits.check_page(limit, peer, &forwarded)
+    }
+
+    /// The origin of the request, for the audit log.
+    pub(super) fn origin(&self) -> CallOrigin {
+        let (_, forwarded) = client_addresses(&self.http);
+        CallOrigin::new(Context {
+            rpc: format!("{} {}", self.http.method(), self.http.path()),
+            peer: self.server.options.limits.peer_name(self.http.peer_addr(), &forwarded),
+            request_id: self.id.clone(),
+        })
+    }
+
+    /// Records a wrong password or client secret in the audit log.
+    pub(super) fn audit_refusal(&self, resource: String, refusal: &str) {
+        self.server.options.auditor.enqueue(&ServedCall {
+            caller: Some(Caller { who: Some(Who::Anonymous(Anonymous {})) }),
+            context: self.origin().context().cloned(),
+            resource,
+            refusal: refusal.to_owned(),
+            count: 1,
+        });
+    }
+
+    pub(super) fn audit_failed_login(&self, resource: String) {
+        self.server.options.auditor.report_login(LoginProblem::Failed, &self.origin(), resource);
+    }
+}
