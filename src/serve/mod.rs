@@ -47,7 +47,6 @@ use crate::config::{Config, Settings};
 use crate::context::ServerContext;
 use crate::context::mailbox::Mailbox;
 use crate::fleet::gauges::FleetScanner;
-use crate::identity::login::SignIn;
 use crate::license::{ActivationCodeCipher, TrustRoots};
 use crate::net::connection_limits::{self, AddressGroup, Listeners};
 use crate::replica::{Reader, Replica};
@@ -202,21 +201,15 @@ async fn start(
     let (identity, loopback) =
         (endpoints.identity.map(TcpListener::into_std), endpoints.loopback.into_std()?);
     let provider = web::provider::serve(
+        server,
         identity.transpose()?,
         loopback,
         web_tls.clone(),
-        server,
         listeners.identity,
     )?;
     let mut web_servers = vec![start_server(supervisor, "identity-provider", provider)];
     if let Some(login) = endpoints.login {
-        let pages = web::serve(
-            login.into_std()?,
-            web_tls,
-            SignIn(server),
-            server.limits.clone(),
-            listeners.login,
-        )?;
+        let pages = web::serve(server, login.into_std()?, web_tls, listeners.login)?;
         web_servers.push(start_server(supervisor, "login-pages", pages));
     }
     let Config { grpc_listen, ops_listen, connection_age, .. } = server.config;
