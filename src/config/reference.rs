@@ -74,5 +74,5 @@ fn configuration_reference_is_up_to_date() {
         let _ = writeln!(page, "| `{}` | {default} | {help} |", flag.replace('|', "\\|"));
     }
     assert_eq!(sections, SECTIONS.len());
-    expect_file!["../../docs/configuration.md"].assert_eq(&page);
+    expect_file!["../../docs/reference/configuration.md"].assert_eq(&page);
 }

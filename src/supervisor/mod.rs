@@ -8,7 +8,7 @@
 //!
 //! A task that works on the replicated state is restartable: the same state could make it panic on
 //! each replica, and the group must keep serving heartbeats. `src/serve/mod.rs` starts the tasks of a
-//! replica, and `docs/monitoring.md` lists them.
+//! replica, and `docs/guides/monitoring.md` lists them.
 
 #[cfg(debug_assertions)]
 mod injected_panic;

@@ -15,7 +15,7 @@ const EXIT_INTERNAL: i32 = 70;
 
 /// The names of the tasks with this policy in the manual.
 fn documented(policy: &str) -> BTreeSet<&'static str> {
-    let rows = include_str!("../../docs/monitoring.md").lines();
+    let rows = include_str!("../../docs/guides/monitoring.md").lines();
     let cells = rows.map(|row| row.split(" | ").collect::<Vec<_>>());
     let names = cells.filter(|cells| cells.get(1) == Some(&policy)).map(|cells| cells[0]);
     names.flat_map(|names| names.split('`').skip(1).step_by(2)).collect()

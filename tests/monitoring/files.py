@@ -8,7 +8,7 @@ import tempfile
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 FILES = ROOT / "deploy/monitoring"
-MANUAL = (ROOT / "docs/monitoring.md").read_text()
+MANUAL = (ROOT / "docs/guides/monitoring.md").read_text()
 HISTOGRAM_SUFFIX = re.compile(r"_(bucket|sum|count)$")
 
 
@@ -51,7 +51,7 @@ def main():
     used = set(re.findall(r'\b(?:counter|gauge|histogram)!\(\s*"(muster_\w+)"', code))
     described = set(re.findall(r'\bdescribe_\w+!\(\s*"(muster_\w+)"', code))
     missing("metrics without a description in src/telemetry/mod.rs", used, described)
-    missing("metrics without a row in docs/monitoring.md", used, documented)
+    missing("metrics without a row in docs/guides/monitoring.md", used, documented)
     missing("documented metrics that do not exist", documented, described)
 
     rules = "".join(path.read_text() for path in FILES.glob("*.rules.yml"))
