@@ -1,6 +1,7 @@
 # Alerts for Muster. They need recording.rules.yml, and Prometheus 2.42 or later for `keep_firing_for`.
 #
-# Replace https://git.example/muster by the place where you keep runbooks.md. alertmanager.yml has the inhibition rules.
+# Replace https://git.example/muster with the address of your copy of the manual.
+# alertmanager.yml has the inhibition rules.
 groups:
   # The group of replicas.
   - name: muster-group
@@ -14,7 +15,7 @@ groups:
           description: >-
             No replica knows a leader, or no replica responds. Writes and heartbeats fail. Clusters keep their
             license until it expires.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musternoleader
+          runbook_url: https://git.example/muster/docs/runbooks.md#musternoleader
       - alert: MusterTwoLeaders
         expr: sum by (job) (muster_raft_is_leader) > 1
         for: 1m
@@ -24,7 +25,7 @@ groups:
           description: >-
             {{ $value }} replicas of {{ $labels.job }} are leaders. Either the job contains several groups, or a
             group was split by a copied data folder.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#mustertwoleaders
+          runbook_url: https://git.example/muster/docs/runbooks.md#mustertwoleaders
       - alert: MusterQuorumAtRisk
         expr: >-
           max by (job) (muster_raft_failure_tolerance) < 1 and on (job) max by (job) (sum by (job, instance)
@@ -35,7 +36,7 @@ groups:
           summary: The next failure stops Muster
           description: >-
             If another voter of {{ $labels.job }} fails, there is no quorum, and writes and heartbeats fail.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterquorumatrisk
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterquorumatrisk
       - alert: MusterReplicaDown
         expr: up == 0 and on (job) max by (job) (muster_raft_has_leader)
         for: 5m
@@ -44,7 +45,7 @@ groups:
           summary: A replica does not respond
           description: >-
             {{ $labels.instance }} does not respond to Prometheus, and other replicas do.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterreplicadown
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterreplicadown
       - alert: MusterReplicaLagging
         expr: muster_raft_peer_lag_entries > 10000 and muster_raft_peer_last_contact_seconds < 10
         for: 5m
@@ -53,7 +54,7 @@ groups:
           summary: A replica is behind the leader
           description: >-
             {{ $labels.peer }} responds, but lacks {{ $value }} log entries of the leader.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterreplicalagging
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterreplicalagging
       - alert: MusterReplicaProblem
         expr: muster_replica_problem{problem!~"clock_off|lagging|no_leader|previous_key_used"} == 1
         for: 5m
@@ -62,7 +63,7 @@ groups:
           summary: A replica reports a problem
           description: >-
             {{ $labels.instance }} reports the problem {{ $labels.problem }}.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterreplicaproblem
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterreplicaproblem
       - alert: MusterClockSkew
         expr: muster_replica_problem{problem="clock_off"} == 1
         for: 10m
@@ -70,7 +71,7 @@ groups:
         annotations:
           summary: The clock of a replica is wrong
           description: The clock of {{ $labels.instance }} differs from the time of the group by more than a second.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterclockskew
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterclockskew
       - alert: MusterLeaderFlapping
         expr: max by (job) (increase(muster_raft_leader_changes_total[15m])) > 3
         keep_firing_for: 15m
@@ -80,7 +81,7 @@ groups:
           description: >-
             {{ $labels.job }} had {{ printf "%.0f" $value }} leader changes within 15 minutes: the network or a disk
             is unstable.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterleaderflapping
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterleaderflapping
       - alert: MusterSlowDisk
         expr: >-
           histogram_quantile(0.99, sum by (job, instance, le)
@@ -92,7 +93,7 @@ groups:
           description: >-
             On {{ $labels.instance }}, one percent of the writes to the log take longer than {{ $value |
             humanizeDuration }}.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterslowdisk
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterslowdisk
       - alert: MusterConnectionsRefused
         expr: sum by (job, instance, listener) (increase(muster_connections_refused_total[10m])) > 0
         keep_firing_for: 10m
@@ -101,7 +102,7 @@ groups:
           summary: A replica rejects connections
           description: >-
             {{ $labels.instance }} has reached a connection limit of the listener {{ $labels.listener }}.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterconnectionsrefused
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterconnectionsrefused
       - alert: MusterStateNearLimit
         expr: max by (job, kind) (muster_state_objects) > 0.8 * 1048576
         for: 30m
@@ -110,7 +111,7 @@ groups:
           summary: A limit of the state is near
           description: >-
             {{ $labels.job }} stores {{ $value }} {{ $labels.kind }}; the limit is 1048576.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterstatenearlimit
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterstatenearlimit
       - alert: MusterVersionsMixed
         expr: count by (job) (count by (job, version) (muster_build_info)) > 1
         for: 1d
@@ -118,7 +119,7 @@ groups:
         annotations:
           summary: An upgrade is not complete
           description: The replicas of {{ $labels.job }} run {{ $value }} different versions.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterversionsmixed
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterversionsmixed
 
   # 99.95 % of the heartbeats succeed. The first alert means that the error budget of a month lasts two days, the
   # second one five days.
@@ -135,7 +136,7 @@ groups:
           summary: Many heartbeats fail
           description: >-
             {{ $value | humanizePercentage }} of the heartbeats to {{ $labels.job }} fail because of Muster.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterheartbeaterrorbudgetburn
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterheartbeaterrorbudgetburn
       - alert: MusterHeartbeatErrorBudgetBurn
         expr: >-
           (muster:heartbeat_errors:ratio_rate30m > 6 * 0.0005 and muster:heartbeat_errors:ratio_rate6h > 6 *
@@ -147,7 +148,7 @@ groups:
           summary: Heartbeats fail
           description: >-
             {{ $value | humanizePercentage }} of the heartbeats to {{ $labels.job }} fail because of Muster.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterheartbeaterrorbudgetburn
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterheartbeaterrorbudgetburn
       - alert: MusterHeartbeatSlow
         expr: >-
           histogram_quantile(0.99, sum by (job, le)
@@ -158,7 +159,7 @@ groups:
           summary: Heartbeats are slow
           description: >-
             One percent of the heartbeats to {{ $labels.job }} take longer than {{ $value | humanizeDuration }}.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterheartbeatslow
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterheartbeatslow
       - alert: MusterNoHeartbeats
         expr: >-
           sum by (job) (increase(muster_heartbeats_total{result="ok"}[10m])) == 0 and sum by (job)
@@ -170,7 +171,7 @@ groups:
           description: >-
             {{ $labels.job }} has received no valid heartbeat for 10 minutes, although there were more than 20 in the
             same time before.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musternoheartbeats
+          runbook_url: https://git.example/muster/docs/runbooks.md#musternoheartbeats
 
   # Registered clusters. Muster does not count clusters as notified that are muted, flapping or in maintenance, or whose
   # region is disrupted.
@@ -185,7 +186,7 @@ groups:
           summary: Clusters send no heartbeats
           description: >-
             {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} have missed two or more heartbeats.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterclustersmissing
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterclustersmissing
       - alert: MusterClustersLost
         expr: muster:clusters_alerted{state="lost",tier="production"} > 0
         for: 5m
@@ -196,7 +197,7 @@ groups:
           description: >-
             {{ $value }} production clusters{{ with $labels.region }} in {{ . }}{{ end }} have missed three or more
             heartbeats.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterclusterslost
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterslost
       - alert: MusterClustersLost
         expr: muster:clusters_alerted{state="lost",tier!="production"} > 0
         for: 5m
@@ -206,7 +207,7 @@ groups:
           summary: Clusters are lost
           description: >-
             {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} have missed three or more heartbeats.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterclusterslost
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterslost
       - alert: MusterClustersPending
         expr: muster:clusters_alerted{state="pending"} > 0
         keep_firing_for: 10m
@@ -216,7 +217,7 @@ groups:
           description: >-
             {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} were registered more than a day ago
             and never sent a heartbeat.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterclusterspending
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterspending
       - alert: MusterRegionDisrupted
         expr: muster:region_disrupted == 1
         for: 1m
@@ -227,7 +228,7 @@ groups:
           description: >-
             More than half of the clusters in {{ with $labels.region }}{{ . }}{{ else }}no region{{ end }} miss
             heartbeats. Probably they do not reach Muster.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterregiondisrupted
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterregiondisrupted
       - alert: MusterFleetDisrupted
         expr: muster:fleet_disrupted == 1
         for: 1m
@@ -238,7 +239,7 @@ groups:
           description: >-
             More than half of the clusters in every region miss heartbeats. Probably they do not reach {{ $labels.job
             }}.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterfleetdisrupted
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterfleetdisrupted
       - alert: MusterClustersFlapping
         expr: muster:clusters_overlay{overlay="flapping"} > 0
         for: 30m
@@ -248,7 +249,7 @@ groups:
           summary: Clusters miss heartbeats again and again
           description: >-
             {{ $value }} clusters change their state often.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterclustersflapping
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterclustersflapping
       - alert: MusterSecretRejections
         expr: sum by (job) (increase(muster_heartbeats_total{result="bad_secret"}[1h])) > 0
         keep_firing_for: 15m
@@ -257,14 +258,14 @@ groups:
           summary: A cluster has disabled its enterprise features
           description: >-
             Within an hour, {{ printf "%.0f" $value }} heartbeats had an unknown cluster ID or a wrong secret.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#mustersecretrejections
+          runbook_url: https://git.example/muster/docs/runbooks.md#mustersecretrejections
       - alert: MusterIdConflict
         expr: sum by (job, kind) (increase(muster_id_conflicts_total[1h])) > 0
         labels: {severity: warning}
         annotations:
           summary: Two clusters use the same ID
           description: A {{ $labels.kind }} was to be registered with the ID of another one, and may have replaced it.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musteridconflict
+          runbook_url: https://git.example/muster/docs/runbooks.md#musteridconflict
       - alert: MusterRestoreQuarantine
         expr: max by (job) (muster_restore_quarantined) == 1
         for: 1h
@@ -273,7 +274,7 @@ groups:
           summary: A restore is not confirmed
           description: >-
             {{ $labels.job }} was restored from a snapshot and waits for the confirmation of an operator.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterrestorequarantine
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterrestorequarantine
 
   # License and certificates.
   - name: muster-license
@@ -285,7 +286,7 @@ groups:
         annotations:
           summary: The license expires within 30 days
           description: The license of {{ $labels.job }} expires in {{ $value | humanizeDuration }}.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterlicenseexpiring
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterlicenseexpiring
       - alert: MusterLicenseExpiring
         expr: (max by (job) (muster_license_expiry_timestamp_seconds > 0) - time() < 14 * 86400) >= 3 * 86400
         for: 1h
@@ -293,7 +294,7 @@ groups:
         annotations:
           summary: The license expires within 14 days
           description: The license of {{ $labels.job }} expires in {{ $value | humanizeDuration }}.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterlicenseexpiring
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterlicenseexpiring
       - alert: MusterLicenseExpiring
         expr: (max by (job) (muster_license_expiry_timestamp_seconds > 0) - time() < 3 * 86400) >= 0
         for: 1h
@@ -301,7 +302,7 @@ groups:
         annotations:
           summary: The license expires within 3 days
           description: The license of {{ $labels.job }} expires in {{ $value | humanizeDuration }}.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterlicenseexpiring
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterlicenseexpiring
       - alert: MusterLicenseExpired
         expr: max by (job, state) (muster_license_state{state=~"grace|expired"}) == 1
         labels: {severity: critical}
@@ -310,7 +311,7 @@ groups:
           description: >-
             {{ if eq $labels.state "grace" }}The grace period of the license runs: clusters still have their
             enterprise features.{{ else }}All clusters have lost their enterprise features.{{ end }}
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterlicenseexpired
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterlicenseexpired
       - alert: MusterCertificateExpiring
         expr: (muster_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400) >= 3 * 86400
         for: 1h
@@ -320,7 +321,7 @@ groups:
           description: >-
             The certificate for {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value |
             humanizeDuration }}.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#mustercertificateexpiring
+          runbook_url: https://git.example/muster/docs/runbooks.md#mustercertificateexpiring
       - alert: MusterCertificateExpiring
         expr: muster_tls_certificate_expiry_timestamp_seconds - time() < 3 * 86400
         labels: {severity: critical}
@@ -329,7 +330,7 @@ groups:
           description: >-
             The certificate for {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value |
             humanizeDuration }}.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#mustercertificateexpiring
+          runbook_url: https://git.example/muster/docs/runbooks.md#mustercertificateexpiring
       - alert: MusterCertificateReloadFailed
         expr: increase(muster_tls_reloads_total{result="failed"}[10m]) > 0
         keep_firing_for: 10m
@@ -339,7 +340,7 @@ groups:
           description: >-
             {{ $labels.instance }} keeps its current certificate for {{ $labels.listener }}, because it cannot load
             the new one.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#mustercertificatereloadfailed
+          runbook_url: https://git.example/muster/docs/runbooks.md#mustercertificatereloadfailed
 
   # Scheduled backups. Without --backup-schedule, their metrics do not exist.
   - name: muster-backups
@@ -353,7 +354,7 @@ groups:
           description: >-
             The backup of {{ $labels.job }} that was due {{ $value | humanizeDuration }} ago has not been written and
             verified.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterbackupmissing
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterbackupmissing
       - alert: MusterBackupFailing
         expr: >-
           sum by (job, operation) (increase(muster_backup_failures_total{operation="backup"}[15m])) > 8 or
@@ -362,7 +363,7 @@ groups:
         annotations:
           summary: Backups cannot be written or deleted
           description: The {{ $labels.operation }} of {{ $labels.job }} fails. The log of the leader has the reason.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterbackupfailing
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterbackupfailing
 
   # Audit log.
   - name: muster-audit
@@ -375,7 +376,7 @@ groups:
           description: >-
             On {{ $labels.instance }}, {{ printf "%.0f" $value }} requests are missing in the audit {{ $labels.sink
             }}.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterauditdropping
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterauditdropping
       - alert: MusterAuditLag
         expr: muster_audit_lag_seconds > 300
         for: 5m
@@ -383,7 +384,7 @@ groups:
         annotations:
           summary: The audit file cannot be written
           description: The audit file of {{ $labels.instance }} is {{ $value | humanizeDuration }} behind.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterauditlag
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterauditlag
 
   # Notifications of Muster.
   - name: muster-notifications
@@ -395,4 +396,4 @@ groups:
         annotations:
           summary: Notifications cannot be delivered
           description: A receiver of the kind {{ $labels.receiver_kind }} rejects notifications or does not respond.
-          runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musternotificationsfailing
+          runbook_url: https://git.example/muster/docs/runbooks.md#musternotificationsfailing

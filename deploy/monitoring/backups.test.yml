@@ -23,7 +23,7 @@ tests:
             exp_annotations:
               summary: A scheduled backup is missing
               description: The backup of muster that was due 45m 0s ago has not been written and verified.
-              runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterbackupmissing
+              runbook_url: https://git.example/muster/docs/runbooks.md#musterbackupmissing
       - {alertname: MusterBackupMissing, eval_time: 205m}
 
   - name: repeated failures are reported, a single one is not

@@ -61,7 +61,7 @@ tests:
             exp_annotations:
               summary: Production clusters are lost
               description: 2 production clusters in eu have missed three or more heartbeats.
-              runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musterclusterslost
+              runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterslost
 
   - name: a group without a quorum has one alert
     interval: 15s
@@ -108,7 +108,7 @@ tests:
               description: >-
                 No replica knows a leader, or no replica responds. Writes and heartbeats fail. Clusters keep their
                 license until it expires.
-              runbook_url: https://git.example/muster/deploy/monitoring/runbooks.md#musternoleader
+              runbook_url: https://git.example/muster/docs/runbooks.md#musternoleader
 
   - name: a second cluster uses the ID of the first
     interval: 1m

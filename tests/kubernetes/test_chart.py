@@ -101,7 +101,7 @@ def test_custom_resources():
 def test_monitoring_is_that_of_deploy_monitoring():
     objects, folder = rendered("monitoring"), ROOT / "deploy/monitoring"
     text = "".join((folder / f"{name}.rules.yml").read_text().split("groups:\n")[1] for name in ("recording", "alerts"))
-    text = text.replace("https://git.example/muster/deploy/monitoring/runbooks.md", "https://wiki.example/muster.md")
+    text = text.replace("https://git.example/muster/docs/runbooks.md", "https://wiki.example/muster.md")
     assert objects["PrometheusRule/muster"]["spec"]["groups"] == load(text)
     dashboards = {key: json.loads(it) for key, it in content(objects["ConfigMap/muster-dashboards"]).items()}
     assert dashboards == {f"muster-{path.name}": json.loads(path.read_text()) for path in folder.glob("*.json")}

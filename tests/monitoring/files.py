@@ -67,7 +67,7 @@ def main():
         missing(f"unknown recording rules in {board}.json", recorded_names("\n".join(queries)), recorded)
 
     alerts = set(re.findall(r"alert: (\w+)", rules))
-    runbook = set(re.findall(r"^### (Muster\w+)$", (FILES / "runbooks.md").read_text(), re.MULTILINE))
+    runbook = set(re.findall(r"^### (Muster\w+)$", (ROOT / "docs/runbooks.md").read_text(), re.MULTILINE))
     assert alerts == runbook, f"alerts and entries of the runbook differ: {sorted(alerts ^ runbook)}"
     for alert in re.split(r"- alert: ", rules)[1:]:
         name = alert.split()[0]

@@ -213,7 +213,7 @@ monitoring:
   prometheusRule:
     enabled: false
     labels: {}
-    # The URL of your copy of deploy/monitoring/runbooks.md.
+    # The URL of your copy of docs/runbooks.md.
     runbookURL: ""
   # A ConfigMap for the sidecar of Grafana's chart.
   dashboards:

@@ -25,7 +25,7 @@ spec:
 {{- with .Values.monitoring.prometheusRule }}
 {{- if .enabled }}
 {{- include "muster.requireAPI" (list $ "monitoring.coreos.com/v1" "monitoring.prometheusRule") }}
-{{- $example := "https://git.example/muster/deploy/monitoring/runbooks.md" }}
+{{- $example := "https://git.example/muster/docs/runbooks.md" }}
 {{- $runbooks := .runbookURL | default $example }}
 {{- $groups := list }}
 {{- range list "recording" "alerts" }}
