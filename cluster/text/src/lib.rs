@@ -11,8 +11,10 @@ mod name;
 pub mod parse_error;
 pub mod pem;
 mod read;
+mod short_duration;
 pub mod yaml;
 
 pub use decode::{BinaryFormat, TextError, decode};
 pub use name::{file_name, is_content};
 pub use read::{TEXT_BYTES_MAX, read, read_from, read_line};
+pub use short_duration::format_duration;
