@@ -2,6 +2,7 @@
 
 pub(crate) mod call;
 pub(crate) mod group_clock;
+pub mod group_health;
 pub(crate) mod health;
 pub(crate) mod leader_timer;
 pub(crate) mod machine;
