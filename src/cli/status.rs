@@ -6,23 +6,25 @@ use clap::Args;
 use muster::runtime::clock::{self, Clock as _, SystemClock};
 use muster_proto::enterprise_v2::GetStateRequest;
 use muster_proto::muster::v1::{
-    ClusterState, FleetCluster, GroupStatus, SummaryRequest, SummaryResponse,
+    ClusterState, FleetCluster, GroupHealth, GroupStatus, HealthLevel, SummaryRequest,
+    SummaryResponse,
 };
-use muster_text::go_duration;
+use muster_text::{format_duration, go_duration};
 use serde_json::{Value, json};
 use tonic::Status;
 
 use super::fleet::cluster::{STATES, cluster_json, state_name};
 use super::output::{self, Exit, Failure};
 use super::replica::fetch_group;
-use super::replica::health::{Health, HealthReport, evaluate, license_seconds_left};
-use super::replica::layout::Layout;
+use super::replica::health::{
+    health_of, level_name, require_healthy, survives_json, survives_text,
+};
 use crate::client::connect::{Invocation, Server, with_timeout};
 use crate::client::group_wait::wait_for_group;
 use crate::client::other_replicas;
 use crate::client::remote::{Format, Remote, request_failure};
 use crate::format::relative_time::milliseconds_between;
-use crate::format::table::{format_duration, properties};
+use crate::format::table::properties;
 
 /// For the summary of the fleet, so that the command responds within a few seconds.
 const FLEET_TIMEOUT: Duration = Duration::from_secs(3);
@@ -46,7 +48,7 @@ pub(super) struct ShowStatus {
     wait: Option<Duration>,
     /// The exit code is also 7 if the group has fewer voters.
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
-    voters: usize,
+    voters: u64,
     #[command(flatten)]
     remote: Remote,
 }
@@ -57,12 +59,12 @@ impl ShowStatus {
         let (mut server, group) =
             observed.map_err(|failure| failure.exit_if_unreached(Exit::Down))?;
         other_replicas::remember(invocation, &server, &group).await;
-        let health = evaluate(&group);
-        if health.level == Health::Down {
+        let health = health_of(&group);
+        if health.level() == HealthLevel::Down {
             server.allow_staleness(STALENESS_MAX);
         }
         let fleet = fetch_fleet(&server).await;
-        let license = match license_seconds_left(&group) {
+        let license = match health.license_seconds_left {
             None => fetch_license_seconds_left(&server).await,
             left => left,
         };
@@ -71,19 +73,18 @@ impl ShowStatus {
             Format::Table => format_status(&group, &health, license, summary),
             Format::Json => format!("{:#}\n", status_json(&group, &health, license, summary)),
         })?;
-        match (health.level.exit(), fleet) {
-            (Some(exit), _) => {
-                Err(Failure::new(format!("the group is {}", health.level.label())).exit(exit))
-            }
-            (None, _) if health.voters < self.voters => {
-                let what = format!("the group has {} of {} voters", health.voters, self.voters);
-                Err(Failure::new(what).hint("muster replica list").exit(Exit::Degraded))
-            }
-            (None, Err(status)) => {
-                Err(request_failure(&server, "cannot get the state of the fleet from", &status))
-            }
-            (None, Ok(_)) => Ok(()),
+        require_healthy(&health)?;
+        if !self.has_voters(&health) {
+            let what = format!("the group has {} of {} voters", health.voters, self.voters);
+            return Err(Failure::new(what).hint("muster replica list").exit(Exit::Degraded));
         }
+        fleet.map(drop).map_err(|status| {
+            request_failure(&server, "cannot get the state of the fleet from", &status)
+        })
+    }
+
+    fn has_voters(&self, health: &GroupHealth) -> bool {
+        u64::from(health.voters) >= self.voters
     }
 
     async fn observe(&self, invocation: &Invocation) -> Result<(Server, GroupStatus), Failure> {
@@ -93,8 +94,8 @@ impl ShowStatus {
             return Ok((server, group));
         };
         let is_healthy = |group: &GroupStatus| {
-            let health = evaluate(group);
-            health.level == Health::Healthy && health.voters >= self.voters
+            let health = health_of(group);
+            health.level() == HealthLevel::Healthy && self.has_voters(&health)
         };
         wait_for_group(&self.remote.connection, invocation, limit, is_healthy).await
     }
@@ -115,13 +116,13 @@ async fn fetch_license_seconds_left(server: &Server) -> Option<i64> {
 
 pub(super) fn format_status(
     group: &GroupStatus,
-    health: &HealthReport,
+    health: &GroupHealth,
     license_seconds_left: Option<i64>,
     fleet: Option<&SummaryResponse>,
 ) -> String {
     let mut text = properties(&[
         ("group", group_text(group, health)),
-        ("survives", Layout::of(group).text()),
+        ("survives", survives_text(health)),
         ("license", license_text(license_seconds_left)),
         ("clusters", fleet.map_or_else(|| "unknown".to_owned(), fleet_text)),
     ]);
@@ -134,11 +135,11 @@ pub(super) fn format_status(
     text
 }
 
-fn group_text(group: &GroupStatus, health: &HealthReport) -> String {
+fn group_text(group: &GroupStatus, health: &GroupHealth) -> String {
     let leader = group.replicas.iter().find(|it| Some(&it.id) == health.leader.as_ref());
     format!(
         "{}, {} of {} {} respond, can lose {}, {}",
-        health.level.label().to_uppercase(),
+        level_name(health).to_uppercase(),
         health.responding,
         health.voters,
         if health.voters == 1 { "voter" } else { "voters" },
@@ -185,7 +186,7 @@ struct Problem {
     command: String,
 }
 
-fn problems(health: &HealthReport, fleet: Option<&SummaryResponse>) -> Vec<Problem> {
+fn problems(health: &GroupHealth, fleet: Option<&SummaryResponse>) -> Vec<Problem> {
     let mut problems = Vec::new();
     let of_group: Vec<&str> =
         health.problems.iter().chain(&health.notices).map(String::as_str).collect();
@@ -235,7 +236,7 @@ fn clusters_problem(fleet: &SummaryResponse, state: ClusterState) -> Option<Prob
 
 pub(super) fn status_json(
     group: &GroupStatus,
-    health: &HealthReport,
+    health: &GroupHealth,
     license_seconds_left: Option<i64>,
     fleet: Option<&SummaryResponse>,
 ) -> Value {
@@ -257,14 +258,14 @@ pub(super) fn status_json(
     });
     json!({
         "group": group.group,
-        "health": health.level.label(),
+        "health": level_name(health),
         "problems": health.problems,
         "notices": health.notices,
         "leader": health.leader,
         "voters": health.voters,
         "responding": health.responding,
         "can_lose": health.tolerated_failures(),
-        "survives": Layout::of(group).to_json(),
+        "survives": survives_json(health),
         "license_seconds_left": license_seconds_left,
         "clusters": fleet,
     })
@@ -308,7 +309,7 @@ mod tests {
         let expiry = Expiry { what: "the license".to_owned(), seconds_left: 212 * 86_400 };
         leader.status.as_mut().unwrap().expiries = vec![expiry];
         let group = group(vec![leader, report("b", Some("a")), report("c", None)]);
-        let (health, fleet) = (evaluate(&group), fleet());
+        let (health, fleet) = (health_of(&group), fleet());
         expect![[r#"
             group:    DEGRADED, 2 of 3 voters respond, can lose 0, leader a
             survives: no further failure of a voter
@@ -324,7 +325,7 @@ mod tests {
             4 clusters are LOST: lab (2h49m), web (2h49m), x (2h49m), …
               try: muster fleet list --state lost
         "#]]
-        .assert_eq(&format_status(&group, &health, license_seconds_left(&group), Some(&fleet)));
+        .assert_eq(&format_status(&group, &health, health.license_seconds_left, Some(&fleet)));
         let value = status_json(&group, &health, None, Some(&fleet));
         assert_eq!(value["health"], "degraded");
         assert_eq!(value["clusters"]["by_state"]["healthy"], 9_995);
@@ -334,7 +335,7 @@ mod tests {
     #[test]
     fn a_healthy_group_has_no_problems() {
         let group = group(vec![report("a", Some("a"))]);
-        let health = evaluate(&group);
+        let health = health_of(&group);
         expect![[r#"
             group:    HEALTHY, 1 of 1 voter respond, can lose 0, leader a
             survives: no failure of a voter

@@ -23,7 +23,7 @@ use tonic::{Request, Response, Status};
 
 use crate::api::middleware::admission::RequestAdmission;
 use crate::api::stream::{ResponseStream, StreamAdmission, StreamSender};
-use crate::replica::{Call, CallOrigin, DiskHealth, Replica, ReplicaInfo};
+use crate::replica::{Call, CallOrigin, DiskHealth, Replica, ReplicaInfo, group_health};
 use crate::secrets::reencryption::Reencryption;
 use crate::state::LogTime;
 
@@ -101,7 +101,7 @@ impl ReplicaService {
         replicas.sort_by(|one, other| (&one.name, &one.id).cmp(&(&other.name, &other.id)));
         let (record, status) = (group.record(), group.status());
         let change = record.change.as_ref().map(|change| describe_change(&record, &change.kind));
-        GroupStatus {
+        let report = GroupStatus {
             group: own.group.clone(),
             replicas,
             change: change.unwrap_or_default(),
@@ -115,7 +115,9 @@ impl ReplicaService {
                 interval_seconds: record.leader_preference.interval_us / 1_000_000,
             }),
             fixed_timeouts: record.fixed_timeouts.is_some(),
-        }
+            health: None,
+        };
+        GroupStatus { health: Some(group_health::evaluate(&report)), ..report }
     }
 
     /// Transfers leadership to the replica `to`, or to the most up-to-date one.

@@ -7,7 +7,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use muster_cluster::types::is_valid_replica_name;
 use muster_proto::muster::v1::{
-    DiagnosticsRequest, DiagnosticsResponse, EventsRequest, GroupStatus, Report, StatusRequest,
+    DiagnosticsRequest, DiagnosticsResponse, EventsRequest, GroupStatus, HealthLevel, Report,
+    StatusRequest,
 };
 use tonic::{Code, Status};
 
@@ -19,7 +20,7 @@ use crate::client::target::Target;
 use crate::fleet::event::event_json;
 use crate::output::{self, Failure};
 use crate::replica::fetch_group;
-use crate::replica::health::{Health, evaluate, license_seconds_left};
+use crate::replica::health::health_of;
 use crate::status;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -59,13 +60,13 @@ pub(super) async fn collect(
 }
 
 async fn add_group(bundle: &mut Bundle, server: &mut Server, group: &GroupStatus) {
-    let health = evaluate(group);
-    if health.level == Health::Down {
+    let health = health_of(group);
+    if health.level() == HealthLevel::Down {
         server.allow_staleness(status::STALENESS_MAX);
     }
     let failed = |status: &Status| request_failure(server, "cannot get it from", status);
     let fleet = status::fetch_fleet(server).await;
-    let (license, summary) = (license_seconds_left(group), fleet.as_ref().ok());
+    let (license, summary) = (health.license_seconds_left, fleet.as_ref().ok());
     let text = status::format_status(group, &health, license, summary);
     bundle.add("status.txt", "the output of muster status", &text);
     let json = status::status_json(group, &health, license, summary);

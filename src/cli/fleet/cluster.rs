@@ -1,11 +1,11 @@
 //! Texts and JSON about one cluster.
 
 use muster_proto::muster::v1::{ClusterState, FleetCluster, IntervalSource};
+use muster_text::format_duration;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
 use crate::format::go_format;
-use crate::format::table::format_duration;
 
 /// The most severe one first, as the server orders clusters.
 pub(crate) const STATES: [ClusterState; 6] = [

@@ -1,9 +1,9 @@
 //! Times relative to the server's time. This machine's clock may differ.
 
+use muster_text::format_duration;
 use prost_types::Timestamp;
 
 use super::go_format;
-use super::table::format_duration;
 
 /// The age of `time` at `now`, such as `5s ago`; `-` if a time is not known.
 pub(crate) fn ago(time: Option<&Timestamp>, now: Option<&Timestamp>) -> String {

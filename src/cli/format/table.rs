@@ -67,18 +67,6 @@ pub(crate) fn or_dash(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { text.to_owned() }
 }
 
-/// A duration in its one or two largest units: `5s`, `3h12m`, `42d`.
-pub(crate) fn format_duration(milliseconds: u64) -> String {
-    let seconds = milliseconds / 1000;
-    match seconds {
-        0 => format!("{milliseconds}ms"),
-        1..60 => format!("{seconds}s"),
-        60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
-        3600..86_400 => format!("{}h{:02}m", seconds / 3600, seconds % 3600 / 60),
-        _ => format!("{}d", seconds / 86_400),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -107,14 +95,5 @@ mod tests {
         let rows = [["a\u{202e}".to_owned(), "b".to_owned()]];
         assert_eq!(table(["ID", "STATE"], &rows), "ID         STATE\na\\u{202e}  b\n");
         assert_eq!(properties(&[("id", "a\u{200b}".to_owned())]), "id: a\\u{200b}\n");
-    }
-
-    #[test]
-    fn durations_have_at_most_two_units() {
-        let table = [(12, "12ms"), (5_000, "5s"), (61_000, "1m01s"), (11_520_000, "3h12m")];
-        for (milliseconds, text) in table {
-            assert_eq!(format_duration(milliseconds), text);
-        }
-        assert_eq!(format_duration(42 * 86_400_000), "42d");
     }
 }

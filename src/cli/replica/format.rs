@@ -1,13 +1,15 @@
 //! Formats the status of a group as tables and as JSON.
 
-use muster_proto::muster::v1::{Disk, GroupStatus, MemberStatus, ReplicaStatus, Report, Role};
+use muster_proto::muster::v1::{
+    Disk, GroupHealth, GroupStatus, MemberStatus, ReplicaStatus, Report, Role,
+};
+use muster_text::format_duration;
 use serde_json::{Value, json};
 
-use super::health::{HealthReport, evaluate};
-use super::layout::Layout;
+use super::health::{health_of, level_name, survives_json, survives_text};
 use super::regions;
 use crate::format::go_format;
-use crate::format::table::{format_duration, or_dash, properties, table};
+use crate::format::table::{or_dash, properties, table};
 
 /// `leader` for `ROLE_LEADER`.
 fn role_text(role: Role) -> String {
@@ -45,7 +47,7 @@ fn disk_text(status: &ReplicaStatus) -> &'static str {
 /// The leader's status, and its progress record of the member.
 fn leader_view<'a>(
     group: &'a GroupStatus,
-    health: &HealthReport,
+    health: &GroupHealth,
     id: &str,
 ) -> Option<(&'a ReplicaStatus, &'a MemberStatus)> {
     let leader = health.leader.as_deref()?;
@@ -56,7 +58,7 @@ fn leader_view<'a>(
 /// The leader's reason why an observer is not promoted yet.
 fn promotion_blocker<'a>(
     group: &'a GroupStatus,
-    health: &HealthReport,
+    health: &GroupHealth,
     report: &Report,
 ) -> Option<&'a str> {
     let (_, member) = leader_view(group, health, &report.id)?;
@@ -64,7 +66,7 @@ fn promotion_blocker<'a>(
 }
 
 pub(super) fn members_table(group: &GroupStatus) -> String {
-    let health = evaluate(group);
+    let health = health_of(group);
     let rows: Vec<_> = group
         .replicas
         .iter()
@@ -113,15 +115,15 @@ pub(super) fn members_table(group: &GroupStatus) -> String {
     format!("{}{}", table(header, &rows), footer(group, &health))
 }
 
-fn footer(group: &GroupStatus, health: &HealthReport) -> String {
+fn footer(group: &GroupStatus, health: &GroupHealth) -> String {
     let noun = if health.voters == 1 { "voter" } else { "voters" };
     let mut text = format!(
         "{} of {} {noun} respond, quorum {}, can lose {}: {}\n",
         health.responding,
         health.voters,
-        health.quorum(),
+        health.quorum,
         health.tolerated_failures(),
-        health.level.label(),
+        level_name(health),
     );
     for line in health.problems.iter().chain(&health.notices) {
         text.extend(["  ", line, "\n"]);
@@ -132,7 +134,7 @@ fn footer(group: &GroupStatus, health: &HealthReport) -> String {
         }
     }
     if group.replicas.iter().any(|it| !it.region.is_empty() || !it.zone.is_empty()) {
-        text.extend(["survives: ", &Layout::of(group).text(), "\n"]);
+        text.extend(["survives: ", &survives_text(health), "\n"]);
     }
     if !group.change.is_empty() {
         text.extend(["in progress: ", &group.change, "\n"]);
@@ -141,7 +143,7 @@ fn footer(group: &GroupStatus, health: &HealthReport) -> String {
 }
 
 pub(super) fn group_json(group: &GroupStatus) -> Value {
-    let health = evaluate(group);
+    let health = health_of(group);
     let replicas = group.replicas.iter().map(|report| {
         let seen = leader_view(group, &health, &report.id).map(|(_, member)| member);
         json!({
@@ -163,12 +165,12 @@ pub(super) fn group_json(group: &GroupStatus) -> Value {
     });
     json!({
         "group": group.group,
-        "health": health.level.label(),
+        "health": level_name(&health),
         "problems": health.problems,
         "notices": health.notices,
         "leader": health.leader,
         "voters": health.voters,
-        "quorum": health.quorum(),
+        "quorum": health.quorum,
         "can_lose": health.tolerated_failures(),
         "change": group.change,
         "change_id": group.change_id,
@@ -176,7 +178,7 @@ pub(super) fn group_json(group: &GroupStatus) -> Value {
         "removed": group.removed,
         "target_voters": group.target_voters,
         "dead_after_seconds": group.dead_after_seconds,
-        "survives": Layout::of(group).to_json(),
+        "survives": survives_json(&health),
         "leader_preference": group.leader_preference.as_ref().map(regions::preference_json),
         "timeouts": regions::timeouts_json(group),
         "replicas": replicas.collect::<Vec<_>>(),
@@ -210,7 +212,7 @@ fn status_json(status: &ReplicaStatus) -> Value {
 }
 
 pub(super) fn group_properties(group: &GroupStatus) -> String {
-    let health = evaluate(group);
+    let health = health_of(group);
     let leader = health.leader.as_deref().unwrap_or_default();
     let dead_after = group.dead_after_seconds;
     let preference = group.leader_preference.clone().unwrap_or_default();
@@ -240,7 +242,7 @@ pub(super) fn group_properties(group: &GroupStatus) -> String {
     text
 }
 
-fn replica_properties(group: &GroupStatus, health: &HealthReport, report: &Report) -> String {
+fn replica_properties(group: &GroupStatus, health: &GroupHealth, report: &Report) -> String {
     let mut lines = vec![
         ("name", report.name.clone()),
         ("id", report.id.clone()),

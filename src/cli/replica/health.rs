@@ -1,245 +1,71 @@
-//! Evaluates the health of a group from the status of its replicas.
+//! Presents the health of a group, which the server evaluates.
 
-use std::collections::BTreeSet;
+use muster::replica::group_health;
+use muster_proto::muster::v1::{FailureDomain, GroupHealth, GroupStatus, HealthLevel};
+use muster_text::escape::escape;
+use serde_json::{Value, json};
 
-use muster_proto::muster::v1::{Disk, Expiry, GroupStatus, ReplicaStatus, Report, Role};
+use crate::output::{Exit, Failure};
 
-use crate::format::table::format_duration;
-use crate::output::Exit;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Health {
-    /// The group has a quorum, and there are no problems.
-    Healthy,
-    /// The group has a quorum, but there are problems.
-    Degraded,
-    /// The group has no quorum.
-    Down,
+/// The health in a response. An older release sends none, so it is evaluated here.
+pub(crate) fn health_of(group: &GroupStatus) -> GroupHealth {
+    group.health.clone().unwrap_or_else(|| group_health::evaluate(group))
 }
 
-impl Health {
-    pub(crate) fn label(self) -> &'static str {
-        match self {
-            Health::Healthy => "healthy",
-            Health::Degraded => "degraded",
-            Health::Down => "down",
-        }
-    }
-
-    /// The exit code of commands that report it; none if it is healthy.
-    pub(crate) fn exit(self) -> Option<Exit> {
-        match self {
-            Health::Healthy => None,
-            Health::Degraded => Some(Exit::Degraded),
-            Health::Down => Some(Exit::Down),
-        }
+pub(crate) fn level_name(health: &GroupHealth) -> &'static str {
+    match health.level() {
+        HealthLevel::Healthy => "healthy",
+        HealthLevel::Degraded | HealthLevel::Unspecified => "degraded",
+        HealthLevel::Down => "down",
     }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct HealthReport {
-    pub(crate) level: Health,
-    /// Why the group is not healthy.
-    pub(crate) problems: Vec<String>,
-    /// What will become a problem soon, or after a failure.
-    pub(crate) notices: Vec<String>,
-    /// The ID of the leader that a majority of the voters follows.
-    pub(crate) leader: Option<String>,
-    pub(crate) voters: usize,
-    pub(crate) responding: usize,
-    /// The responding voters whose messages reach the leader.
-    in_contact: usize,
-}
-
-impl HealthReport {
-    pub(crate) fn quorum(&self) -> usize {
-        self.voters / 2 + 1
-    }
-
-    /// How many more voters may fail.
-    pub(crate) fn tolerated_failures(&self) -> usize {
-        self.in_contact.saturating_sub(self.quorum())
-    }
-}
-
-/// The number of entries that a replica may be behind the leader.
-const LAG_MAX: u64 = 10_000;
-
-/// A notice is printed this many seconds before something expires.
-const EXPIRY_NOTICE_SECONDS: i64 = 30 * 24 * 60 * 60;
-
-/// The license in [`Expiry`].
-const LICENSE: &str = "the license";
-
-pub(crate) fn evaluate(group: &GroupStatus) -> HealthReport {
-    let voters = group.replicas.iter().filter(|report| report.voter);
-    let statuses: Vec<&ReplicaStatus> =
-        voters.clone().filter_map(|it| it.status.as_ref()).collect();
-    let (voters, answering) = (voters.count(), statuses.len());
-    let leader = statuses
-        .iter()
-        .filter(|status| status.role() == Role::Leader)
-        .max_by_key(|status| status.term)
-        .copied();
-    let following = |leader: &ReplicaStatus| {
-        statuses
-            .iter()
-            .filter(|status| status.leader == leader.id && status.term == leader.term)
-            .count()
+/// Fails with the exit code for the health, unless the group is healthy.
+pub(crate) fn require_healthy(health: &GroupHealth) -> Result<(), Failure> {
+    let exit = match health.level() {
+        HealthLevel::Healthy => return Ok(()),
+        HealthLevel::Degraded | HealthLevel::Unspecified => Exit::Degraded,
+        HealthLevel::Down => Exit::Down,
     };
-    let agreed = leader.filter(|leader| following(leader) > voters / 2);
-    let mut problems = Vec::new();
-    if agreed.is_none() {
-        let quorum = voters / 2 + 1;
-        problems.push(if answering < quorum {
-            format!("{answering} of {voters} voters respond, {quorum} are needed for a quorum")
+    Err(Failure::new(format!("the group is {}", level_name(health))).exit(exit))
+}
+
+/// Such as `any one replica; region eu: yes; region us: no, it has 2 of 3 voters`.
+pub(crate) fn survives_text(health: &GroupHealth) -> String {
+    let (further, available) =
+        if health.available < health.voters { ("further ", "available ") } else { ("", "") };
+    let replicas = match health.tolerated_failures {
+        None => return "nothing, the group has no quorum".to_owned(),
+        Some(0) => format!("no {further}failure of a voter"),
+        Some(1) => format!("any one {further}replica"),
+        Some(count) => format!("any {count} {further}replicas"),
+    };
+    let domains = health.failure_domains.iter().map(|domain| {
+        let (kind, name, own) = (&domain.kind, escape(&domain.name), domain.available);
+        if domain.survivable {
+            format!("{kind} {name}: yes")
         } else {
-            "no leader is followed by a majority of the voters".to_owned()
-        });
-    }
-    for report in &group.replicas {
-        problems.extend(replica_problem(report, agreed));
-        problems.extend(disk_problem(report));
-        problems.extend(reported_problems(report));
-    }
-    problems.extend(license_key_problems(group));
-    problems.extend(agreed.and_then(unaccepted_clock_problem));
-    let (expired, mut notices) = expiries(group);
-    notices.extend(super::layout::warnings(group));
-    problems.extend(expired);
-    if agreed.is_some_and(|leader| leader.quarantined) {
-        let text = "in quarantine after a restore: run muster restore status";
-        problems.push(text.to_owned());
-    }
-    let health = match (agreed, problems.is_empty()) {
-        (None, _) => Health::Down,
-        (Some(_), false) => Health::Degraded,
-        (Some(_), true) => Health::Healthy,
-    };
-    let leader = agreed.map(|leader| leader.id.clone());
-    let in_contact = group.replicas.iter().filter(|it| it.voter && is_available(it)).count();
-    HealthReport {
-        level: health,
-        problems,
-        notices,
-        leader,
-        voters,
-        responding: answering,
-        in_contact,
-    }
-}
-
-/// Whether a replica responds to clients, and can also acknowledge entries.
-pub(super) fn is_available(report: &Report) -> bool {
-    let is_cut_off = |label: &String| matches!(label.as_str(), "superseded" | "unheard");
-    report.status.as_ref().is_some_and(|status| !status.problem_labels.iter().any(is_cut_off))
-}
-
-fn replica_problem(report: &Report, leader: Option<&ReplicaStatus>) -> Option<String> {
-    let name = &report.name;
-    let Some(status) = &report.status else {
-        return Some(format!("{name} does not respond: {}", report.silence));
-    };
-    if status.draining {
-        return Some(format!("{name} is shutting down"));
-    }
-    let leader = leader?;
-    if status.id != leader.id && status.leader != leader.id {
-        let seen = status
-            .leader_seen_ms
-            .map_or_else(|| "never".to_owned(), |ms| format!("{} ago", format_duration(ms)));
-        return Some(format!("{name} does not follow the leader; last contact: {seen}"));
-    }
-    let lag = leader.commit_index.saturating_sub(status.applied_index);
-    (lag > LAG_MAX).then(|| format!("{name} is {lag} entries behind"))
-}
-
-/// The problems that a replica reports, except those that are evaluated here for the whole group.
-fn reported_problems(report: &Report) -> Vec<String> {
-    const EVALUATED_HERE: [&str; 7] = [
-        "draining",
-        "no_leader",
-        "lagging",
-        "secrets_closed",
-        "disk_full",
-        "disk_low",
-        "disk_hangs",
-    ];
-    let problems = report.status.iter().flat_map(|it| it.problem_labels.iter().zip(&it.problems));
-    problems
-        .filter(|(label, _)| !EVALUATED_HERE.contains(&label.as_str()))
-        .map(|(_, problem)| format!("{}: {problem}", report.name))
-        .collect()
-}
-
-fn unaccepted_clock_problem(leader: &ReplicaStatus) -> Option<String> {
-    let clock = leader.held_clock.as_ref()?;
-    Some(format!(
-        "the clocks of the voters say {clock}, more than a week ahead of the group's time: if they \
-         are right, run muster replica configure --accept-clock with a time shortly after that"
-    ))
-}
-
-fn disk_problem(report: &Report) -> Option<String> {
-    let name = &report.name;
-    match report.status.as_ref()?.disk() {
-        Disk::Unspecified | Disk::Sound => None,
-        Disk::Low => Some(format!("the disk of {name} is low on free space: free some space")),
-        Disk::Full => Some(format!("the disk of {name} is full: free some space")),
-        Disk::Hangs => Some(format!("the disk of {name} hangs")),
-    }
-}
-
-/// What has expired, and what will within [`EXPIRY_NOTICE_SECONDS`]. The license, which all
-/// replicas report, is listed once.
-fn expiries(group: &GroupStatus) -> (Vec<String>, Vec<String>) {
-    let (mut expired, mut soon) = (BTreeSet::new(), BTreeSet::new());
-    for report in &group.replicas {
-        for Expiry { what, seconds_left } in report.status.iter().flat_map(|it| &it.expiries) {
-            let subject = match what.as_str() {
-                LICENSE => what.clone(),
-                _ => format!("{what} of {}", report.name),
-            };
-            if *seconds_left <= 0 {
-                expired.insert(format!("{subject} has expired: renew it"));
-            } else if *seconds_left <= EXPIRY_NOTICE_SECONDS {
-                let left = format_duration(seconds_left.unsigned_abs().saturating_mul(1000));
-                soon.insert(format!("{subject} expires in {left}: renew it"));
-            }
+            format!("{kind} {name}: no, it has {own} of {} {available}voters", health.available)
         }
-    }
-    (expired.into_iter().collect(), soon.into_iter().collect())
+    });
+    std::iter::once(replicas).chain(domains).collect::<Vec<_>>().join("; ")
 }
 
-/// Seconds until the license expires; none if there is no license.
-pub(crate) fn license_seconds_left(group: &GroupStatus) -> Option<i64> {
-    let expiries = group.replicas.iter().flat_map(|it| &it.status).flat_map(|it| &it.expiries);
-    expiries.filter(|it| it.what == LICENSE).map(|it| it.seconds_left).min()
-}
-
-fn license_key_problems(group: &GroupStatus) -> Vec<String> {
-    let statuses = || group.replicas.iter().filter_map(|it| Some((&it.name, it.status.as_ref()?)));
-    let closed: Vec<_> = statuses().filter(|(_, status)| status.license_closed).collect();
-    if !closed.is_empty() && closed.len() == statuses().count() {
-        let text = "no replica can decrypt the license, so heartbeats fail: configure the previous \
-                    data key, or activate the license again";
-        return vec![text.to_owned()];
-    }
-    let problem = |name| {
-        format!(
-            "{name} cannot decrypt the license, so heartbeats fail: set --data-key-file to that of \
-             the other replicas"
-        )
+pub(crate) fn survives_json(health: &GroupHealth) -> Value {
+    let domain = |it: &FailureDomain| {
+        json!({
+            "kind": it.kind, "name": escape(&it.name), "voters": it.voters, "survives": it.survivable,
+        })
     };
-    closed.into_iter().map(|(name, _)| problem(name)).collect()
+    let domains: Vec<Value> = health.failure_domains.iter().map(domain).collect();
+    json!({ "replicas": health.tolerated_failures(), "domains": domains })
 }
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use std::time::Duration;
+    use muster_proto::muster::v1::{Disk, ReplicaStatus, Report, Role};
 
     use super::*;
-    use muster::replica::Problem;
 
     /// A replica that follows `leader` in term 3, or does not respond.
     pub(crate) fn report(name: &str, leader: Option<&str>) -> Report {
@@ -269,167 +95,97 @@ pub(crate) mod tests {
         }
     }
 
-    /// A follower of `a` with a problem.
-    fn report_with(name: &str, problem: Problem) -> Report {
-        let mut report = report(name, Some("a"));
-        let status = report.status.as_mut().unwrap();
-        status.problems = vec![problem.to_string()];
-        status.problem_labels = vec![problem.label().to_owned()];
-        report
-    }
-
+    /// The response of an older release, without the health.
     pub(crate) fn group(replicas: Vec<Report>) -> GroupStatus {
         GroupStatus { group: "ab".repeat(16), replicas, ..GroupStatus::default() }
     }
 
-    fn health_and_problems(replicas: Vec<Report>) -> (Health, Vec<String>) {
-        let health = evaluate(&group(replicas));
-        (health.level, health.problems)
-    }
-
-    #[test]
-    fn a_group_with_one_leader_is_healthy() {
-        let all = vec![report("a", Some("a")), report("b", Some("a")), report("c", Some("a"))];
-        let health = evaluate(&group(all));
-        assert_eq!(health.level, Health::Healthy);
-        assert_eq!(health.leader.as_deref(), Some("a"));
-        assert_eq!((health.quorum(), health.tolerated_failures()), (2, 1));
-    }
-
-    #[test]
-    fn unreachable_or_lagging_replicas_degrade_the_group() {
-        let with = |third: Report| {
-            health_and_problems(vec![report("a", Some("a")), report("b", Some("a")), third])
+    /// Voters at `REGION` or `REGION/ZONE`.
+    fn placed(places: &[&str]) -> GroupStatus {
+        let voter = |(number, place): (usize, &&str)| {
+            let (region, zone) = place.split_once('/').unwrap_or((place, ""));
+            let (region, zone) = (region.to_owned(), zone.to_owned());
+            Report { region, zone, ..report(&format!("r{number}"), Some("r0")) }
         };
-        let (health, problems) = with(report("c", None));
-        assert_eq!(health, Health::Degraded);
-        assert_eq!(problems, ["c does not respond: no connection"]);
-        let (health, problems) = with(report("c", Some("x")));
-        assert_eq!(health, Health::Degraded);
-        assert_eq!(problems, ["c does not follow the leader; last contact: 4s ago"]);
-        let mut late = report("c", Some("a"));
-        late.status.as_mut().unwrap().applied_index = 9_999;
-        assert_eq!(with(late), (Health::Degraded, vec!["c is 10001 entries behind".to_owned()]));
-        let mut ending = report("c", Some("a"));
-        ending.status.as_mut().unwrap().draining = true;
-        assert_eq!(with(ending).0, Health::Degraded);
+        group(places.iter().enumerate().map(voter).collect())
     }
 
     #[test]
-    fn a_voter_that_the_leader_does_not_hear_is_no_reserve() {
-        for problem in [Problem::Superseded, Problem::NoMessagesAtLeader(Duration::from_secs(4))] {
-            let third = report_with("c", problem);
-            let health =
-                evaluate(&group(vec![report("a", Some("a")), report("b", Some("a")), third]));
-            assert_eq!(health.level, Health::Degraded);
-            assert_eq!((health.responding, health.tolerated_failures()), (3, 0), "{problem}");
-        }
+    fn the_evaluation_of_the_server_has_priority() {
+        let mut group = placed(&[""]);
+        require_healthy(&health_of(&group)).unwrap();
+        // A level that a later release has added.
+        group.health = Some(GroupHealth { level: 99, ..GroupHealth::default() });
+        let degraded = Failure::new("the group is degraded").exit(Exit::Degraded);
+        assert_eq!(require_healthy(&health_of(&group)), Err(degraded));
     }
 
     #[test]
-    fn problems_that_are_evaluated_for_the_group_are_not_repeated() {
-        for (problem, is_repeated) in [
-            (Problem::Draining, false),
-            (Problem::NoLeader, false),
-            (Problem::Lagging(20_000), false),
-            (Problem::LicenseUndecryptable, false),
-            (Problem::DiskFull, false),
-            (Problem::DiskLow, false),
-            (Problem::DiskStalled, false),
-            (Problem::SecretsUndecryptable(2), true),
-            (Problem::ClockSkew(5_000), true),
+    fn a_domain_may_fail_if_it_has_a_minority_of_the_voters() {
+        for (places, text) in [
+            (&[""][..], "no failure of a voter"),
+            (&["", "", ""], "any one replica"),
+            (
+                &["eu", "us", "us"],
+                "any one replica; region eu: yes; region us: no, it has 2 of 3 voters",
+            ),
+            (
+                &["eu/a", "eu/b", "us/a", "us/b", "ap/a"],
+                "any 2 replicas; region ap: yes; region eu: yes; region us: yes",
+            ),
+            (
+                &["eu", "eu", "us", "ap"],
+                "any one replica; region ap: yes; region eu: no, it has 2 of 4 voters; region us: yes",
+            ),
+            (
+                &["eu/a", "eu/b", "eu/b"],
+                "any one replica; zone a: yes; zone b: no, it has 2 of 3 voters; region eu: no, it \
+                 has 3 of 3 voters",
+            ),
         ] {
-            let expected = Vec::from_iter(is_repeated.then(|| format!("b: {problem}")));
-            assert_eq!(reported_problems(&report_with("b", problem)), expected);
+            assert_eq!(survives_text(&health_of(&placed(places))), text);
         }
     }
 
     #[test]
-    fn disk_problems_degrade_the_group() {
-        let with = |disk: Disk| {
-            let mut observer = report("b", Some("a"));
-            observer.voter = false;
-            observer.status.as_mut().unwrap().set_disk(disk);
-            health_and_problems(vec![report("a", Some("a")), observer])
-        };
-        assert_eq!(with(Disk::Unspecified).0, Health::Healthy, "an older release");
-        for (disk, is) in [(Disk::Low, "is low"), (Disk::Full, "is full"), (Disk::Hangs, "hangs")] {
-            let (health, problems) = with(disk);
-            assert_eq!(health, Health::Degraded);
-            assert!(problems[0].starts_with(&format!("the disk of b {is}")), "{problems:?}");
+    fn voters_that_are_down_count_as_failed() {
+        let mut group = placed(&["eu", "eu", "us", "us", "ap"]);
+        for (down, text) in [
+            (
+                4,
+                "any one further replica; region ap: yes; region eu: no, it has 2 of 4 available \
+                 voters; region us: no, it has 2 of 4 available voters",
+            ),
+            (
+                3,
+                "no further failure of a voter; region ap: yes; region eu: no, it has 2 of 3 \
+                 available voters; region us: no, it has 1 of 3 available voters",
+            ),
+            (2, "nothing, the group has no quorum"),
+        ] {
+            group.replicas[down].status = None;
+            let health = health_of(&group);
+            assert_eq!(survives_text(&health), text);
+            assert_eq!(survives_json(&health)["replicas"], u32::from(down == 4));
         }
+        assert_eq!(survives_json(&health_of(&group))["domains"][0]["survives"], false);
     }
 
     #[test]
-    fn a_wrong_data_key_degrades_the_group() {
-        let mut other = report("b", Some("a"));
-        other.status.as_mut().unwrap().license_closed = true;
-        let (health, problems) = health_and_problems(vec![report("a", Some("a")), other.clone()]);
-        assert_eq!(health, Health::Degraded);
-        assert!(problems[0].starts_with("b cannot decrypt the license"), "{problems:?}");
-        // No other replica has the right key.
-        let mut leader = report("a", Some("a"));
-        leader.status.as_mut().unwrap().license_closed = true;
-        let (_, problems) = health_and_problems(vec![leader, other]);
-        assert_eq!(problems.len(), 1, "{problems:?}");
-        assert!(problems[0].contains("activate the license again"), "{problems:?}");
+    fn a_voter_that_the_leader_does_not_hear_counts_as_failed() {
+        let mut group = placed(&["", "", ""]);
+        group.replicas[2].status.as_mut().unwrap().problem_labels = vec!["unheard".to_owned()];
+        assert_eq!(survives_text(&health_of(&group)), "no further failure of a voter");
     }
 
     #[test]
-    fn expirations_are_notices_first_and_problems_later() {
-        let with = |what: &str, seconds_left| {
-            let replica = |name| {
-                let mut report = report(name, Some("a"));
-                let expiry = Expiry { what: what.to_owned(), seconds_left };
-                report.status.as_mut().unwrap().expiries = vec![expiry];
-                report
-            };
-            let health = evaluate(&group(vec![replica("a"), replica("b")]));
-            (health.level, health.problems, health.notices)
-        };
-        let day = 24 * 60 * 60;
-        assert_eq!(with("the license", 31 * day), (Health::Healthy, vec![], vec![]));
-        let (health, problems, notices) = with("the license", 3 * day);
-        assert_eq!((health, problems), (Health::Healthy, vec![]));
-        assert_eq!(notices, ["the license expires in 3d: renew it"]);
-        let (health, problems, _) = with("the peer certificate", 0);
-        assert_eq!(health, Health::Degraded);
+    fn observers_are_no_part_of_the_layout() {
+        let mut group = placed(&["eu", "eu", "eu", "us"]);
+        group.replicas[3].voter = false;
         assert_eq!(
-            problems,
-            [
-                "the peer certificate of a has expired: renew it",
-                "the peer certificate of b has expired: renew it"
-            ]
+            survives_text(&health_of(&group)),
+            "any one replica; region eu: no, it has 3 of 3 voters"
         );
-    }
-
-    #[test]
-    fn a_restored_group_is_degraded_until_it_is_confirmed() {
-        let mut leader = report("a", Some("a"));
-        leader.status.as_mut().unwrap().quarantined = true;
-        let (health, problems) = health_and_problems(vec![leader]);
-        assert_eq!(health, Health::Degraded);
-        assert!(problems[0].contains("muster restore status"), "{problems:?}");
-    }
-
-    #[test]
-    fn a_group_without_quorum_is_down() {
-        let (health, problems) =
-            health_and_problems(vec![report("a", Some("a")), report("b", None), report("c", None)]);
-        assert_eq!(health, Health::Down);
-        assert_eq!(problems[0], "1 of 3 voters respond, 2 are needed for a quorum");
-        let (health, problems) = health_and_problems(vec![
-            report("a", Some("a")),
-            report("b", Some("")),
-            report("c", Some("")),
-        ]);
-        assert_eq!(health, Health::Down);
-        assert_eq!(problems[0], "no leader is followed by a majority of the voters");
-        // A leader of an older term that has not noticed the election.
-        let mut old = report("c", Some("c"));
-        old.status.as_mut().unwrap().term = 2;
-        let (health, _) =
-            health_and_problems(vec![report("a", Some("a")), report("b", Some("a")), old]);
-        assert_eq!(health, Health::Degraded);
+        assert!(health_of(&group).notices.is_empty());
     }
 }

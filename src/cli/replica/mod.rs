@@ -2,7 +2,6 @@
 
 mod format;
 pub(super) mod health;
-pub(super) mod layout;
 mod membership;
 mod regions;
 
@@ -10,7 +9,7 @@ use clap::{Args, Subcommand};
 use muster_proto::muster::v1::{GroupStatus, GroupStatusRequest, Report, TransferLeaderRequest};
 use serde_json::json;
 
-use self::health::evaluate;
+use self::health::{health_of, require_healthy};
 use super::output::{self, Exit, Failure};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote, request_failure};
@@ -93,10 +92,9 @@ async fn print_group(
         Format::Table => table(&group),
         Format::Json => format!("{:#}\n", format::group_json(&group)),
     })?;
-    let health = evaluate(&group);
-    let Some(exit) = health.level.exit() else { return Ok(()) };
-    let what = format!("the group is {}", health.level.label());
-    Err(health.problems.into_iter().fold(Failure::new(what).exit(exit), Failure::cause))
+    let health = health_of(&group);
+    require_healthy(&health)
+        .map_err(|failure| health.problems.into_iter().fold(failure, Failure::cause))
 }
 
 impl TransferLeader {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use muster_proto::muster::v1::{GroupStatus, LeaderPreference, RaftTimeouts, Report};
 use muster_text::escape::escape;
+use muster_text::format_duration;
 use muster_text::go_duration;
 use serde_json::json;
 use tonic::Status;
@@ -13,7 +14,6 @@ use super::fetch_group;
 use crate::client::connect::{Invocation, Server};
 use crate::client::group_settings;
 use crate::client::remote::{Format, Remote, request_failure};
-use crate::format::table::format_duration;
 use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]

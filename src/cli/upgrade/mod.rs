@@ -8,7 +8,7 @@ use clap::Subcommand;
 use muster_proto::muster::v1::{GroupStatus, Report};
 
 use super::output::{Exit, Failure};
-use super::replica::health::evaluate;
+use super::replica::health::health_of;
 use crate::client::connect::Invocation;
 
 /// Upgrade or restart the replicas without an outage.
@@ -28,7 +28,7 @@ pub(super) async fn run(command: Upgrade, invocation: &Invocation) -> Result<(),
 /// Why no replica should be stopped now; the state of the replica `except` does not count. Other
 /// problems, such as an expired license, are no obstacle: the upgrade may be their solution.
 fn obstacles(group: &GroupStatus, except: Option<&str>) -> Vec<String> {
-    let Some(leader) = evaluate(group).leader else {
+    let Some(leader) = health_of(group).leader else {
         return vec!["the group has no leader".to_owned()];
     };
     let others = group.replicas.iter().filter(|it| Some(it.name.as_str()) != except);

@@ -15,7 +15,7 @@ use crate::client::connect::Invocation;
 use crate::client::group_wait::wait_for_group;
 use crate::client::remote::Connection;
 use crate::output::{self, Exit, Failure};
-use crate::replica::health::evaluate;
+use crate::replica::health::health_of;
 
 /// Run a command for each replica that upgrades and restarts it: first observers, then followers, the
 /// leader last, each only when all replicas are ready. It stops at the first failure.
@@ -91,7 +91,7 @@ impl Run {
 
 /// Chosen anew for each step, as the leader may change.
 fn next_replica<'a>(group: &'a GroupStatus, done: &BTreeSet<String>) -> Option<&'a Report> {
-    let leader = evaluate(group).leader;
+    let leader = health_of(group).leader;
     let remaining = group.replicas.iter().filter(|it| !done.contains(&it.name));
     remaining.min_by_key(|it| (Some(&it.id) == leader.as_ref(), it.voter))
 }

@@ -14,7 +14,7 @@ use crate::client::connect::{Invocation, Server};
 use crate::client::group_wait::wait_for_any_replica;
 use crate::client::remote::{Connection, request_failure};
 use crate::output::{self, Exit, Failure};
-use crate::replica::health::evaluate;
+use crate::replica::health::health_of;
 
 #[derive(Debug, Args)]
 #[command(
@@ -92,7 +92,7 @@ impl Prepare {
         server: &Server,
         group: &GroupStatus,
     ) -> Result<(), Failure> {
-        let Some(leader) = evaluate(group).leader else { return Ok(()) };
+        let Some(leader) = health_of(group).leader else { return Ok(()) };
         let pods = || group.replicas.iter().filter_map(|it| Some((self.ordinal(&it.name)?, it)));
         // A leader in another StatefulSet is not replaced at all.
         let is_replaced_early = pods().any(|(ordinal, it)| ordinal > 0 && it.id == leader);
