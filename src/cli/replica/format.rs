@@ -37,7 +37,7 @@ fn state_of(report: &Report) -> &'static str {
 fn disk_text(status: &ReplicaStatus) -> &'static str {
     match status.disk() {
         Disk::Unspecified => "",
-        Disk::Sound => "sound",
+        Disk::Sound => "ok",
         Disk::Low => "low",
         Disk::Full => "full",
         Disk::Hangs => "hangs",
@@ -199,7 +199,7 @@ fn status_json(status: &ReplicaStatus) -> Value {
         "applied_index": status.applied_index,
         "applied_time": status.applied_time.as_ref().map(|time| go_format::rfc3339_or_nil(Some(time))),
         "log_bytes": status.log_bytes,
-        "disk": disk_text(status),
+        "disk": if status.disk() == Disk::Sound { "sound" } else { disk_text(status) },
         "license_closed": status.license_closed,
         "version": status.version,
         "draining": status.draining,
@@ -317,11 +317,11 @@ mod tests {
     #[test]
     fn unreachable_replicas_are_listed() {
         expect![[r#"
-            NAME  ROLE      STATE   ID  TERM  APPLIED  LAG  CONTACT  DISK   VERSION  ZONE  PEER ADDRESS  REGION  RTT
-            a     leader    ok      a   3     20000    -    -        sound  0.1.0    -     a:31659       -       -
-            b     follower  ok      b   3     20000    11   32ms     sound  0.1.0    -     b:31659       -       -
-            c     voter     SILENT  c   -     -        -    -        -      -        -     c:31659       -       -
-            d     observer  ok      d   3     20000    11   32ms     low    0.1.0    -     d:31659       -       -
+            NAME  ROLE      STATE   ID  TERM  APPLIED  LAG  CONTACT  DISK  VERSION  ZONE  PEER ADDRESS  REGION  RTT
+            a     leader    ok      a   3     20000    -    -        ok    0.1.0    -     a:31659       -       -
+            b     follower  ok      b   3     20000    11   32ms     ok    0.1.0    -     b:31659       -       -
+            c     voter     SILENT  c   -     -        -    -        -     -        -     c:31659       -       -
+            d     observer  ok      d   3     20000    11   32ms     low   0.1.0    -     d:31659       -       -
             2 of 3 voters respond, quorum 2, can lose 0: degraded
               c does not respond: no connection
               the disk of d is low on free space: free some space
@@ -354,7 +354,7 @@ mod tests {
             applied index: 20000
             applied time:  -
             log bytes:     0
-            disk:          sound
+            disk:          ok
             version:       0.1.0
             quarantined:   no
             draining:      no
@@ -373,7 +373,7 @@ mod tests {
             applied index: 20000
             applied time:  -
             log bytes:     0
-            disk:          sound
+            disk:          ok
             version:       0.1.0
             quarantined:   no
             draining:      no
@@ -413,6 +413,7 @@ mod tests {
         .assert_eq(&group_properties(&three()));
         let value = group_json(&three());
         assert_eq!(value["health"], "degraded");
+        assert_eq!(value["replicas"][0]["status"]["disk"], "sound");
         assert_eq!(value["replicas"][2]["state"], "silent");
         assert_eq!(value["replicas"][1]["matched_index"], 19_990);
         assert_eq!(value["replicas"][1]["does_not_vote_yet"], Value::Null);
