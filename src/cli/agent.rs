@@ -27,7 +27,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::environment::Environment;
 use super::output::{Exit, Failure};
 
-/// Run the enterprise service of a member cluster, for example if its pachd has none.
+/// Run the enterprise service of a member cluster. Use it, for example, if its pachd has none.
 ///
 /// It waits for `muster enterprise register`, or registers itself with `--enterprise-server`. While
 /// the enterprise server is unreachable, the last known license remains valid until it expires.

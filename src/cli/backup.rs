@@ -23,7 +23,7 @@ use crate::format::table::table;
 
 const LATEST: &str = "latest";
 
-/// Write, list, verify and restore backups in a folder or in S3.
+/// Write, list, verify and restore backups in a directory or in S3.
 #[derive(Debug, Subcommand)]
 pub(super) enum Backup {
     /// Write a backup of a running group now, verify it and print its name. Retention does not
@@ -33,14 +33,14 @@ pub(super) enum Backup {
     List(List),
     /// Read backups and verify their checksums, state and invariants.
     Verify(Verify),
-    /// Create the data folder of the first replica of a new group from a backup, as `muster snapshot
-    /// restore` does.
+    /// Create the data directory of the first replica of a new group from a backup, as `muster
+    /// snapshot restore` does.
     Restore(Restore),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct Run {
-    /// Folder or `s3://BUCKET/PREFIX`. S3 is configured by the `AWS_*` variables.
+    /// Directory or `s3://BUCKET/PREFIX`. S3 is configured by the `AWS_*` variables.
     #[arg(long, env = "MUSTER_BACKUP_TO", alias = "backup-to", value_name = "DESTINATION")]
     to: String,
     #[command(flatten)]
@@ -49,7 +49,7 @@ pub(super) struct Run {
 
 #[derive(Debug, Args)]
 struct Source {
-    /// Folder or `s3://BUCKET/PREFIX`. S3 is configured by the `AWS_*` variables.
+    /// Directory or `s3://BUCKET/PREFIX`. S3 is configured by the `AWS_*` variables.
     #[arg(long, env = "MUSTER_BACKUP_TO", alias = "backup-to", value_name = "DESTINATION")]
     from: String,
 }

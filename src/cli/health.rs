@@ -41,7 +41,7 @@ enum Probe {
     Ready,
     /// A restart would not help.
     Live,
-    /// The data folder is open.
+    /// The data directory is open.
     Started,
     /// The replica is the leader.
     Leader,

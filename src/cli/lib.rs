@@ -18,6 +18,7 @@ mod environment;
 mod fleet;
 mod format;
 mod health;
+mod help;
 mod license_authority;
 mod man;
 mod migrate;
@@ -44,12 +45,13 @@ use tokio::time::Instant;
 use arguments::{bool_flags, usage_error};
 use client::connect::Invocation;
 use environment::Environment;
+pub use help::COMMAND_GROUPS;
 use output::{Exit, Failure};
 use pachctl::{auth, contexts, create_context, enterprise, idp, inspect, license, version};
 
 /// An enterprise server for fleets of Pachyderm clusters, and its command line.
 #[derive(Debug, Parser)]
-#[command(name = "muster", version, arg_required_else_help = true)]
+#[command(name = "muster", version, arg_required_else_help = true, help_template = help::template())]
 struct Cli {
     #[command(flatten)]
     global: GlobalArgs,

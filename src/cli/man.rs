@@ -11,7 +11,7 @@ use super::output::{self, Failure};
 /// Write a man page for each command.
 #[derive(Debug, Args)]
 pub(super) struct Man {
-    /// Folder for the pages, such as `/usr/local/share/man/man1`. Existing pages are replaced.
+    /// Directory for the pages, such as `/usr/local/share/man/man1`. Existing pages are replaced.
     #[arg(value_name = "DIR")]
     folder: PathBuf,
 }
@@ -30,10 +30,8 @@ pub(super) fn run(Man { folder }: &Man) -> Result<(), Failure> {
 fn write_pages(command: &Command, folder: &Path) -> io::Result<usize> {
     let mut page = command.clone();
     // The line below NAME is for `apropos`; the other sentences belong to the description.
-    if let Some(about) = command.get_about().map(ToString::to_string) {
-        let summary = about.split_once(". ").map_or(about.as_str(), |(first, _)| first).to_owned();
-        let description = command.get_long_about().map_or(about, ToString::to_string);
-        page = page.about(summary).long_about(description);
+    if let Some(description) = command.get_long_about().or(command.get_about()) {
+        page = page.about(super::help::summary(command)).long_about(description.clone());
     }
     // Pages have no date, so that they are reproducible. An empty text would shift the next fields.
     clap_mangen::Man::new(page)

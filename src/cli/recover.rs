@@ -16,19 +16,19 @@ use crate::format::table::{or_dash, table};
 /// Recover a group after a permanent loss of quorum.
 #[derive(Debug, Subcommand)]
 pub(super) enum Recover {
-    /// Compare the data folders of stopped replicas. With --survivor, make that replica the first
-    /// one of a new group. The new group rejects all other replicas permanently, and writes that
-    /// only they stored are lost.
+    /// Compare the data directories of stopped replicas. With --survivor, make that replica the
+    /// first one of a new group. The new group rejects all other replicas permanently, and writes
+    /// that only they stored are lost.
     ForceNewGroup(ForceNewGroup),
 }
 
 #[derive(Debug, Args)]
 pub(super) struct ForceNewGroup {
-    /// Data folder of a stopped replica. Repeat the flag for every replica that is left.
+    /// Data directory of a stopped replica. Repeat the flag for every replica that is left.
     #[arg(long = "data", value_name = "DIR", required = true)]
     folders: Vec<PathBuf>,
-    /// Name or ID of the replica to keep; it must have the most recent log of all given folders.
-    /// Without this flag nothing is changed.
+    /// Name or ID of the replica to keep; it must have the most recent log of all given
+    /// directories. Without this flag nothing is changed.
     #[arg(long, value_name = "REPLICA")]
     survivor: Option<String>,
     /// ID of a lost replica, for scripts. Repeat the flag for every other replica of the group.

@@ -28,9 +28,9 @@ pub(super) enum Snapshot {
     /// Verify a snapshot file and its content: load the state, check its invariants and print its
     /// hash.
     Verify(Inspect),
-    /// Create the data folder of the first replica of a new group from a snapshot. The other
-    /// replicas join with empty data folders. Until `muster restore confirm`, unknown clusters have
-    /// to retry their heartbeats instead of being rejected.
+    /// Create the data directory of the first replica of a new group from a snapshot. The other
+    /// replicas join with empty data directories. Until `muster restore confirm`, unknown clusters
+    /// have to retry their heartbeats instead of being rejected.
     Restore(Restore),
     /// Save a snapshot of the applied state of a replica. With FILE, or `-` for standard output, it
     /// is downloaded and verified. Without, it stays on the replica's host, and its path is
@@ -66,7 +66,7 @@ pub(super) struct Restore {
 // Not a doc comment: clap would print it as the description of the command. The new replica.
 #[derive(Debug, Args)]
 pub(super) struct RestoreTarget {
-    /// Data folder to create; it must be empty or not exist.
+    /// Data directory to create; it must be empty or not exist.
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
     /// Name of the replica.

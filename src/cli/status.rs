@@ -33,8 +33,8 @@ pub(super) const STALENESS_MAX: Duration = Duration::from_hours(1);
 /// IDs of clusters in a problem.
 const SHOWN_MAX: usize = 3;
 
-/// Print the state of the group, its license and the fleet, and the problems with the next command.
-/// The exit code is 0 if the group is healthy, 7 if it is degraded and 8 if it is down.
+/// Print the state of the group, its license and the fleet. Each problem comes with a command to
+/// try next. The exit code is 0 if the group is healthy, 7 if it is degraded and 8 if it is down.
 #[derive(Debug, Args)]
 pub(super) struct ShowStatus {
     /// First wait until the group is healthy, for at most this time.

@@ -32,11 +32,11 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const ONCE_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// Start three local replicas with a self-issued license, and simulated clusters that send
-/// heartbeats.
+/// Start three local replicas and a simulated fleet. The replicas get a self-issued license, and
+/// the clusters send heartbeats.
 #[derive(Debug, Args)]
 pub(super) struct Demo {
-    /// Folder for the data, which the next run reuses. Default: a temporary folder.
+    /// Directory for the data, which the next run reuses. Default: a temporary directory.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
     /// Number of simulated clusters.
@@ -167,7 +167,7 @@ async fn run_once(
     health::run(replicas, fleet, INTERVAL).await
 }
 
-/// The keys and tokens in the data folder, which the next run reuses.
+/// The keys and tokens in the data directory, which the next run reuses.
 struct DemoSecrets {
     private_key: String,
     root_token: String,

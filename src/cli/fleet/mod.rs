@@ -24,7 +24,7 @@ use super::output::{Exit, Failure};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::request_failure;
 
-/// List the registered clusters, their health and events, and change their attributes.
+/// Monitor the registered clusters, and change their attributes.
 #[derive(Debug, Subcommand)]
 pub(super) enum Fleet {
     /// List the registered clusters with their health.

@@ -16,7 +16,7 @@ use crate::client::failures::raw;
 use crate::environment::Environment;
 use crate::output::{self, Failure};
 
-/// Manage contexts: the known servers, and which one commands connect to.
+/// Manage contexts: the known servers, and which one is active.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
     /// Print the active context, a context, or the metrics setting.

@@ -55,7 +55,7 @@ fn leader_view<'a>(
     Some((leader, leader.members.iter().find(|member| member.id == id)?))
 }
 
-/// The leader's reason why an observer is not promoted yet.
+/// The leader's reason why a learner is not promoted yet.
 fn promotion_blocker<'a>(
     group: &'a GroupStatus,
     health: &GroupHealth,

@@ -47,7 +47,7 @@ pub(crate) struct Add {
 
 #[derive(Debug, Args)]
 pub(crate) struct Promote {
-    /// Name or ID of an observer. Two are promoted in one membership change.
+    /// Name or ID of a learner. Two are promoted in one membership change.
     #[arg(required = true, num_args = 1..=2, value_name = "REPLICA")]
     replicas: Vec<String>,
     #[command(flatten)]
@@ -71,7 +71,7 @@ pub(crate) struct Remove {
 pub(crate) struct Replace {
     /// Name or ID of the voter to remove.
     old: String,
-    /// Name or ID of the observer to promote.
+    /// Name or ID of the learner to promote.
     new: String,
     #[command(flatten)]
     force: ForceArgs,
@@ -90,12 +90,12 @@ pub(crate) struct Abandon {
 
 #[derive(Debug, Args)]
 pub(crate) struct Configure {
-    /// Promote observers automatically up to this number of voters; 0: the maximum of a group.
+    /// Promote learners automatically up to this number of voters; 0: the maximum of a group.
     #[arg(long, value_name = "COUNT")]
     voters: Option<u32>,
-    /// Replace a voter with an observer automatically after it was unreachable for this time, such
+    /// Replace a voter with a learner automatically after it was unreachable for this time, such
     /// as `24h`; `off`: never. This requires three voters or more, a majority of them reachable,
-    /// and an observer that is up to date. At most one voter is replaced per hour.
+    /// and a learner that is up to date. At most one voter is replaced per hour.
     #[arg(long, value_name = "SPAN", value_parser = parse_dead_after)]
     dead_after: Option<Duration>,
     /// Accept a jump of the group's time to the clocks of the voters, up to this time, such as

@@ -26,11 +26,11 @@ pub(super) enum Replica {
     Add(membership::Add),
     /// Create a join token for one replica and print only the token.
     Token(membership::Token),
-    /// Promote an observer to a voter without waiting for the automatic promotion.
+    /// Promote a learner to a voter without waiting for the automatic promotion.
     Promote(membership::Promote),
     /// Remove a replica from the group permanently. Its ID is never reused.
     Remove(membership::Remove),
-    /// Replace a voter with an observer.
+    /// Replace a voter with a learner.
     Replace(membership::Replace),
     /// Abort a membership change that is in progress and does not complete.
     Abandon(membership::Abandon),

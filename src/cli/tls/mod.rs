@@ -33,7 +33,7 @@ pub(super) enum Tls {
 
 #[derive(Debug, Args)]
 pub(super) struct Init {
-    /// Folder to create; it must be empty or not exist.
+    /// Directory to create; it must be empty or not exist.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
     #[command(flatten)]
@@ -42,7 +42,7 @@ pub(super) struct Init {
 
 #[derive(Debug, Args)]
 pub(super) struct Add {
-    /// Folder that `muster tls init` created.
+    /// Directory that `muster tls init` created.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
     #[command(flatten)]

@@ -17,8 +17,8 @@ use crate::client::remote::Connection;
 use crate::output::{self, Exit, Failure};
 use crate::replica::health::health_of;
 
-/// Run a command for each replica that upgrades and restarts it: first observers, then followers, the
-/// leader last, each only when all replicas are ready. It stops at the first failure.
+/// Run a command for each replica that upgrades and restarts it: first learners and observers, then
+/// followers, the leader last, each only when all replicas are ready. It stops at the first failure.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  muster upgrade run -- \
                         ssh {host} 'sudo apt-get install -y muster && sudo systemctl restart muster'")]

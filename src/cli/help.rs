@@ -1,0 +1,36 @@
+//! The help of the program, which lists the commands by subject.
+
+use std::fmt::Write as _;
+
+use clap::{Command, Subcommand as _};
+
+/// The headings of `muster --help`, each with its commands.
+pub const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
+    ("Run Muster", &["demo", "serve", "agent"]),
+    ("Connect to a server", &["connect", "config", "version", "inspect"]),
+    ("License and fleet", &["license", "enterprise", "fleet", "notification"]),
+    ("Users and access", &["auth", "idp", "audit"]),
+    ("Replicas", &["status", "health", "replica", "upgrade", "tls", "data-key"]),
+    ("Backup, recovery and migration", &["snapshot", "backup", "restore", "recover", "migrate"]),
+    ("Tools", &["bench", "debug", "completion", "man"]),
+];
+
+/// clap has only one heading for all subcommands, so the template contains the list itself.
+pub(crate) fn template() -> String {
+    let program = crate::Command::augment_subcommands(Command::new("muster"));
+    let width = program.get_subcommands().map(|it| it.get_name().len()).max().unwrap_or(0);
+    let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    for (heading, names) in COMMAND_GROUPS {
+        let _ = writeln!(text, "\n{heading}:");
+        for command in names.iter().filter_map(|name| program.find_subcommand(name)) {
+            let _ = writeln!(text, "  {:width$}  {}", command.get_name(), summary(command));
+        }
+    }
+    text + "\nOptions:\n{options}\n\nRun `muster help COMMAND` for the details of a command."
+}
+
+/// The first sentence of a command's description.
+pub(crate) fn summary(command: &Command) -> String {
+    let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+    about.split(". ").next().unwrap_or_default().to_owned()
+}
