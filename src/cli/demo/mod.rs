@@ -10,6 +10,7 @@ use clap::Args;
 use muster::license;
 use muster::runtime::clock::{self, Clock, SystemClock};
 use muster::secrets::entropy::{self, SystemEntropy};
+use serde_json::json;
 use time::format_description::well_known::Iso8601;
 use time::{Duration as Days, OffsetDateTime};
 use tokio::signal::unix::{SignalKind, signal};
@@ -87,13 +88,20 @@ impl Demo {
             return result;
         }
         fleet.start_heartbeats(INTERVAL);
-        self.print_instructions(folder, &replicas, &until)?;
-        if let Err(failure) = health::run(&replicas, &fleet, INTERVAL).await {
-            output::write_stderr_line(failure.text());
-        }
+        let config =
+            write_config(folder, &replicas).map_err(|error| storage_failure(folder, &error))?;
+        let demonstrate = async {
+            self.print_instructions(folder, &config, &replicas, &until)?;
+            if let Err(failure) = health::run(&replicas, &fleet, INTERVAL).await {
+                output::write_stderr_line(failure.text());
+            }
+            Err::<(), _>(restart_killed(&mut replicas).await)
+        };
+        // Ctrl-C also stops the replicas, which is no failure.
         let result = tokio::select! {
-            failed = restart_killed(&mut replicas) => Err(failed),
+            biased;
             _ = shutdown_signal() => Ok(()),
+            failed = demonstrate => failed,
         };
         fleet.stop().await;
         output::write_stderr_line("stopping");
@@ -119,6 +127,7 @@ impl Demo {
     fn print_instructions(
         &self,
         folder: &Path,
+        config: &Path,
         replicas: &Replicas,
         until: &str,
     ) -> Result<(), Failure> {
@@ -131,11 +140,8 @@ impl Demo {
              The license expires on {until}.\n\
              \n{apis}\
              \nAuth is active. The root token is in {folder}/root-token\n\
-             \nTry in another terminal (the first lines create a config file and log in as root):\n\
-             \n  export PACH_CONFIG={folder}/config.json\
-             \n  echo '{{\"pachd_address\": \"grpc://{first}\", \"source\": 2}}' | muster config set context demo\
-             \n  muster config set active-context demo && muster config set active-enterprise-context demo\
-             \n  muster auth use-auth-token < {folder}/root-token\
+             \nTry in another terminal (the first line connects it to the demo, as root):\n\
+             \n  export PACH_CONFIG={config}\
              \n  muster replica list\
              \n  muster fleet list\
              \n  muster status\
@@ -148,12 +154,32 @@ impl Demo {
             members = self.members,
             interval = INTERVAL.as_secs(),
             apis = apis.map(replica).collect::<String>(),
-            first = replicas.addresses().next().unwrap_or_default(),
+            config = shell_word(&config.to_string_lossy()),
             folder = folder.display(),
             kept = if self.data.is_some() { "" } else { " and are deleted when the demo stops" },
         );
         output::data(&text)
     }
+}
+
+/// Writes a config file whose active contexts are the demo with its root token, and returns the
+/// absolute path. The name is not `config.json`, because `--data` may be the user's `.pachyderm`.
+fn write_config(folder: &Path, replicas: &Replicas) -> io::Result<PathBuf> {
+    let address = format!("grpc://{}", replicas.addresses().next().unwrap_or_default());
+    let config = json!({ "v2": {
+        "active_context": "demo",
+        "active_enterprise_context": "demo",
+        "contexts": { "demo": { "pachd_address": address, "session_token": replicas.root_token() } },
+    }});
+    let path = std::path::absolute(folder.join("demo-config.json"))?;
+    write_secret(&path, &format!("{config:#}\n"))?;
+    Ok(path)
+}
+
+/// Quotes a text for a POSIX shell, if necessary.
+fn shell_word(text: &str) -> String {
+    let is_plain = text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 /// Tests a failover, then shows the health of a cluster.

@@ -85,6 +85,10 @@ impl Replicas {
         Ok(replicas)
     }
 
+    pub(super) fn root_token(&self) -> &str {
+        self.root.0.to_str().unwrap_or_default()
+    }
+
     pub(super) fn names(&self) -> impl Iterator<Item = &'static str> {
         self.all.iter().map(|replica| replica.name)
     }

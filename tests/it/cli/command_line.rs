@@ -83,19 +83,6 @@ fn a_context_with_a_dead_replica_uses_the_others() {
 }
 
 #[test]
-fn demo_loses_no_acknowledged_write_at_a_failover() {
-    let shown = Cli::new().ok(&["demo", "--once"]);
-    for row in ["activation", "registration", "failover", "beats", "clusters", "state"] {
-        assert!(shown.lines().any(|line| line.starts_with(row)), "{row}:\n{shown}");
-    }
-    assert!(shown.contains("no acknowledged write was lost\n"), "{shown}");
-    for state in ["LATE", "MISSING", "LOST"] {
-        assert!(shown.contains(&format!("is {state}")), "{state}:\n{shown}");
-    }
-    assert!(shown.ends_with("sent a heartbeat: RECOVERING, was LOST\n"), "{shown}");
-}
-
-#[test]
 fn flags_and_settings_have_the_same_duration_syntax() {
     let replicas = Replicas::start(1);
     let cli = Cli::connected(&replicas.pachd_address(0));

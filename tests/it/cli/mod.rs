@@ -3,6 +3,7 @@
 mod command_line;
 mod contexts;
 mod debug_bundle;
+mod demo;
 mod flags;
 mod health_checks;
 mod pachctl;

@@ -1,0 +1,89 @@
+//! `muster demo`.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::Command;
+
+use parking_lot::Mutex;
+
+use crate::support::cli::Cli;
+use crate::support::process::Process;
+use crate::support::replicas::muster;
+use crate::support::wait;
+
+/// Two demos that start at the same time would choose the same ports.
+static PORTS: Mutex<()> = Mutex::new(());
+
+/// A demo that leads its own process group, so that no replica outlives a failed test.
+struct Demo(Process);
+
+impl Demo {
+    /// Signals the demo and its replicas, as a terminal does.
+    fn signal(&self, signal: &str) {
+        let group = format!("-{}", self.0.id());
+        Command::new("kill").args([signal, "--", &group]).output().unwrap();
+    }
+}
+
+impl Drop for Demo {
+    fn drop(&mut self) {
+        if self.0.exit_status().is_none() {
+            self.signal("-KILL");
+        }
+    }
+}
+
+#[test]
+fn demo_loses_no_acknowledged_write_at_a_failover() {
+    let _ports = PORTS.lock();
+    let shown = Cli::new().ok(&["demo", "--once"]);
+    for row in ["activation", "registration", "failover", "beats", "clusters", "state"] {
+        assert!(shown.lines().any(|line| line.starts_with(row)), "{row}:\n{shown}");
+    }
+    assert!(shown.contains("no acknowledged write was lost\n"), "{shown}");
+    for state in ["LATE", "MISSING", "LOST"] {
+        assert!(shown.contains(&format!("is {state}")), "{state}:\n{shown}");
+    }
+    assert!(shown.ends_with("sent a heartbeat: RECOVERING, was LOST\n"), "{shown}");
+}
+
+#[test]
+fn one_export_is_enough_for_the_commands_that_the_demo_suggests() {
+    let _ports = PORTS.lock();
+    let user = Cli::connected("grpc://127.0.0.1:1");
+    let own_config = fs::read(user.config_file()).unwrap();
+    // A relative path that needs quotes.
+    let (data, log) = ("the demo's data", user.home().join("demo.log"));
+    let mut command = muster();
+    command.args(["demo", "--data", data]).env("HOME", user.home()).current_dir(user.home());
+    let mut demo = Demo(Process::spawn("demo", command.process_group(0), &log));
+    let shown = wait::until("the instructions", || {
+        fs::read_to_string(&log).ok().filter(|text| text.contains("Ctrl-C"))
+    });
+
+    let lines = || shown.lines().map(str::trim);
+    let export = lines().find(|line| line.starts_with("export PACH_CONFIG=")).unwrap();
+    let run = |line: &str| {
+        let mut shell = Command::new("/bin/sh");
+        shell.args(["-c", &format!("{export}\n{line}")]).env_clear().current_dir("/");
+        shell.env("PATH", Path::new(env!("CARGO_BIN_EXE_muster")).parent().unwrap());
+        let ran = shell.env("HOME", user.home()).output().unwrap();
+        assert!(ran.status.success(), "{line}: {ran:?}");
+        String::from_utf8(ran.stdout).unwrap()
+    };
+    assert!(run("muster status --wait").contains("HEALTHY, 3 of 3 voters"));
+    let suggested: Vec<&str> = lines().filter(|line| line.starts_with("muster ")).collect();
+    assert!(suggested.len() >= 6, "{shown}");
+    for line in suggested {
+        assert_ne!(run(line), "", "{line}");
+    }
+    assert!(run("muster auth whoami --enterprise").contains("pach:root"));
+
+    let config = fs::metadata(user.home().join(data).join("demo-config.json")).unwrap();
+    assert_eq!(config.permissions().mode() & 0o777, 0o600);
+    assert_eq!(fs::read(user.config_file()).unwrap(), own_config);
+    demo.signal("-INT");
+    assert!(demo.0.wait().success());
+}
