@@ -1,4 +1,4 @@
-"""Checks that rules, dashboards, runbook, manual and code of the metrics agree. Needs promtool."""
+"""Checks that rules, dashboards, runbook, table and code of the metrics agree. Needs promtool."""
 
 import json
 import pathlib
@@ -8,7 +8,7 @@ import tempfile
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 FILES = ROOT / "deploy/monitoring"
-MANUAL = (ROOT / "docs/monitoring.md").read_text()
+TABLE = ROOT / "src/runtime/telemetry/metric_table.rs"
 HISTOGRAM_SUFFIX = re.compile(r"_(bucket|sum|count)$")
 
 
@@ -46,13 +46,12 @@ def missing(what, names, known):
 
 
 def main():
-    documented = metric_names("\n".join(line for line in MANUAL.splitlines() if line.startswith("| `muster_")))
-    code = "\n".join(path.read_text() for folder in ("src", "cluster/src") for path in (ROOT / folder).rglob("*.rs"))
+    documented = set(re.findall(r'metric\("(muster_\w+)"', TABLE.read_text()))
+    sources = [path for directory in ("src", "cluster/src") for path in (ROOT / directory).rglob("*.rs")]
+    code = "\n".join(path.read_text() for path in sources if path != TABLE)
     used = set(re.findall(r'\b(?:counter|gauge|histogram)!\(\s*"(muster_\w+)"', code))
-    described = set(re.findall(r'\bdescribe_\w+!\(\s*"(muster_\w+)"', code))
-    missing("metrics without a description in src/runtime/telemetry/mod.rs", used, described)
-    missing("metrics without a row in docs/monitoring.md", used, documented)
-    missing("documented metrics that do not exist", documented, described)
+    missing(f"metrics without a row in {TABLE.name}", used, documented)
+    missing(f"metrics of {TABLE.name} that no code records", documented, set(re.findall(r'"(muster_\w+)"', code)))
 
     rules = "".join(path.read_text() for path in FILES.glob("*.rules.yml"))
     recorded = set(re.findall(r"record: (\S+)", rules))
@@ -73,7 +72,7 @@ def main():
         name = alert.split()[0]
         for part in ("summary:", "description:", f"/runbooks.md#{name.lower()}\n"):
             assert part in alert, f"{name} has no {part}"
-    print(f"{len(alerts)} alerts and {len(documented)} metrics agree with dashboards, runbook, manual and code")
+    print(f"{len(alerts)} alerts and {len(documented)} metrics agree with dashboards, runbook and code")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
 //! Logging to stderr, and the recorder for `/metrics`.
 
 mod log_writer;
+mod metric_table;
 mod recent_lines;
 
 use std::backtrace::{Backtrace, BacktraceStatus};
@@ -16,6 +17,7 @@ use tracing_subscriber::{EnvFilter, Registry, fmt, reload};
 use super::supervisor::TaskGuard;
 pub use log_writer::LogGuard;
 use log_writer::LogQueue;
+pub use metric_table::{METRICS, Metric, MetricKind};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFormat {
@@ -130,7 +132,7 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
 /// Installs the metrics recorder. Once per process.
 pub fn start_metrics() -> Result<PrometheusHandle, TelemetryError> {
     let recorder = builder()?.install_recorder().map_err(metrics_error)?;
-    describe();
+    metric_table::describe();
     start_counters();
     Ok(recorder)
 }
@@ -195,253 +197,11 @@ fn start_counters() {
     for sink in ["log", "file"] {
         counter!("muster_audit_dropped_total", "sink" => sink).increment(0);
     }
+    for kind in ["cluster", "client"] {
+        counter!("muster_id_conflicts_total", "kind" => kind).increment(0);
+    }
     counter!("muster_raft_leader_changes_total").increment(0);
     counter!("muster_config_reloads_total", "result" => "failed").increment(0);
-}
-
-/// Sets the descriptions of this crate's metrics.
-fn describe() {
-    describe_group();
-    describe_fleet();
-    describe_id_conflicts();
-    describe_api();
-    describe_audit();
-    describe_notifications();
-    describe_backups();
-}
-
-fn describe_backups() {
-    use metrics::{describe_counter, describe_gauge};
-    describe_counter!("muster_backups_total", "Scheduled backups written by this replica");
-    describe_counter!("muster_backup_failures_total", "Failed attempts, by operation");
-    describe_gauge!(
-        "muster_backup_due_timestamp_seconds",
-        "Scheduled time of the first backup that this replica has not verified"
-    );
-    describe_gauge!(
-        "muster_backup_last_success_timestamp_seconds",
-        "When the newest backup that this replica has verified was written"
-    );
-    describe_gauge!("muster_backup_size_bytes", "Size of the newest verified backup");
-    describe_gauge!("muster_backup_duration_seconds", "Time to write and verify the last backup");
-}
-
-fn describe_group() {
-    use metrics::{describe_counter, describe_gauge};
-    describe_gauge!("muster_build_info", "Always 1; the label has the version");
-    describe_counter!("muster_config_reloads_total", "Reloads of the configuration, by result");
-    describe_counter!("muster_task_restarts_total", "Restarts after a panic, by task");
-    describe_gauge!("muster_config_restart_needed", "Changed settings that need a restart");
-    describe_gauge!("muster_replica_problem", "1 for each problem that this replica has");
-    describe_gauge!("muster_state_objects", "Objects in the replicated state, by kind");
-    describe_gauge!("muster_raft_is_leader", "Whether this replica is the leader (1 or 0)");
-    describe_gauge!("muster_raft_has_leader", "Whether this replica knows a leader (1 or 0)");
-    describe_gauge!("muster_raft_term", "The current Raft term");
-    describe_gauge!("muster_raft_commit_index", "The index of the last committed log entry");
-    describe_gauge!("muster_raft_applied_index", "The index of the last applied log entry");
-    describe_gauge!("muster_raft_last_log_index", "The index of the last log entry");
-    describe_gauge!("muster_raft_log_size_bytes", "The size of the log on disk");
-    describe_gauge!("muster_disk_free_bytes", "Free disk space of the data folder");
-    describe_gauge!("muster_disk_total_bytes", "Size of the data folder's disk");
-    describe_gauge!(
-        "muster_clock_skew_seconds",
-        "Seconds by which this machine's clock is behind the group's time"
-    );
-    describe_gauge!(
-        "muster_raft_failure_tolerance",
-        "Voters that can fail without losing the quorum; leader only"
-    );
-    describe_gauge!("muster_raft_members", "Members of the group, by role and state");
-    describe_gauge!(
-        "muster_raft_peer_lag_entries",
-        "Log entries that a peer is behind; leader only"
-    );
-    describe_gauge!(
-        "muster_raft_peer_last_contact_seconds",
-        "Time since the last message from a peer; leader only"
-    );
-    describe_counter!("muster_raft_leader_changes_total", "Leader changes seen by this replica");
-    describe_counter!("muster_leaderless_seconds_total", "Time without a known leader");
-    describe_gauge!(
-        "muster_bootstrap_missing_peers",
-        "Initial replicas that the first start still waits for"
-    );
-    describe_peers();
-    describe_log();
-}
-
-fn describe_peers() {
-    use metrics::describe_counter;
-    describe_counter!(
-        "muster_peer_refusals_total",
-        "Rejected connections between replicas, by side and reason"
-    );
-    describe_counter!(
-        "muster_peer_bad_frames_total",
-        "Connections to the peer port that were closed after invalid data"
-    );
-    describe_counter!("muster_peer_sent_bytes_total", "Bytes sent to peers, by lane");
-    describe_counter!("muster_peer_traffic_bytes_total", "Bytes of messages sent to each peer");
-    describe_counter!(
-        "muster_peer_uncompressed_bytes_total",
-        "Bytes of messages to each peer before compression"
-    );
-    metrics::describe_gauge!("muster_peer_round_trip_seconds", "Round-trip time to each peer");
-    metrics::describe_gauge!("muster_raft_election_timeout_seconds", "The election timeout in use");
-    describe_counter!(
-        "muster_peer_queue_full_total",
-        "Messages not sent because the peer is too slow, by lane"
-    );
-    describe_counter!(
-        "muster_raft_messages_dropped_total",
-        "Received messages dropped because this replica is too slow"
-    );
-}
-
-fn describe_log() {
-    use metrics::{describe_counter, describe_gauge, describe_histogram};
-    describe_counter!(
-        "muster_raft_proposals_total",
-        "Proposals of this replica, by kind and result"
-    );
-    describe_histogram!("muster_raft_propose_duration_seconds", "Time from proposal to reply");
-    describe_histogram!(
-        "muster_raft_read_index_duration_seconds",
-        "Time to confirm a linearizable read"
-    );
-    describe_histogram!("muster_raft_fsync_duration_seconds", "Write-ahead log fsync duration");
-    describe_histogram!("muster_raft_apply_duration_seconds", "Time to apply a batch of entries");
-    describe_counter!("muster_raft_snapshots_total", "Snapshots, by direction and result");
-    describe_histogram!("muster_raft_snapshot_duration_seconds", "Time to write a snapshot");
-    describe_gauge!("muster_raft_snapshot_size_bytes", "Size of the last snapshot written");
-}
-
-fn describe_id_conflicts() {
-    metrics::describe_counter!(
-        "muster_id_conflicts_total",
-        "Attempts to register a cluster or OIDC client with the ID of another one, by kind"
-    );
-    // Alerts detect an increase only if the series existed before.
-    for kind in ["cluster", "client"] {
-        metrics::counter!("muster_id_conflicts_total", "kind" => kind).absolute(0);
-    }
-}
-
-fn describe_fleet() {
-    use metrics::{describe_counter, describe_gauge, describe_histogram};
-    describe_gauge!("muster_clusters", "Registered clusters, by state, region and tier");
-    describe_gauge!(
-        "muster_clusters_alerted",
-        "Clusters with a problem that is notified, by state, region and tier"
-    );
-    describe_gauge!(
-        "muster_clusters_overlay",
-        "Clusters in maintenance, muted, flapping, with a suppressed problem or a rejected secret"
-    );
-    describe_counter!(
-        "muster_cluster_transitions_total",
-        "Changes of the state of clusters, by previous and new state"
-    );
-    describe_gauge!("muster_region_disrupted", "1 while most clusters of the region have problems");
-    describe_gauge!("muster_fleet_disrupted", "1 while all regions are disrupted");
-    describe_gauge!("muster_fleet_events", "Sequence number of the newest event of the fleet");
-    describe_gauge!(
-        "muster_cluster_heartbeat_age_clusters",
-        "Clusters by age of their last heartbeat and region; bracket: the maximum age in seconds"
-    );
-    describe_gauge!(
-        "muster_cluster_versions",
-        "Registered clusters by version: the 20 most frequent, all others as `other`"
-    );
-    describe_gauge!("muster_restore_quarantined", "1 until a restore is confirmed");
-    describe_gauge!(
-        "muster_restore_unknown_clusters",
-        "Unknown clusters that have sent heartbeats since the restore"
-    );
-    describe_gauge!("muster_license_state", "1 for the current license state, 0 for the others");
-    describe_gauge!(
-        "muster_license_code_closed",
-        "1 while this replica has no key that decrypts the activation code of the license"
-    );
-    describe_gauge!(
-        "muster_license_expiry_timestamp_seconds",
-        "Expiry time of the license; 0 without a license"
-    );
-    describe_gauge!(
-        "muster_license_end_timestamp_seconds",
-        "End of the license's grace period; 0 without a license"
-    );
-    describe_counter!("muster_heartbeats_total", "Heartbeats from clusters, by result");
-    describe_histogram!("muster_heartbeat_duration_seconds", "Time to process a heartbeat");
-    describe_histogram!("muster_heartbeat_batch_size", "Heartbeats per log entry");
-    describe_histogram!(
-        "muster_heartbeat_batch_wait_seconds",
-        "Time that the first heartbeat of a batch waited before it was proposed"
-    );
-    describe_counter!("muster_expired_tokens_forgotten_total", "Expired tokens deleted");
-    describe_counter!("muster_revoked_tokens_forgotten_total", "Revoked tokens deleted");
-}
-
-fn describe_api() {
-    use metrics::{describe_counter, describe_gauge, describe_histogram};
-    describe_gauge!("muster_connections", "Open connections, by listener");
-    describe_counter!(
-        "muster_connections_refused_total",
-        "Connections rejected at a connection limit, by listener and limit"
-    );
-    describe_counter!(
-        "muster_log_lines_dropped_total",
-        "Log lines dropped because stderr was not read"
-    );
-    describe_counter!("muster_tls_handshakes_total", "TLS handshakes, by listener and result");
-    describe_counter!("muster_tls_reloads_total", "Certificate reloads, by listener and result");
-    describe_gauge!(
-        "muster_tls_certificate_expiry_timestamp_seconds",
-        "Expiry time of the certificate in use, by listener"
-    );
-    describe_counter!("muster_grpc_requests_total", "gRPC requests, by service, method and code");
-    describe_histogram!("muster_grpc_request_duration_seconds", "gRPC request duration");
-    describe_counter!(
-        "muster_rate_limited_total",
-        "Requests rejected by concurrency or rate limits, by lane"
-    );
-    describe_counter!(
-        "muster_login_callbacks_total",
-        "Returns from an external identity provider, by outcome"
-    );
-    describe_counter!(
-        "muster_provider_logins_total",
-        "Logins at the built-in identity provider, by outcome"
-    );
-}
-
-fn describe_audit() {
-    use metrics::{describe_counter, describe_gauge};
-    describe_counter!("muster_audit_records_total", "Audit records written, by sink");
-    describe_counter!(
-        "muster_audit_dropped_total",
-        "Calls missing from the audit log or its file, by sink"
-    );
-    describe_counter!("muster_audit_failures_total", "Failed writes to the audit file");
-    describe_gauge!("muster_audit_lag_records", "Audit records not yet written to the file");
-    describe_gauge!(
-        "muster_audit_lag_seconds",
-        "Age of the oldest record not yet written to the file"
-    );
-    describe_gauge!("muster_audit_records", "Audit records stored in the group");
-    describe_gauge!("muster_audit_last_sequence", "Sequence number of the newest audit record");
-}
-
-fn describe_notifications() {
-    use metrics::{describe_counter, describe_gauge};
-    describe_counter!(
-        "muster_notifications_total",
-        "Requests to receivers of notifications, by kind of receiver and result; leader only"
-    );
-    describe_gauge!(
-        "muster_notification_queue",
-        "Events that are not delivered to webhooks yet, including failed deliveries"
-    );
 }
 
 /// A count as the value of a gauge.
