@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use muster::runtime::telemetry::METRICS;
 use regex_lite::Regex;
 
 use super::list::{List, is_new_release};
@@ -76,9 +77,10 @@ async fn metrics_keep_their_labels() {
     for text in SOURCES.iter().filter(|text| text.contains("muster_")) {
         metrics.read_source(text);
     }
-    // A removed metric has no description any more, so the test does not wait for it.
+    // A removed metric is not in the table any more, so the test does not wait for it.
     let released = List::released("metrics");
-    let mut awaited = captures(r#"describe_\w+!\(\s*"(\w+)""#, &*SOURCES);
+    let table = || METRICS.iter().flat_map(|(_, metrics)| *metrics);
+    let mut awaited: Vec<String> = table().map(|it| it.name.to_owned()).collect();
     awaited.retain(|name| is_new_release() || released.items().any(|it| it == name));
     wait::until_ok("all metrics", || {
         for scrape in [group.metrics(0), group.metrics(1), with_tls.metrics(0)] {
@@ -88,6 +90,12 @@ async fn metrics_keep_their_labels() {
         std::future::ready(if absent.is_empty() { Ok(()) } else { Err(format!("no {absent:?}")) })
     })
     .await;
+    // The table adds a second form if its type or its labels are wrong.
+    for metric in table() {
+        let labels = metric.labels.iter().map(ToString::to_string).collect();
+        metrics.add(metric.name, &format!("{:?}", metric.kind).to_lowercase(), labels);
+        assert_eq!(metrics.0[metric.name].len(), 1, "{metric:?}: {:?}", metrics.0[metric.name]);
+    }
     metrics.list().assert_keeps("metrics", "Metrics with their type and all their labels.");
 }
 
