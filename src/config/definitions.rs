@@ -20,7 +20,7 @@ pub(super) struct SettingDefinition {
     /// Empty if there is no default.
     pub(super) default: &'static str,
     pub(super) value_name: &'static str,
-    /// One or two sentences for `--help` and the configuration reference.
+    /// A noun phrase and at most two sentences, for `--help` and the configuration reference.
     pub(super) help: &'static str,
     /// Masked in all output.
     pub(super) secret: bool,
@@ -61,108 +61,103 @@ pub(super) fn default(name: &str) -> &'static str {
 
 /// All settings, in the order of `--print-config`.
 pub(super) const SETTINGS: &[SettingDefinition] = &[
-    single(
-        "data",
-        "DIR",
-        "",
-        "The replica stores its log, snapshots and identity in this folder. This setting is \
-         required.",
-    ),
+    single("data", "DIR", "", "Directory for the replica's log, snapshots and identity. Required."),
     single(
         "name",
         "NAME",
         "",
-        "The replica has this name in its group. It must be unique there and a valid DNS name. \
-         [default: muster]",
+        "Name of the replica, which must be unique in its group and a valid DNS name. [default: \
+         muster]",
     ),
-    single("grpc-listen", "ADDRESS", "0.0.0.0:31650", "The gRPC API listens on this address."),
+    single("grpc-listen", "ADDRESS", "0.0.0.0:31650", "Listen address of the gRPC API."),
     single(
         "login-listen",
         "ADDRESS",
         "",
-        "The server receives login callbacks from identity providers on this address. [default: \
-         the host of grpc-listen with port 31657]",
+        "Listen address for login callbacks from identity providers. [default: the host of \
+         grpc-listen with port 31657]",
     ),
     single(
         "identity-listen",
         "ADDRESS",
         "",
-        "The built-in identity provider listens on this address. [default: the host of grpc-listen \
-         with port 31658]",
+        "Listen address of the built-in identity provider. [default: the host of grpc-listen with \
+         port 31658]",
     ),
     single(
         "ops-listen",
         "ADDRESS",
         "0.0.0.0:31656",
-        "Health probes and metrics are served on this address, always over plain HTTP.",
+        "Listen address for health probes and metrics, always plain HTTP.",
     ),
     single(
         "peer-listen",
         "ADDRESS",
         "",
-        "The replica accepts connections from other replicas on this address. [default: \
-         0.0.0.0:31659 in a group or with peer-ca, otherwise 127.0.0.1:31659]",
+        "Listen address for connections from other replicas. [default: 0.0.0.0:31659 in a group \
+         or with peer-ca, otherwise 127.0.0.1:31659]",
     ),
     list(
         "initial-cluster",
         "NAME=HOST:PORT,…",
-        "The group starts with these replicas, including this one; a single replica needs no list. \
-         After the first start, the addresses are only used to find replicas that have moved.",
+        "Replicas with which the group starts, including this one; a single replica needs no \
+         list. After the first start, the addresses are only used to find replicas that have \
+         moved.",
     ),
     single(
         "peer-address",
         "HOST:PORT",
         "",
-        "Other replicas connect to this address, if it differs from the one in peer-listen.",
+        "Address at which other replicas reach this one, if it differs from peer-listen.",
     ),
     single(
         "region",
         "NAME",
         "",
-        "The replica runs in this region, such as eu. The name has the syntax of a Kubernetes label \
-         value, and is the same as for the clusters of the region.",
+        "Region of the replica, such as eu: a Kubernetes label value, and the same name as for \
+         the clusters of the region.",
     ),
     single(
         "zone",
         "NAME",
         "",
-        "The replica runs in this failure domain of its region, such as an availability zone. \
-         Replicas in the same zone are expected to fail together.",
+        "Failure domain within the region, such as an availability zone. Replicas in the same \
+         zone are expected to fail together.",
     ),
     single(
         "role",
         "voter|observer",
         "voter",
-        "A replica that joins as an observer is never promoted, and serves reads of the license \
-         and the fleet from its own state.",
+        "Role of a replica that joins. An observer is never promoted, and serves reads of the \
+         license and the fleet from its own state.",
     ),
     single(
         "join",
         "ADDRESS",
         "",
-        "A new replica joins an existing group through the API of a member at this address: \
-         [grpc://|grpcs://]HOST:PORT. It is ignored after the first start.",
+        "API address of a member of the group to join: [grpc://|grpcs://]HOST:PORT. Ignored after \
+         the first start.",
     ),
     single(
         "join-ca",
         "FILE",
         "",
-        "These CA certificates (PEM) are trusted for the address in join or auto-join, instead of \
-         those of the system.",
+        "CA certificates (PEM) to trust for the address in join or auto-join, instead of those of \
+         the system.",
     ),
     single(
         "join-token-file",
         "FILE",
         "",
-        "This file has the token that authorizes the replica to join. `muster replica token` \
-         creates one.",
+        "File with the token that authorizes the replica to join. `muster replica token` creates \
+         one.",
     ),
     SettingDefinition {
         name: "join-token",
         kind: ValueKind::Single,
         default: "",
         value_name: "TOKEN",
-        help: "This token authorizes the replica to join. Prefer a file or an environment \
+        help: "Token that authorizes the replica to join. Prefer a file or an environment \
                variable, because other users can see flags.",
         secret: true,
     },
@@ -170,47 +165,47 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         "auto-join",
         "ADDRESS",
         "",
-        "With an empty data folder, the replica joins the group whose API has this address, unless \
-         it creates that group with those in initial-cluster. All replicas can have the same value.",
+        "API address of the group that a replica with an empty data directory joins, unless it \
+         creates that group with those in initial-cluster. All replicas can have the same value.",
     ),
     single(
         "auto-join-token-file",
         "FILE",
         "",
-        "This file has a secret that authorizes any number of replicas to join with auto-join. The \
+        "File with a secret that authorizes any number of replicas to join with auto-join. The \
          members of the group need it, too.",
     ),
     single(
         "promote-after",
         "DURATION",
         "10s",
-        "An observer becomes a voter after it has kept up with the leader for this time.",
+        "Time for which a learner must keep up with the leader before it becomes a voter.",
     ),
     single(
         "replace-after",
         "DURATION",
         "1m",
-        "A replica that joins under the name of an existing one replaces it after that one has \
-         been unreachable for this time. It must be longer than a restart.",
+        "Time for which a member must be unreachable before a new replica with the same name \
+         replaces it. It must be longer than a restart.",
     ),
     single(
         "data-key-file",
         "FILE",
         "",
-        "This file has the key that encrypts stored secrets, a text of at least 32 bytes. All \
+        "File with the key that encrypts stored secrets, a text of at least 32 bytes. All \
          replicas must have the same key.",
     ),
     list(
         "previous-data-key-file",
         "FILE",
-        "This file has a previous data key, which only decrypts. It is needed until all stored \
+        "File with a previous data key, which only decrypts. It is needed until all stored \
          secrets are encrypted with the current key.",
     ),
     single(
         "bootstrap-token-file",
         "FILE",
         "",
-        "This file has the secret with which the initial replicas authenticate each other at the \
+        "File with the secret with which the initial replicas authenticate each other at the \
          first start.",
     ),
     SettingDefinition {
@@ -218,7 +213,7 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         kind: ValueKind::Single,
         default: "",
         value_name: "TOKEN",
-        help: "The initial replicas authenticate each other with this secret at the first start. \
+        help: "Secret with which the initial replicas authenticate each other at the first start. \
                Prefer a file or an environment variable, because other users can see flags.",
         secret: true,
     },
@@ -226,222 +221,206 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         "peer-ca",
         "FILE",
         "",
-        "The certificates of other replicas must be signed by one of these CA certificates (PEM).",
+        "CA certificates (PEM), one of which must have signed the certificate of each other \
+         replica.",
     ),
     single(
         "peer-cert",
         "FILE",
         "",
-        "The replica uses this certificate (PEM) for connections with other replicas. It must have \
-         the replica's name as a DNS name and be valid for servers and clients.",
+        "Certificate (PEM) for connections with other replicas. It must have the replica's name \
+         as a DNS name and be valid for servers and clients.",
     ),
-    single("peer-key", "FILE", "", "This file has the private key (PEM) of peer-cert."),
+    single("peer-key", "FILE", "", "Private key (PEM) of peer-cert."),
     single(
         "tls-cert",
         "FILE",
         "",
-        "The API, the login callbacks and the identity provider use this certificate chain (PEM). \
+        "Certificate chain (PEM) of the API, the login callbacks and the identity provider. \
          Without it, they use plaintext.",
     ),
-    single("tls-key", "FILE", "", "This file has the private key (PEM) of tls-cert."),
+    single("tls-key", "FILE", "", "Private key (PEM) of tls-cert."),
     switch(
         "plaintext-login",
-        "The login callbacks and the identity provider use plaintext despite tls-cert, as in \
+        "Plaintext for the login callbacks and the identity provider despite tls-cert, as in \
          Pachyderm, for example behind a proxy that terminates TLS.",
     ),
     single(
         "issuer-ca",
         "FILE",
         "",
-        "These CA certificates (PEM) are trusted for identity providers and receivers of \
-         notifications, in addition to those of the system.",
+        "CA certificates (PEM) to trust for identity providers and receivers of notifications, in \
+         addition to those of the system.",
     ),
     single(
         "localhost-issuer",
         "URL",
         "",
-        "The server connects to the issuer at this URL if the auth configuration sets \
+        "URL at which the server reaches the issuer if the auth configuration sets \
          localhost_issuer. [default: this replica]",
     ),
     switch(
         "allow-mock-connectors",
-        "This allows mock connectors, which do not authenticate users. They are only for tests.",
+        "Whether to allow mock connectors, which do not authenticate users. Only for tests.",
     ),
     single(
         "login-lifetime",
         "DURATION",
         "3m",
-        "A user must finish a login within this time, which is at most 10m.",
+        "Time limit for a user to finish a login, at most 10m.",
     ),
     single(
         "session-duration",
         "DURATION",
         "720h",
-        "A user stays logged in for this time. If it is not set, SESSION_DURATION_MINUTES is used.",
+        "Time for which a user stays logged in. If it is not set, SESSION_DURATION_MINUTES is \
+         used.",
     ),
-    switch("insecure", "This allows plaintext connections from other hosts."),
+    switch("insecure", "Whether to allow plaintext connections from other hosts."),
     list(
         "own-address",
         "ADDRESS",
-        "Clients also reach this server at this address, which is then recognized as its own.",
+        "Further address at which clients reach this server, and which it recognizes as its own.",
     ),
     list(
         "license-public-key",
         "FILE",
-        "Activation codes are accepted if their signature matches this public key (PEM).",
+        "Public key (PEM) of a license authority whose activation codes are accepted.",
     ),
-    switch("no-default-license-key", "Activation codes that Pachyderm signed are rejected."),
+    switch("no-default-license-key", "Whether to reject activation codes that Pachyderm signed."),
     single(
         "deployment-id",
         "ID",
         "",
-        "The server reports this deployment ID to clients. The group stores it; if it was never \
-         set, clients get the cluster ID.",
+        "Deployment ID reported to clients. The group stores it; if it was never set, clients get \
+         the cluster ID.",
     ),
-    single(
-        "compat-version",
-        "VERSION",
-        "2.11.6",
-        "The server reports this Pachyderm version to clients.",
-    ),
-    single(
-        "tick",
-        "DURATION",
-        "100ms",
-        "The Raft timers count in ticks of this duration, which is at most 10s.",
-    ),
+    single("compat-version", "VERSION", "2.11.6", "Pachyderm version reported to clients."),
+    single("tick", "DURATION", "100ms", "Unit of the Raft timers, at most 10s."),
     single(
         "election-ticks",
         "COUNT",
         "10",
-        "A follower starts an election after at least this many ticks without a leader. It must be \
-         at least three times heartbeat-ticks. A group with long round trips uses longer timeouts.",
+        "Minimum number of ticks without a leader before a follower starts an election; at least \
+         three times heartbeat-ticks. A group with long round trips uses longer timeouts.",
     ),
     single(
         "heartbeat-ticks",
         "COUNT",
         "2",
-        "The leader sends heartbeats to its followers at this interval, in ticks.",
+        "Ticks between two heartbeats of the leader to its followers.",
     ),
     single(
         "snapshot-entries",
         "COUNT",
         "10000",
-        "The replica writes a snapshot after this many log entries. A large state waits until the \
-         log has grown by half of the last snapshot's size.",
+        "Number of log entries after which the replica writes a snapshot. A large state waits \
+         until the log has grown by half of the last snapshot's size.",
     ),
     single(
         "snapshot-bytes",
         "BYTES",
         "67108864",
-        "The replica writes a snapshot after this many bytes of log entries.",
+        "Bytes of log entries after which the replica writes a snapshot.",
     ),
-    single("audit-records", "COUNT", "50000", "The group keeps at most this many audit records."),
-    single("audit-age", "DURATION", "400d", "The group deletes audit records after this time."),
+    single("audit-records", "COUNT", "50000", "Maximum number of audit records in the group."),
+    single("audit-age", "DURATION", "400d", "Age at which the group deletes an audit record."),
     single(
         "audit-file",
         "FILE",
         "",
-        "The replica also writes the audit log to this file, as JSON lines.",
+        "File to which the replica also writes the audit log, as JSON lines.",
     ),
-    single("audit-file-bytes", "BYTES", "67108864", "The audit file is rotated at this size."),
+    single("audit-file-bytes", "BYTES", "67108864", "Size at which the audit file is rotated."),
     single(
         "audit-files",
         "COUNT",
         "10",
-        "This many rotated audit files are kept, as FILE.1, FILE.2 and so on.",
+        "Number of rotated audit files to keep, as FILE.1, FILE.2 and so on.",
     ),
     single(
         "backup-schedule",
         "CRON",
         "",
-        "The leader writes a backup at these times, a cron expression in UTC such as `0 2 * * *`.",
+        "Times at which the leader writes a backup: a cron expression in UTC, such as `0 2 * * \
+         *`.",
     ),
     single(
         "backup-to",
         "DESTINATION",
         "",
-        "Backups are stored in this folder, which all replicas share, or in `s3://BUCKET/PREFIX`. S3 \
+        "Destination of backups: a directory that all replicas share, or `s3://BUCKET/PREFIX`. S3 \
          is configured by the `AWS_*` variables.",
     ),
-    single("backup-keep", "COUNT", "30", "This many scheduled backups are kept; 0 keeps all."),
+    single("backup-keep", "COUNT", "30", "Number of scheduled backups to keep; 0 keeps all."),
     single(
         "backup-max-age",
         "DURATION",
         "",
-        "Scheduled backups that are older than this are deleted, except the newest one.",
+        "Age at which a scheduled backup is deleted, unless it is the newest one.",
     ),
-    single("request-timeout", "DURATION", "30s", "A request fails if it takes longer than this."),
+    single("request-timeout", "DURATION", "30s", "Time limit for a request."),
     single(
         "max-staleness",
         "DURATION",
         "10m",
-        "Reads that accept a stale state fail if the state of the replica is older than this.",
+        "Maximum age of the replica's state for reads that accept a stale state.",
     ),
     single(
         "connection-age",
         "DURATION",
         "10m",
-        "The server asks clients to reconnect after about this time, so that they spread over the \
-         replicas.",
+        "Approximate time after which the server asks a client to reconnect, so that clients \
+         spread over the replicas.",
     ),
-    single("token-sweep", "DURATION", "10m", "Expired tokens are deleted at this interval."),
-    switch("no-rate-limits", "This disables all rate limits."),
+    single("token-sweep", "DURATION", "10m", "Interval at which expired tokens are deleted."),
+    switch("no-rate-limits", "Whether to disable all rate limits."),
     list(
         "rate-limit",
         "NAME=COUNT/DURATION,…",
-        "A limit allows COUNT events at once and refills evenly over DURATION; NAME=off disables \
-         it. The names are heartbeat-secret, heartbeat-id, heartbeat-address, token, sign-in, \
-         login, callback, open, health, principal and password.",
+        "Rate limit that allows COUNT events at once and refills evenly over DURATION; NAME=off \
+         disables it. The names are heartbeat-secret, heartbeat-id, heartbeat-address, token, \
+         sign-in, login, callback, open, health, principal and password.",
     ),
-    list(
-        "trusted-proxy",
-        "NETWORK",
-        "The server trusts x-forwarded-for from proxies in this network.",
-    ),
+    list("trusted-proxy", "NETWORK", "Network of proxies whose x-forwarded-for is trusted."),
     list(
         "unlimited-address",
         "NETWORK",
-        "Clients in this network are exempt from rate limits and connection limits.",
+        "Network of clients that are exempt from rate limits and connection limits.",
     ),
-    switch("limit-loopback", "The limits also apply to clients on the same host."),
+    switch("limit-loopback", "Whether the limits also apply to clients on the same host."),
     single(
         "own-heartbeat-interval",
         "DURATION",
         "1h",
-        "The server sends heartbeats to its own license server at this interval.",
+        "Interval of the server's heartbeats to its own license server.",
     ),
     single(
         "heartbeat-grace",
         "DURATION",
         "1m",
-        "A cluster is never LATE before this time without a heartbeat, nor MISSING before 3 times, \
-         nor LOST before 10 times of it.",
+        "Minimum time without a heartbeat before a cluster is LATE. MISSING takes at least 3 \
+         times as long, and LOST at least 10 times.",
     ),
     single(
         "drain-delay",
         "DURATION",
         "5s",
-        "After SIGTERM, a replica in a group reports that it is not ready but still serves for \
-         this time, so that load balancers can remove it.",
+        "Time after SIGTERM for which a replica in a group still serves but reports that it is \
+         not ready, so that load balancers can remove it.",
     ),
     single(
         "drain-timeout",
         "DURATION",
         "20s",
-        "After drain-delay, requests in progress may take at most this time.",
+        "Time limit for requests in progress after drain-delay.",
     ),
-    single(
-        "log-format",
-        "text|json",
-        "text",
-        "Log messages are written to standard error in this format.",
-    ),
+    single("log-format", "text|json", "text", "Format of the log messages on standard error."),
     single(
         "log-level",
         "FILTER",
         "info",
-        "The least severe level to log: error, warn, info, debug or trace. It can be set for each \
+        "Least severe level to log: error, warn, info, debug or trace. It can be set for each \
          module, as in `info,muster::api=debug`.",
     ),
 ];
@@ -503,7 +482,7 @@ impl clap::Args for Flags {
                 Arg::new("config")
                     .long("config")
                     .value_name("FILE")
-                    .help("Settings are read from this TOML file."),
+                    .help("TOML file with settings."),
             )
             .arg(
                 Arg::new("check-config")

@@ -19,7 +19,7 @@ Each setting can be given in three ways. If it is given more than once, the firs
 3. a TOML file, named by `--config` or `MUSTER_CONFIG`: `data = \"/var/lib/muster\"`
 
 Lists are separated by commas in flags and variables, and are arrays in the file. Muster also reads
-[environment variables of Pachyderm](clients.md).
+[environment variables of Pachyderm](../guides/clients.md#environment-variables).
 
 Durations have the same syntax in settings, in the flags of all commands and in documents: one or more numbers with a unit,
 such as `500ms`, `1.5h`, `1h30m` or `30d`. The units are `ns`, `us`, `ms`, `s`, `m`, `h` and `d` (24 hours), and `0` needs none.
@@ -37,7 +37,7 @@ const SECTIONS: [(&str, &str); 11] = [
     ("data", "Replica and listeners"),
     ("initial-cluster", "Group membership"),
     ("data-key-file", "Keys and certificates"),
-    ("issuer-ca", "Sign-in"),
+    ("issuer-ca", "Login"),
     ("insecure", "Clients and license"),
     ("tick", "Consensus and snapshots"),
     ("audit-records", "Audit log"),
@@ -50,7 +50,7 @@ const SECTIONS: [(&str, &str); 11] = [
 #[test]
 fn configuration_reference_is_up_to_date() {
     let mut page = INTRODUCTION.to_owned();
-    page.push_str("\nA [reload](operations.md#reload-the-configuration) applies these settings without a restart:\n\n");
+    page.push_str("\nA [reload](../guides/operations.md#reload-the-configuration) applies these settings without a restart:\n\n");
     page.extend(RELOADABLE.map(|name| format!("- `{name}`\n")));
     let mut sections = 0;
     for setting in SETTINGS {
@@ -74,5 +74,5 @@ fn configuration_reference_is_up_to_date() {
         let _ = writeln!(page, "| `{}` | {default} | {help} |", flag.replace('|', "\\|"));
     }
     assert_eq!(sections, SECTIONS.len());
-    expect_file!["../../docs/configuration.md"].assert_eq(&page);
+    expect_file!["../../docs/reference/configuration.md"].assert_eq(&page);
 }
