@@ -4,6 +4,7 @@ mod auto_join;
 mod data_folder;
 mod disk_and_clock;
 mod failover;
+mod health;
 mod membership;
 mod regions;
 mod restart_settings;
