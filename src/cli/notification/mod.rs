@@ -34,6 +34,7 @@ pub(super) enum Notification {
 
 #[derive(Debug, Args)]
 pub(super) struct Add {
+    /// Kind of the receiver.
     kind: ReceiverKind,
     /// Letters, digits, `-`, `_` and `.`.
     name: String,

@@ -18,8 +18,8 @@ pub(crate) fn compatible_version() -> Version {
     Version { major: 2, minor: 11, micro: 6, ..Version::default() }
 }
 
-/// Print the compatible Pachyderm versions of client and server. (`muster --version` prints
-/// Muster's own version.)
+/// Print the compatible Pachyderm versions of client and server. `muster --version` prints
+/// Muster's own version.
 #[derive(Debug, Args)]
 pub(crate) struct Show {
     /// Print only the version of the client.

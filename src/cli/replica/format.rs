@@ -199,6 +199,7 @@ fn status_json(status: &ReplicaStatus) -> Value {
         "applied_index": status.applied_index,
         "applied_time": status.applied_time.as_ref().map(|time| go_format::rfc3339_or_nil(Some(time))),
         "log_bytes": status.log_bytes,
+        // Scripts know the released value.
         "disk": if status.disk() == Disk::Sound { "sound" } else { disk_text(status) },
         "license_closed": status.license_closed,
         "version": status.version,

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::support::cli::Cli;
 use crate::support::process::Process;
 use crate::support::replicas::muster;
-use crate::support::wait;
+use crate::support::{ports, wait};
 
 /// Two demos that start at the same time would choose the same ports.
 static PORTS: Mutex<()> = Mutex::new(());
@@ -52,7 +52,7 @@ fn demo_loses_no_acknowledged_write_at_a_failover() {
 #[test]
 fn one_export_is_enough_for_the_commands_that_the_demo_suggests() {
     let _ports = PORTS.lock();
-    let user = Cli::connected("grpc://127.0.0.1:1");
+    let user = Cli::connected(&format!("grpc://127.0.0.1:{}", ports::free()));
     let own_config = fs::read(user.config_file()).unwrap();
     // A relative path that needs quotes.
     let (data, log) = ("the demo's data", user.home().join("demo.log"));

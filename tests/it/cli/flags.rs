@@ -19,7 +19,7 @@ const CONCURRENCY: usize = 8;
 fn invalid_flag_values_do_not_cause_panics() {
     let cli = Cli::new();
     let mut flags = BTreeSet::new();
-    collect_flags(&cli, &[], &mut flags);
+    collect_flags(&cli, &muster_cli::definitions(), &[], &mut flags);
     assert!(flags.len() > 150, "{flags:?}");
     let huge = vec![b'x'; 100_000];
     let values: [&[u8]; 5] = [b"", b"\x01\n\x7f", b"\xff\xfe", &huge, b"-1"];
@@ -50,7 +50,12 @@ fn invalid_flag_values_do_not_cause_panics() {
 
 /// Collects the flags with a value from the help texts of a command and its subcommands. Global
 /// flags are collected once.
-fn collect_flags(cli: &Cli, command: &[String], flags: &mut BTreeSet<(Vec<String>, String)>) {
+fn collect_flags(
+    cli: &Cli,
+    definition: &clap::Command,
+    command: &[String],
+    flags: &mut BTreeSet<(Vec<String>, String)>,
+) {
     let mut words: Vec<&str> = command.iter().map(String::as_str).collect();
     words.push("--help");
     let help = cli.ok(&words);
@@ -62,13 +67,9 @@ fn collect_flags(cli: &Cli, command: &[String], flags: &mut BTreeSet<(Vec<String
             flags.insert((command.to_vec(), flag.to_owned()));
         }
     }
-    let listed = help.split("Commands:\n").nth(1).unwrap_or_default();
-    for line in listed.lines().take_while(|line| !line.is_empty()) {
-        let name = line.strip_prefix("  ").filter(|name| !name.starts_with(' '));
-        let Some(name) = name.and_then(|name| name.split(' ').next()) else { continue };
-        if name != "help" {
-            collect_flags(cli, &[command, &[name.to_owned()]].concat(), flags);
-        }
+    for subcommand in definition.get_subcommands().filter(|it| !it.is_hide_set()) {
+        let words = [command, &[subcommand.get_name().to_owned()]].concat();
+        collect_flags(cli, subcommand, &words, flags);
     }
 }
 

@@ -6,6 +6,7 @@ mod debug_bundle;
 mod demo;
 mod flags;
 mod health_checks;
+mod help;
 mod pachctl;
 mod pachctl_auth;
 mod pachctl_config;
