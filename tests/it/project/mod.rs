@@ -1,4 +1,5 @@
 //! Rules for the sources of this project.
 
 mod module_dependencies;
+mod reference;
 mod requirements;
