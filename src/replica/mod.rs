@@ -2,6 +2,7 @@
 
 pub(crate) mod call;
 mod commands;
+pub mod group_health;
 pub(crate) mod health;
 pub(crate) mod machine;
 pub(crate) mod proposer;

@@ -1,13 +1,15 @@
 //! Formats the status of a group as tables and as JSON.
 
-use muster_proto::muster::v1::{Disk, GroupStatus, MemberStatus, ReplicaStatus, Report, Role};
+use muster_proto::muster::v1::{
+    Disk, GroupHealth, GroupStatus, MemberStatus, ReplicaStatus, Report, Role,
+};
+use muster_text::format_duration;
 use serde_json::{Value, json};
 
-use super::health::{HealthReport, evaluate};
-use super::layout::Layout;
+use super::health::{health_of, level_name, survives_json, survives_text};
 use super::regions;
 use crate::format::go_format;
-use crate::format::table::{format_duration, or_dash, properties, table};
+use crate::format::table::{or_dash, properties, table};
 
 /// `leader` for `ROLE_LEADER`.
 fn role_text(role: Role) -> String {
@@ -35,7 +37,7 @@ fn state_of(report: &Report) -> &'static str {
 fn disk_text(status: &ReplicaStatus) -> &'static str {
     match status.disk() {
         Disk::Unspecified => "",
-        Disk::Sound => "sound",
+        Disk::Sound => "ok",
         Disk::Low => "low",
         Disk::Full => "full",
         Disk::Hangs => "hangs",
@@ -45,7 +47,7 @@ fn disk_text(status: &ReplicaStatus) -> &'static str {
 /// The leader's status, and its progress record of the member.
 fn leader_view<'a>(
     group: &'a GroupStatus,
-    health: &HealthReport,
+    health: &GroupHealth,
     id: &str,
 ) -> Option<(&'a ReplicaStatus, &'a MemberStatus)> {
     let leader = health.leader.as_deref()?;
@@ -53,10 +55,10 @@ fn leader_view<'a>(
     Some((leader, leader.members.iter().find(|member| member.id == id)?))
 }
 
-/// The leader's reason why an observer is not promoted yet.
+/// The leader's reason why a learner is not promoted yet.
 fn promotion_blocker<'a>(
     group: &'a GroupStatus,
-    health: &HealthReport,
+    health: &GroupHealth,
     report: &Report,
 ) -> Option<&'a str> {
     let (_, member) = leader_view(group, health, &report.id)?;
@@ -64,7 +66,7 @@ fn promotion_blocker<'a>(
 }
 
 pub(super) fn members_table(group: &GroupStatus) -> String {
-    let health = evaluate(group);
+    let health = health_of(group);
     let rows: Vec<_> = group
         .replicas
         .iter()
@@ -113,15 +115,15 @@ pub(super) fn members_table(group: &GroupStatus) -> String {
     format!("{}{}", table(header, &rows), footer(group, &health))
 }
 
-fn footer(group: &GroupStatus, health: &HealthReport) -> String {
+fn footer(group: &GroupStatus, health: &GroupHealth) -> String {
     let noun = if health.voters == 1 { "voter" } else { "voters" };
     let mut text = format!(
         "{} of {} {noun} respond, quorum {}, can lose {}: {}\n",
         health.responding,
         health.voters,
-        health.quorum(),
+        health.quorum,
         health.tolerated_failures(),
-        health.level.label(),
+        level_name(health),
     );
     for line in health.problems.iter().chain(&health.notices) {
         text.extend(["  ", line, "\n"]);
@@ -132,7 +134,7 @@ fn footer(group: &GroupStatus, health: &HealthReport) -> String {
         }
     }
     if group.replicas.iter().any(|it| !it.region.is_empty() || !it.zone.is_empty()) {
-        text.extend(["survives: ", &Layout::of(group).text(), "\n"]);
+        text.extend(["survives: ", &survives_text(health), "\n"]);
     }
     if !group.change.is_empty() {
         text.extend(["in progress: ", &group.change, "\n"]);
@@ -141,7 +143,7 @@ fn footer(group: &GroupStatus, health: &HealthReport) -> String {
 }
 
 pub(super) fn group_json(group: &GroupStatus) -> Value {
-    let health = evaluate(group);
+    let health = health_of(group);
     let replicas = group.replicas.iter().map(|report| {
         let seen = leader_view(group, &health, &report.id).map(|(_, member)| member);
         json!({
@@ -163,12 +165,12 @@ pub(super) fn group_json(group: &GroupStatus) -> Value {
     });
     json!({
         "group": group.group,
-        "health": health.level.label(),
+        "health": level_name(&health),
         "problems": health.problems,
         "notices": health.notices,
         "leader": health.leader,
         "voters": health.voters,
-        "quorum": health.quorum(),
+        "quorum": health.quorum,
         "can_lose": health.tolerated_failures(),
         "change": group.change,
         "change_id": group.change_id,
@@ -176,7 +178,7 @@ pub(super) fn group_json(group: &GroupStatus) -> Value {
         "removed": group.removed,
         "target_voters": group.target_voters,
         "dead_after_seconds": group.dead_after_seconds,
-        "survives": Layout::of(group).to_json(),
+        "survives": survives_json(&health),
         "leader_preference": group.leader_preference.as_ref().map(regions::preference_json),
         "timeouts": regions::timeouts_json(group),
         "replicas": replicas.collect::<Vec<_>>(),
@@ -197,7 +199,8 @@ fn status_json(status: &ReplicaStatus) -> Value {
         "applied_index": status.applied_index,
         "applied_time": status.applied_time.as_ref().map(|time| go_format::rfc3339_or_nil(Some(time))),
         "log_bytes": status.log_bytes,
-        "disk": disk_text(status),
+        // Scripts know the released value.
+        "disk": if status.disk() == Disk::Sound { "sound" } else { disk_text(status) },
         "license_closed": status.license_closed,
         "version": status.version,
         "draining": status.draining,
@@ -210,7 +213,7 @@ fn status_json(status: &ReplicaStatus) -> Value {
 }
 
 pub(super) fn group_properties(group: &GroupStatus) -> String {
-    let health = evaluate(group);
+    let health = health_of(group);
     let leader = health.leader.as_deref().unwrap_or_default();
     let dead_after = group.dead_after_seconds;
     let preference = group.leader_preference.clone().unwrap_or_default();
@@ -240,7 +243,7 @@ pub(super) fn group_properties(group: &GroupStatus) -> String {
     text
 }
 
-fn replica_properties(group: &GroupStatus, health: &HealthReport, report: &Report) -> String {
+fn replica_properties(group: &GroupStatus, health: &GroupHealth, report: &Report) -> String {
     let mut lines = vec![
         ("name", report.name.clone()),
         ("id", report.id.clone()),
@@ -315,11 +318,11 @@ mod tests {
     #[test]
     fn unreachable_replicas_are_listed() {
         expect![[r#"
-            NAME  ROLE      STATE   ID  TERM  APPLIED  LAG  CONTACT  DISK   VERSION  ZONE  PEER ADDRESS  REGION  RTT
-            a     leader    ok      a   3     20000    -    -        sound  0.1.0    -     a:31659       -       -
-            b     follower  ok      b   3     20000    11   32ms     sound  0.1.0    -     b:31659       -       -
-            c     voter     SILENT  c   -     -        -    -        -      -        -     c:31659       -       -
-            d     observer  ok      d   3     20000    11   32ms     low    0.1.0    -     d:31659       -       -
+            NAME  ROLE      STATE   ID  TERM  APPLIED  LAG  CONTACT  DISK  VERSION  ZONE  PEER ADDRESS  REGION  RTT
+            a     leader    ok      a   3     20000    -    -        ok    0.1.0    -     a:31659       -       -
+            b     follower  ok      b   3     20000    11   32ms     ok    0.1.0    -     b:31659       -       -
+            c     voter     SILENT  c   -     -        -    -        -     -        -     c:31659       -       -
+            d     observer  ok      d   3     20000    11   32ms     low   0.1.0    -     d:31659       -       -
             2 of 3 voters respond, quorum 2, can lose 0: degraded
               c does not respond: no connection
               the disk of d is low on free space: free some space
@@ -352,7 +355,7 @@ mod tests {
             applied index: 20000
             applied time:  -
             log bytes:     0
-            disk:          sound
+            disk:          ok
             version:       0.1.0
             quarantined:   no
             draining:      no
@@ -371,7 +374,7 @@ mod tests {
             applied index: 20000
             applied time:  -
             log bytes:     0
-            disk:          sound
+            disk:          ok
             version:       0.1.0
             quarantined:   no
             draining:      no
@@ -411,6 +414,7 @@ mod tests {
         .assert_eq(&group_properties(&three()));
         let value = group_json(&three());
         assert_eq!(value["health"], "degraded");
+        assert_eq!(value["replicas"][0]["status"]["disk"], "sound");
         assert_eq!(value["replicas"][2]["state"], "silent");
         assert_eq!(value["replicas"][1]["matched_index"], 19_990);
         assert_eq!(value["replicas"][1]["does_not_vote_yet"], Value::Null);
