@@ -147,12 +147,12 @@ impl Sink {
     fn poll(&mut self, server: &ServerContext) -> Duration {
         // Checked first, so that the state below includes everything up to that position.
         let is_whole = server.reader.has_caught_up();
-        let view = server.reader.local();
-        let caught_up = self.catch_up(view.audit(), is_whole);
-        self.report(&caught_up, view.audit(), server.now().0);
+        let state = server.reader.local();
+        let caught_up = self.catch_up(state.audit(), is_whole);
+        self.report(&caught_up, state.audit(), server.now().0);
         match caught_up {
             // More records are available.
-            Ok(()) if self.last.sequence < view.audit().last().sequence => Duration::ZERO,
+            Ok(()) if self.last.sequence < state.audit().last().sequence => Duration::ZERO,
             Ok(()) => POLL_INTERVAL,
             Err(_) => RETRY_DELAY,
         }

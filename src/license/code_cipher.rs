@@ -120,16 +120,16 @@ impl ActivationCodeCipher {
         self.key.as_ref().map(DataKey::id).unwrap_or_default()
     }
 
-    /// Counts the secrets in `view` that are not encrypted with the current key.
-    pub(crate) fn count_secrets(&self, view: &State) -> SecretCounts {
-        SecretCounts::of(view, self.key.as_ref())
+    /// Counts the secrets in `state` that are not encrypted with the current key.
+    pub(crate) fn count_secrets(&self, state: &State) -> SecretCounts {
+        SecretCounts::of(state, self.key.as_ref())
     }
 
     /// Whether this replica cannot decrypt the license, or that of the server's own enterprise
     /// state.
-    pub(crate) fn is_undecryptable(&self, view: &State) -> bool {
-        let stored = view.licensing().record().map(Arc::as_ref);
-        stored.into_iter().chain(view.enterprise().license()).any(|it| self.decrypt(it).is_err())
+    pub(crate) fn is_undecryptable(&self, state: &State) -> bool {
+        let stored = state.licensing().record().map(Arc::as_ref);
+        stored.into_iter().chain(state.enterprise().license()).any(|it| self.decrypt(it).is_err())
     }
 }
 

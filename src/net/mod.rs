@@ -5,6 +5,7 @@ pub mod client_tls;
 pub mod connection_limits;
 pub mod dial;
 pub mod http_client;
+pub mod load_connection;
 pub mod metadata;
 pub mod outbound;
 pub mod rate_limits;

@@ -184,7 +184,7 @@ impl Replica {
 
     /// All problems of this replica, the most important first.
     pub fn problems(&self) -> Vec<Problem> {
-        self.evaluate_health(self.group.with_local(|view| self.code_cipher.count_secrets(view)))
+        self.evaluate_health(self.group.with_local(|state| self.code_cipher.count_secrets(state)))
     }
 
     fn evaluate_health(&self, secrets: SecretCounts) -> Vec<Problem> {
@@ -197,7 +197,7 @@ impl Replica {
             is_ready: self.flags.is_ready.load(Ordering::Relaxed),
             license_undecryptable: self
                 .group
-                .with_local(|view| self.code_cipher.is_undecryptable(view)),
+                .with_local(|state| self.code_cipher.is_undecryptable(state)),
             secrets,
             clock_ahead_ms: self.clock_ahead(),
         };

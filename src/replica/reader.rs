@@ -125,8 +125,8 @@ impl Reader {
 
     /// The local state, which may be stale. Needs no leader.
     pub fn local(&self) -> State {
-        let PublishedState { view, .. } = self.group.local();
-        view
+        let PublishedState { state, .. } = self.group.local();
+        state
     }
 
     /// Like [`Reader::read_linearizable`], with the log index of the state.

@@ -18,16 +18,16 @@ pub(crate) struct SecretCounts {
 }
 
 impl SecretCounts {
-    pub(crate) fn of(view: &State, key: Option<&DataKey>) -> SecretCounts {
+    pub(crate) fn of(state: &State, key: Option<&DataKey>) -> SecretCounts {
         let used = |envelope: &[u8]| {
             key.map_or(EncryptedWith::Unknown, |key| key.encrypted_with(envelope))
         };
         let mut counts = SecretCounts::default();
-        for envelope in activation_codes(view) {
+        for envelope in activation_codes(state) {
             counts.previous += usize::from(used(envelope) == EncryptedWith::Previous);
         }
-        let urls = url_envelopes(view);
-        for envelope in other_secrets(view).chain(urls.iter().map(Vec::as_slice)) {
+        let urls = url_envelopes(state);
+        for envelope in other_secrets(state).chain(urls.iter().map(Vec::as_slice)) {
             match used(envelope) {
                 EncryptedWith::Current => (),
                 EncryptedWith::Previous => counts.previous += 1,
@@ -39,38 +39,38 @@ impl SecretCounts {
 }
 
 /// Whether the group uses this key, or has no encrypted secret yet.
-pub(crate) fn is_key_of_group(view: &State, key: &DataKey) -> bool {
-    let urls = url_envelopes(view);
-    let all = activation_codes(view).chain(other_secrets(view));
+pub(crate) fn is_key_of_group(state: &State, key: &DataKey) -> bool {
+    let urls = url_envelopes(state);
+    let all = activation_codes(state).chain(other_secrets(state));
     let mut all = all.chain(urls.iter().map(Vec::as_slice)).peekable();
     all.peek().is_none() || all.any(|it| key.encrypted_with(it) != EncryptedWith::Unknown)
 }
 
 /// The encrypted URLs of all receivers.
-fn url_envelopes(view: &State) -> Vec<Vec<u8>> {
-    let urls = view.receivers().iter().flat_map(|receiver| urls_of(receiver));
+fn url_envelopes(state: &State) -> Vec<Vec<u8>> {
+    let urls = state.receivers().iter().flat_map(|receiver| urls_of(receiver));
     urls.map(|url| receiver_url::envelope(url)).filter(|it| !it.is_empty()).collect()
 }
 
 /// The activation codes of the license and, if different, of the server's own enterprise state.
-fn activation_codes(view: &State) -> impl Iterator<Item = &[u8]> {
-    let stored = view.licensing().record().map(Arc::as_ref);
-    let own = view.enterprise().license().filter(|own| stored != Some(own));
+fn activation_codes(state: &State) -> impl Iterator<Item = &[u8]> {
+    let stored = state.licensing().record().map(Arc::as_ref);
+    let own = state.enterprise().license().filter(|own| stored != Some(own));
     let codes =
         stored.into_iter().chain(own).map(|license| license.activation_code_sealed.as_ref());
     codes.filter(|envelope| !envelope.is_empty())
 }
 
 /// All other encrypted secrets.
-fn other_secrets(view: &State) -> impl Iterator<Item = &[u8]> {
-    let identity = view.identity();
-    let license_server = view.enterprise().registration().map(LicenseRegistration::secret_sealed);
-    let login = view.auth().configuration().map(|it| it.client_secret_sealed.as_ref());
+fn other_secrets(state: &State) -> impl Iterator<Item = &[u8]> {
+    let identity = state.identity();
+    let license_server = state.enterprise().registration().map(LicenseRegistration::secret_sealed);
+    let login = state.auth().configuration().map(|it| it.client_secret_sealed.as_ref());
     let connectors = identity.connectors().iter().map(|it| it.config_sealed.as_ref());
     let clients = identity.clients().iter().map(|it| it.secret_sealed.as_ref());
     let keys = identity.keys().current().into_iter().chain(identity.keys().next());
     let keys = keys.map(|it| it.private_sealed.as_ref());
-    let webhooks = view
+    let webhooks = state
         .receivers()
         .iter()
         .flat_map(|it| [it.secret_sealed.as_ref(), it.previous_secret_sealed.as_ref()]);

@@ -47,33 +47,33 @@ pub enum ReencryptionStep {
 
 type RemainingSecrets = Vec<(String, String)>;
 
-/// The next change that `view` needs.
-pub fn next_step(view: &State, key: &DataKey, cipher: &ActivationCodeCipher) -> ReencryptionStep {
+/// The next change that `state` needs.
+pub fn next_step(state: &State, key: &DataKey, cipher: &ActivationCodeCipher) -> ReencryptionStep {
     let mut remaining = RemainingSecrets::new();
     let left = &mut remaining;
-    let step = license(view, key, cipher, left)
-        .or_else(|| license_server(view, key, cipher, left))
-        .or_else(|| oidc_client_secret(view, key, left))
-        .or_else(|| connector(view, key, left))
-        .or_else(|| clients(view, key, left))
-        .or_else(|| webhook(view, key, left))
-        .or_else(|| receiver_urls(view, key, left))
-        .or_else(|| signing_key(view, key, left));
+    let step = license(state, key, cipher, left)
+        .or_else(|| license_server(state, key, cipher, left))
+        .or_else(|| oidc_client_secret(state, key, left))
+        .or_else(|| connector(state, key, left))
+        .or_else(|| clients(state, key, left))
+        .or_else(|| webhook(state, key, left))
+        .or_else(|| receiver_urls(state, key, left))
+        .or_else(|| signing_key(state, key, left));
     step.unwrap_or_else(|| {
-        refresh_tokens(view, key, &mut remaining);
+        refresh_tokens(state, key, &mut remaining);
         ReencryptionStep::Done(remaining)
     })
 }
 
 /// The license. The command also updates the server's own enterprise state.
 fn license(
-    view: &State,
+    state: &State,
     key: &DataKey,
     cipher: &ActivationCodeCipher,
     left: &mut RemainingSecrets,
 ) -> Option<ReencryptionStep> {
-    let own_license = view.enterprise().license().filter(|_| !uses_other_license_server(view));
-    let Some(license) = view.licensing().record() else {
+    let own_license = state.enterprise().license().filter(|_| !uses_other_license_server(state));
+    let Some(license) = state.licensing().record() else {
         if own_license.is_some_and(|it| needs_reencryption(key, &it.activation_code_sealed)) {
             let reason = "there is no license any more: activate one";
             left.push(("license of the server itself".to_owned(), reason.to_owned()));
@@ -91,14 +91,14 @@ fn license(
 
 /// The secret for another license server, and the license that it sent.
 fn license_server(
-    view: &State,
+    state: &State,
     key: &DataKey,
     cipher: &ActivationCodeCipher,
     left: &mut RemainingSecrets,
 ) -> Option<ReencryptionStep> {
     const NAME: &str = "secret for the license server";
-    let stored = view.enterprise().registration().filter(|it| it.is_remote())?;
-    let license = view.enterprise().license();
+    let stored = state.enterprise().registration().filter(|it| it.is_remote())?;
+    let license = state.enterprise().license();
     let is_license_due =
         license.is_some_and(|it| needs_reencryption(key, &it.activation_code_sealed));
     if !is_license_due && !needs_reencryption(key, stored.secret_sealed()) {
@@ -114,8 +114,8 @@ fn license_server(
     Some(propose(NAME, Kind::JoinLicenseServer(or_remaining(NAME, join, left)?)))
 }
 
-fn uses_other_license_server(view: &State) -> bool {
-    view.enterprise().registration().is_some_and(LicenseRegistration::is_remote)
+fn uses_other_license_server(state: &State) -> bool {
+    state.enterprise().registration().is_some_and(LicenseRegistration::is_remote)
 }
 
 /// Whether a secret is not encrypted with the current key. Unencrypted secrets have no envelope.
@@ -137,12 +137,12 @@ fn or_remaining<T>(name: &str, encrypted: Option<T>, left: &mut RemainingSecrets
 
 /// The server's OIDC client secret.
 fn oidc_client_secret(
-    view: &State,
+    state: &State,
     key: &DataKey,
     left: &mut RemainingSecrets,
 ) -> Option<ReencryptionStep> {
     const NAME: &str = "client secret of the login";
-    let stored = view.auth().configuration()?;
+    let stored = state.auth().configuration()?;
     if stored.client_secret_sealed.is_empty()
         || !needs_reencryption(key, &stored.client_secret_sealed)
     {
@@ -156,9 +156,9 @@ fn oidc_client_secret(
     Some(propose(NAME, Kind::ConfigureAuth(ConfigureAuth { configuration })))
 }
 
-fn connector(view: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option<ReencryptionStep> {
+fn connector(state: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option<ReencryptionStep> {
     let due =
-        view.identity().connectors().iter().filter(|it| needs_reencryption(key, &it.config_sealed));
+        state.identity().connectors().iter().filter(|it| needs_reencryption(key, &it.config_sealed));
     for stored in due {
         let name = format!("connector:{}", stored.id);
         let opened = decrypt_connector_config(stored, key).ok();
@@ -173,9 +173,9 @@ fn connector(view: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option
 }
 
 /// Several clients per entry, as there may be one for each cluster.
-fn clients(view: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option<ReencryptionStep> {
+fn clients(state: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option<ReencryptionStep> {
     let due =
-        view.identity().clients().iter().filter(|it| needs_reencryption(key, &it.secret_sealed));
+        state.identity().clients().iter().filter(|it| needs_reencryption(key, &it.secret_sealed));
     let encrypted = due.filter_map(|stored| {
         let name = format!("client:{}", stored.id);
         let opened = decrypt_client_secret(stored, key).ok();
@@ -192,8 +192,8 @@ fn clients(view: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option<R
 }
 
 /// The secrets of a receiver of notifications.
-fn webhook(view: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option<ReencryptionStep> {
-    for receiver in view.receivers().iter() {
+fn webhook(state: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option<ReencryptionStep> {
+    for receiver in state.receivers().iter() {
         let mut secrets = [&receiver.secret_sealed, &receiver.previous_secret_sealed].into_iter();
         if !secrets.any(|it| !it.is_empty() && needs_reencryption(key, it)) {
             continue;
@@ -207,14 +207,14 @@ fn webhook(view: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option<R
 }
 
 fn receiver_urls(
-    view: &State,
+    state: &State,
     key: &DataKey,
     left: &mut RemainingSecrets,
 ) -> Option<ReencryptionStep> {
-    if !view.has(Feature::EncryptedReceiverUrls) {
+    if !state.has(Feature::EncryptedReceiverUrls) {
         return None;
     }
-    for receiver in view.receivers().iter() {
+    for receiver in state.receivers().iter() {
         let mut envelopes = urls_of(receiver).iter().map(|url| receiver_url::envelope(url));
         if !envelopes.any(|it| needs_reencryption(key, &it)) {
             continue;
@@ -230,11 +230,11 @@ fn receiver_urls(
 /// The current and the next signing key. Retired keys stay published, so tokens that they signed
 /// remain valid.
 fn signing_key(
-    view: &State,
+    state: &State,
     key: &DataKey,
     left: &mut RemainingSecrets,
 ) -> Option<ReencryptionStep> {
-    let keys = view.identity().keys();
+    let keys = state.identity().keys();
     let current = keys.current()?;
     let mut used = keys.next().into_iter().chain([current]);
     if used.any(|it| needs_reencryption(key, &it.private_sealed)) {
@@ -249,8 +249,8 @@ fn signing_key(
 }
 
 /// Applications hold the refresh tokens, so these can be re-encrypted only when they are used.
-fn refresh_tokens(view: &State, key: &DataKey, left: &mut RemainingSecrets) {
-    let sealed = view.identity().refresh_tokens().iter().filter_map(|it| {
+fn refresh_tokens(state: &State, key: &DataKey, left: &mut RemainingSecrets) {
+    let sealed = state.identity().refresh_tokens().iter().filter_map(|it| {
         let person = it.grant.as_ref()?.person.as_ref()?;
         Some(person.memory_sealed.as_ref()).filter(|sealed: &&[u8]| !sealed.is_empty())
     });

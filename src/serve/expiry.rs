@@ -52,8 +52,8 @@ impl ExpiryMonitor {
             every.tick().await;
             let now = to_message(server.replica.time()).seconds;
             let mut expiries = self.certificates(now);
-            let end = server.reader.with_local(|view| {
-                view.licensing().record().and_then(|license| license::effective_expiry(license))
+            let end = server.reader.with_local(|state| {
+                state.licensing().record().and_then(|license| license::effective_expiry(license))
             });
             expiries.extend(
                 end.map(|end| Expiry { name: "the license", seconds_left: end.seconds - now }),

@@ -181,15 +181,15 @@ fn call_as(part: Internal) -> Call {
 
 /// Configures the identity provider with one idempotent command.
 async fn apply_identity_config(server: &ServerContext) -> Result<(), CallError> {
-    let view = server.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;
+    let state = server.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;
     let context = SetupContext { options: &server.connectors, key: server.data_key() };
     let mut environment = server.config.environment.identity.clone();
     for client in &mut environment.clients {
-        let stored = view.identity().clients().get(&client.id).zip(context.key);
+        let stored = state.identity().clients().get(&client.id).zip(context.key);
         let stored = stored.and_then(|(stored, key)| decrypt_client_secret(stored, key).ok());
         client.secret = client_secret(&client.secret, stored.as_deref()).to_owned();
     }
-    let command = identity_config::bootstrap_command(&environment, view.identity(), &context);
+    let command = identity_config::bootstrap_command(&environment, state.identity(), &context);
     server.identity.send(call_as(Internal::AuthServer), command).await
 }
 
@@ -202,8 +202,8 @@ fn client_secret<'a>(given: &'a str, stored: Option<&str>) -> &'a str {
 /// Activates auth with this root token, or makes it the only root token.
 async fn apply_root_token(server: &ServerContext, token: &Secret) -> Result<(), CallError> {
     let call = call_as(Internal::AuthServer);
-    let view = server.reader.read_linearizable(call.deadline).await?;
-    if is_only_root_token(&view, token.expose()) {
+    let state = server.reader.read_linearizable(call.deadline).await?;
+    if is_only_root_token(&state, token.expose()) {
         return Ok(());
     }
     match server.session.send(call, ActivateWithRootToken(token.expose().to_owned())).await {
@@ -217,8 +217,8 @@ async fn apply_root_token(server: &ServerContext, token: &Secret) -> Result<(), 
     }
 }
 
-fn is_only_root_token(view: &State, token: &str) -> bool {
-    let mut tokens = view.auth().tokens().by_subject_prefix(principal::ROOT);
+fn is_only_root_token(state: &State, token: &str) -> bool {
+    let mut tokens = state.auth().tokens().by_subject_prefix(principal::ROOT);
     let (first, second) = (tokens.next(), tokens.next());
     first.is_some_and(|(digest, _)| *digest == token_digest(token)) && second.is_none()
 }
@@ -226,11 +226,11 @@ fn is_only_root_token(view: &State, token: &str) -> bool {
 /// Sets the OIDC configuration. Does not contact the issuer, which may start later or be this
 /// server itself; errors are reported at the first login.
 async fn apply_oidc_config(server: &ServerContext, given: &OidcConfig) -> Result<(), CallError> {
-    let view = server.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;
+    let state = server.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;
     let key = server.data_key();
     // Encryption is not deterministic, so the decrypted values are compared.
     let stored =
-        view.auth().configuration().and_then(|it| DecryptedOidcConfig::decrypt(it, key).ok());
+        state.auth().configuration().and_then(|it| DecryptedOidcConfig::decrypt(it, key).ok());
     let stored = stored.map(|DecryptedOidcConfig(stored)| stored);
     let stored_secret = stored.as_ref().map(|it| it.client_secret.as_str());
     let client_secret = client_secret(&given.client_secret, stored_secret).to_owned();
@@ -252,9 +252,9 @@ async fn apply_role_bindings(
     server: &ServerContext,
     configured: &[(String, Vec<String>)],
 ) -> Result<(), CallError> {
-    let view = server.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;
+    let state = server.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;
     let mut outcome = Ok(());
-    for (principal, roles) in changed_bindings(&view, configured) {
+    for (principal, roles) in changed_bindings(&state, configured) {
         let resource = Resource { r#type: ResourceType::Cluster.into(), name: String::new() };
         let name = principal.clone();
         let binding = ModifyRoleBinding { resource: Some(resource), principal, roles };
@@ -277,12 +277,12 @@ async fn apply_role_bindings(
 /// The bindings to change: first new and changed ones, then deletions, so that no principal
 /// temporarily loses its roles and one invalid name does not affect others.
 fn changed_bindings(
-    view: &State,
+    state: &State,
     configured: &[(String, Vec<String>)],
 ) -> Vec<(String, Vec<String>)> {
     let is_fixed = |name: &str| name.starts_with("pach:") || name.starts_with("internal:");
     let bound =
-        view.auth().bindings().get(&bindings::Resource::Cluster).cloned().unwrap_or_default();
+        state.auth().bindings().get(&bindings::Resource::Cluster).cloned().unwrap_or_default();
     let unbound = bound
         .keys()
         .filter(|name| !is_fixed(name) && !configured.iter().any(|(it, _)| *it == ***name))

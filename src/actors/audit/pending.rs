@@ -66,12 +66,12 @@ impl PendingAudit {
     /// the record is committed, or immediately if too many responses wait.
     pub(crate) fn add(
         &mut self,
-        sort: AuditClass,
+        class: AuditClass,
         call: &ServedCall,
         written: Option<oneshot::Sender<()>>,
     ) {
         let call = audit::sanitized(call);
-        match sort {
+        match class {
             AuditClass::Served if self.served.len() < SERVED_MAX => {
                 self.served.push_back(PendingCall { call, waiters: written.into_iter().collect() });
             }
@@ -210,35 +210,35 @@ mod tests {
         ServedCall { caller: Some(Caller { who: Some(who) }), ..call }
     }
 
-    fn take_calls(noted: &mut PendingAudit) -> Vec<ServedCall> {
-        noted.take_batch("n".to_owned()).calls.calls
+    fn take_calls(pending: &mut PendingAudit) -> Vec<ServedCall> {
+        pending.take_batch("n".to_owned()).calls.calls
     }
 
     #[test]
     fn denials_are_counted_by_host_without_port() {
-        let mut noted = PendingAudit::default();
+        let mut pending = PendingAudit::default();
         for port in 0..5 {
-            noted.add(
+            pending.add(
                 AuditClass::DeniedUnknown,
                 &call(&format!("10.0.0.1:{port}"), "TOKEN_UNKNOWN"),
                 None,
             );
         }
-        noted.add(AuditClass::DeniedUnknown, &call("10.0.0.2:1", "TOKEN_UNKNOWN"), None);
-        let counts: Vec<u64> = take_calls(&mut noted).iter().map(|call| call.count).collect();
+        pending.add(AuditClass::DeniedUnknown, &call("10.0.0.2:1", "TOKEN_UNKNOWN"), None);
+        let counts: Vec<u64> = take_calls(&mut pending).iter().map(|call| call.count).collect();
         assert_eq!(counts, [5, 1]);
-        assert!(noted.is_empty());
+        assert!(pending.is_empty());
     }
 
     #[test]
     fn excess_denials_do_not_displace_more_important_records() {
-        let mut noted = PendingAudit::default();
+        let mut pending = PendingAudit::default();
         for host in 0..2 * DENIAL_KINDS_MAX {
-            noted.add(AuditClass::DeniedUnknown, &call(&format!("h{host}:1"), "X"), None);
+            pending.add(AuditClass::DeniedUnknown, &call(&format!("h{host}:1"), "X"), None);
         }
-        noted.add(AuditClass::DeniedKnown, &call("r:1", "NOT_AUTHORIZED"), None);
-        noted.add(AuditClass::Served, &call("root:1", ""), None);
-        let calls = take_calls(&mut noted);
+        pending.add(AuditClass::DeniedKnown, &call("r:1", "NOT_AUTHORIZED"), None);
+        pending.add(AuditClass::Served, &call("root:1", ""), None);
+        let calls = take_calls(&mut pending);
         assert_eq!(calls.len(), DENIAL_KINDS_MAX + 2);
         let refusals: Vec<&str> = calls.iter().take(3).map(|call| call.refusal.as_str()).collect();
         assert_eq!(refusals, ["", "NOT_AUTHORIZED", "X"]);
@@ -247,7 +247,7 @@ mod tests {
 
     #[test]
     fn denial_kinds_are_limited_per_token() {
-        let mut noted = PendingAudit::default();
+        let mut pending = PendingAudit::default();
         let about = |resource: usize, rpc: usize| {
             let mut call = with_token("robot", call("a:1", "X"));
             call.resource = resource.to_string();
@@ -255,77 +255,77 @@ mod tests {
             call
         };
         for number in 0..DENIAL_KINDS_MAX {
-            noted.add(AuditClass::DeniedKnown, &about(number, 0), None);
+            pending.add(AuditClass::DeniedKnown, &about(number, 0), None);
         }
         for number in 0..DENIAL_KINDS_MAX {
-            noted.add(AuditClass::DeniedKnown, &about(0, number), None);
+            pending.add(AuditClass::DeniedKnown, &about(0, number), None);
         }
-        noted.add(AuditClass::DeniedKnown, &with_token("other", call("a:1", "X")), None);
-        let calls = take_calls(&mut noted);
+        pending.add(AuditClass::DeniedKnown, &with_token("other", call("a:1", "X")), None);
+        let calls = take_calls(&mut pending);
         assert_eq!(calls.len(), KINDS_PER_TOKEN_MAX + 1);
         assert_eq!(calls.iter().filter(|call| call.count > 1).count(), 2, "{calls:?}");
     }
 
     #[test]
     fn awaited_denials_are_always_recorded() {
-        let mut noted = PendingAudit::default();
+        let mut pending = PendingAudit::default();
         let (kinds, mut receivers) = (2 * DENIAL_KINDS_MAX + 1, Vec::new());
         for host in 0..kinds {
             let (written, receiver) = oneshot::channel();
             let refused = with_token("robot", call(&format!("h{host}:1"), "X"));
-            noted.add(AuditClass::DeniedKnown, &refused, Some(written));
+            pending.add(AuditClass::DeniedKnown, &refused, Some(written));
             receivers.push(receiver);
         }
-        let batches: Vec<AuditBatch> = (0..3).map(|_| noted.take_batch("n".to_owned())).collect();
+        let batches: Vec<AuditBatch> = (0..3).map(|_| pending.take_batch("n".to_owned())).collect();
         let sizes: Vec<usize> = batches.iter().map(|batch| batch.calls.calls.len()).collect();
         assert_eq!(sizes, [DENIAL_KINDS_MAX, DENIAL_KINDS_MAX, 1]);
-        assert!(noted.is_empty());
+        assert!(pending.is_empty());
         let waiting: usize = batches.iter().map(|batch| batch.waiters.len()).sum();
         assert_eq!(waiting, kinds);
     }
 
     #[test]
     fn served_calls_are_written_in_batches() {
-        let mut noted = PendingAudit::default();
+        let mut pending = PendingAudit::default();
         let mut receivers: Vec<_> = (0..=SERVED_PER_ENTRY)
             .map(|_| {
                 let (written, receiver) = oneshot::channel();
-                noted.add(AuditClass::Served, &call("root:1", ""), Some(written));
+                pending.add(AuditClass::Served, &call("root:1", ""), Some(written));
                 receiver
             })
             .collect();
-        assert_eq!(take_calls(&mut noted).len(), SERVED_PER_ENTRY);
-        assert!(noted.has_waiters());
+        assert_eq!(take_calls(&mut pending).len(), SERVED_PER_ENTRY);
+        assert!(pending.has_waiters());
         // The last one still waits.
         assert_eq!(receivers.pop().unwrap().try_recv(), Err(oneshot::error::TryRecvError::Empty));
-        assert_eq!(take_calls(&mut noted).len(), 1);
-        assert!(noted.is_empty());
+        assert_eq!(take_calls(&mut pending).len(), 1);
+        assert!(pending.is_empty());
     }
 
     #[test]
     fn texts_are_truncated_before_they_are_queued() {
-        let mut noted = PendingAudit::default();
+        let mut pending = PendingAudit::default();
         let long = ServedCall { resource: "x".repeat(1 << 20), ..call("a:1", "X") };
-        for sort in [AuditClass::Served, AuditClass::DeniedKnown, AuditClass::DeniedUnknown] {
-            noted.add(sort, &long, None);
+        for class in [AuditClass::Served, AuditClass::DeniedKnown, AuditClass::DeniedUnknown] {
+            pending.add(class, &long, None);
         }
         let lengths: Vec<usize> =
-            take_calls(&mut noted).iter().map(|call| call.resource.len()).collect();
+            take_calls(&mut pending).iter().map(|call| call.resource.len()).collect();
         assert!(lengths.iter().all(|len| *len <= limits::AUDIT_RESOURCE_BYTES_MAX), "{lengths:?}");
     }
 
     #[test]
     fn uncertain_batches_are_retried_with_the_same_request_id() {
-        let mut noted = PendingAudit::default();
+        let mut pending = PendingAudit::default();
         let (written, mut receiver) = oneshot::channel();
-        noted.add(AuditClass::DeniedKnown, &call("a:1", "X"), Some(written));
-        let first = noted.take_batch("first".to_owned());
+        pending.add(AuditClass::DeniedKnown, &call("a:1", "X"), Some(written));
+        let first = pending.take_batch("first".to_owned());
         let calls = first.calls.clone();
-        noted.keep_for_retry(first);
-        noted.add(AuditClass::DeniedKnown, &call("b:1", "X"), None);
-        let again = noted.take_batch("second".to_owned());
+        pending.keep_for_retry(first);
+        pending.add(AuditClass::DeniedKnown, &call("b:1", "X"), None);
+        let again = pending.take_batch("second".to_owned());
         assert_eq!((again.request_id.as_str(), &again.calls), ("first", &calls));
-        assert_eq!(noted.take_batch("third".to_owned()).calls.calls.len(), 1);
+        assert_eq!(pending.take_batch("third".to_owned()).calls.calls.len(), 1);
         // The response still waits.
         assert_eq!(receiver.try_recv(), Err(oneshot::error::TryRecvError::Empty));
         drop(again);
@@ -334,18 +334,18 @@ mod tests {
 
     #[test]
     fn served_calls_are_recorded_separately_and_denials_are_counted() {
-        let mut noted = PendingAudit::default();
+        let mut pending = PendingAudit::default();
         for resource in ["a", "a", "b"] {
-            for (sort, refusal) in [
+            for (class, refusal) in [
                 (AuditClass::Served, ""),
                 (AuditClass::DeniedKnown, "KNOWN"),
                 (AuditClass::DeniedUnknown, "STRANGER"),
             ] {
                 let call = ServedCall { resource: resource.to_owned(), ..call("", refusal) };
-                noted.add(sort, &call, None);
+                pending.add(class, &call, None);
             }
         }
-        let calls = take_calls(&mut noted);
+        let calls = take_calls(&mut pending);
         let counts: Vec<(&str, u64)> =
             calls.iter().map(|call| (call.refusal.as_str(), call.count)).collect();
         assert_eq!(
@@ -356,10 +356,10 @@ mod tests {
 
     #[test]
     fn waiters_are_limited_and_cancelled_ones_do_not_count() {
-        let mut noted = PendingAudit::default();
+        let mut pending = PendingAudit::default();
         let mut wait = || {
             let (written, mut receiver) = oneshot::channel();
-            noted.add(AuditClass::DeniedKnown, &call("a:1", "X"), Some(written));
+            pending.add(AuditClass::DeniedKnown, &call("a:1", "X"), Some(written));
             let waits = receiver.try_recv() == Err(oneshot::error::TryRecvError::Empty);
             (waits, receiver)
         };

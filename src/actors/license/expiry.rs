@@ -17,13 +17,13 @@ pub(super) struct LicenseReport {
 impl LicenseReport {
     /// Reports the license status in metrics, and its changes in the log.
     pub(super) fn check(&mut self, server: &ServerContext) {
-        let (view, now) = (server.reader.local(), server.now());
-        let status = LicenseExpiryStatus::of(&view, now);
+        let (state, now) = (server.reader.local(), server.now());
+        let status = LicenseExpiryStatus::of(&state, now);
         for one in LicenseExpiryStatus::ALL {
             let gauge = metrics::gauge!("muster_license_state", "state" => one.name());
             gauge.set(if one == status { 1.0 } else { 0.0 });
         }
-        self.check_code(server.replica.code_cipher().is_undecryptable(&view));
+        self.check_code(server.replica.code_cipher().is_undecryptable(&state));
         if self.last_status.replace(status) == Some(status) {
             return;
         }
@@ -70,12 +70,12 @@ impl LicenseExpiryStatus {
         LicenseExpiryStatus::Expired,
     ];
 
-    fn of(view: &State, now: LogTime) -> LicenseExpiryStatus {
-        let Some(license) = view.licensing().record() else { return LicenseExpiryStatus::None };
+    fn of(state: &State, now: LogTime) -> LicenseExpiryStatus {
+        let Some(license) = state.licensing().record() else { return LicenseExpiryStatus::None };
         if is_in_grace(license, now) {
             return LicenseExpiryStatus::Grace;
         }
-        match view.license_state(now) {
+        match state.license_state(now) {
             LicenseState::Expired => LicenseExpiryStatus::Expired,
             LicenseState::None | LicenseState::Active | LicenseState::HeartbeatFailed => {
                 LicenseExpiryStatus::Active

@@ -167,12 +167,12 @@ async fn send_heartbeat(server: &ServerContext, call: Call) -> Result<LicenseSta
 /// Whether the last successful heartbeat is an interval old. If this server's registration in its
 /// own fleet was deleted, no heartbeats are sent (D-15).
 fn is_heartbeat_due(server: &ServerContext) -> bool {
-    let view = server.reader.local();
-    let Some(stored) = view.enterprise().registration() else { return false };
+    let state = server.reader.local();
+    let Some(stored) = state.enterprise().registration() else { return false };
     let now = server.now();
     let age = Duration::from_micros(now.0.saturating_sub(stored.last_heartbeat.0));
     age >= server.config.own_heartbeat_interval
-        && (stored.is_remote() || view.fleet().get(&stored.id).is_some())
+        && (stored.is_remote() || state.fleet().get(&stored.id).is_some())
 }
 
 fn decrypt_registration(
@@ -204,10 +204,10 @@ fn decrypt_registration(
 async fn request_license(
     server: &ServerContext,
     to: &LicenseServerRegistration,
-    view: &State,
+    state: &State,
     deadline: Instant,
 ) -> Result<LogLicense, CallError> {
-    let auth = view.auth();
+    let auth = state.auth();
     let client_id = auth.configuration().filter(|_| auth.is_on()).map(|it| it.client_id.clone());
     let request = HeartbeatRequest {
         id: to.id.clone(),

@@ -69,13 +69,13 @@ impl RateLimitLayer {
         if class == RateClass::LoginStart {
             limits.take(Limit::LoginStart, address)?;
             let network = display_network(from);
-            let unfinished = reader.with_local(|view| view.auth().logins().unfinished(&network));
+            let unfinished = reader.with_local(|state| state.auth().logins().unfinished(&network));
             limits.check_unfinished(unfinished)?;
         }
         // Open methods do not check tokens: an expired token is harmless there, and a valid one
         // must not make the caller trusted.
         let is_checked = rpc.is_some_and(|rpc| rpc.access != AccessRule::Open)
-            && reader.with_local(|view| view.auth().is_on());
+            && reader.with_local(|state| state.auth().is_on());
         let token =
             caller::token(request.headers()).filter(|token| is_checked && !token.is_empty());
         let Some(token) = token else {
@@ -96,8 +96,8 @@ impl RateLimitLayer {
         if !was_known {
             limits.check(Limit::Token, address)?;
         }
-        let subject = |view: &State| {
-            view.auth().tokens().get(&digest).map(|token| Arc::clone(&token.subject))
+        let subject = |state: &State| {
+            state.auth().tokens().get(&digest).map(|token| Arc::clone(&token.subject))
         };
         let unknown_token = if let Some(subject) = reader.with_local(subject) {
             if !was_known {
@@ -119,7 +119,7 @@ impl RateLimitLayer {
         // A new token may have been applied after the request arrived.
         let ServerContext { limits, reader, .. } = self.0;
         let is_stranger =
-            |digest| reader.with_local(|view| view.auth().tokens().get(&digest).is_none());
+            |digest| reader.with_local(|state| state.auth().tokens().get(&digest).is_none());
         if pending.unknown_token.is_some_and(is_stranger) {
             limits.charge(Limit::Token, pending.address);
         }

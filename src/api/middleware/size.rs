@@ -39,7 +39,7 @@ pub(crate) async fn limit_for_caller(
     tokens: &RequestTokens,
 ) -> Result<usize, Status> {
     let caller = caller::caller_of(tokens.0.iter().flatten().map(HeaderValue::as_bytes))?;
-    let authorize = |view: &State| view.authorize_caller(Some(&caller), rpc.access, server.now());
+    let authorize = |state: &State| state.authorize_caller(Some(&caller), rpc.access, server.now());
     let mut principal = server.reader.with_local(authorize);
     if principal.is_err() {
         // This replica may not have applied a new token or role yet.

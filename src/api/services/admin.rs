@@ -22,8 +22,8 @@ impl Api for AdminService {
         &self,
         request: Request<InspectClusterRequest>,
     ) -> Result<Response<ClusterInfo>, Status> {
-        let view = self.server.reader.local();
-        let server = view.server();
+        let state = self.server.reader.local();
+        let server = state.server();
         let client = request.into_inner().client_version;
         Ok(Response::new(ClusterInfo {
             id: server.cluster_id.clone(),
@@ -31,7 +31,7 @@ impl Api for AdminService {
             warnings_ok: true,
             warnings: version_warning(client.as_ref(), &self.server.config.compat_version)
                 .into_iter()
-                .chain(grace_warning(&view, self.server.now()))
+                .chain(grace_warning(&state, self.server.now()))
                 .collect(),
             // Empty: this server has no archives and no pipelines.
             web_resources: Some(WebResource::default()),
@@ -48,8 +48,8 @@ fn deployment_id(server: &ServerInfo) -> String {
 }
 
 /// A warning during the grace period of an expired license, when everything still works.
-fn grace_warning(view: &State, now: LogTime) -> Option<String> {
-    let license = view.licensing().record().filter(|license| is_in_grace(license, now))?;
+fn grace_warning(state: &State, now: LogTime) -> Option<String> {
+    let license = state.licensing().record().filter(|license| is_in_grace(license, now))?;
     let days = license.grace_days.unwrap_or(0);
     Some(format!(
         "WARNING: the enterprise license has expired and stays valid for a grace period of {days} \

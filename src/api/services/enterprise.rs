@@ -35,14 +35,14 @@ struct LicenseStatus {
 }
 
 impl EnterpriseService {
-    fn license_status(&self, view: &State) -> LicenseStatus {
-        let state = view.enterprise_state(self.server.now());
-        let license = view.enterprise().license();
+    fn license_status(&self, current: &State) -> LicenseStatus {
+        let state = current.enterprise_state(self.server.now());
+        let license = current.enterprise().license();
         let info = match state {
             LicenseState::None => None,
             // The cached license is deleted; the license service has the same one.
             LicenseState::HeartbeatFailed => {
-                let known = view.licensing().record();
+                let known = current.licensing().record();
                 Some(TokenInfo { expires: known.and_then(|license| license.expires) })
             }
             LicenseState::Active | LicenseState::Expired => {
@@ -80,8 +80,8 @@ impl Api for EnterpriseService {
         request: Request<GetStateRequest>,
     ) -> Result<Response<GetStateResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        let StateRead { state: view, age } = self.admission.requested_state(&call).await?;
-        let status = self.license_status(&view);
+        let StateRead { state, age } = self.admission.requested_state(&call).await?;
+        let status = self.license_status(&state);
         let response = GetStateResponse {
             state: status.state.into(),
             info: status.info,
@@ -98,8 +98,8 @@ impl Api for EnterpriseService {
         let (_permit, call) = self.admission.admit(&request)?;
         call.origin.set_secret_read("enterprise");
         // Linearizable: a stale state may still have a revoked token.
-        let (view, _) = self.admission.current_state(&call).await?;
-        let status = self.license_status(&view);
+        let (state, _) = self.admission.current_state(&call).await?;
+        let status = self.license_status(&state);
         Ok(Response::new(GetActivationCodeResponse {
             state: status.state.into(),
             info: status.info,

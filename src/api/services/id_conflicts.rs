@@ -31,11 +31,11 @@ const CLIENT_CONFLICT: &str = "OIDC client ID belongs to another application, wh
 pub(crate) fn registration_error(
     error: CallError,
     new: &ClusterRegistration,
-    view: &State,
+    state: &State,
 ) -> Status {
-    let known = view.fleet().get(&new.id).filter(|_| is(&error, RejectionKind::ClusterIdTaken));
+    let known = state.fleet().get(&new.id).filter(|_| is(&error, RejectionKind::ClusterIdTaken));
     let mut status = Status::from(error);
-    if new.by_agent && view.has(Feature::AgentBesidePachd) {
+    if new.by_agent && state.has(Feature::AgentBesidePachd) {
         heartbeat_metadata::insert_agent_secret(status.metadata_mut());
     }
     if let Some(known) = known.filter(|known| is_other_cluster(known, new)) {

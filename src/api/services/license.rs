@@ -69,10 +69,10 @@ impl Api for LicenseService {
         let (_permit, call) = self.admission.admit(&request)?;
         call.origin.set_secret_read("license");
         // Linearizable: a stale state may still have a revoked token.
-        let (view, _) = self.admission.current_state(&call).await?;
-        let license = view.licensing().record();
+        let (state, _) = self.admission.current_state(&call).await?;
+        let license = state.licensing().record();
         let response = GetActivationCodeResponse {
-            state: view.license_state(self.server.now()).into(),
+            state.license_state(self.server.now()).into(),
             info: license.map(|license| TokenInfo { expires: license.expires }),
             activation_code: match license {
                 Some(license) => self.server.replica.code_cipher().decrypt(license)?,
@@ -111,7 +111,7 @@ impl Api for LicenseService {
         let secret = added.map_err(|error| {
             self.server
                 .reader
-                .with_local(|view| id_conflicts::registration_error(error, &cluster, view))
+                .with_local(|state| id_conflicts::registration_error(error, &cluster, state))
         })?;
         Ok(Response::new(AddClusterResponse { secret }))
     }
@@ -131,9 +131,9 @@ impl Api for LicenseService {
         request: Request<ListClustersRequest>,
     ) -> Result<Response<ListClustersResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        let StateRead { state: view, age } = self.admission.requested_state(&call).await?;
+        let StateRead { state, age } = self.admission.requested_state(&call).await?;
         let clusters = self.admission.search(&call, move |search| {
-            let clusters = search.scan(view.fleet().iter());
+            let clusters = search.scan(state.fleet().iter());
             fit_into_message(clusters.map(|(id, cluster)| cluster_status(id, cluster)))
         });
         let clusters = clusters.await??;
@@ -156,7 +156,7 @@ impl Api for LicenseService {
             secret: request.secret,
             by_agent,
         };
-        let previous = self.server.reader.with_local(|view| view.fleet().get(&cluster.id).cloned());
+        let previous = self.server.reader.with_local(|state| state.fleet().get(&cluster.id).cloned());
         self.server.license.send(call, ChangeCluster(cluster.clone())).await?;
         let mut response = Response::new(UpdateClusterResponse {});
         if let Some(previous) = previous {
@@ -209,9 +209,9 @@ impl Api for LicenseService {
         request: Request<ListUserClustersRequest>,
     ) -> Result<Response<ListUserClustersResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        let StateRead { state: view, age } = self.admission.requested_state(&call).await?;
+        let StateRead { state, age } = self.admission.requested_state(&call).await?;
         let clusters = self.admission.search(&call, move |search| {
-            let members = search.scan(view.fleet().iter()).filter(|(_, it)| !it.enterprise_server);
+            let members = search.scan(state.fleet().iter()).filter(|(_, it)| !it.enterprise_server);
             fit_into_message(members.map(|(id, cluster)| user_cluster(id, cluster)))
         });
         let clusters = clusters.await??;

@@ -24,8 +24,8 @@ impl restore_server::Restore for RestoreService {
         request: Request<RestoreStatusRequest>,
     ) -> Result<Response<RestoreStatus>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
-        let (view, _) = self.admission.current_state(&call).await?;
-        Ok(Response::new(restore_status(&view, self.server.now())))
+        let (state, _) = self.admission.current_state(&call).await?;
+        Ok(Response::new(restore_status(&state, self.server.now())))
     }
 
     async fn confirm(
@@ -39,8 +39,8 @@ impl restore_server::Restore for RestoreService {
     }
 }
 
-fn restore_status(view: &State, now: LogTime) -> RestoreStatus {
-    let quarantine = view.quarantine();
+fn restore_status(state: &State, now: LogTime) -> RestoreStatus {
+    let quarantine = state.quarantine();
     let origin = match quarantine.cause() {
         None | Some(RestoreCause::Unspecified) => RestoreOrigin::Unspecified,
         Some(RestoreCause::Snapshot) => RestoreOrigin::Snapshot,
@@ -50,7 +50,7 @@ fn restore_status(view: &State, now: LogTime) -> RestoreStatus {
         id: id.to_owned(),
         beats: stray.heartbeats,
         last_beat: stray.last_heartbeat.to_proto(),
-        registered: view.fleet().get(id).is_some(),
+        registered: state.fleet().get(id).is_some(),
     });
     RestoreStatus {
         quarantined: quarantine.is_active(),

@@ -1,9 +1,10 @@
 //! Benchmark of etcd, for comparison.
 
 use clap::Args;
+use muster::net::load_connection::Connection;
+use prost::Message as _;
 use tonic::Status;
 
-use super::connection::Connection;
 use super::load::{Load, LoadClient, Measurement};
 use crate::output::Failure;
 
@@ -57,6 +58,6 @@ impl LoadClient for PutClient {
         let key = number % self.keys;
         let request =
             PutRequest { key: format!("bench-{key}").into_bytes(), value: self.value.clone() };
-        connection.call("/etcdserverpb.KV/Put", None, &request).await
+        connection.call("/etcdserverpb.KV/Put", None, &request.encode_to_vec()).await
     }
 }

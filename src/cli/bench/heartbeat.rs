@@ -1,15 +1,16 @@
 //! Benchmark of heartbeats.
 
 use clap::Args;
+use muster::net::load_connection::Connection;
 use muster::net::metadata::TOKEN;
 use muster::secrets::entropy;
 use muster_proto::license_v2::api_client::ApiClient;
 use muster_proto::license_v2::{AddClusterRequest, HeartbeatRequest};
+use prost::Message as _;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use super::connection::Connection;
 use super::load::{Load, LoadClient, Measurement, in_parallel};
 use crate::output::{self, Failure};
 
@@ -106,6 +107,6 @@ impl LoadClient for HeartbeatClient {
             auth_enabled: false,
             client_id: String::new(),
         };
-        connection.call("/license_v2.API/Heartbeat", None, &request).await
+        connection.call("/license_v2.API/Heartbeat", None, &request.encode_to_vec()).await
     }
 }

@@ -10,12 +10,12 @@ use clap::Args;
 use hdrhistogram::Histogram;
 use muster::net::address::Address;
 use muster::net::dial::{self, TrustedCertificates};
+use muster::net::load_connection::Connection;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use super::connection::Connection;
 use crate::output::Failure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);

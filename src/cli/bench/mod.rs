@@ -9,7 +9,6 @@ use tracing::subscriber::NoSubscriber;
 
 use super::output::{self, Exit, Failure};
 
-mod connection;
 mod etcd;
 mod heartbeat;
 mod load;

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
+use muster::net::load_connection::Connection;
 use muster::net::metadata::TOKEN;
 use muster::runtime::clock::{Clock as _, SystemClock};
 use muster::secrets::entropy;
@@ -13,13 +14,13 @@ use muster_proto::auth_v2::{
     AuthorizeRequest, DeleteExpiredAuthTokensRequest, ModifyRoleBindingRequest, Permission,
     Resource, ResourceType, RestoreAuthTokenRequest, TokenInfo, WhoAmIRequest,
 };
+use prost::Message as _;
 use prost_types::Timestamp;
 use tokio::time::Instant;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-use super::connection::Connection;
 use super::heartbeat::{BenchClusters, HeartbeatClient};
 use super::load::{Load, LoadClient, Measurement, in_parallel};
 use crate::output::{self, Failure};
@@ -209,14 +210,18 @@ impl LoadClient for SessionClient {
             .map_err(|_| Status::internal("the token is not valid metadata"))?;
         match self.method {
             Method::WhoAmI => {
-                connection.call("/auth_v2.API/WhoAmI", Some(&token), &WhoAmIRequest {}).await
+                connection
+                    .call("/auth_v2.API/WhoAmI", Some(&token), &WhoAmIRequest {}.encode_to_vec())
+                    .await
             }
             Method::Authorize => {
                 let request = AuthorizeRequest {
                     resource: Some(server()),
                     permissions: vec![Permission::ClusterLicenseListClusters.into()],
                 };
-                connection.call("/auth_v2.API/Authorize", Some(&token), &request).await
+                connection
+                    .call("/auth_v2.API/Authorize", Some(&token), &request.encode_to_vec())
+                    .await
             }
         }
     }

@@ -23,8 +23,8 @@ pub(crate) struct VersionLabels {
 }
 
 impl VersionLabels {
-    pub(crate) fn refresh(&self, view: &State) {
-        let versions = view.fleet().iter().map(|(_, cluster)| cluster.version.as_ref());
+    pub(crate) fn refresh(&self, state: &State) {
+        let versions = state.fleet().iter().map(|(_, cluster)| cluster.version.as_ref());
         for (version, count) in self.count(versions) {
             gauge!("muster_cluster_versions", "version" => label_value(&version))
                 .set(to_f64(count));

@@ -6,7 +6,7 @@ use crate::secrets::data_key::SecretEncryptionError;
 
 /// Errors of a sign-in.
 #[derive(Debug, thiserror::Error)]
-pub enum SignInError {
+pub enum LoginFlowError {
     /// There is no OpenID Connect configuration.
     #[error("OIDC ID provider configuration not found")]
     NotConfigured,

@@ -11,7 +11,7 @@ use muster_proto::muster::log::v1::{
 use openidconnect::url::Url;
 use tokio::time::Instant;
 
-use super::error::SignInError;
+use super::error::LoginFlowError;
 use super::oidc_config::DecryptedOidcConfig;
 use crate::actors::audit::LoginProblem;
 use crate::context::ServerContext;
@@ -36,7 +36,7 @@ const CALLBACK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Logs users in to this server.
 #[derive(Clone, Copy)]
-pub struct SignIn(pub &'static ServerContext);
+pub struct LoginFlow(pub &'static ServerContext);
 
 /// A started login.
 #[derive(Clone, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl fmt::Debug for AuthorizationResponse {
     }
 }
 
-impl SignIn {
+impl LoginFlow {
     /// Checks that there is a provider at the issuer's URL. With `localhost_issuer` this server is
     /// the provider, which may be configured before it is reachable, so it is not contacted (D-46).
     pub async fn check_issuer(&self, configuration: &OidcConfig) -> Result<(), OidcError> {
@@ -104,9 +104,9 @@ impl SignIn {
         &self,
         address: String,
         deadline: Instant,
-    ) -> Result<StartedLogin, SignInError> {
-        let view = self.0.reader.read_linearizable(deadline).await?;
-        let DecryptedOidcConfig(configuration) = self.oidc_config(&view)?;
+    ) -> Result<StartedLogin, LoginFlowError> {
+        let current = self.0.reader.read_linearizable(deadline).await?;
+        let DecryptedOidcConfig(configuration) = self.oidc_config(&current)?;
         let state = entropy::url_secret();
         let nonce = entropy::url_secret();
         let verifier = entropy::pkce_verifier();
@@ -125,7 +125,7 @@ impl SignIn {
             pkce_verifier_sealed: pkce_verifier_sealed.into(),
             ttl_seconds: self.0.config.login_lifetime.as_secs(),
             // Replicas of older releases would drop the field, and the states would diverge.
-            address: if view.has(Feature::ReplacedLogins) { address } else { String::new() },
+            address: if current.has(Feature::ReplacedLogins) { address } else { String::new() },
             ..StartLogin::default()
         };
         let call = Call::internal(Internal::AuthServer, deadline);
@@ -140,7 +140,7 @@ impl SignIn {
     pub async fn finish_login(
         &self,
         callback: AuthorizationResponse,
-    ) -> Result<LoginOutcome, SignInError> {
+    ) -> Result<LoginOutcome, LoginFlowError> {
         let deadline = Instant::now() + CALLBACK_TIMEOUT;
         match tokio::time::timeout_at(deadline, self.finish_login_before(callback, deadline)).await
         {
@@ -153,10 +153,10 @@ impl SignIn {
         &self,
         callback: AuthorizationResponse,
         deadline: Instant,
-    ) -> Result<LoginOutcome, SignInError> {
+    ) -> Result<LoginOutcome, LoginFlowError> {
         let digest = state_digest(&callback.state)?;
-        let view = self.current(deadline).await?;
-        let login = self.login(&view, &digest)?.clone();
+        let state = self.current(deadline).await?;
+        let login = self.login(&state, &digest)?.clone();
         match login.progress {
             LoginProgress::SignedIn { .. } => return Ok(LoginOutcome::SignedIn),
             LoginProgress::Failed => return Ok(LoginOutcome::Rejected),
@@ -164,7 +164,7 @@ impl SignIn {
         }
         let user = match callback.code {
             None => Err(LoginOutcome::Denied),
-            Some(code) => self.user_from_code(&view, &login, code, callback.issuer).await?,
+            Some(code) => self.user_from_code(&state, &login, code, callback.issuer).await?,
         };
         let (outcome, command) = match user {
             Err(rejection) => (rejection, failed_login(&digest)),
@@ -188,12 +188,12 @@ impl SignIn {
     /// The user of an authorization code. Only temporary errors are returned as an error.
     async fn user_from_code(
         &self,
-        view: &State,
+        state: &State,
         login: &OidcLogin,
         code: String,
         issuer: Option<String>,
-    ) -> Result<Result<OidcUser, LoginOutcome>, SignInError> {
-        let DecryptedOidcConfig(configuration) = self.oidc_config(view)?;
+    ) -> Result<Result<OidcUser, LoginOutcome>, LoginFlowError> {
+        let DecryptedOidcConfig(configuration) = self.oidc_config(state)?;
         let verifier = match login.pkce_verifier_sealed.as_ref() {
             [] => None,
             sealed => Some(self.decrypt_verifier(sealed)?),
@@ -240,27 +240,27 @@ impl SignIn {
         self.0.replica.retry(deadline, |attempt| self.0.reader.read_linearizable(attempt)).await
     }
 
-    pub(super) fn oidc_config(&self, view: &State) -> Result<DecryptedOidcConfig, SignInError> {
-        let stored = view.auth().configuration().ok_or(SignInError::NotConfigured)?;
+    pub(super) fn oidc_config(&self, state: &State) -> Result<DecryptedOidcConfig, LoginFlowError> {
+        let stored = state.auth().configuration().ok_or(LoginFlowError::NotConfigured)?;
         Ok(DecryptedOidcConfig::decrypt(stored, self.0.data_key())?)
     }
 
     pub(super) fn login<'a>(
         &self,
-        view: &'a State,
+        state: &'a State,
         digest: &Digest,
     ) -> Result<&'a OidcLogin, CallError> {
-        view.auth().logins().find(digest, self.0.now()).map_err(CallError::Rejected)
+        state.auth().logins().find(digest, self.0.now()).map_err(CallError::Rejected)
     }
 
-    fn encrypt_verifier(&self, verifier: &str) -> Result<Vec<u8>, SignInError> {
-        let key = self.0.data_key().ok_or(SignInError::NoKeyForVerifier)?;
+    fn encrypt_verifier(&self, verifier: &str) -> Result<Vec<u8>, LoginFlowError> {
+        let key = self.0.data_key().ok_or(LoginFlowError::NoKeyForVerifier)?;
         let sealed = key.encrypt(VERIFIER_PURPOSE, verifier);
         Ok(sealed.map_err(crate::secrets::data_key::SecretEncryptionError::NotEncrypted)?)
     }
 
-    fn decrypt_verifier(&self, sealed: &[u8]) -> Result<String, SignInError> {
-        let key = self.0.data_key().ok_or(SignInError::NoKeyForVerifier)?;
+    fn decrypt_verifier(&self, sealed: &[u8]) -> Result<String, LoginFlowError> {
+        let key = self.0.data_key().ok_or(LoginFlowError::NoKeyForVerifier)?;
         Ok(key
             .decrypt(VERIFIER_PURPOSE, sealed)
             .map_err(crate::secrets::data_key::SecretEncryptionError::NotDecrypted)?)

@@ -2,7 +2,7 @@
 //! party. The provider may be this server itself, see `provider`.
 //!
 //! ```text
-//! api ──► SignIn ──► oidc_client (HTTP to the provider)
+//! api ──► LoginFlow ──► oidc_client (HTTP to the provider)
 //! web ──┘    └─────► session actor
 //! ```
 //!
@@ -13,8 +13,8 @@ mod flow;
 mod oidc_config;
 mod token;
 
-pub use self::flow::{AuthorizationResponse, LoginOutcome, SignIn, StartedLogin};
-pub use error::SignInError;
+pub use self::flow::{AuthorizationResponse, LoginOutcome, LoginFlow, StartedLogin};
+pub use error::LoginFlowError;
 pub use oidc_config::{DecryptedOidcConfig, encrypt_oidc_config};
 
 #[cfg(test)]

@@ -5,8 +5,8 @@ use std::time::Duration;
 use muster_proto::muster::log::v1::{Internal, IssueUserToken, RejectionKind};
 use tokio::time::Instant;
 
-use super::error::SignInError;
-use super::flow::{SignIn, groups_claim, state_digest};
+use super::error::LoginFlowError;
+use super::flow::{LoginFlow, groups_claim, state_digest};
 use super::oidc_config::DecryptedOidcConfig;
 use crate::identity::oidc_client::OidcError;
 use crate::replica::{ATTEMPT_TIMEOUT, Call, CallError, CallOrigin, NotDone, RETRY_DELAY};
@@ -17,7 +17,7 @@ use crate::state::level::Feature;
 use crate::state::rejection;
 use crate::state::secret::{Digest, token_digest};
 
-impl SignIn {
+impl LoginFlow {
     /// Issues a token for the login of `state`. Waits until the user finishes the login, at most
     /// until `deadline` or the end of the login's lifetime. The audit log records `origin`.
     ///
@@ -28,11 +28,11 @@ impl SignIn {
         state: &str,
         origin: &CallOrigin,
         deadline: Instant,
-    ) -> Result<String, SignInError> {
+    ) -> Result<String, LoginFlowError> {
         let digest = state_digest(state)?;
-        let mut view = self.current(deadline).await?;
+        let mut current = self.current(deadline).await?;
         loop {
-            match &self.login(&view, &digest)?.progress {
+            match &self.login(&current, &digest)?.progress {
                 LoginProgress::SignedIn { subject, .. } => {
                     let command = IssueUserToken {
                         subject: subject.clone(),
@@ -51,11 +51,11 @@ impl SignIn {
                 return Err(CallError::from(NotDone::Stopping).into());
             }
             if Instant::now() + RETRY_DELAY >= deadline {
-                return Err(SignInError::Pending);
+                return Err(LoginFlowError::Pending);
             }
             tokio::time::sleep(RETRY_DELAY).await;
             // A stale read is sufficient, because it is repeated.
-            view = self.0.reader.local();
+            current = self.0.reader.local();
         }
     }
 
@@ -65,9 +65,9 @@ impl SignIn {
         id_token: &str,
         origin: &CallOrigin,
         deadline: Instant,
-    ) -> Result<String, SignInError> {
-        let view = self.current(deadline).await?;
-        let DecryptedOidcConfig(configuration) = self.oidc_config(&view)?;
+    ) -> Result<String, LoginFlowError> {
+        let state = self.current(deadline).await?;
+        let DecryptedOidcConfig(configuration) = self.oidc_config(&state)?;
         let user = self.0.relying_party.user_from_id_token(&configuration, id_token);
         let user =
             tokio::time::timeout_at(deadline, user).await.unwrap_or(Err(OidcError::Timeout))?;
@@ -80,7 +80,7 @@ impl SignIn {
             subject: format!("{}{}", principal::USER_PREFIX, user.email),
             ttl_seconds: remaining.min(self.0.config.session_lifetime).as_secs(),
             groups: Some(groups_claim(&user.groups)),
-            id_token_issued_us: if view.has(Feature::RevokedGrants) { issued_us } else { 0 },
+            id_token_issued_us: if state.has(Feature::RevokedGrants) { issued_us } else { 0 },
             ..IssueUserToken::default()
         };
         match self.issue_token(command, origin, deadline).await {

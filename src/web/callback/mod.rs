@@ -17,7 +17,7 @@ use self::pages::Page;
 use super::page::security_headers;
 use super::server::{self, PAGES, WebTls, client_addresses, get_or_head};
 use crate::context::ServerContext;
-use crate::identity::login::{AuthorizationResponse, LoginOutcome, SignIn, SignInError};
+use crate::identity::login::{AuthorizationResponse, LoginOutcome, LoginFlow, LoginFlowError};
 use crate::net::connection_limits::Connections;
 use crate::net::rate_limits::Limit;
 use crate::replica::CallError;
@@ -109,15 +109,15 @@ fn parse_query(query: &str) -> Option<AuthorizationResponse> {
 
 async fn finish_login(callbacks: &CallbackState, callback: AuthorizationResponse) -> Page {
     let Ok(_permit) = callbacks.permits.try_acquire() else { return Page::Busy };
-    match SignIn(callbacks.context).finish_login(callback).await {
+    match LoginFlow(callbacks.context).finish_login(callback).await {
         Ok(LoginOutcome::SignedIn) => Page::SignedIn,
         Ok(LoginOutcome::Denied) => Page::Denied,
         Ok(LoginOutcome::Rejected) => Page::Rejected,
         Ok(LoginOutcome::EmailUnverified) => Page::EmailUnverified,
-        Err(SignInError::Call(CallError::Rejected(_)) | SignInError::NotConfigured) => {
+        Err(LoginFlowError::Call(CallError::Rejected(_)) | LoginFlowError::NotConfigured) => {
             Page::LoginUnknown
         }
-        Err(SignInError::Oidc(error)) => {
+        Err(LoginFlowError::Oidc(error)) => {
             tracing::warn!(%error, "login callback failed: error of the identity provider");
             Page::IssuerUnavailable
         }

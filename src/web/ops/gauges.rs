@@ -14,11 +14,11 @@ use crate::state::notifications::queue_len;
 /// of clusters.
 pub(super) fn update_gauges(reader: &Reader, fleet: &FleetGauges) {
     let is_current = reader.has_caught_up();
-    let view = reader.local();
-    fleet.update(&view, is_current);
-    update_license_gauges(&view);
-    update_object_counts(&view);
-    update_notification_queue(&view);
+    let state = reader.local();
+    fleet.update(&state, is_current);
+    update_license_gauges(&state);
+    update_object_counts(&state);
+    update_notification_queue(&state);
     gauge!("muster_build_info", "version" => env!("CARGO_PKG_VERSION")).set(1.0);
 }
 
@@ -30,12 +30,12 @@ pub(super) fn set_problems(problems: &[Problem]) {
     }
 }
 
-fn update_license_gauges(view: &State) {
-    let quarantine = view.quarantine();
+fn update_license_gauges(state: &State) {
+    let quarantine = state.quarantine();
     gauge!("muster_restore_quarantined").set(f64::from(u8::from(quarantine.is_active())));
     let unknown = u64::try_from(quarantine.len()).unwrap_or(u64::MAX);
     gauge!("muster_restore_unknown_clusters").set(to_f64(unknown));
-    let license = view.licensing().record();
+    let license = state.licensing().record();
     let seconds = |time: Option<Timestamp>| {
         to_f64(time.map_or(0, |time| u64::try_from(time.seconds).unwrap_or(0)))
     };
@@ -43,14 +43,14 @@ fn update_license_gauges(view: &State) {
     gauge!("muster_license_expiry_timestamp_seconds").set(seconds(expires));
     let end = license.and_then(|license| effective_expiry(license));
     gauge!("muster_license_end_timestamp_seconds").set(seconds(end));
-    gauge!("muster_audit_records").set(to_f64(u64::try_from(view.audit().len()).unwrap_or(0)));
-    gauge!("muster_audit_last_sequence").set(to_f64(view.audit().last().sequence));
+    gauge!("muster_audit_records").set(to_f64(u64::try_from(state.audit().len()).unwrap_or(0)));
+    gauge!("muster_audit_last_sequence").set(to_f64(state.audit().last().sequence));
 }
 
-fn update_object_counts(view: &State) {
-    let auth = view.auth();
+fn update_object_counts(state: &State) {
+    let auth = state.auth();
     let sizes = [
-        ("clusters", view.fleet().len()),
+        ("clusters", state.fleet().len()),
         ("tokens", auth.tokens().len()),
         ("memberships", auth.groups().size()),
     ];
@@ -60,9 +60,9 @@ fn update_object_counts(view: &State) {
     }
 }
 
-fn update_notification_queue(view: &State) {
-    let events = view.fleet().monitoring().events();
-    let waiting = view.receivers().iter().map(|receiver| {
+fn update_notification_queue(state: &State) {
+    let events = state.fleet().monitoring().events();
+    let waiting = state.receivers().iter().map(|receiver| {
         let failed = u64::try_from(receiver.failed.len()).unwrap_or(u64::MAX);
         queue_len(receiver, events).saturating_add(failed)
     });

@@ -96,7 +96,7 @@ async fn readyz(ops: web::Data<Ops>, request: HttpRequest) -> HttpResponse {
         None if request.query_string() == "strict" && replaces_voter(replica) => {
             probe_response(Some("has not replaced the voter of the same name yet"))
         }
-        None if replica.group().with_local(|view| view.quarantine().is_active()) => {
+        None if replica.group().with_local(|state| state.quarantine().is_active()) => {
             HttpResponse::Ok()
                 .content_type("text/plain")
                 .body("ok, in quarantine: muster restore status\n")

@@ -23,8 +23,8 @@ impl AuthService {
         call: Call,
         _request: Request<WhoAmIRequest>,
     ) -> Result<WhoAmIResponse, Status> {
-        let view = self.current_state(&call).await?;
-        let token = view
+        let state = self.current_state(&call).await?;
+        let token = state
             .authenticate(Some(&call.caller), self.server.now())
             .map_err(CallError::Rejected)?;
         Ok(WhoAmIResponse {
@@ -40,10 +40,10 @@ impl AuthService {
     ) -> Result<AuthorizeResponse, Status> {
         let request = request.into_inner();
         let resource = request.resource.ok_or_else(|| required("AuthorizeRequest", "Resource"))?;
-        let (view, who) = self.admission.current_state(&call).await?;
+        let (state, who) = self.admission.current_state(&call).await?;
         // No principal holds a permission that this version does not know.
         let (known, unknown) = split_known(&request.permissions);
-        let decision = view
+        let decision = state
             .auth()
             .authorize_proto(who.name(), &known, &resource_record(&resource))
             .map_err(CallError::Rejected)?;
@@ -61,10 +61,10 @@ impl AuthService {
         call: Call,
         request: Request<GetPermissionsRequest>,
     ) -> Result<GetPermissionsResponse, Status> {
-        let (view, who) = self.admission.current_state(&call).await?;
+        let (state, who) = self.admission.current_state(&call).await?;
         let resource = request.into_inner().resource;
         let resource = resource.ok_or_else(|| required("GetPermissionsRequest", "Resource"))?;
-        permissions(view.auth(), who.name(), &resource)
+        permissions(state.auth(), who.name(), &resource)
             .map_err(|inner| with_context("cannot get permissions for principal", &inner))
     }
 
@@ -73,10 +73,10 @@ impl AuthService {
         call: Call,
         request: Request<GetPermissionsForPrincipalRequest>,
     ) -> Result<GetPermissionsResponse, Status> {
-        let (view, _) = self.admission.current_state(&call).await?;
+        let (state, _) = self.admission.current_state(&call).await?;
         let request = request.into_inner();
         let missing = || required("GetPermissionsForPrincipalRequest", "Resource");
-        permissions(view.auth(), &request.principal, &request.resource.ok_or_else(missing)?)
+        permissions(state.auth(), &request.principal, &request.resource.ok_or_else(missing)?)
     }
 
     pub(super) async fn roles_with_permission(

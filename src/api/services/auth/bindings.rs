@@ -46,12 +46,12 @@ impl AuthService {
         call: Call,
         request: Request<GetRoleBindingRequest>,
     ) -> Result<GetRoleBindingResponse, Status> {
-        let (view, _) = self.admission.current_state(&call).await?;
+        let (state, _) = self.admission.current_state(&call).await?;
         let resource = request.into_inner().resource;
         let resource = resource.ok_or_else(|| required("GetRoleBindingRequest", "Resource"))?;
         let resource = Resource::from_proto(&resource_record(&resource)).ok();
         let binding = self.admission.search(&call, move |search| {
-            let found = resource.and_then(|resource| view.auth().bindings().get(&resource));
+            let found = resource.and_then(|resource| state.auth().bindings().get(&resource));
             found.map(|binding| binding_message(search, binding)).unwrap_or_default()
         });
         Ok(GetRoleBindingResponse { binding: Some(binding.await?) })

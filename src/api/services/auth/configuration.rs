@@ -10,7 +10,7 @@ use tonic::transport::Uri;
 use tonic::{Code, Request, Status};
 
 use super::AuthService;
-use crate::identity::login::{DecryptedOidcConfig, SignIn, encrypt_oidc_config};
+use crate::identity::login::{DecryptedOidcConfig, LoginFlow, encrypt_oidc_config};
 use crate::replica::Call;
 use crate::secrets::data_key::SecretEncryptionError;
 
@@ -21,8 +21,8 @@ impl AuthService {
         _request: Request<GetConfigurationRequest>,
     ) -> Result<GetConfigurationResponse, Status> {
         call.origin.set_secret_read("auth configuration");
-        let (view, _) = self.admission.current_state(&call).await?;
-        let configuration = match view.auth().configuration() {
+        let (state, _) = self.admission.current_state(&call).await?;
+        let configuration = match state.auth().configuration() {
             Some(stored) => {
                 let opened = DecryptedOidcConfig::decrypt(stored, self.server.data_key());
                 opened.map_err(configuration_error)?.0
@@ -59,7 +59,7 @@ impl AuthService {
 impl AuthService {
     async fn check_issuer(&self, call: &Call, given: &OidcConfig) -> Result<(), Status> {
         const WRONG: &str = "provided OIDC issuer does not implement OIDC protocol";
-        let response = timeout_at(call.deadline, SignIn(self.server).check_issuer(given)).await;
+        let response = timeout_at(call.deadline, LoginFlow(self.server).check_issuer(given)).await;
         let response = response.map_err(|_| {
             Status::unavailable(format!("{WRONG}: the issuer did not respond in time"))
         })?;

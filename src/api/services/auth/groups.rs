@@ -42,8 +42,8 @@ impl AuthService {
         call: Call,
         _request: Request<GetGroupsRequest>,
     ) -> Result<GetGroupsResponse, Status> {
-        let (view, who) = self.admission.current_state(&call).await?;
-        Ok(GetGroupsResponse { groups: names(view.auth().groups().of(who.name())) })
+        let (state, who) = self.admission.current_state(&call).await?;
+        Ok(GetGroupsResponse { groups: names(state.auth().groups().of(who.name())) })
     }
 
     pub(super) async fn principal_groups(
@@ -51,9 +51,9 @@ impl AuthService {
         call: Call,
         request: Request<GetGroupsForPrincipalRequest>,
     ) -> Result<GetGroupsResponse, Status> {
-        let (view, _) = self.admission.current_state(&call).await?;
+        let (state, _) = self.admission.current_state(&call).await?;
         let principal = request.into_inner().principal;
-        Ok(GetGroupsResponse { groups: names(view.auth().groups().of(&principal)) })
+        Ok(GetGroupsResponse { groups: names(state.auth().groups().of(&principal)) })
     }
 
     /// Without a group, returns every principal that was ever a member of a group.
@@ -62,10 +62,10 @@ impl AuthService {
         call: Call,
         request: Request<GetUsersRequest>,
     ) -> Result<GetUsersResponse, Status> {
-        let (view, _) = self.admission.current_state(&call).await?;
+        let (state, _) = self.admission.current_state(&call).await?;
         let group = request.into_inner().group;
         let usernames = self.admission.search(&call, move |search| {
-            let groups = view.auth().groups();
+            let groups = state.auth().groups();
             if group.is_empty() {
                 names(search.scan(groups.principals()))
             } else {

@@ -8,7 +8,7 @@ use tonic::{Code, Request, Status};
 
 use super::{AuthService, with_context};
 use crate::api::middleware::rate_limit::ClientAddress;
-use crate::identity::login::{SignIn, SignInError};
+use crate::identity::login::{LoginFlow, LoginFlowError};
 use crate::identity::oidc_client::OidcError;
 use crate::net::rate_limits::display_network;
 use crate::replica::{Call, CallError};
@@ -22,9 +22,9 @@ impl AuthService {
     ) -> Result<GetOidcLoginResponse, Status> {
         let client = request.extensions().get::<ClientAddress>().and_then(|origin| origin.0);
         let address = client.map(display_network).unwrap_or_default();
-        let login = SignIn(self.server).start_login(address, call.deadline).await;
+        let login = LoginFlow(self.server).start_login(address, call.deadline).await;
         let login = login.map_err(|error| {
-            let is_configured = !matches!(error, SignInError::NotConfigured);
+            let is_configured = !matches!(error, LoginFlowError::NotConfigured);
             let status = error.into();
             if is_configured {
                 with_context("could not create OIDC login session", &status)
@@ -41,8 +41,8 @@ impl AuthService {
         request: Request<AuthenticateRequest>,
     ) -> Result<AuthenticateResponse, Status> {
         let deadline = call.deadline.min(self.short_deadline());
-        let view = self.server.reader.read_linearizable(deadline).await?;
-        if !view.auth().is_on() {
+        let state = self.server.reader.read_linearizable(deadline).await?;
+        if !state.auth().is_on() {
             let off = rejection::new(RejectionKind::AuthNotActivated);
             return Err(CallError::Rejected(off).into());
         }
@@ -51,11 +51,11 @@ impl AuthService {
         let token = if !request.oidc_state.is_empty() {
             let site = client.and_then(|client| self.server.limits.address_key(client));
             let _share = site.map(|site| self.login_address_limits.acquire(site)).transpose()?;
-            SignIn(self.server)
+            LoginFlow(self.server)
                 .issue_token_for_login(&request.oidc_state, &call.origin, call.deadline)
                 .await
         } else if !request.id_token.is_empty() {
-            SignIn(self.server)
+            LoginFlow(self.server)
                 .issue_token_for_id_token(&request.id_token, &call.origin, deadline)
                 .await
         } else {
@@ -69,17 +69,17 @@ impl AuthService {
 
 /// These texts contain nothing from a provider or a token: clients search error texts for
 /// substrings that deactivate their enterprise features.
-impl From<SignInError> for Status {
-    fn from(error: SignInError) -> Status {
+impl From<LoginFlowError> for Status {
+    fn from(error: LoginFlowError) -> Status {
         let text = error.to_string();
         let code = match error {
-            SignInError::Call(error) => return error.into(),
-            SignInError::NotConfigured => Code::Unknown,
-            SignInError::SecretEncryption(_) | SignInError::NoKeyForVerifier => {
+            LoginFlowError::Call(error) => return error.into(),
+            LoginFlowError::NotConfigured => Code::Unknown,
+            LoginFlowError::SecretEncryption(_) | LoginFlowError::NoKeyForVerifier => {
                 Code::FailedPrecondition
             }
-            SignInError::Pending => Code::Unavailable,
-            SignInError::Oidc(error) => match error {
+            LoginFlowError::Pending => Code::Unavailable,
+            LoginFlowError::Oidc(error) => match error {
                 OidcError::RequestFailed(_) | OidcError::Timeout => Code::Unavailable,
                 OidcError::Discovery(_) | OidcError::InvalidUrl(_) => Code::FailedPrecondition,
                 OidcError::CodeRejected

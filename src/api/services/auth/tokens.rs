@@ -135,9 +135,9 @@ impl AuthService {
         request: Request<ExtractAuthTokensRequest>,
     ) -> Result<Response<ExtractAuthTokensResponse>, Status> {
         call.origin.set_secret_read("auth tokens");
-        let (view, _) = self.admission.current_state(&call).await?;
+        let (state, _) = self.admission.current_state(&call).await?;
         let extract =
-            move |search: &_| pagination::extract(search, view.auth().tokens(), request.metadata());
+            move |search: &_| pagination::extract(search, state.auth().tokens(), request.metadata());
         self.admission.search(&call, extract).await?
     }
 

@@ -30,8 +30,8 @@ pub(super) async fn send(
     loop {
         let now = time(&state, sender.admission().server.now());
         if is_first || index != Some(state.index()) {
-            let (view, wanted) = (state.clone(), Arc::clone(&query));
-            match sender.search(move |search| changes(search, &view, &wanted, index?, now)).await? {
+            let (state, wanted) = (state.clone(), Arc::clone(&query));
+            match sender.search(move |search| changes(search, &state, &wanted, index?, now)).await? {
                 None => send_all(&state, &query, now, &sender).await?,
                 Some(changes) if is_first || has_changes(&changes) => sender.send(changes).await?,
                 Some(_) => {}
@@ -84,9 +84,9 @@ async fn send_all(
 ) -> Result<(), Status> {
     let (mut after, mut reset) = (String::new(), true);
     loop {
-        let (view, wanted) = (state.clone(), Arc::clone(query));
+        let (current, wanted) = (state.clone(), Arc::clone(query));
         let (clusters, last) =
-            sender.search(move |search| part(search, &view, &wanted, &after, now)).await?;
+            sender.search(move |search| part(search, &current, &wanted, &after, now)).await?;
         let message = if last.is_none() { end_of(state, now) } else { WatchResponse::default() };
         sender.send(WatchResponse { clusters, reset, ..message }).await?;
         let Some(last) = last else { return Ok(()) };

@@ -17,7 +17,7 @@ impl IdentityService {
         call: Call,
         request: CheckConnectorRequest,
     ) -> RpcResult<CheckConnectorResponse> {
-        let (view, _) = self.admission.current_state(&call).await?;
+        let (state, _) = self.admission.current_state(&call).await?;
         let given = request.connector;
         let given = given.ok_or_else(|| required("CheckConnectorRequest", "Connector"))?;
         let has_config = validation::config_text(&given).is_some();
@@ -26,7 +26,7 @@ impl IdentityService {
             let reason = "connectors are set via environment: only stored ones can be checked";
             return Err(Status::failed_precondition(reason));
         }
-        let complete = match view.identity().connectors().get(&given.id) {
+        let complete = match state.identity().connectors().get(&given.id) {
             Some(current) => self.merge(given, current)?,
             None if given.r#type.is_empty() && !has_config => {
                 return Err(Status::not_found(ID_NOT_FOUND));
@@ -42,8 +42,8 @@ impl IdentityService {
         let source = if has_config { " (not stored)" } else { "" };
         let searched = user.map(|user| format!(" user:{user}")).unwrap_or_default();
         call.origin.set_action(format!("connector:{}{source}{searched}", checked.record.id));
-        let mut warnings = warnings(&view, &checked);
-        let callback = validation::callback_url(issuer(&view));
+        let mut warnings = warnings(&state, &checked);
+        let callback = validation::callback_url(issuer(&state));
         let report = checked.connector.check(callback.as_deref(), user).await;
         let id = &checked.record.id;
         warnings.extend(report.warnings.iter().map(|it| format!("connector {id}: {it}")));

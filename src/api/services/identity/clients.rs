@@ -30,8 +30,8 @@ impl IdentityService {
         call: Call,
         request: Request<CreateOidcClientRequest>,
     ) -> Result<CreateOidcClientResponse, Status> {
-        let (view, _) = self.admission.current_state(&call).await?;
-        let owner = owner(request.metadata()).filter(|_| view.has(Feature::CompletedActivations));
+        let (state, _) = self.admission.current_state(&call).await?;
+        let owner = owner(request.metadata()).filter(|_| state.has(Feature::CompletedActivations));
         let given = request.into_inner().client;
         let asked = given.ok_or_else(|| required("CreateOIDCClientRequest", "Client"))?;
         let mut given = asked.clone();
@@ -107,8 +107,8 @@ impl IdentityService {
         request: Request<GetOidcClientRequest>,
     ) -> Result<GetOidcClientResponse, Status> {
         call.origin.set_secret_read(format!("client:{}", request.get_ref().id));
-        let (view, _) = self.admission.current_state(&call).await?;
-        let found = view.identity().clients().get(&request.get_ref().id);
+        let (state, _) = self.admission.current_state(&call).await?;
+        let found = state.identity().clients().get(&request.get_ref().id);
         let found = found.ok_or_else(|| Status::internal(ID_NOT_FOUND))?;
         Ok(GetOidcClientResponse { client: Some(self.with_secret(found)?) })
     }
@@ -119,10 +119,10 @@ impl IdentityService {
         _request: Request<ListOidcClientsRequest>,
     ) -> Result<ListOidcClientsResponse, Status> {
         call.origin.set_secret_read("clients");
-        let (view, _) = self.admission.current_state(&call).await?;
+        let (state, _) = self.admission.current_state(&call).await?;
         let service = self.clone();
         let clients = self.admission.search(&call, move |search| {
-            let clients = search.scan(view.identity().clients().iter());
+            let clients = search.scan(state.identity().clients().iter());
             clients.map(|it| service.with_secret(it)).collect::<Result<_, _>>()
         });
         Ok(ListOidcClientsResponse { clients: clients.await?? })
@@ -143,8 +143,8 @@ impl IdentityService {
     /// Warns if the client for logins to this server is changed: another cluster with the same
     /// client ID, such as pachctl's default, replaces it in this way.
     fn warn_if_own_client(&self, id: &str, what: &'static str) {
-        let is_own = |view: &State| {
-            view.auth().configuration().is_some_and(|it| it.localhost_issuer && it.client_id == id)
+        let is_own = |state: &State| {
+            state.auth().configuration().is_some_and(|it| it.localhost_issuer && it.client_id == id)
         };
         if self.server.reader.with_local(is_own) {
             tracing::warn!(

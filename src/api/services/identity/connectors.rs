@@ -30,14 +30,14 @@ impl IdentityService {
         call: Call,
         request: Request<CreateIdpConnectorRequest>,
     ) -> Result<Response<CreateIdpConnectorResponse>, Status> {
-        let (view, _) = self.admission.current_state(&call).await?;
+        let (state, _) = self.admission.current_state(&call).await?;
         let given = request.into_inner().connector;
         let given = given.ok_or_else(|| required("CreateIDPConnectorRequest", "Connector"))?;
         self.reject_if_set_by_environment("Create")?;
         let checked = self.validate(given)?;
         let connector = Some(checked.record.clone());
         self.server.identity.send(call, CreateConnector { connector }).await?;
-        Ok(with_warnings(CreateIdpConnectorResponse {}, warnings(&view, &checked)))
+        Ok(with_warnings(CreateIdpConnectorResponse {}, warnings(&state, &checked)))
     }
 
     /// Fields that are missing in the request keep their values. The merged connector is validated.
@@ -46,12 +46,12 @@ impl IdentityService {
         call: Call,
         request: Request<UpdateIdpConnectorRequest>,
     ) -> Result<Response<UpdateIdpConnectorResponse>, Status> {
-        let (view, _) = self.admission.current_state(&call).await?;
+        let (state, _) = self.admission.current_state(&call).await?;
         let given = request.into_inner().connector;
         let given = given.ok_or_else(|| required("UpdateIDPConnectorRequest", "Connector"))?;
         self.reject_if_set_by_environment("Update")?;
         let (id, version) = (given.id.clone(), given.config_version);
-        let stored = view.identity().connectors();
+        let stored = state.identity().connectors();
         let current = stored.require(&id).map_err(CallError::Rejected)?;
         let checked = match self.merge(given, current).and_then(|it| self.validate(it)) {
             Ok(checked) => checked,
@@ -63,7 +63,7 @@ impl IdentityService {
         };
         let connector = Some(checked.record.clone());
         self.server.identity.send(call, UpdateConnector { connector }).await?;
-        Ok(with_warnings(UpdateIdpConnectorResponse {}, warnings(&view, &checked)))
+        Ok(with_warnings(UpdateIdpConnectorResponse {}, warnings(&state, &checked)))
     }
 
     pub(super) async fn list_connectors(
@@ -72,9 +72,9 @@ impl IdentityService {
         request: Request<ListIdpConnectorsRequest>,
     ) -> Result<ListIdpConnectorsResponse, Status> {
         call.origin.set_secret_read("connectors");
-        let (view, _) = self.admission.current_state(&call).await?;
+        let (state, _) = self.admission.current_state(&call).await?;
         let knows_objects = supports_config_object(request.metadata());
-        let shown = view.identity().connectors().iter().map(|it| self.decrypted(it, knows_objects));
+        let shown = state.identity().connectors().iter().map(|it| self.decrypted(it, knows_objects));
         Ok(ListIdpConnectorsResponse { connectors: shown.collect::<Result<_, _>>()? })
     }
 
@@ -84,9 +84,9 @@ impl IdentityService {
         request: Request<GetIdpConnectorRequest>,
     ) -> Result<GetIdpConnectorResponse, Status> {
         call.origin.set_secret_read(format!("connector:{}", request.get_ref().id));
-        let (view, _) = self.admission.current_state(&call).await?;
+        let (state, _) = self.admission.current_state(&call).await?;
         let knows_objects = supports_config_object(request.metadata());
-        let found = view.identity().connectors().get(&request.get_ref().id);
+        let found = state.identity().connectors().get(&request.get_ref().id);
         let found = found.ok_or_else(|| Status::internal(ID_NOT_FOUND))?;
         Ok(GetIdpConnectorResponse { connector: Some(self.decrypted(found, knows_objects)?) })
     }
@@ -162,16 +162,16 @@ impl IdentityService {
 }
 
 /// Warnings for the administrator about a connector and its combination with others.
-pub(super) fn warnings(view: &State, checked: &CheckedConnector) -> Vec<String> {
+pub(super) fn warnings(state: &State, checked: &CheckedConnector) -> Vec<String> {
     let id = &checked.record.id;
-    let has_others = view.identity().connectors().iter().any(|other| other.id != *id);
-    let warnings = checked.warnings(issuer(view), has_others).into_iter();
+    let has_others = state.identity().connectors().iter().any(|other| other.id != *id);
+    let warnings = checked.warnings(issuer(state), has_others).into_iter();
     warnings.map(|warning| format!("connector {id}: {warning}")).collect()
 }
 
 /// This server's issuer; empty if none is set.
-pub(super) fn issuer(view: &State) -> &str {
-    view.identity().config().map_or("", |config| config.issuer.as_str())
+pub(super) fn issuer(state: &State) -> &str {
+    state.identity().config().map_or("", |config| config.issuer.as_str())
 }
 
 fn decrypt_config(connector: &Connector, key: &DataKey) -> Result<String, Status> {

@@ -55,7 +55,7 @@ impl IdentityService {
         call: Call,
         _request: Request<DeleteAllRequest>,
     ) -> RpcResult<DeleteAllResponse> {
-        let clients = self.server.reader.with_local(|view| view.identity().clients().len());
+        let clients = self.server.reader.with_local(|state| state.identity().clients().len());
         self.server.identity.send(call, DeleteIdentity {}).await?;
         let warning = (clients > 0).then(|| {
             format!("all connectors and OIDC clients ({clients}) were deleted: their logins fail")

@@ -19,7 +19,7 @@ impl IdentityService {
         call: Call,
         request: Request<SetIdentityServerConfigRequest>,
     ) -> Result<Response<SetIdentityServerConfigResponse>, Status> {
-        let (view, _) = self.admission.current_state(&call).await?;
+        let (state, _) = self.admission.current_state(&call).await?;
         let given = request.into_inner().config;
         let given = given.ok_or_else(|| required("SetIdentityServerConfigRequest", "Config"))?;
         if self.server.config.environment.identity.settings.is_some() {
@@ -29,7 +29,7 @@ impl IdentityService {
             ));
         }
         let mut config = validation::check_settings(given).map_err(|error| setup_error(&error))?;
-        let changes = check_change(&view, &mut config)?;
+        let changes = check_change(&state, &mut config)?;
         let is_plain = config.issuer.starts_with("http://");
         let command = ConfigureIdentity { config: Some(config) };
         self.server.identity.send(call, command).await?;
@@ -47,8 +47,8 @@ impl IdentityService {
         call: Call,
         _request: Request<GetIdentityServerConfigRequest>,
     ) -> Result<GetIdentityServerConfigResponse, Status> {
-        let (view, _) = self.admission.current_state(&call).await?;
-        let stored = view.identity().config().cloned().unwrap_or_default();
+        let (state, _) = self.admission.current_state(&call).await?;
+        let stored = state.identity().config().cloned().unwrap_or_default();
         let config = IdentityServerConfig {
             issuer: stored.issuer,
             id_token_expiry: stored.id_token_expiry,
@@ -64,9 +64,9 @@ impl IdentityService {
 /// # Errors
 /// If the issuer would be removed or reset to pachctl's default, which stops all logins. A warning
 /// is not enough, as pachctl prints none.
-fn check_change(view: &State, new: &mut IdentityConfig) -> Result<Vec<String>, Status> {
-    let clients = view.identity().clients().len();
-    let old = view.identity().config().filter(|old| clients > 0 && !old.issuer.is_empty());
+fn check_change(state: &State, new: &mut IdentityConfig) -> Result<Vec<String>, Status> {
+    let clients = state.identity().clients().len();
+    let old = state.identity().config().filter(|old| clients > 0 && !old.issuer.is_empty());
     let Some(old) = old else { return Ok(Vec::new()) };
     let mut warnings = Vec::new();
     let only = |issuer: &str| IdentityConfig { issuer: issuer.to_owned(), ..Default::default() };

@@ -1,18 +1,15 @@
 //! A minimal gRPC client for unary requests over one HTTP/2 connection. It uses little CPU time,
-//! which servers on the same machine need, and is the same for all measured servers.
+//! which servers on the same machine need, and is the same for all servers that `muster bench`
+//! measures. Its futures are boxed, so that they are optimized with this crate: the command line is not.
 
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use futures::future::BoxFuture;
+use bytes::Bytes;
 use h2::client::SendRequest;
-use muster::net::address::Address;
-use muster::net::dial::{self, TrustedCertificates};
-use muster::net::metadata::TOKEN;
-use muster::net::server_certificate::ServerVerifier;
-use prost::Message;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
@@ -23,12 +20,17 @@ use tonic::codegen::http::{HeaderMap, Request, Uri, header};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Code, Status};
 
+use super::address::Address;
+use super::dial::{self, TrustedCertificates};
+use super::metadata::TOKEN;
+use super::server_certificate::ServerVerifier;
+
 /// The flow-control window in bytes, larger than all responses here.
 const WINDOW: u32 = 4 << 20;
 
 /// A connection that is opened again after it was closed. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Connection(Arc<Inner>);
+pub struct Connection(Arc<Inner>);
 
 struct Inner {
     target: Address,
@@ -42,10 +44,11 @@ trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 impl Connection {
-    pub(super) async fn open(
-        target: &Address,
-        roots: &TrustedCertificates,
-    ) -> io::Result<Connection> {
+    pub fn open<'a>(target: &'a Address, roots: &'a TrustedCertificates) -> BoxFuture<'a, io::Result<Connection>> {
+        Box::pin(Connection::connect(target, roots))
+    }
+
+    async fn connect(target: &Address, roots: &TrustedCertificates) -> io::Result<Connection> {
         let (scheme, tls) = if target.is_secured() {
             (Scheme::HTTPS, Some(connector(roots)?))
         } else {
@@ -67,20 +70,24 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Sends `message` to the method at `path` and waits for the end of the response, whose fields
+    /// Sends the encoded `message` to the method at `path` and waits for the end of the response, whose fields
     /// are ignored.
-    pub(super) async fn call(
-        &self,
+    pub fn call<'a>(
+        &'a self,
         path: &'static str,
-        token: Option<&MetadataValue<Ascii>>,
-        message: &impl Message,
-    ) -> Result<(), Status> {
+        token: Option<&'a MetadataValue<Ascii>>,
+        message: &[u8],
+    ) -> BoxFuture<'a, Result<(), Status>> {
+        Box::pin(self.send(path, token, encode_frame(message)))
+    }
+
+    async fn send(&self, path: &'static str, token: Option<&MetadataValue<Ascii>>, frame: Bytes) -> Result<(), Status> {
         let broken = |error: h2::Error| Status::unavailable(error.to_string());
         let mut sender =
             self.connected().await.map_err(|error| Status::unavailable(error.to_string()))?;
         let (response, mut stream) =
             sender.send_request(self.request(path, token)?, false).map_err(broken)?;
-        stream.send_data(encode_frame(message), true).map_err(broken)?;
+        stream.send_data(frame, true).map_err(broken)?;
         let (head, mut body) = response.await.map_err(broken)?.into_parts();
         while let Some(data) = body.data().await {
             let length = data.map_err(broken)?.len();
@@ -174,14 +181,9 @@ fn connector(trusted: &TrustedCertificates) -> io::Result<TlsConnector> {
 }
 
 /// Encodes a message in gRPC framing: not compressed, with a length prefix.
-fn encode_frame(message: &impl Message) -> Bytes {
-    let length = message.encoded_len();
-    let mut frame = BytesMut::with_capacity(5 + length);
-    frame.put_u8(0);
-    frame.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
-    // The capacity is sufficient.
-    let _fits = message.encode(&mut frame);
-    frame.freeze()
+fn encode_frame(message: &[u8]) -> Bytes {
+    let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
+    [&[0][..], &length, message].concat().into()
 }
 
 fn check_status(trailers: &HeaderMap) -> Result<(), Status> {
