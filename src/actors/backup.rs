@@ -89,7 +89,7 @@ impl Handler<BackUpIfDue> for BackupActor {
                 None | Some(Ok(Ok(()))) => this.retry = None,
                 Some(Ok(Err(error))) => this.fail(&error),
                 Some(Err(_)) => {
-                    this.fail(&BackupError::Store("the destination does not respond".into()))
+                    this.fail(&BackupError::Store("the destination does not respond".into()));
                 }
             }
         }))

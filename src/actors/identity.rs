@@ -30,6 +30,8 @@ use crate::state::identity::IdentityState;
 use crate::state::identity::keys::KeyRotationStep;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// For generating and publishing a key.
+const NEW_KEY_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct IdentityActor {
     server: &'static ServerContext,
@@ -121,7 +123,7 @@ impl Handler<Maintain> for IdentityActor {
 /// Does the most urgent work that is due, if any.
 async fn maintain(server: &'static ServerContext) -> Result<(), CallError> {
     let (state, now) = (server.reader.local(), server.now());
-    let identity = state.identity();
+    let (identity, deadline) = (state.identity(), Instant::now() + NEW_KEY_TIMEOUT);
     let kid = |key: Option<&SigningKey>| key.map(|key| key.kid.clone()).unwrap_or_default();
     let current_kid = kid(identity.keys().current());
     // The leader could not sign any token.
@@ -130,13 +132,13 @@ async fn maintain(server: &'static ServerContext) -> Result<(), CallError> {
             kid = current_kid,
             "the signing key was encrypted with another data key, replacing it"
         );
-        return publish_key(server, current_kid, true).await;
+        return publish_key(server, current_kid, true, deadline).await;
     }
     let has_issuer = identity.config().is_some_and(|config| !config.issuer.is_empty());
     let call = own_call(Internal::AuthServer);
     match identity.keys().due_step(now).filter(|_| has_issuer) {
         Some(KeyRotationStep::Publish) if server.data_key().is_some() => {
-            publish_key(server, current_kid, false).await
+            publish_key(server, current_kid, false, deadline).await
         }
         Some(KeyRotationStep::Rotate) => {
             let next_kid = kid(identity.keys().next());
@@ -152,10 +154,11 @@ async fn publish_key(
     server: &'static ServerContext,
     current_kid: String,
     at_once: bool,
+    deadline: Instant,
 ) -> Result<(), CallError> {
     let key = Some(generate_key(server).await?);
     let publish = PublishSigningKey { current_kid, key, at_once, ..PublishSigningKey::default() };
-    server.proposer().execute(own_call(Internal::AuthServer), publish).await
+    server.proposer().execute(Call::internal(Internal::AuthServer, deadline), publish).await
 }
 
 async fn generate_key(server: &'static ServerContext) -> Result<SigningKey, CallError> {
@@ -214,7 +217,7 @@ async fn reencrypt(
                 )
             }
             ReencryptionStep::RotateSigningKey(kid) => {
-                (vec![format!("signing key:{kid}")], publish_key(server, kid, true).await)
+                (vec![format!("signing key:{kid}")], publish_key(server, kid, true, deadline).await)
             }
         };
         match outcome {

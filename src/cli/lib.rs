@@ -1,8 +1,4 @@
 //! The command line: parses the arguments, runs one command and returns its exit code.
-#![cfg_attr(
-    test,
-    expect(clippy::wildcard_enum_match_arm, reason = "a test matches only the expected variant")
-)]
 
 mod agent;
 mod arguments;

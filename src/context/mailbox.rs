@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use actix::fut::wrap_future;
 use actix::{Actor, Addr, AsyncContext as _, Context, Handler, Message, ResponseFuture};
+use futures::FutureExt as _;
 use metrics::{Gauge, Histogram};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
@@ -98,20 +99,22 @@ impl<A: ReplicaActor> Mailbox<A> {
     }
 
     /// Sends a request, and waits for the reply until the deadline of the call.
-    pub async fn send<M, R>(&self, call: Call, message: M) -> Result<R, CallError>
+    pub async fn send<M, R>(&'static self, call: Call, message: M) -> Result<R, CallError>
     where
         A: Handler<Request<M, R>>,
         M: Send + 'static,
         R: Send + 'static,
     {
-        let _permit = self.requests.try_acquire().map_err(|_| NotDone::Overloaded)?;
+        let permit = self.requests.try_acquire().map_err(|_| NotDone::Overloaded)?;
         let address = self.address().ok_or(NotDone::Stopping)?;
-        let (deadline, _measurement) = (call.deadline + ANSWER_DELAY_MAX, self.measure());
-        let request = Request { call, message, reply: PhantomData };
-        match timeout_at(deadline, address.send(request)).await {
-            Ok(Ok(reply)) => reply,
+        let (deadline, counted) = (call.deadline + ANSWER_DELAY_MAX, (permit, self.measure()));
+        let reply =
+            timeout_at(deadline, address.send(Request { call, message, reply: PhantomData }));
+        // In a task, because the actor's work goes on, and must count, if the caller stops waiting.
+        match tokio::spawn(reply.inspect(move |_| drop(counted))).await {
+            Ok(Ok(Ok(reply))) => reply,
             // Timed out, or the actor panicked, possibly after it had proposed a command.
-            Ok(Err(_)) | Err(_) => Err(CallError::MayBeDone),
+            _ => Err(CallError::MayBeDone),
         }
     }
 
@@ -223,6 +226,15 @@ mod tests {
         assert_eq!(count(NotDone::Overloaded.into()), 1);
         assert_eq!(count(CallError::MayBeDone), REQUESTS_MAX);
         assert!(mailbox.send(call(60), Order::Count).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_request_counts_for_the_limit_after_its_caller_has_gone() {
+        let (mailbox, _supervisor) = start(Policy::Essential).await;
+        for _ in 0..REQUESTS_MAX {
+            assert_eq!(mailbox.send(call(60), Order::Hang).now_or_never(), None);
+        }
+        assert_eq!(mailbox.send(call(60), Order::Count).await, Err(NotDone::Overloaded.into()));
     }
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! The keys that may sign activation codes.
+//! Checks the signature of a license, with the keys that may sign activation codes.
 
 use std::fmt;
 use std::sync::Arc;

@@ -7,8 +7,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-use futures::future::BoxFuture;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use h2::client::SendRequest;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -44,7 +44,10 @@ trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 impl Connection {
-    pub fn open<'a>(target: &'a Address, roots: &'a TrustedCertificates) -> BoxFuture<'a, io::Result<Connection>> {
+    pub fn open<'a>(
+        target: &'a Address,
+        roots: &'a TrustedCertificates,
+    ) -> BoxFuture<'a, io::Result<Connection>> {
         Box::pin(Connection::connect(target, roots))
     }
 
@@ -81,7 +84,12 @@ impl Connection {
         Box::pin(self.send(path, token, encode_frame(message)))
     }
 
-    async fn send(&self, path: &'static str, token: Option<&MetadataValue<Ascii>>, frame: Bytes) -> Result<(), Status> {
+    async fn send(
+        &self,
+        path: &'static str,
+        token: Option<&MetadataValue<Ascii>>,
+        frame: Bytes,
+    ) -> Result<(), Status> {
         let broken = |error: h2::Error| Status::unavailable(error.to_string());
         let mut sender =
             self.connected().await.map_err(|error| Status::unavailable(error.to_string()))?;

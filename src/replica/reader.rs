@@ -125,8 +125,7 @@ impl Reader {
 
     /// The local state, which may be stale. Needs no leader.
     pub fn local(&self) -> State {
-        let PublishedState { state, .. } = self.group.local();
-        state
+        self.group.local().view
     }
 
     /// Like [`Reader::read_linearizable`], with the log index of the state.

@@ -156,9 +156,16 @@ fn oidc_client_secret(
     Some(propose(NAME, Kind::ConfigureAuth(ConfigureAuth { configuration })))
 }
 
-fn connector(state: &State, key: &DataKey, left: &mut RemainingSecrets) -> Option<ReencryptionStep> {
-    let due =
-        state.identity().connectors().iter().filter(|it| needs_reencryption(key, &it.config_sealed));
+fn connector(
+    state: &State,
+    key: &DataKey,
+    left: &mut RemainingSecrets,
+) -> Option<ReencryptionStep> {
+    let due = state
+        .identity()
+        .connectors()
+        .iter()
+        .filter(|it| needs_reencryption(key, &it.config_sealed));
     for stored in due {
         let name = format!("connector:{}", stored.id);
         let opened = decrypt_connector_config(stored, key).ok();

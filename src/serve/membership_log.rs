@@ -107,7 +107,7 @@ fn audited_resource(change: MembershipEvent, id: &str, name: &str) -> Option<Str
 
 /// Every replica proposes the same command with the same idempotency key. So there is one record,
 /// also if the leader stops right after the change.
-async fn audit(server: &ServerContext, request_id: String, resource: String) {
+async fn audit(server: &'static ServerContext, request_id: String, resource: String) {
     let deadline = Instant::now() + AUDIT_TIMEOUT;
     let call = Call { request_id, ..Call::internal(Internal::EnterpriseService, deadline) };
     let calls = vec![ServedCall {

@@ -36,11 +36,11 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 const OWN_ADDRESS: &str = "grpc://localhost:1653";
 
 /// Retries until the group has processed everything.
-pub(super) async fn apply_startup_config(server: &ServerContext) {
+pub(super) async fn apply_startup_config(server: &'static ServerContext) {
     tokio::join!(update_peer_address(server), apply_stored_config(server));
 }
 
-async fn apply_stored_config(server: &ServerContext) {
+async fn apply_stored_config(server: &'static ServerContext) {
     let config = &server.config;
     let configured = retry_until_decided("the server's ids", || async {
         // The cluster id is permanent after the first command.
@@ -94,7 +94,7 @@ async fn apply_stored_config(server: &ServerContext) {
 /// Updates this replica's peer address in the group's configuration. Peers already know it from the
 /// replica itself. If the address still belongs to another member, this retries until that member
 /// has updated its own.
-async fn update_peer_address(server: &ServerContext) {
+async fn update_peer_address(server: &'static ServerContext) {
     let mut warned: Option<Instant> = None;
     loop {
         let deadline = Instant::now() + COMMAND_TIMEOUT;
@@ -128,7 +128,7 @@ async fn update_peer_address(server: &ServerContext) {
 }
 
 /// Sets the audit log's retention if it differs.
-async fn apply_audit_retention(server: &ServerContext) -> Result<(), CallError> {
+async fn apply_audit_retention(server: &'static ServerContext) -> Result<(), CallError> {
     let deadline = Instant::now() + COMMAND_TIMEOUT;
     let retention = Retention {
         records: server.config.audit.records,
@@ -158,7 +158,7 @@ fn error_text(error: CallError) -> String {
 }
 
 async fn apply_license(
-    server: &ServerContext,
+    server: &'static ServerContext,
     code: &Secret,
     secret: &Secret,
 ) -> Result<(), CallError> {
@@ -180,7 +180,7 @@ fn call_as(part: Internal) -> Call {
 }
 
 /// Configures the identity provider with one idempotent command.
-async fn apply_identity_config(server: &ServerContext) -> Result<(), CallError> {
+async fn apply_identity_config(server: &'static ServerContext) -> Result<(), CallError> {
     let state = server.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;
     let context = SetupContext { options: &server.connectors, key: server.data_key() };
     let mut environment = server.config.environment.identity.clone();
@@ -200,7 +200,7 @@ fn client_secret<'a>(given: &'a str, stored: Option<&str>) -> &'a str {
 }
 
 /// Activates auth with this root token, or makes it the only root token.
-async fn apply_root_token(server: &ServerContext, token: &Secret) -> Result<(), CallError> {
+async fn apply_root_token(server: &'static ServerContext, token: &Secret) -> Result<(), CallError> {
     let call = call_as(Internal::AuthServer);
     let state = server.reader.read_linearizable(call.deadline).await?;
     if is_only_root_token(&state, token.expose()) {
@@ -225,7 +225,10 @@ fn is_only_root_token(state: &State, token: &str) -> bool {
 
 /// Sets the OIDC configuration. Does not contact the issuer, which may start later or be this
 /// server itself; errors are reported at the first login.
-async fn apply_oidc_config(server: &ServerContext, given: &OidcConfig) -> Result<(), CallError> {
+async fn apply_oidc_config(
+    server: &'static ServerContext,
+    given: &OidcConfig,
+) -> Result<(), CallError> {
     let state = server.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;
     let key = server.data_key();
     // Encryption is not deterministic, so the decrypted values are compared.
@@ -249,7 +252,7 @@ async fn apply_oidc_config(server: &ServerContext, given: &OidcConfig) -> Result
 
 /// Sets the cluster role bindings; those of root and of the server itself are kept.
 async fn apply_role_bindings(
-    server: &ServerContext,
+    server: &'static ServerContext,
     configured: &[(String, Vec<String>)],
 ) -> Result<(), CallError> {
     let state = server.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;

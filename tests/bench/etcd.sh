@@ -18,10 +18,10 @@ seconds=${2:-6}
 shift $(($# > 2 ? 2 : $#))
 clients=("${@:-1 64 256}")
 read -r -a clients <<<"${clients[*]}"
-muster=${MUSTER:-target/dist/muster}
+muster=${MUSTER:-target/release/muster}
 etcd=${ETCD:-$(command -v etcd || true)}
 [[ -n $etcd ]] || { echo "no etcd found: install etcd-server or set ETCD" >&2; exit 2; }
-[[ ${MUSTER:-} ]] || cargo build --profile dist --bin muster
+[[ ${MUSTER:-} ]] || cargo build --release --bin muster
 
 # Data on a real disk: on tmpfs a sync costs nothing.
 work=$(mktemp -d "${BENCH_DIR:-$PWD/target}/etcd-bench.XXXXXX")

@@ -11,8 +11,8 @@ previous=$(realpath "${1:?usage: tests/bench/memory.sh PREVIOUS-BINARY [CLUSTERS
 cd "$(dirname "$0")/../.."
 
 clusters=${2:-1000000}
-muster=${MUSTER:-target/dist/muster}
-[[ ${MUSTER:-} ]] || cargo build --profile dist --bin muster
+muster=${MUSTER:-target/release/muster}
+[[ ${MUSTER:-} ]] || cargo build --release --bin muster
 
 work=$(mktemp -d "${BENCH_DIR:-$PWD/target}/memory.XXXXXX")
 pids=()

@@ -9,8 +9,8 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 
 clusters=${1:-1000000}
-muster=${MUSTER:-target/dist/muster}
-[[ ${MUSTER:-} ]] || cargo build --profile dist --bin muster
+muster=${MUSTER:-target/release/muster}
+[[ ${MUSTER:-} ]] || cargo build --release --bin muster
 
 # Data on a real disk: on tmpfs a sync costs nothing.
 work=$(mktemp -d "${BENCH_DIR:-$PWD/target}/million.XXXXXX")

@@ -10,8 +10,8 @@ cd "$(dirname "$0")/../.."
 
 tokens=${1:-1000000} bindings=${2:-100000} clients=${3:-64} seconds=${4:-5} rounds=${5:-3}
 expiring=${6:-40000}
-muster=${MUSTER:-target/dist/muster}
-[[ ${MUSTER:-} ]] || cargo build --profile dist --bin muster
+muster=${MUSTER:-target/release/muster}
+[[ ${MUSTER:-} ]] || cargo build --release --bin muster
 
 # Data on a real disk: on tmpfs a sync costs nothing.
 work=$(mktemp -d "${BENCH_DIR:-$PWD/target}/session-bench.XXXXXX")

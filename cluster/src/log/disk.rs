@@ -30,6 +30,7 @@ impl LogDisk for File {
     }
 
     fn sync(&mut self) -> io::Result<()> {
+        // An fsync of the content and the length, without other metadata.
         self.sync_data()
     }
 }

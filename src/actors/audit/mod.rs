@@ -100,7 +100,8 @@ impl Auditor {
 
     fn classify(&self, call: &ServedCall) -> AuditClass {
         let is_known = || {
-            self.reader.with_local(|state| audit::has_known_token(state.auth(), call.caller.as_ref()))
+            self.reader
+                .with_local(|state| audit::has_known_token(state.auth(), call.caller.as_ref()))
         };
         match call.refusal.is_empty() {
             true => AuditClass::Served,

@@ -23,14 +23,14 @@ use crate::state::secret::{self, Digest};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientAddress(pub(crate) Option<IpAddr>);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct RateLimitLayer(pub(crate) &'static ServerContext);
 
 impl<S> Layer<S> for RateLimitLayer {
     type Service = RateLimitService<S>;
 
     fn layer(&self, inner: S) -> RateLimitService<S> {
-        RateLimitService { inner, layer: *self }
+        RateLimitService { inner, layer: self.clone() }
     }
 }
 
@@ -177,7 +177,7 @@ where
             Ok(None) => return self.inner.call(request).boxed(),
             Err(refused) => return ready(Ok(refused.into_http())).boxed(),
         };
-        let guard = self.layer;
+        let guard = self.layer.clone();
         let response = self.inner.call(request);
         async move {
             let response = response.await;

@@ -72,7 +72,7 @@ impl Api for LicenseService {
         let (state, _) = self.admission.current_state(&call).await?;
         let license = state.licensing().record();
         let response = GetActivationCodeResponse {
-            state.license_state(self.server.now()).into(),
+            state: state.license_state(self.server.now()).into(),
             info: license.map(|license| TokenInfo { expires: license.expires }),
             activation_code: match license {
                 Some(license) => self.server.replica.code_cipher().decrypt(license)?,
@@ -156,7 +156,8 @@ impl Api for LicenseService {
             secret: request.secret,
             by_agent,
         };
-        let previous = self.server.reader.with_local(|state| state.fleet().get(&cluster.id).cloned());
+        let previous =
+            self.server.reader.with_local(|state| state.fleet().get(&cluster.id).cloned());
         self.server.license.send(call, ChangeCluster(cluster.clone())).await?;
         let mut response = Response::new(UpdateClusterResponse {});
         if let Some(previous) = previous {

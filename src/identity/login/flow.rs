@@ -35,7 +35,6 @@ const CALLBACK: &str = "GET /authorization-code/callback";
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Logs users in to this server.
-#[derive(Clone, Copy)]
 pub struct LoginFlow(pub &'static ServerContext);
 
 /// A started login.

@@ -13,7 +13,7 @@ mod flow;
 mod oidc_config;
 mod token;
 
-pub use self::flow::{AuthorizationResponse, LoginOutcome, LoginFlow, StartedLogin};
+pub use self::flow::{AuthorizationResponse, LoginFlow, LoginOutcome, StartedLogin};
 pub use error::LoginFlowError;
 pub use oidc_config::{DecryptedOidcConfig, encrypt_oidc_config};
 

@@ -88,6 +88,7 @@ impl ReplicatedCommand for RedeemCode {
         if code.redirect_uri != self.redirect_uri {
             return Err(grant_invalid("redirect_uri"));
         }
+        // PKCE (RFC 7636): the command has the challenge of the client's verifier.
         if code.challenge != self.challenge {
             return Err(grant_invalid("code_verifier"));
         }

@@ -17,7 +17,7 @@ use self::pages::Page;
 use super::page::security_headers;
 use super::server::{self, PAGES, WebTls, client_addresses, get_or_head};
 use crate::context::ServerContext;
-use crate::identity::login::{AuthorizationResponse, LoginOutcome, LoginFlow, LoginFlowError};
+use crate::identity::login::{AuthorizationResponse, LoginFlow, LoginFlowError, LoginOutcome};
 use crate::net::connection_limits::Connections;
 use crate::net::rate_limits::Limit;
 use crate::replica::CallError;

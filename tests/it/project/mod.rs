@@ -1,5 +1,6 @@
 //! Rules for the sources of this project.
 
+mod links;
 mod module_dependencies;
 mod reference;
 mod requirements;

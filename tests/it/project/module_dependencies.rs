@@ -209,20 +209,20 @@ fn only_the_listed_files_start_tasks_and_threads_themselves() {
         }
     }
     expect![[r#"
-        src/actors/heartbeat.rs
+        src/actors/heartbeat/mod.rs
         src/actors/notifier/mod.rs
-        src/actors/thread.rs
+        src/runtime/actor_thread.rs
         src/api/stream.rs
         src/audit/sink.rs
-        src/migration/postgres/connector.rs
-        src/outbound.rs
-        src/provider/connectors/ldap/ambiguous_names.rs
-        src/provider/connectors/ldap/connection.rs
-        src/provider/connectors/ldap/mod.rs
-        src/provider/connectors/ldap/transport.rs
+        src/cli/migrate/postgres/connector.rs
+        src/net/outbound.rs
+        src/identity/connectors/ldap/ambiguous_names.rs
+        src/identity/connectors/ldap/connection.rs
+        src/identity/connectors/ldap/mod.rs
+        src/identity/connectors/ldap/transport.rs
         src/serve/membership_log.rs
-        src/supervisor/mod.rs
-        src/telemetry/log_writer.rs
+        src/runtime/supervisor/mod.rs
+        src/runtime/telemetry/log_writer.rs
     "#]]
     .assert_eq(&list);
 }

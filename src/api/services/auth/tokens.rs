@@ -136,8 +136,9 @@ impl AuthService {
     ) -> Result<Response<ExtractAuthTokensResponse>, Status> {
         call.origin.set_secret_read("auth tokens");
         let (state, _) = self.admission.current_state(&call).await?;
-        let extract =
-            move |search: &_| pagination::extract(search, state.auth().tokens(), request.metadata());
+        let extract = move |search: &_| {
+            pagination::extract(search, state.auth().tokens(), request.metadata())
+        };
         self.admission.search(&call, extract).await?
     }
 

@@ -90,7 +90,7 @@ pub(super) fn select(
 
 /// Applies the command to all clusters, in several log entries if there are many.
 pub(super) async fn apply(
-    server: &ServerContext,
+    server: &'static ServerContext,
     call: &Call,
     command: &SetClusterAttributes,
     ids: &[String],

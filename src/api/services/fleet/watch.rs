@@ -30,8 +30,11 @@ pub(super) async fn send(
     loop {
         let now = time(&state, sender.admission().server.now());
         if is_first || index != Some(state.index()) {
-            let (state, wanted) = (state.clone(), Arc::clone(&query));
-            match sender.search(move |search| changes(search, &state, &wanted, index?, now)).await? {
+            let (current, wanted) = (state.clone(), Arc::clone(&query));
+            match sender
+                .search(move |search| changes(search, &current, &wanted, index?, now))
+                .await?
+            {
                 None => send_all(&state, &query, now, &sender).await?,
                 Some(changes) if is_first || has_changes(&changes) => sender.send(changes).await?,
                 Some(_) => {}

@@ -74,7 +74,8 @@ impl IdentityService {
         call.origin.set_secret_read("connectors");
         let (state, _) = self.admission.current_state(&call).await?;
         let knows_objects = supports_config_object(request.metadata());
-        let shown = state.identity().connectors().iter().map(|it| self.decrypted(it, knows_objects));
+        let shown =
+            state.identity().connectors().iter().map(|it| self.decrypted(it, knows_objects));
         Ok(ListIdpConnectorsResponse { connectors: shown.collect::<Result<_, _>>()? })
     }
 
