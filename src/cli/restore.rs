@@ -99,7 +99,7 @@ fn format_status(status: &RestoreStatus) -> String {
         ("restored from", origin_text(status).to_owned()),
         ("since", go_format::rfc3339_or_nil(status.since.as_ref())),
         ("unknown clusters", status.strays.len().to_string()),
-        ("beats of others", status.untold_beats.to_string()),
+        ("other heartbeats", status.untold_beats.to_string()),
     ]);
     if !status.strays.is_empty() {
         let rows: Vec<_> = status
@@ -111,7 +111,7 @@ fn format_status(status: &RestoreStatus) -> String {
                 [stray.id.clone(), stray.beats.to_string(), last, reason.to_owned()]
             })
             .collect();
-        text.push_str(&table(["ID", "BEATS", "LAST", "WHY"], &rows));
+        text.push_str(&table(["ID", "HEARTBEATS", "LAST", "WHY"], &rows));
     }
     text
 }

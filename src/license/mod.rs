@@ -5,14 +5,12 @@
 //! Pachyderm's; the trusted keys are configurable.
 
 mod claims;
-pub(crate) mod code_cipher;
 mod envelope;
 mod issue;
 mod key;
 mod trust_roots;
 
 pub use self::claims::{Claims, earlier_expiry};
-pub use self::code_cipher::ActivationCodeCipher;
 pub use self::envelope::{CODE_BYTES_MAX, redact};
 pub use self::issue::{ISSUED_BITS, KeyPairPem, issue, keygen};
 pub use self::key::KeyError;

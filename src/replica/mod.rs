@@ -1,13 +1,14 @@
 //! This replica in its Raft group: its status, reads of the state, and proposals of commands.
 
-pub(crate) mod call;
+mod call;
+mod code_cipher;
 mod commands;
 pub mod group_health;
-pub(crate) mod health;
-pub(crate) mod machine;
-pub(crate) mod proposer;
-pub(crate) mod reader;
-pub(crate) mod retry;
+mod health;
+mod machine;
+mod proposer;
+mod reader;
+mod retry;
 pub(crate) mod secret_counts;
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,6 +26,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub use self::call::{Call, CallError, CallOrigin, NotDone, ReadConsistency, ResponseIndex};
+pub use self::code_cipher::ActivationCodeCipher;
 pub use self::commands::Command;
 use self::health::LocalHealth;
 pub use self::health::{CLOCK_SKEW_MAX_MS, Problem};
@@ -33,7 +35,6 @@ pub use self::proposer::{CommittedReply, Proposer};
 pub use self::reader::{Reader, StateRead};
 pub use self::retry::{ATTEMPT_TIMEOUT, RETRY_DELAY};
 use self::secret_counts::SecretCounts;
-use crate::license::ActivationCodeCipher;
 use crate::runtime::clock::{self, Clock as _, SystemClock};
 use crate::runtime::supervisor::Supervisor;
 use crate::runtime::watchdog::RuntimeWatchdog;

@@ -3,4 +3,3 @@
 pub mod data_key;
 pub mod entropy;
 pub mod redact;
-pub mod reencryption;

@@ -27,6 +27,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::replica::ActivationCodeCipher;
+
 pub use self::error::ServeError;
 pub use self::expiry::check_api_certificate;
 use self::reload::LiveSettings;
@@ -47,7 +49,7 @@ use crate::config::{Config, Settings};
 use crate::context::ServerContext;
 use crate::context::mailbox::Mailbox;
 use crate::fleet::gauges::FleetScanner;
-use crate::license::{ActivationCodeCipher, TrustRoots};
+use crate::license::TrustRoots;
 use crate::net::connection_limits::{self, AddressGroup, Listeners};
 use crate::replica::{Reader, Replica};
 use crate::runtime::supervisor::Policy::{Essential, Restartable};

@@ -69,7 +69,7 @@ impl<S: Service<Request<Body>>> Service<Request<Body>> for BodyService<S> {
     }
 
     fn call(&mut self, request: Request<Body>) -> S::Future {
-        // Set by `audit_layer`, except for methods that do not exist, whose bodies are not read,
+        // Set by the audit middleware, except for methods that do not exist, whose bodies are not read,
         // and for reflection, whose requests are streams.
         let Some(&rpc) = request.extensions().get::<&'static Rpc>() else {
             return self.inner.call(request);
@@ -81,7 +81,7 @@ impl<S: Service<Request<Body>>> Service<Request<Body>> for BodyService<S> {
             tokens: RequestTokens::of(&parts.headers),
             is_gzip: encoding.is_some_and(|encoding| encoding == "gzip"),
             server: self.layer.server,
-            // Set by `audit_layer`.
+            // Set by the audit middleware.
             origin: parts.extensions.get().cloned().unwrap_or_default(),
         };
         let held = BodyMemory { bytes: 0, total: Arc::clone(&self.layer.bytes_in_use) };

@@ -59,7 +59,7 @@ impl RateLimitLayer {
         let ServerContext { limits, reader, .. } = self.0;
         let Some(site) = limits.address_key(from) else { return Ok(None) };
         let address = limits.key(site);
-        // Set by `audit_layer`, except for reflection and for methods that do not exist.
+        // Set by the audit middleware, except for reflection and for methods that do not exist.
         let rpc = request.extensions().get::<&Rpc>();
         let class = rpc.map_or(RateClass::General, |rpc| rpc.rate);
         let signs_in = class == RateClass::LoginFinish;

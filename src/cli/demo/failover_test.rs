@@ -77,7 +77,7 @@ pub(super) async fn run(
         lost_registrations = lost_registrations.max(lost.registrations);
     }
     print_row(
-        "beats",
+        "heartbeats",
         &format!("{acknowledged} acknowledged ({before} before the kill), {lost_beats} lost"),
     )?;
     print_row("clusters", &format!("{} registered, {lost_registrations} lost", fleet.len()))?;

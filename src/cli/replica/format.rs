@@ -222,7 +222,7 @@ pub(super) fn group_properties(group: &GroupStatus) -> String {
         ("leader", or_dash(&name_of(group, leader))),
         ("leader regions", regions::preference_text(&preference)),
         ("timeouts", regions::timeouts_text(group)),
-        ("removed for ever", group.removed.to_string()),
+        ("removed replicas", group.removed.to_string()),
         (
             "dead voters",
             match dead_after {
@@ -254,7 +254,7 @@ fn replica_properties(group: &GroupStatus, health: &GroupHealth, report: &Report
     let place = [("region", &report.region), ("zone", &report.zone)].into_iter();
     lines.extend(place.filter(|(_, name)| !name.is_empty()).map(|(of, name)| (of, name.clone())));
     if let Some(waits) = promotion_blocker(group, health, report) {
-        lines.push(("no vote yet", waits.to_owned()));
+        lines.push(("not promoted", waits.to_owned()));
     }
     match &report.status {
         None => lines.push(("silence", report.silence.clone())),
@@ -338,7 +338,7 @@ mod tests {
             leader:           a
             leader regions:   none
             timeouts:         unknown
-            removed for ever: 0
+            removed replicas: 0
             dead voters:      are not replaced automatically
 
             name:          a
@@ -391,7 +391,7 @@ mod tests {
             role:          observer
             state:         ok
             peer address:  d:31659
-            no vote yet:   its disk is low on free space: free some space
+            not promoted:  its disk is low on free space: free some space
             leader:        a
             leader seen:   4s ago
             round trips:   -

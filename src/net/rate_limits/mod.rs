@@ -1,5 +1,5 @@
 //! Rate limits. They mostly count failed attempts, not requests. `rules` has the table of limits,
-//! and `bucket` the counters. The middleware is `api::rate_limit_layer`.
+//! and `bucket` the counters. The middleware is `api::middleware::rate_limit`.
 //!
 //! Limits apply before credentials are checked: otherwise, a blocked attacker could detect a
 //! correct guess. Callers that were authenticated from the same address before are exempt, except

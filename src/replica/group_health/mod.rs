@@ -267,9 +267,9 @@ mod tests {
             with(late),
             (HealthLevel::Degraded, vec!["c is 10001 entries behind".to_owned()])
         );
-        let mut ending = report("c", Some("a"));
-        ending.status.as_mut().unwrap().draining = true;
-        assert_eq!(with(ending).0, HealthLevel::Degraded);
+        let mut draining = report("c", Some("a"));
+        draining.status.as_mut().unwrap().draining = true;
+        assert_eq!(with(draining).0, HealthLevel::Degraded);
     }
 
     #[test]

@@ -16,6 +16,7 @@ mod injected_panic;
 mod tests;
 
 use std::panic::{AssertUnwindSafe, resume_unwind};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -92,14 +93,15 @@ impl Supervisor {
         &self,
         name: &'static str,
         state: S,
-        task: impl Fn(S) -> F + Send + 'static,
+        task: impl Fn(S) -> F + Send + Sync + 'static,
     ) -> JoinHandle<()> {
         let (supervisor, guard) = (self.clone(), self.guard(name));
         tokio::spawn(async move {
             let _guard = guard;
+            let task = Arc::new(task);
             let start = move |delay| {
-                let task = task(state.clone());
-                tokio::time::sleep(delay).then(|()| task)
+                let (task, state) = (Arc::clone(&task), state.clone());
+                tokio::time::sleep(delay).then(move |()| task(state))
             };
             supervisor.supervise(name, Policy::Restartable, start).await;
         })

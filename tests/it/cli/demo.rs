@@ -39,7 +39,7 @@ impl Drop for Demo {
 fn demo_loses_no_acknowledged_write_at_a_failover() {
     let _ports = PORTS.lock();
     let shown = Cli::new().ok(&["demo", "--once"]);
-    for row in ["activation", "registration", "failover", "beats", "clusters", "state"] {
+    for row in ["activation", "registration", "failover", "heartbeats", "clusters", "state"] {
         assert!(shown.lines().any(|line| line.starts_with(row)), "{row}:\n{shown}");
     }
     assert!(shown.contains("no acknowledged write was lost\n"), "{shown}");

@@ -233,7 +233,7 @@ fn replica_with_a_low_disk_is_not_promoted() {
     wait::until("the report of the disk", || waits("r2").filter(|it| it.contains("disk is low")));
     wait::until("r1 to be ready for promotion", || waits("r1").filter(|it| it.contains("even")));
     let status = operator.run(&["status"]);
-    assert!(status.out.contains("no vote yet:   its disk is low"), "{status:?}");
+    assert!(status.out.contains("not promoted:  its disk is low"), "{status:?}");
     assert!(status.code == 7 && status.err.contains("the disk of r2 is low"), "{status:?}");
     let refused = operator.run(&["promote", "r1", "r2"]);
     assert!(refused.code == 1 && refused.err.contains("is low on free space"), "{refused:?}");

@@ -76,58 +76,30 @@ fn modules_depend_only_on_the_listed_modules() {
         list.push('\n');
     }
     expect![[r#"
-        activation:
-        actors: activation address client_tls clock data_key dial entropy
-            http_client state supervisor
-        address:
-        agent: activation address clock dial entropy heartbeat_metadata parse_error
-            supervisor
-        api: activation actors address clock connection_limits data_key dial
-            entropy go_duration heartbeat_metadata oidc_client protobuf_struct provider rate_limits
-            reencryption sign_in state
-        audit: actors clock state supervisor
-        backup: actors client_tls clock disaster_recovery
-        cli: activation address agent audit backup clock config
-            connection_limits data_key dial disaster_recovery entropy escape go_duration
-            migration parse_error protobuf_struct redact serve server_certificate state
-            supervisor telemetry yaml
-        client_tls: server_certificate
-        clock:
-        config: address api backup data_key go_duration parse_error rate_limits
-            redact state telemetry yaml
-        connection_limits:
-        data_key:
-        dial: address outbound server_certificate
-        disaster_recovery: actors clock entropy state
-        entropy:
-        escape:
-        go_duration:
-        heartbeat_metadata:
-        http_client: client_tls outbound
-        main: cli
-        migration: activation actors client_tls clock data_key disaster_recovery entropy
-            provider server_certificate sign_in state
-        oidc_client: client_tls clock http_client state
-        ops: actors clock connection_limits escape state supervisor
-        outbound:
-        parse_error:
-        protobuf_struct:
-        provider: actors client_tls clock data_key entropy go_duration oidc_client
-            outbound protobuf_struct state
-        rate_limits: state
-        redact:
-        reencryption: actors data_key provider sign_in state
-        serve: activation actors api audit backup client_tls clock
-            config connection_limits data_key dial entropy oidc_client ops
-            provider rate_limits redact sign_in state supervisor telemetry
-            web
-        server_certificate:
-        sign_in: actors clock data_key entropy oidc_client state
-        state: escape
-        supervisor:
-        telemetry: escape supervisor
-        web: actors connection_limits entropy provider rate_limits sign_in
-        yaml:
+        actors: backup context fleet identity license net replica
+            runtime secrets state
+        agent: fleet license net runtime secrets
+        api: actors config context fleet identity license net
+            replica runtime secrets state
+        audit: actors context runtime state
+        backup: net replica runtime secrets state
+        cli: agent audit backup config identity license net
+            replica runtime secrets serve state
+        config: backup net runtime secrets state
+        context: actors config fleet identity net replica runtime
+            secrets state
+        fleet: net replica runtime secrets state
+        identity: actors context net replica runtime secrets state
+        license:
+        net: state
+        replica: fleet license runtime secrets state
+        runtime:
+        secrets:
+        serve: actors api audit config context fleet identity
+            license net replica runtime secrets state web
+        state:
+        web: actors context fleet identity net replica runtime
+            secrets state
     "#]]
     .assert_eq(&list);
 }
@@ -211,18 +183,18 @@ fn only_the_listed_files_start_tasks_and_threads_themselves() {
     expect![[r#"
         src/actors/heartbeat/mod.rs
         src/actors/notifier/mod.rs
-        src/runtime/actor_thread.rs
         src/api/stream.rs
         src/audit/sink.rs
-        src/cli/migrate/postgres/connector.rs
-        src/net/outbound.rs
+        src/context/mailbox.rs
         src/identity/connectors/ldap/ambiguous_names.rs
         src/identity/connectors/ldap/connection.rs
         src/identity/connectors/ldap/mod.rs
         src/identity/connectors/ldap/transport.rs
-        src/serve/membership_log.rs
+        src/net/load_connection.rs
+        src/net/outbound.rs
         src/runtime/supervisor/mod.rs
         src/runtime/telemetry/log_writer.rs
+        src/serve/membership_log.rs
     "#]]
     .assert_eq(&list);
 }

@@ -7,8 +7,8 @@ use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use muster_proto::muster::log::v1::License;
 
-use crate::replica::call::CallError;
-use crate::replica::secret_counts::SecretCounts;
+use super::call::CallError;
+use super::secret_counts::SecretCounts;
 use crate::secrets::data_key::{DataKey, EncryptionError};
 use crate::state::State;
 use crate::state::license::is_encrypted;

@@ -1,23 +1,26 @@
-//! Finds the stored secrets that are not encrypted with the current data key, and the commands that
-//! re-encrypt them.
+//! Re-encrypts all stored secrets with the current data key.
 
 use std::collections::BTreeSet;
 
 use muster_proto::muster::log::v1::command::Kind;
 use muster_proto::muster::log::v1::{
-    ActivateLicense, BootstrapIdentity, ConfigureAuth, Connector, CreateClient, OidcClient,
-    OidcConfig, UpdateConnector,
+    ActivateLicense, BootstrapIdentity, ConfigureAuth, Connector, CreateClient, Internal,
+    OidcClient, OidcConfig, UpdateConnector,
 };
+use tokio::time::Instant;
 
-use super::data_key::{DataKey, EncryptedWith};
+use super::{is_done_by_other_leader, publish_key};
 use crate::actors::license::reencrypt_registration;
+use crate::context::ServerContext;
 use crate::fleet::notifications::{receiver_url, reencrypt_webhook_secrets};
 use crate::identity::login::{DecryptedOidcConfig, encrypt_oidc_config};
 use crate::identity::provider::secrets::{
     decrypt_client_secret, decrypt_connector_config, encrypt_client_secret,
     encrypt_connector_config,
 };
-use crate::license::ActivationCodeCipher;
+use crate::replica::{ATTEMPT_TIMEOUT, ActivationCodeCipher, Call, CallError, NotDone};
+use crate::runtime::supervisor;
+use crate::secrets::data_key::{DataKey, EncryptedWith};
 use crate::state::State;
 use crate::state::enterprise::LicenseRegistration;
 use crate::state::level::Feature;
@@ -37,7 +40,7 @@ pub struct ReencryptionReport {
 
 /// A change and the names of the secrets in it.
 #[derive(Debug)]
-pub enum ReencryptionStep {
+enum ReencryptionStep {
     Propose(Vec<String>, Box<Kind>),
     /// Generate a successor for the signing key with this id.
     RotateSigningKey(String),
@@ -47,8 +50,47 @@ pub enum ReencryptionStep {
 
 type RemainingSecrets = Vec<(String, String)>;
 
+/// Each change is computed from the state at one log index, and is appended only directly after
+/// that index: most commands replace a secret unconditionally, and could overwrite a newer one.
+pub(super) async fn reencrypt(
+    server: &'static ServerContext,
+    deadline: Instant,
+) -> Result<ReencryptionReport, CallError> {
+    let key = server.data_key().ok_or(CallError::Encryption(
+        "this replica has no data key: give every replica the same --data-key-file",
+    ))?;
+    let mut reencrypted = BTreeSet::new();
+    loop {
+        let (state, index) = server.reader.read_linearizable_with_index(deadline).await?;
+        let next = move || next_step(&state, key, server.replica.code_cipher());
+        let (names, outcome) = match supervisor::blocking(next).await {
+            ReencryptionStep::Done(remaining) => {
+                return Ok(ReencryptionReport { reencrypted, remaining });
+            }
+            ReencryptionStep::Propose(names, kind) => {
+                let deadline = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
+                let call = Call::internal(Internal::AuthServer, deadline);
+                (
+                    names,
+                    server.proposer().propose_directly_after(call, *kind, index).await.map(drop),
+                )
+            }
+            ReencryptionStep::RotateSigningKey(kid) => {
+                (vec![format!("signing key:{kid}")], publish_key(server, kid, true, deadline).await)
+            }
+        };
+        match outcome {
+            Ok(()) | Err(CallError::MayBeDone) => reencrypted.extend(names),
+            // Another command was appended: read the state again.
+            Err(CallError::NotDone(NotDone::NoLeader)) => (),
+            Err(error) if is_done_by_other_leader(&error) => (),
+            Err(error) => return Err(error),
+        }
+    }
+}
+
 /// The next change that `state` needs.
-pub fn next_step(state: &State, key: &DataKey, cipher: &ActivationCodeCipher) -> ReencryptionStep {
+fn next_step(state: &State, key: &DataKey, cipher: &ActivationCodeCipher) -> ReencryptionStep {
     let mut remaining = RemainingSecrets::new();
     let left = &mut remaining;
     let step = license(state, key, cipher, left)

@@ -8,7 +8,8 @@
 //! both generate a key, the state accepts only the first one, as a key must name its predecessor. A
 //! key that the leader cannot decrypt is replaced immediately.
 
-use std::collections::BTreeSet;
+mod reencryption;
+
 use std::time::Duration;
 
 use actix::{Actor, Context, Handler, Message, ResponseActFuture, WrapFuture as _};
@@ -17,15 +18,15 @@ use muster_proto::muster::log::v1::{
 };
 use tokio::time::Instant;
 
+pub use self::reencryption::ReencryptionReport;
 use super::own_call;
 use crate::context::ServerContext;
 use crate::context::mailbox::{On, ReplicaActor, Reply, Request};
 use crate::identity::provider::{keys, secrets};
-use crate::replica::{ATTEMPT_TIMEOUT, Call, CallError, NotDone};
+use crate::replica::{Call, CallError};
 use crate::runtime::supervisor;
 use crate::secrets::data_key::DataKey;
 use crate::secrets::entropy;
-use crate::secrets::reencryption::{self, ReencryptionReport, ReencryptionStep};
 use crate::state::identity::IdentityState;
 use crate::state::identity::keys::KeyRotationStep;
 
@@ -99,7 +100,7 @@ impl Handler<Request<ReencryptSecrets, ReencryptionReport>> for IdentityActor {
         request: Request<ReencryptSecrets, ReencryptionReport>,
         _: &mut Self::Context,
     ) -> Self::Result {
-        Box::pin(reencrypt(self.server, request.call.deadline))
+        Box::pin(reencryption::reencrypt(self.server, request.call.deadline))
     }
 }
 
@@ -189,43 +190,4 @@ fn is_undecryptable(identity: &IdentityState, data_key: &DataKey) -> bool {
         identity.connectors().iter().map(|it| secrets::decrypt_connector_config(it, data_key));
     let mut others = secrets.chain(configs).peekable();
     others.peek().is_none() || others.any(|opened| opened.is_ok())
-}
-
-/// Each change is computed from the state at one log index, and is appended only directly after
-/// that index: most commands replace a secret unconditionally, and could overwrite a newer one.
-async fn reencrypt(
-    server: &'static ServerContext,
-    deadline: Instant,
-) -> Result<ReencryptionReport, CallError> {
-    let key = server.data_key().ok_or(CallError::Encryption(
-        "this replica has no data key: give every replica the same --data-key-file",
-    ))?;
-    let mut reencrypted = BTreeSet::new();
-    loop {
-        let (state, index) = server.reader.read_linearizable_with_index(deadline).await?;
-        let next = move || reencryption::next_step(&state, key, server.replica.code_cipher());
-        let (names, outcome) = match supervisor::blocking(next).await {
-            ReencryptionStep::Done(remaining) => {
-                return Ok(ReencryptionReport { reencrypted, remaining });
-            }
-            ReencryptionStep::Propose(names, kind) => {
-                let deadline = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
-                let call = Call::internal(Internal::AuthServer, deadline);
-                (
-                    names,
-                    server.proposer().propose_directly_after(call, *kind, index).await.map(drop),
-                )
-            }
-            ReencryptionStep::RotateSigningKey(kid) => {
-                (vec![format!("signing key:{kid}")], publish_key(server, kid, true, deadline).await)
-            }
-        };
-        match outcome {
-            Ok(()) | Err(CallError::MayBeDone) => reencrypted.extend(names),
-            // Another command was appended: read the state again.
-            Err(CallError::NotDone(NotDone::NoLeader)) => (),
-            Err(error) if is_done_by_other_leader(&error) => (),
-            Err(error) => return Err(error),
-        }
-    }
 }
