@@ -1,7 +1,7 @@
 //! Benchmark of etcd, for comparison.
 
 use clap::Args;
-use muster::net::load_connection::Connection;
+use muster::net::bench_connection::Connection;
 use prost::Message as _;
 use tonic::Status;
 

@@ -1,7 +1,7 @@
 //! Benchmark of heartbeats.
 
 use clap::Args;
-use muster::net::load_connection::Connection;
+use muster::net::bench_connection::Connection;
 use muster::net::metadata::TOKEN;
 use muster::secrets::entropy;
 use muster_proto::license_v2::api_client::ApiClient;

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
-use muster::net::load_connection::Connection;
+use muster::net::bench_connection::Connection;
 use muster::net::metadata::TOKEN;
 use muster::runtime::clock::{Clock as _, SystemClock};
 use muster::secrets::entropy;

@@ -190,7 +190,7 @@ fn only_the_listed_files_start_tasks_and_threads_themselves() {
         src/identity/connectors/ldap/connection.rs
         src/identity/connectors/ldap/mod.rs
         src/identity/connectors/ldap/transport.rs
-        src/net/load_connection.rs
+        src/net/bench_connection.rs
         src/net/outbound.rs
         src/runtime/supervisor/mod.rs
         src/runtime/telemetry/log_writer.rs
