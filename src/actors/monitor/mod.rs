@@ -1,7 +1,8 @@
 //! The monitor actor owns the health of the clusters, their attributes and maintenance windows, and
 //! the events of the fleet.
 //!
-//! Messages: [`ServerEvent`], and the commands in `accept_commands!`.
+//! Messages: [`ServerEvent`], and the commands that set attributes, start and end maintenance, and
+//! declare an outage.
 //! Timers: the write of waiting events; on the leader, the evaluation of the clusters that are due,
 //! which also reports that the group is available.
 
@@ -34,7 +35,7 @@ pub struct MonitorActor {
     server: &'static ServerContext,
     /// The least time without heartbeats before a cluster is LATE. The group uses the leader's.
     grace: watch::Receiver<Duration>,
-    /// `None` until this replica leads, and during an evaluation.
+    /// `None` while this replica does not lead, and during an evaluation.
     leadership: Option<Leadership>,
     events: EventQueue,
 }
@@ -68,7 +69,8 @@ impl ReplicaActor for MonitorActor {
     const NAME: &'static str = "monitor";
 
     fn start_timers(&self, context: &mut Self::Context) {
-        self.server.monitor.every((TICK, On::Leader), Evaluate, self.server, context);
+        // On all replicas, because a former leader must free its schedule.
+        self.server.monitor.every((TICK, On::AllReplicas), Evaluate, self.server, context);
         self.server.monitor.every((TICK, On::AllReplicas), WriteEvents, self.server, context);
     }
 }
@@ -80,6 +82,9 @@ impl Handler<Evaluate> for MonitorActor {
         let (server, grace) = (self.server, *self.grace.borrow());
         let term = server.replica.group().status().term;
         let known = self.leadership.take().filter(|it| it.term == term);
+        if !server.replica.is_leader() {
+            return Box::pin(actix::fut::ready(()));
+        }
         let run = async move {
             let leadership = match known {
                 Some(known) => known,
@@ -105,9 +110,9 @@ impl Leadership {
         if !monitoring.is_enabled() || state.fleet().is_empty() {
             return self;
         }
-        let grace = u64::try_from(grace.as_micros()).unwrap_or(u64::MAX);
-        if monitoring.grace() != grace {
-            propose(server, ConfigureMonitoring { grace_ms: grace / 1000 }).await;
+        let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+        if monitoring.grace() != grace_ms.saturating_mul(1000) {
+            propose(server, ConfigureMonitoring { grace_ms }).await;
             return self;
         }
         let status = server.replica.group().status();

@@ -56,6 +56,20 @@ fn wait_printed(file: &std::path::Path, key: &str, wanted: &str) {
 }
 
 #[tokio::test]
+async fn a_grace_period_with_a_fraction_of_a_millisecond_does_not_stop_the_monitor() {
+    let replicas = Replicas::start_with(1, Setup::with_flags(&["--heartbeat-grace", "1.0005s"]));
+    let client = replicas.client(0);
+    client.activate(&code()).await.unwrap();
+    let secret = client.add("pach-1", "grpc://pach-1:30650").await.unwrap();
+    client.wait_newest_level().await;
+    let cli = Cli::connected(&replicas.pachd_address(0));
+    cli.ok(&["fleet", "set", "pach-1", "--interval", "1s"]);
+    client.heartbeat("pach-1", &secret, "2.11.6").await.unwrap();
+    let events = ["fleet", "events", "-o", "json"];
+    wait::until("a missing cluster", || cli.ok(&events).contains("ClusterMissing").then_some(()));
+}
+
+#[tokio::test]
 async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
     let (mut replicas, cli, client, secret) = start().await;
     let (mut watch, watched) =
