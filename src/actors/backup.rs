@@ -20,6 +20,8 @@ use crate::backup::{
 use crate::context::ServerContext;
 use crate::context::mailbox::{On, ReplicaActor};
 use crate::runtime::backoff::Backoff;
+use crate::runtime::supervisor;
+use crate::runtime::telemetry::to_f64;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// For one backup with its verification; a network file system can block forever.
@@ -122,9 +124,8 @@ impl Backups {
 
     /// Writes the backup that is due, if any. `verified` is the last one that this replica verified.
     async fn back_up(&self, verified: &mut Option<BackupName>) -> Result<(), BackupError> {
-        let destination = self.options.destination.clone();
-        let store = tokio::task::spawn_blocking(move || BackupStore::create(&destination)).await;
-        let store = store.map_err(|error| BackupError::io("open the store")(error.into()))??;
+        let destination = &self.options.destination;
+        let store = supervisor::blocking(|| BackupStore::create(destination)).await?;
         let mut backups = self.own_backups(&store).await?;
         let newest = backups.last().cloned();
         let due = self.options.schedule.due(newest.as_ref().map(|it| it.name.seconds), self.now());
@@ -206,8 +207,7 @@ impl Backups {
         }
         metrics::gauge!("muster_backup_last_success_timestamp_seconds")
             .set(Duration::from_micros(backup.written.0));
-        metrics::gauge!("muster_backup_size_bytes")
-            .set(u32::try_from(backup.bytes).unwrap_or(u32::MAX));
+        metrics::gauge!("muster_backup_size_bytes").set(to_f64(backup.bytes));
         set_due(self.options.schedule.after(backup.name.seconds));
         Ok(())
     }

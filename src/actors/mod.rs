@@ -5,7 +5,7 @@
 //! | [`license`] | the activation code and its expiry, registered clusters, the link to a license server |
 //! | [`session`] | tokens, logins, roles and groups, and the deletion of expired ones |
 //! | [`heartbeat`] | the batches in which heartbeats are written |
-//! | [`identity`] | connectors, clients, grants and signing keys of the identity provider |
+//! | [`identity`] | connectors, clients, grants and signing keys of the identity provider; the re-encryption of all secrets |
 //! | [`audit`] | audit records of requests without a log entry of their own |
 //! | [`monitor`] | the health of the clusters, their attributes and maintenance, and events |
 //! | [`notifier`] | receivers of notifications, and the deliveries to them |

@@ -1,7 +1,8 @@
 //! The session actor owns tokens, logins, role bindings and groups.
 //!
 //! Messages: [`ActivateWithRootToken`], [`ReplaceRootToken`], [`CreateRobotToken`],
-//! [`RevokePrincipal`], [`DeleteExpired`], and the commands in `accept_commands!`.
+//! [`RevokePrincipal`], [`DeleteExpired`], and the commands that configure auth, start and finish
+//! logins, issue, restore and revoke a token, and change roles and groups.
 //! Timers: on the leader, sweeps that delete expired logins, and expired and revoked tokens.
 //!
 //! Tokens are not cached: every request is authorized by the state at its own log index or by a

@@ -166,10 +166,10 @@ mod tests {
             restored from:    a snapshot
             since:            2021-05-21T18:37:36Z
             unknown clusters: 2
-            beats of others:  0
-            ID       BEATS  LAST                  WHY
-            payroll  3      2021-05-21T18:37:36Z  not registered
-            lab      3      2021-05-21T18:37:36Z  wrong secret
+            other heartbeats: 0
+            ID       HEARTBEATS  LAST                  WHY
+            payroll  3           2021-05-21T18:37:36Z  not registered
+            lab      3           2021-05-21T18:37:36Z  wrong secret
         "#]]
         .assert_eq(&format_status(&status));
         assert_eq!(status_json(&status)["strays"][1]["registered"], true);

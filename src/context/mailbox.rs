@@ -8,7 +8,7 @@ use actix::fut::wrap_future;
 use actix::{Actor, Addr, AsyncContext as _, Context, Handler, Message, ResponseFuture};
 use futures::FutureExt as _;
 use metrics::{Gauge, Histogram};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 
 use super::ServerContext;
@@ -110,8 +110,15 @@ impl<A: ReplicaActor> Mailbox<A> {
         let (deadline, counted) = (call.deadline + ANSWER_DELAY_MAX, (permit, self.measure()));
         let reply =
             timeout_at(deadline, address.send(Request { call, message, reply: PhantomData }));
+        let (sender, receiver) = oneshot::channel();
         // In a task, because the actor's work goes on, and must count, if the caller stops waiting.
-        match tokio::spawn(reply.inspect(move |_| drop(counted))).await {
+        // Boxed, so that the task is compiled once for all messages.
+        let forward = reply.map(move |reply| {
+            drop(counted);
+            drop(sender.send(reply));
+        });
+        tokio::spawn(forward.boxed());
+        match receiver.await {
             Ok(Ok(Ok(reply))) => reply,
             // Timed out, or the actor panicked, possibly after it had proposed a command.
             _ => Err(CallError::MayBeDone),

@@ -11,7 +11,7 @@ pub trait Command {
     fn reply(kind: reply::Kind) -> Option<Self::Reply>;
 }
 
-macro_rules! commands {
+macro_rules! reply_types {
     ($($($command:ident),+ => $reply:ty, $read:expr;)+) => {$($(
         impl Command for log::$command {
             type Reply = $reply;
@@ -34,7 +34,7 @@ macro_rules! only {
     };
 }
 
-commands! {
+reply_types! {
     RemoveLicenseAndClusters, AddCluster, UpdateCluster, DeleteCluster, ActivateEnterprise,
     JoinLicenseServer, DeactivateEnterprise, BootstrapEnterprise, ConfirmRestore, ActivateAuth,
     DeactivateAuth, ConfigureAuth, RestoreToken, RotateRootToken, ModifyRoleBinding, SetGroups,

@@ -163,7 +163,8 @@ fn role_text(replica: &Replica) -> String {
     let role = match (status.role, member(Some(status.me))) {
         (RaftRole::Leader, _) => return format!("leader, term {}", status.term),
         (RaftRole::Candidate, _) => "candidate",
-        (RaftRole::Follower, Some(own)) if !own.is_voter => "observer",
+        (RaftRole::Follower, Some(own)) if own.placement.is_observer_only => "observer",
+        (RaftRole::Follower, Some(own)) if !own.is_voter => "learner",
         (RaftRole::Follower, _) => "follower",
     };
     match member(status.leader) {

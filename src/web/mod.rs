@@ -1,4 +1,4 @@
-//! The HTTP servers: the redirect URI for sign-in to this server ([`serve`]), the built-in provider
+//! The HTTP servers: the redirect URI for login to this server ([`serve`]), the built-in provider
 //! ([`provider`]), and probes and metrics ([`ops`]). Every replica can serve the pages, because
 //! pending logins are replicated or stored in a cookie.
 //!

@@ -3,7 +3,7 @@
 //! counted by kind, so that many of them need only one small entry.
 //!
 //! Messages: records from [`Auditor::record`] and [`Auditor::enqueue`], which wait in a shared queue,
-//! and the commands in `accept_commands!`.
+//! and the commands `RecordCalls` and `ConfigureAudit`.
 //! Timers: the write of pending records.
 //!
 //! Pending records are lost if the process is killed; a shutdown writes them first. Requests that
@@ -171,7 +171,7 @@ pub async fn flush(server: &ServerContext) {
 /// unknown. An empty batch also closes expired count windows in the state. Returns whether to
 /// continue.
 async fn write_batch(server: &ServerContext) -> bool {
-    let pending = &server.auditor.pending;
+    let (pending, _measurement) = (&server.auditor.pending, server.auditor.mailbox.measure());
     let batch = pending.lock().take_batch(entropy::uuid());
     let call = Call { request_id: batch.request_id.clone(), ..own_call(Internal::AuthServer) };
     match server.proposer().execute(call, batch.calls.clone()).await {

@@ -47,11 +47,12 @@ const BATCH_SIZE_TTL: Duration = Duration::from_millis(50);
 /// Between regions, this many entries start in each round-trip time.
 const ENTRIES_PER_ROUND_TRIP: u32 = 32;
 
-/// Entries that may be in progress at the same time. With more, the group is not committing.
-const CONCURRENT_ENTRIES_MAX: usize = 4 * 32;
+/// Entries that may be in progress at the same time, those of four round trips. With more, the group
+/// is not committing.
+const CONCURRENT_ENTRIES_MAX: usize = 128;
 
 /// The timeout for one entry; clusters time out after a minute.
-const ENTRY_TIMEOUT: Duration = Duration::from_secs(20);
+const BATCH_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct HeartbeatActor {
     server: &'static ServerContext,
@@ -309,7 +310,7 @@ async fn commit<T>(server: &'static ServerContext, batch: Batch, finish: impl Fn
 /// Proposes heartbeats as one entry.
 async fn propose(server: &ServerContext, beats: Vec<Beat>) -> Result<CommittedReply, CallError> {
     metrics::histogram!("muster_heartbeat_batch_size").record(metrics_count(beats.len()));
-    let call = Call::internal(Internal::LicenseServer, Instant::now() + ENTRY_TIMEOUT);
+    let call = Call::internal(Internal::LicenseServer, Instant::now() + BATCH_TIMEOUT);
     server
         .proposer()
         .propose(call, command::Kind::RecordHeartbeats(RecordHeartbeats { beats }))

@@ -1,7 +1,8 @@
 //! The identity actor owns the built-in identity provider's settings, connectors, clients, grants
 //! and signing keys. Most stored secrets belong to these, so it also re-encrypts all of them.
 //!
-//! Messages: [`ReplaceSigningKeys`], [`ReencryptSecrets`], and the commands in `accept_commands!`.
+//! Messages: [`ReplaceSigningKeys`], [`ReencryptSecrets`], and the commands that change settings,
+//! connectors and clients, and that issue, redeem, refresh and end grants.
 //! Timers: on the leader, the rotation of signing keys and the deletion of expired grants.
 //!
 //! Only the leader rotates keys, and only once an issuer is configured. If two successive leaders

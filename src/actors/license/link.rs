@@ -32,7 +32,7 @@ use crate::state::{State, rejection};
 /// The AEAD purpose, part of the stored format.
 const PURPOSE: &str = "secret of the own registration with another license server";
 
-/// [M] The text with which a license server rejects an unknown id or a wrong secret.
+/// The text with which a license server rejects an unknown id or a wrong secret.
 const INVALID_ID_OR_SECRET: &str = "cluster ID or secret is not valid";
 
 /// The timeout for a regular heartbeat, including the connection.
@@ -247,22 +247,20 @@ pub fn reencrypt_registration(
     key: &DataKey,
 ) -> Result<JoinLicenseServer, EncryptionError> {
     let secret = key.decrypt(PURPOSE, stored.secret_sealed())?;
-    let registration = LicenseServerTie {
-        license_server: stored.license_server.clone(),
-        id: stored.id.clone(),
-        secret_digest: digest(&stored.id, &secret),
-    };
+    let registration = tie(&stored.license_server, &stored.id, &secret);
     let secret_sealed = key.encrypt(PURPOSE, &secret)?.into();
     Ok(JoinLicenseServer { tie: Some(registration), license: Some(license), secret_sealed })
 }
 
+/// A registration as the log stores it.
+fn tie(license_server: &str, id: &str, secret: &str) -> LicenseServerTie {
+    let (license_server, secret_digest) = (license_server.to_owned(), digest(id, secret));
+    LicenseServerTie { license_server, id: id.to_owned(), secret_digest }
+}
+
 impl LicenseServerRegistration {
     fn to_message(&self) -> LicenseServerTie {
-        LicenseServerTie {
-            license_server: self.license_server.clone(),
-            id: self.id.clone(),
-            secret_digest: digest(&self.id, &self.secret),
-        }
+        tie(&self.license_server, &self.id, &self.secret)
     }
 }
 

@@ -2,7 +2,8 @@
 //! server's own registration with a license server.
 //!
 //! Messages: [`ActivateCode`], [`RegisterCluster`], [`ChangeCluster`], [`RegisterServer`],
-//! [`SendOwnHeartbeat`], [`Bootstrap`], and the commands in `accept_commands!`.
+//! [`SendOwnHeartbeat`], [`Bootstrap`], and the commands that delete clusters or the license,
+//! deactivate the server, set its IDs, and confirm a restore.
 //! Timers: the check of the license; on the leader, the server's own heartbeat.
 
 mod expiry;

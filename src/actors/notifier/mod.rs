@@ -1,6 +1,6 @@
 //! The notifier actor owns the receivers of notifications, and the deliveries to them.
 //!
-//! Messages: the commands in `accept_commands!`.
+//! Messages: the commands `SetReceiver`, `RemoveReceiver` and `RetryDeliveries`.
 //! Timers: on the leader, it keeps one task running for each URL of a receiver, so that a slow
 //! receiver delays no other.
 //!
@@ -166,8 +166,7 @@ async fn encrypt_plaintext_urls(server: &ServerContext) {
     }
 }
 
-/// Records deliveries, with retries until this replica is not the leader any more. Returns the log
-/// index.
+/// Records deliveries, with retries until the actor aborts the task. Returns the log index.
 async fn record_deliveries(server: &ServerContext, record: RecordDeliveries) -> u64 {
     loop {
         let kind = Kind::RecordDeliveries(record.clone());

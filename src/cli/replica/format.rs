@@ -24,6 +24,11 @@ fn role_of(report: &Report) -> String {
     }
 }
 
+/// The API and JSON call a learner `observer`, too.
+fn role_for_people(report: &Report) -> String {
+    if report.voter || report.observer_only { role_of(report) } else { "learner".to_owned() }
+}
+
 fn state_of(report: &Report) -> &'static str {
     match &report.status {
         None => "SILENT",
@@ -80,7 +85,7 @@ pub(super) fn members_table(group: &GroupStatus) -> String {
             let round_trip = seen.and_then(|(_, member)| member.round_trip_us);
             [
                 report.name.clone(),
-                role_of(report),
+                role_for_people(report),
                 state_of(report).to_owned(),
                 report.id.clone(),
                 or_dash(&status.map(|status| status.term.to_string()).unwrap_or_default()),
@@ -247,7 +252,7 @@ fn replica_properties(group: &GroupStatus, health: &GroupHealth, report: &Report
     let mut lines = vec![
         ("name", report.name.clone()),
         ("id", report.id.clone()),
-        ("role", role_of(report)),
+        ("role", role_for_people(report)),
         ("state", state_of(report).to_owned()),
         ("peer address", report.peer_address.clone()),
     ];
@@ -322,7 +327,7 @@ mod tests {
             a     leader    ok      a   3     20000    -    -        ok    0.1.0    -     a:31659       -       -
             b     follower  ok      b   3     20000    11   32ms     ok    0.1.0    -     b:31659       -       -
             c     voter     SILENT  c   -     -        -    -        -     -        -     c:31659       -       -
-            d     observer  ok      d   3     20000    11   32ms     low   0.1.0    -     d:31659       -       -
+            d     learner   ok      d   3     20000    11   32ms     low   0.1.0    -     d:31659       -       -
             2 of 3 voters respond, quorum 2, can lose 0: degraded
               c does not respond: no connection
               the disk of d is low on free space: free some space
@@ -388,7 +393,7 @@ mod tests {
 
             name:          d
             id:            d
-            role:          observer
+            role:          learner
             state:         ok
             peer address:  d:31659
             not promoted:  its disk is low on free space: free some space

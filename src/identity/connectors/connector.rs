@@ -61,7 +61,7 @@ impl Connector {
     }
 
     /// Missing settings that restrict e-mail addresses and groups. Without them, the operator of
-    /// the identity provider can sign in as a user of another connector.
+    /// the identity provider can log in as a user of another connector.
     pub fn missing_restrictions(&self) -> Vec<&'static str> {
         let restrictions = &self.0.restrictions;
         let mut missing = Vec::new();
@@ -137,7 +137,7 @@ impl Connector {
     }
 
     /// Refreshes the identity. None if the identity provider no longer knows the user, and
-    /// [`ConnectorError::Denied`] if the user may no longer sign in.
+    /// [`ConnectorError::Denied`] if the user may no longer log in.
     pub async fn refresh(
         &self,
         known: ConnectorIdentity,

@@ -43,7 +43,7 @@ pub(super) fn invalid_setting(reason: impl Into<String>) -> ConnectorConfigError
 /// are only in this replica's log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectorError {
-    /// The user is known, but not allowed to sign in.
+    /// The user is known, but not allowed to log in.
     #[error("sign-in denied: {0}")]
     Denied(&'static str),
     #[error("the identity provider is unavailable: {0}")]

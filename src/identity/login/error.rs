@@ -1,10 +1,10 @@
-//! Errors of a sign-in.
+//! Errors of a login.
 
 use crate::identity::oidc_client::OidcError;
 use crate::replica::CallError;
 use crate::secrets::data_key::SecretEncryptionError;
 
-/// Errors of a sign-in.
+/// Errors of a login.
 #[derive(Debug, thiserror::Error)]
 pub enum LoginFlowError {
     /// There is no OpenID Connect configuration.

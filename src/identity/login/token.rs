@@ -1,4 +1,4 @@
-//! Issues session tokens to users who signed in.
+//! Issues session tokens to users who logged in.
 
 use std::time::Duration;
 

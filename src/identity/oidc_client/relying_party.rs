@@ -71,7 +71,7 @@ impl fmt::Debug for RelyingParty {
 }
 
 impl RelyingParty {
-    /// For sign-in to this server, which is itself reachable as a provider at `own`.
+    /// For login to this server, which is itself reachable as a provider at `own`.
     pub fn new(
         roots: &TrustedRoots,
         own: &str,

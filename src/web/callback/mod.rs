@@ -1,4 +1,4 @@
-//! The HTTP server of the redirect URI for sign-in to this server.
+//! The HTTP server of the redirect URI for login to this server.
 
 mod pages;
 

@@ -24,9 +24,9 @@ pub(super) fn update_gauges(reader: &Reader, fleet: &FleetGauges) {
 
 /// Sets one gauge per kind of problem, including those that do not exist.
 pub(super) fn set_problems(problems: &[Problem]) {
-    for word in Problem::LABELS {
-        let exists = problems.iter().any(|problem| problem.label() == *word);
-        gauge!("muster_replica_problem", "problem" => *word).set(f64::from(u8::from(exists)));
+    for label in Problem::LABELS {
+        let exists = problems.iter().any(|problem| problem.label() == *label);
+        gauge!("muster_replica_problem", "problem" => *label).set(f64::from(u8::from(exists)));
     }
 }
 

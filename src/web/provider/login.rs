@@ -228,8 +228,8 @@ impl ProviderRequest {
             Err(seconds) => return too_many(seconds),
         };
         let origin = self.origin();
-        let by = (&origin, Instant::now() + REQUEST_TIMEOUT);
-        let result = self.provider().check_password(&self.view, &login, (name, password), by);
+        let caller = (&origin, Instant::now() + REQUEST_TIMEOUT);
+        let result = self.provider().check_password(&self.view, &login, (name, password), caller);
         match result.await {
             Ok(Some(url)) => {
                 attempt.succeeded();
@@ -277,8 +277,8 @@ impl ProviderRequest {
             return self.invalid_login_response();
         };
         let origin = self.origin();
-        let by = (&origin, Instant::now() + REQUEST_TIMEOUT);
-        match self.provider().handle_callback(&self.view, &login, self.query(), by).await {
+        let caller = (&origin, Instant::now() + REQUEST_TIMEOUT);
+        match self.provider().handle_callback(&self.view, &login, self.query(), caller).await {
             Ok(CallbackOutcome::SignedIn(url)) => self.redirect_signed_in(&login, &url),
             Ok(CallbackOutcome::Retry(started)) => {
                 tracing::info!(

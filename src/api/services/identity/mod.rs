@@ -27,7 +27,7 @@ use crate::identity::provider::validation::ValidationError;
 use crate::replica::Call;
 use crate::secrets::data_key::{DataKey, EncryptionError, SecretEncryptionError};
 
-/// [M] Unknown connector or client.
+/// Pachyderm's text for an unknown connector or client, which clients match.
 const ID_NOT_FOUND: &str = "ID does not exist";
 
 #[derive(Clone)]

@@ -1,5 +1,5 @@
 //! Restricts the e-mail addresses and groups that a connector may assert. All connectors share one
-//! namespace for them, so without restrictions the operator of one identity provider could sign in
+//! namespace for them, so without restrictions the operator of one identity provider could log in
 //! as an administrator of another.
 
 mod domain;
