@@ -1,6 +1,7 @@
 //! A minimal gRPC client for unary requests over one HTTP/2 connection. It uses little CPU time,
 //! which servers on the same machine need, and is the same for all servers that `muster bench`
-//! measures. Its futures are boxed, so that they are optimized with this crate: the command line is not.
+//! measures. Its futures are boxed, so that they are optimized with this crate: the command line is
+//! not.
 
 use std::io;
 use std::pin::Pin;
@@ -73,8 +74,8 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Sends the encoded `message` to the method at `path` and waits for the end of the response, whose fields
-    /// are ignored.
+    /// Sends the encoded `message` to the method at `path` and waits for the end of the response,
+    /// whose fields are ignored.
     pub fn call<'a>(
         &'a self,
         path: &'static str,

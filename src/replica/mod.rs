@@ -257,8 +257,8 @@ impl Replica {
         &self.group
     }
 
-    /// The group's time, by which licenses and tokens expire. That of this machine until a leader is
-    /// known.
+    /// The group's time, by which licenses and tokens expire. That of this machine until a leader
+    /// is known.
     pub fn time(&self) -> Timestamp {
         self.group.time().unwrap_or_else(|| SystemClock.now())
     }

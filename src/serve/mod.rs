@@ -27,8 +27,6 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use crate::replica::ActivationCodeCipher;
-
 pub use self::error::ServeError;
 pub use self::expiry::check_api_certificate;
 use self::reload::LiveSettings;
@@ -51,7 +49,7 @@ use crate::context::mailbox::Mailbox;
 use crate::fleet::gauges::FleetScanner;
 use crate::license::TrustRoots;
 use crate::net::connection_limits::{self, AddressGroup, Listeners};
-use crate::replica::{Reader, Replica};
+use crate::replica::{ActivationCodeCipher, Reader, Replica};
 use crate::runtime::supervisor::Policy::{Essential, Restartable};
 use crate::runtime::supervisor::{Supervisor, TaskFailure};
 use crate::runtime::telemetry;
@@ -62,7 +60,8 @@ use crate::{api, web};
 /// Runs one replica until a shutdown is requested. Once per process, on a multi-threaded runtime.
 /// `config` is the validated form of `settings`.
 ///
-/// The future is boxed, so that the server is compiled and optimized with this crate, not the caller's.
+/// The future is boxed, so that the server is compiled and optimized with this crate, not the
+/// caller's.
 pub fn run(
     config: Config,
     settings: Settings,
@@ -114,7 +113,9 @@ async fn run_until_shutdown(
     systemd.enter(Phase::Serving(running.server.replica.clone()));
     let exit = tokio::select! {
         () = signals.next() => Ok(()),
-        end = &mut running.group_end => Err(ServeError::GroupStopped { exit_code: end.exit_code, reason: end.reason }),
+        end = &mut running.group_end => {
+            Err(ServeError::GroupStopped { exit_code: end.exit_code, reason: end.reason })
+        }
         failure = supervisor.failure() => Err(task_failed(failure)),
     };
     systemd.enter(Phase::Stopping);

@@ -1,9 +1,9 @@
-//! The audit actor owns the audit records of requests that have no log entry of their own. It writes
-//! them immediately if a response waits for its record, otherwise once a second. Denied requests are
-//! counted by kind, so that many of them need only one small entry.
+//! The audit actor owns the audit records of requests that have no log entry of their own. It
+//! writes them immediately if a response waits for its record, otherwise once a second. Denied
+//! requests are counted by kind, so that many of them need only one small entry.
 //!
-//! Messages: records from [`Auditor::record`] and [`Auditor::enqueue`], which wait in a shared queue,
-//! and the commands `RecordCalls` and `ConfigureAudit`.
+//! Messages: records from [`Auditor::record`] and [`Auditor::enqueue`], which wait in a shared
+//! queue, and the commands `RecordCalls` and `ConfigureAudit`.
 //! Timers: the write of pending records.
 //!
 //! Pending records are lost if the process is killed; a shutdown writes them first. Requests that

@@ -4,10 +4,10 @@
 //! Messages: heartbeats from [`record`]. They wait in a shared queue instead of the
 //! mailbox, so that the actor is woken once per log entry. It has no timers.
 //!
-//! While one entry is being committed, the next batch fills. An entry costs the group far more than a
-//! heartbeat in it. So after a batch of several heartbeats, the next one waits up to a millisecond to
-//! reach the same size. A single heartbeat is proposed immediately by its caller; the actor proposes
-//! those that arrive meanwhile.
+//! While one entry is being committed, the next batch fills. An entry costs the group far more than
+//! a heartbeat in it. So after a batch of several heartbeats, the next one waits up to a
+//! millisecond to reach the same size. A single heartbeat is proposed immediately by its caller;
+//! the actor proposes those that arrive meanwhile.
 //!
 //! Between regions, waiting for the previous entry would double the latency. There, the next batch
 //! is proposed after a small part of the round-trip time.
@@ -47,8 +47,8 @@ const BATCH_SIZE_TTL: Duration = Duration::from_millis(50);
 /// Between regions, this many entries start in each round-trip time.
 const ENTRIES_PER_ROUND_TRIP: u32 = 32;
 
-/// Entries that may be in progress at the same time, those of four round trips. With more, the group
-/// is not committing.
+/// Entries that may be in progress at the same time, those of four round trips. With more, the
+/// group is not committing.
 const CONCURRENT_ENTRIES_MAX: usize = 128;
 
 /// The timeout for one entry; clusters time out after a minute.

@@ -39,8 +39,8 @@ pub struct IdentityActor {
     server: &'static ServerContext,
 }
 
-/// Replaces all signing keys by a new one, as one of them may be compromised. The reply is the ID of
-/// the new key.
+/// Replaces all signing keys by a new one, as one of them may be compromised. The reply is the ID
+/// of the new key.
 pub struct ReplaceSigningKeys;
 
 /// Re-encrypts all stored secrets with the current data key; idempotent. Fails if this replica is
@@ -115,7 +115,10 @@ impl Handler<Maintain> for IdentityActor {
             if let Err(error) = maintain(server).await
                 && !is_done_by_other_leader(&error)
             {
-                tracing::warn!(%error, "cannot update signing keys or delete expired grants, will retry");
+                tracing::warn!(
+                    %error,
+                    "cannot update signing keys or delete expired grants, will retry"
+                );
             }
         };
         Box::pin(run.into_actor(self))

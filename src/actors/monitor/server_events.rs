@@ -59,7 +59,8 @@ impl Handler<WriteEvents> for MonitorActor {
     }
 }
 
-/// Returns how many of the first events need no repetition. A duplicate is better than a lost alert.
+/// Returns how many of the first events need no repetition. A duplicate is better than a lost
+/// alert.
 async fn write(server: &ServerContext, events: VecDeque<(Instant, ServerEvent)>) -> usize {
     // Replicas of the previous release do not know the command.
     if !server.reader.with_local(|state| state.fleet().monitoring().is_enabled()) {

@@ -69,8 +69,8 @@ impl<S: Service<Request<Body>>> Service<Request<Body>> for BodyService<S> {
     }
 
     fn call(&mut self, request: Request<Body>) -> S::Future {
-        // Set by the audit middleware, except for methods that do not exist, whose bodies are not read,
-        // and for reflection, whose requests are streams.
+        // Set by the audit middleware, except for methods that do not exist, whose bodies are not
+        // read, and for reflection, whose requests are streams.
         let Some(&rpc) = request.extensions().get::<&'static Rpc>() else {
             return self.inner.call(request);
         };

@@ -7,8 +7,8 @@
 //! | once | [`Supervisor::once`] | the process exits; the task may finish |
 //!
 //! A task that works on the replicated state is restartable: the same state could make it panic on
-//! each replica, and the group must keep serving heartbeats. `src/serve/mod.rs` starts the actors and
-//! tasks of a replica, and `docs/internals/actors.md` lists them.
+//! each replica, and the group must keep serving heartbeats. `src/serve/mod.rs` starts the actors
+//! and tasks of a replica, and `docs/internals/actors.md` lists them.
 
 #[cfg(debug_assertions)]
 mod injected_panic;

@@ -10,8 +10,8 @@ use crate::state::State;
 use crate::state::license::effective_expiry;
 use crate::state::notifications::queue_len;
 
-/// Sets all gauges, except for those of [`crate::fleet::gauges::scan`]: the cost does not depend on the number
-/// of clusters.
+/// Sets all gauges, except for those of [`crate::fleet::gauges::scan`]: the cost does not depend on
+/// the number of clusters.
 pub(super) fn update_gauges(reader: &Reader, fleet: &FleetGauges) {
     let is_current = reader.has_caught_up();
     let state = reader.local();
