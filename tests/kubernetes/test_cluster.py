@@ -128,7 +128,9 @@ def scale_and_lose_volumes(node):
 
     # The recovery, with the pod of the manual.
     pod = load(
-        re.search(r"apiVersion: v1\nkind: Pod.*?(?=```)", (ROOT / "docs/guides/kubernetes.md").read_text(), re.DOTALL)[0]
+        re.search(r"apiVersion: v1\nkind: Pod.*?(?=```)", (ROOT / "docs/guides/kubernetes.md").read_text(), re.DOTALL)[
+            0
+        ]
     )
     container = pod["spec"]["containers"][0]
     container["image"] = "muster:current"
