@@ -30,7 +30,7 @@ peers=m0=127.0.0.1:$((port + 30)),m1=127.0.0.1:$((port + 31)),m2=127.0.0.1:$((po
 start() {
   MUSTER_BOOTSTRAP_TOKEN=bench "$1" serve --name "m$2" --data "$work/$3" --grpc-listen "127.0.0.1:$((port + $2))" \
     --ops-listen "127.0.0.1:$((port + 10 + $2))" --peer-listen "127.0.0.1:$((port + 30 + $2))" \
-    --license-public-key "$work/license.pub" --log-level warn,muster::actors::monitor=debug "${@:4}" >"$work/m$2.log" 2>&1 &
+    --license-public-key "$work/license.pub" --log-level warn,muster::fleet::schedule=debug "${@:4}" >"$work/m$2.log" 2>&1 &
   pids[$2]=$!
 }
 

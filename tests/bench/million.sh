@@ -31,7 +31,7 @@ start() {
   MUSTER_BOOTSTRAP_TOKEN=bench "$muster" serve --data "$work/m$1" --name "m$1" \
     --grpc-listen "127.0.0.1:$((port + $1))" --ops-listen "127.0.0.1:$((port + 10 + $1))" \
     --peer-listen "127.0.0.1:$((port + 30 + $1))" --initial-cluster "$peers" \
-    --license-public-key "$work/license.pub" --log-level warn,muster::actors::monitor=debug,muster_cluster::driver=info >>"$work/m$1.log" 2>&1 &
+    --license-public-key "$work/license.pub" --log-level warn,muster::fleet::schedule=debug,muster_cluster::driver=info >>"$work/m$1.log" 2>&1 &
   pids[$1]=$!
 }
 

@@ -18,6 +18,7 @@ from rendering import HELM_3, ROOT, VALUES, load, render
 from secrets_script import keep_installations_apart, renew_with_all_names
 
 RELEASED = os.environ.get("MUSTER_TEST_RELEASED")
+GUIDE = ROOT / "docs/guides/kubernetes.md"
 
 
 def upgrade_and_drain(node):
@@ -128,9 +129,7 @@ def scale_and_lose_volumes(node):
 
     # The recovery, with the pod of the manual.
     pod = load(
-        re.search(r"apiVersion: v1\nkind: Pod.*?(?=```)", (ROOT / "docs/guides/kubernetes.md").read_text(), re.DOTALL)[
-            0
-        ]
+        re.search(r"apiVersion: v1\nkind: Pod.*?(?=```)", GUIDE.read_text(), re.DOTALL)[0]
     )
     container = pod["spec"]["containers"][0]
     container["image"] = "muster:current"
