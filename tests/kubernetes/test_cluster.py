@@ -128,9 +128,7 @@ def scale_and_lose_volumes(node):
     assert (down["group"], down["health"]) == (group, "down")
 
     # The recovery, with the pod of the manual.
-    pod = load(
-        re.search(r"apiVersion: v1\nkind: Pod.*?(?=```)", GUIDE.read_text(), re.DOTALL)[0]
-    )
+    pod = load(re.search(r"apiVersion: v1\nkind: Pod.*?(?=```)", GUIDE.read_text(), re.DOTALL)[0])
     container = pod["spec"]["containers"][0]
     container["image"] = "muster:current"
     container["args"] += ["--survivor=muster-2", *(f"--lost={it['id']}" for it in down["replicas"][:2])]
