@@ -9,7 +9,6 @@ use std::time::Duration;
 use actix::fut::ActorFutureExt as _;
 use actix::{Actor, Context, Handler, Message, ResponseActFuture, WrapFuture as _};
 use muster_cluster::types::GroupId;
-use muster_proto::muster::log::v1::FleetEventKind;
 use tokio::time::{Instant, timeout};
 
 use super::ENTRY_TIMEOUT;
@@ -88,7 +87,11 @@ impl Handler<BackUpIfDue> for BackupActor {
         Box::pin(attempt.into_actor(self).map(|(result, verified), this, _| {
             this.verified = verified;
             match result {
-                None | Some(Ok(Ok(()))) => this.retry = None,
+                None => this.retry = None,
+                Some(Ok(Ok(()))) => {
+                    this.retry = None;
+                    this.backups.server.monitor.notify(ServerEvent::backups(false));
+                }
                 Some(Ok(Err(error))) => this.fail(&error),
                 Some(Err(_)) => {
                     this.fail(&BackupError::Store("the destination does not respond".into()));
@@ -107,9 +110,7 @@ impl BackupActor {
         let Backups { server, options } = self.backups;
         metrics::counter!("muster_backup_failures_total", "operation" => "backup").increment(1);
         tracing::error!(destination = %options.destination, %error, "backup failed, will retry");
-        if self.retry.is_none() {
-            server.monitor.notify(ServerEvent(FleetEventKind::BackupFailed, String::new()));
-        }
+        server.monitor.notify(ServerEvent::backups(true));
         let mut delays = self.retry.map_or(RETRY_DELAYS, |(_, delays)| delays);
         self.retry = Some((Instant::now() + delays.next_delay(), delays));
     }
@@ -178,9 +179,7 @@ impl Backups {
             metrics::gauge!("muster_backup_duration_seconds").set(started.elapsed());
             let destination = &self.options.destination;
             tracing::info!(%name, %destination, bytes, "backup written and verified");
-            self.server
-                .monitor
-                .notify(ServerEvent(FleetEventKind::BackupSucceeded, name.to_string()));
+            self.server.monitor.notify(ServerEvent::new_backup(name.to_string()));
         }
         Ok(backup)
     }

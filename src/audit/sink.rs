@@ -23,7 +23,6 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use muster_cluster::folder::sync_parent;
-use muster_proto::muster::log::v1::FleetEventKind;
 
 use super::line::AuditLine;
 use crate::actors::monitor::ServerEvent;
@@ -124,14 +123,13 @@ impl Sink {
     ) -> io::Result<SinkThread> {
         let (stop, stopped) = mpsc::channel();
         let thread = thread::Builder::new().name("audit file".to_owned()).spawn(move || {
-            let _guard = guard;
+            let (_guard, mut reported) = (guard, None);
             loop {
-                let was_failing = self.failing;
                 let wait = self.poll(server);
-                if self.failing && !was_failing {
-                    server
-                        .monitor
-                        .notify(ServerEvent(FleetEventKind::AuditSinkFailed, String::new()));
+                if reported != Some(self.failing)
+                    && server.monitor.notify(ServerEvent::audit_file(self.failing))
+                {
+                    reported = Some(self.failing);
                 }
                 if stopped.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
                     break;

@@ -19,7 +19,9 @@ pub const COMMAND_BYTES: usize = 512 << 10;
 #[derive(Debug, Default)]
 pub struct EvaluationSchedule {
     term: u64,
-    /// Changes of clusters up to this log index are part of it; 0 = it is not built.
+    /// The feature level whose rules it has used; 0 = it is not built.
+    level: u32,
+    /// Changes of clusters up to this log index are part of it.
     index: u64,
     deadlines: BTreeSet<(LogTime, Arc<str>)>,
 }
@@ -58,7 +60,8 @@ impl EvaluationSchedule {
     /// that is not necessary changes nothing, and then both have the same next deadline.
     fn update(&mut self, state: &State, now: LogTime) {
         let (fleet, started) = (state.fleet(), Instant::now());
-        if let Some(changed) = fleet.changes().after(self.index).filter(|_| self.index > 0) {
+        let is_built = std::mem::replace(&mut self.level, state.level()) == state.level();
+        if let Some(changed) = fleet.changes().after(self.index).filter(|_| is_built) {
             self.deadlines.extend(changed.map(|id| (now, Arc::clone(id))));
         } else {
             let monitoring = fleet.monitoring();

@@ -42,8 +42,8 @@ reply_types! {
     CreateConnector, UpdateConnector, DeleteConnector, UpdateClient, DeleteClient, DeleteIdentity,
     BootstrapIdentity, PublishSigningKey, TurnSigningKeys, IssueCode, EndGrant, ForgetGrants,
     EvaluateFleet, ConfigureMonitoring, SetClusterAttributes, DeclareOutage, StartMaintenance,
-    EndMaintenance, RecordServerEvent, SetReceiver, RemoveReceiver, RetryDeliveries,
-    ReencryptReceiver => (), |kind| matches!(kind, reply::Kind::Done(_)).then_some(());
+    EndMaintenance, RecordServerEvent, AcknowledgeIncidents, SetReceiver, RemoveReceiver,
+    RetryDeliveries, ReencryptReceiver => (), |kind| matches!(kind, reply::Kind::Done(_)).then_some(());
     ActivateLicense => log::LicenseActivated, only!(LicenseActivated);
     HeartbeatEnterprise, TakeLicenseServerAnswer => log::EnterpriseState, only!(EnterpriseState);
     ConfigureServer => log::ServerConfigured, only!(ServerConfigured);

@@ -1,10 +1,10 @@
-//! Reports certificates and licenses that expire soon, in the log, the replica's status and events.
+//! Reports certificates and licenses that expire soon, in the log, the replica's status and incidents.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use muster_proto::muster::log::v1::FleetEventKind;
+use muster_proto::muster::log::v1::{FleetEventKind, Severity};
 use muster_text::pem;
 use rustls::pki_types::CertificateDer;
 use tokio::time::Instant;
@@ -23,25 +23,25 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const REMINDER_INTERVAL: Duration = Duration::from_hours(24);
 /// How many seconds before the expiry it is reported.
 const WARNING_SECONDS: i64 = 30 * 24 * 60 * 60;
+const CRITICAL_SECONDS: i64 = 3 * 24 * 60 * 60;
+
+const API_CERTIFICATE: &str = "the API certificate";
+const PEER_CERTIFICATE: &str = "the peer certificate";
 
 /// The certificates with their names in log messages.
 #[derive(Clone)]
 pub(super) struct ExpiryMonitor {
     certificates: Vec<(&'static str, PathBuf)>,
     logged: BTreeMap<&'static str, (bool, Instant)>,
-    /// Certificates that were logged, but have no event yet. The group has its own for the license.
-    unreported: Vec<&'static str>,
 }
 
 impl ExpiryMonitor {
     pub(super) fn new(config: &Config) -> ExpiryMonitor {
-        let api = config.api_tls.as_ref().map(|files| ("the API certificate", files.cert.clone()));
-        let peer =
-            config.peer_tls.as_ref().map(|files| ("the peer certificate", files.cert.clone()));
+        let api = config.api_tls.as_ref().map(|files| (API_CERTIFICATE, files.cert.clone()));
+        let peer = config.peer_tls.as_ref().map(|files| (PEER_CERTIFICATE, files.cert.clone()));
         ExpiryMonitor {
             certificates: api.into_iter().chain(peer).collect(),
             logged: BTreeMap::new(),
-            unreported: Vec::new(),
         }
     }
 
@@ -59,10 +59,17 @@ impl ExpiryMonitor {
                 end.map(|end| Expiry { name: "the license", seconds_left: end.seconds - now }),
             );
             self.log(&expiries);
-            for name in self.unreported.drain(..) {
-                server
-                    .monitor
-                    .notify(ServerEvent(FleetEventKind::CertificateExpiring, name.to_owned()));
+            for name in [API_CERTIFICATE, PEER_CERTIFICATE] {
+                let severity =
+                    match expiries.iter().find(|it| it.name == name).map(|it| it.seconds_left) {
+                        Some(..=CRITICAL_SECONDS) => Severity::Critical,
+                        Some(..=WARNING_SECONDS) => Severity::Warning,
+                        // Its file is being replaced.
+                        None if self.certificates.iter().any(|it| it.0 == name) => continue,
+                        Some(_) | None => Severity::None,
+                    };
+                let kind = FleetEventKind::CertificateExpiring;
+                server.monitor.notify(ServerEvent { kind, name: name.to_owned(), severity });
             }
             server.replica.set_expiries(expiries);
         }
@@ -98,9 +105,6 @@ impl ExpiryMonitor {
                 continue;
             }
             self.logged.insert(name, (has_ended, Instant::now()));
-            if self.certificates.iter().any(|(certificate, _)| certificate == name) {
-                self.unreported.push(name);
-            }
             if has_ended {
                 tracing::error!("{name} has expired: renew it");
             } else {

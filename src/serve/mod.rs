@@ -39,7 +39,7 @@ use crate::actors::backup::BackupActor;
 use crate::actors::heartbeat::{HeartbeatActor, Heartbeats};
 use crate::actors::identity::IdentityActor;
 use crate::actors::license::LicenseActor;
-use crate::actors::monitor::MonitorActor;
+use crate::actors::monitor::{MonitorActor, ServerEvent};
 use crate::actors::notifier::NotifierActor;
 use crate::actors::session::SessionActor;
 use crate::audit::SinkThread;
@@ -199,6 +199,9 @@ async fn start(
     }));
     start_actors(server, resources.trust_roots, &live).await?;
 
+    if audit_sink.is_none() {
+        server.monitor.notify(ServerEvent::audit_file(false));
+    }
     let audit_sink =
         audit_sink.map(|it| it.start(server, supervisor.guard("audit-file"))).transpose()?;
     let (identity, loopback) =

@@ -1,7 +1,7 @@
 //! Sets a state's time back. Within a group log time is monotonic; this is for restoring a state
 //! whose time a wrong clock has moved far ahead.
 
-use muster_proto::muster::log::v1::{Record, record::Kind};
+use muster_proto::muster::log::v1::{ClusterHealth, Downtime, Incident, Record, record::Kind};
 
 use crate::state::snapshot::StateLoadError;
 use crate::state::{LogTime, State};
@@ -40,6 +40,25 @@ impl ClockReset {
         }
     }
 
+    /// Keeps only the downtimes that ended before the clock was wrong.
+    fn health(self, old: &ClusterHealth) -> Option<ClusterHealth> {
+        let is_past = |it: &&Downtime| (1..=self.now).contains(&it.end_us);
+        let health = ClusterHealth {
+            has_incidents: old.has_incidents,
+            downtimes: old.downtimes.iter().filter(is_past).copied().collect(),
+            downtimes_known_since_us: old.downtimes_known_since_us.min(self.now),
+            ..ClusterHealth::default()
+        };
+        (health != ClusterHealth::default()).then_some(health)
+    }
+
+    fn incident(self, incident: &mut Incident) {
+        self.adjust_past(&mut incident.last_seen_us);
+        self.adjust_past(&mut incident.calm_since_us);
+        let events = incident.updates.iter_mut().filter_map(|it| it.event.as_mut());
+        events.for_each(|event| self.adjust_past(&mut event.time_us));
+    }
+
     fn record(self, mut record: Record) -> Record {
         match &mut record.kind {
             Some(Kind::Summary(it)) => it.time_us = self.now,
@@ -51,9 +70,10 @@ impl ClockReset {
                     self.adjust_expiry(&mut cluster.previous_until_us);
                     if let Some(attributes) = &mut cluster.attributes {
                         self.adjust_expiry(&mut attributes.maintenance_until_us);
+                        self.adjust_expiry(&mut attributes.muted_until_us);
                     }
-                    // Evaluated again, with a full grace period.
-                    cluster.health = None;
+                    // Evaluated again, with a full grace period, which also updates its incidents.
+                    cluster.health = cluster.health.take().and_then(|old| self.health(&old));
                 }
             }
             Some(Kind::Answers(it)) => {
@@ -73,18 +93,24 @@ impl ClockReset {
                 it.maintenance.iter_mut().for_each(|it| self.adjust_expiry(&mut it.end_us));
                 (it.available_until_us, it.term, it.fleet_disrupted_us) = (0, 0, 0);
                 it.outages.clear();
+                it.longest_gap = None;
                 it.disruptions.clear();
                 it.event_limits.clear();
             }
             Some(Kind::FleetEvents(it)) => {
                 it.events.iter_mut().for_each(|event| self.adjust_past(&mut event.time_us));
             }
+            Some(Kind::IncidentCounters(it)) => it.bursts.clear(),
+            Some(Kind::Incidents(it)) => it.incidents.iter_mut().for_each(|it| self.incident(it)),
             Some(Kind::DeletedAttributes(it)) => {
                 it.clusters.iter_mut().for_each(|it| self.adjust_past(&mut it.deleted_us));
             }
             Some(Kind::Receivers(it)) => {
                 for receiver in &mut it.receivers {
                     self.adjust_expiry(&mut receiver.previous_until_us);
+                    self.adjust_past(&mut receiver.failing_since_us);
+                    self.adjust_past(&mut receiver.repeated_us);
+                    receiver.paused_until_us = 0;
                     // They are due now; 0 stays.
                     receiver.failed.iter_mut().for_each(|it| self.adjust_past(&mut it.next_us));
                     receiver.results.iter_mut().for_each(|it| self.adjust_past(&mut it.time_us));

@@ -225,6 +225,7 @@ commands![
     StartMaintenance,
     EndMaintenance,
     RecordServerEvent,
+    AcknowledgeIncidents,
     SetReceiver,
     RemoveReceiver,
     RetryDeliveries,

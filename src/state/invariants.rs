@@ -13,8 +13,10 @@ use crate::state::{State, limits};
 /// - `FLEET-2`: the number of clusters is within its limit.
 /// - `FLEET-3`: no time is in the future, and no heartbeat is older than its cluster's
 ///   registration.
-/// - `FLEET-4`: the numbers of clusters by state agree with the clusters; events are numbered
-///   without gaps.
+/// - `FLEET-4`: the numbers of clusters by state agree with the clusters; events are within
+///   their limit.
+/// - `INCIDENT-1`: incidents begin with their opening and end with their resolution, a subject has
+///   one open incident of a kind at most, and only existing receivers wait for updates.
 /// - `LICENSE-1`: a license has an expiry and an activation code, either plaintext or encrypted.
 /// - `ENTERPRISE-1`: the server's own registration has an ID.
 /// - `ANSWERS-1`: the indexes of the idempotency cache agree, and its size is within its limit.
@@ -87,6 +89,9 @@ pub fn first_broken(state: &State) -> Option<&'static str> {
     }
     if !state.receivers.is_consistent(state.fleet().monitoring().events()) {
         return Some("NOTIFY-1");
+    }
+    if !state.incidents().is_consistent(state.receivers.slots()) {
+        return Some("INCIDENT-1");
     }
     first_broken_of_auth(state)
         .or_else(|| first_broken_of_identity(state.identity()))

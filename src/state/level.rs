@@ -38,6 +38,8 @@ pub enum Feature {
     EncryptedReceiverUrls,
     /// Audit records say what was changed, and repetition displaces only the caller's own records.
     AttributedAudit,
+    /// Lasting problems are incidents, from which all notifications follow.
+    Incidents,
 }
 
 impl Feature {
@@ -54,7 +56,8 @@ impl Feature {
             | Self::CompletedActivations
             | Self::AgentBesidePachd
             | Self::EncryptedReceiverUrls
-            | Self::AttributedAudit => 3,
+            | Self::AttributedAudit
+            | Self::Incidents => 3,
         }
     }
 }
@@ -72,7 +75,7 @@ impl State {
     pub fn raise_level(&mut self, level: u32) {
         self.level = self.level.max(level);
         if self.has(Feature::FleetMonitoring) {
-            self.fleet.monitoring.enable();
+            self.fleet.monitoring.enable(self.has(Feature::Incidents));
         }
         self.fleet.has_agent_secrets = self.has(Feature::AgentBesidePachd);
     }

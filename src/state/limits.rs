@@ -249,28 +249,35 @@ pub const REGION_OUTAGES_MAX: usize = 30;
 /// Retention of outages: a week, which is longer than any cluster takes to become LOST.
 pub const OUTAGE_SECONDS_MAX: u64 = 7 * 24 * 60 * 60;
 
-/// Seconds without a first heartbeat until there is an event: a day.
-pub const PENDING_SECONDS: u64 = 24 * 60 * 60;
-
 /// Stored events of the fleet: about 30 MB.
 pub const EVENTS_MAX: usize = 100_000;
 
 /// Retention of events: 30 days.
 pub const EVENT_SECONDS_MAX: u64 = 30 * 24 * 60 * 60;
 
-/// Events of one kind and region in a window before further ones are only counted.
-pub const EVENTS_PER_WINDOW_MAX: u64 = 20;
+/// Stored events of one cluster, so that it cannot displace those of others.
+pub const CLUSTER_EVENTS_MAX: usize = 100;
 
-/// Kinds and regions of events that are counted separately: they are stored in one record.
-pub const EVENT_WINDOWS_MAX: usize = 1000;
+/// Resolved incidents of one kind and subject, so that it cannot displace those of others.
+pub const SUBJECT_INCIDENTS_MAX: usize = 10;
 
-pub const EVENT_WINDOW_SECONDS: u64 = 10 * 60;
+/// Resolved incidents that all receivers have got: about 20 MB. They expire like events.
+pub const RESOLVED_INCIDENTS_MAX: usize = 10_000;
+
+/// Incidents in one command: limits the time to apply one entry.
+pub const INCIDENTS_PER_COMMAND_MAX: usize = 1000;
+
+/// Bytes of the note of an acknowledgement, and of the reason for muting.
+pub const NOTE_BYTES_MAX: usize = 1024;
+
+/// Stored downtimes of a cluster: two each week for a year.
+pub const DOWNTIMES_MAX: usize = 100;
 
 /// Known changes of clusters, from which clients and the monitor continue: more than change in the
 /// seconds between two reads.
 pub const CLUSTER_CHANGES_MAX: usize = 1 << 16;
 
-/// Receivers of notifications: the leader has a task for each.
+/// Receivers of notifications: each has one of the 64 bits in the updates of incidents.
 pub const RECEIVERS_MAX: usize = 50;
 
 /// URLs of a receiver: the replicas of an Alertmanager.

@@ -13,6 +13,7 @@ pub mod enterprise;
 pub mod fleet;
 pub mod idempotency;
 pub mod identity;
+pub mod incidents;
 pub mod invariants;
 pub mod level;
 pub mod license;
@@ -47,6 +48,7 @@ use self::enterprise::Enterprise;
 use self::fleet::Fleet;
 use self::idempotency::{IdempotencyCache, IdempotentRequest};
 use self::identity::IdentityState;
+use self::incidents::Incidents;
 use self::level::Feature;
 use self::license::StoredLicense;
 use self::notifications::Receivers;
@@ -110,6 +112,7 @@ impl State {
         let counts = event.is_some() && self.has(Feature::AggregatedRepetitions);
         let before = counts.then(|| self.clone());
         let outcome = self.handle(command);
+        self.route_incidents();
         if let Some(event) = event {
             let policy = match (&before, &outcome, &command.kind) {
                 (Some(before), Ok(CommandOutcome::Executed(done)), Some(kind)) => {
@@ -215,6 +218,10 @@ impl State {
 
     pub fn fleet(&self) -> &Fleet {
         &self.fleet
+    }
+
+    pub fn incidents(&self) -> &Incidents {
+        &self.fleet.monitoring.incidents
     }
 
     pub fn enterprise(&self) -> &Enterprise {

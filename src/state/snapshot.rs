@@ -72,6 +72,7 @@ impl State {
             ended_grants: count(self.identity.revoked_grants().len()),
             deleted_attributes: count(self.fleet.deleted_attributes.len()),
             fleet_events: count(self.fleet.monitoring().events().len()),
+            incidents: count(self.incidents().len()),
             receivers: count(self.receivers.len()),
         };
         let license = self.licensing.record().map(|license| license.as_ref().clone());
@@ -147,6 +148,7 @@ impl State {
             fleet.deleted_attributes.len(),
         )?;
         check_count("fleet events", summary.fleet_events, fleet.monitoring().events().len())?;
+        check_count("incidents", summary.incidents, state.incidents().len())?;
         check_count("receivers", summary.receivers, state.receivers.len())?;
         check_count("strays", summary.strays, state.quarantine.len())?;
         check_count("audit records", summary.audit_records, state.audit.len())?;
@@ -169,6 +171,8 @@ impl State {
             Kind::Clusters(records) => load_clusters(&mut self.fleet, records.clusters)?,
             Kind::Monitoring(record) => self.fleet.monitoring.load(record)?,
             Kind::FleetEvents(records) => self.fleet.monitoring.load_events(records)?,
+            Kind::IncidentCounters(it) => self.fleet.monitoring.incidents.load_counters(it),
+            Kind::Incidents(records) => self.fleet.monitoring.incidents.load(records)?,
             Kind::DeletedAttributes(records) => self.fleet.load_deleted_attributes(records),
             Kind::Receivers(records) => self.receivers.load(records)?,
             Kind::Answers(records) => {
@@ -199,8 +203,8 @@ impl State {
         Ok(())
     }
 
-    /// SHA-256 over the state without log index, time, quarantine, the health of clusters and the
-    /// deliveries of notifications: equal before and after a restore.
+    /// SHA-256 over the state without log index, time, quarantine, the health of clusters,
+    /// incidents and the deliveries of notifications: equal before and after a restore.
     pub fn content_digest(&self) -> Digest {
         let content = |mut record: Record| {
             if let Some(Kind::Clusters(records)) = &mut record.kind {
@@ -217,6 +221,8 @@ impl State {
                         | Kind::Strays(_)
                         | Kind::Monitoring(_)
                         | Kind::FleetEvents(_)
+                        | Kind::IncidentCounters(_)
+                        | Kind::Incidents(_)
                 ) | None
             );
             is_content.then_some(record)

@@ -1,9 +1,9 @@
 //! The monitor actor owns the health of the clusters, their attributes and maintenance windows, and
-//! the events of the fleet.
+//! the events and incidents of the fleet.
 //!
-//! Messages: [`ServerEvent`], and the commands that set attributes, start and end maintenance, and
-//! declare an outage.
-//! Timers: the write of waiting events; on the leader, the evaluation of the clusters that are due,
+//! Messages: [`ServerEvent`], and the commands that set attributes, start and end maintenance, declare
+//! an outage and acknowledge incidents.
+//! Timers: the write of this replica's problems; on the leader, the evaluation of the clusters that are due,
 //! which also reports that the group is available.
 
 mod member_reports;
@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use self::member_reports::MemberReports;
 pub use self::server_events::ServerEvent;
-use self::server_events::{EventQueue, WriteEvents};
+use self::server_events::{Reports, WriteEvents};
 use super::{ENTRY_TIMEOUT, own_call};
 use crate::context::ServerContext;
 use crate::context::mailbox::{On, ReplicaActor};
@@ -28,7 +28,8 @@ use crate::replica::{CallError, Command};
 use crate::runtime::supervisor;
 
 const TICK: Duration = Duration::from_millis(500);
-/// Between two reports that the group is available. The state takes a longer gap for an outage.
+/// Between two reports that the group is available, unless the grace period is very short. The state
+/// takes a longer gap for an outage.
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 pub struct MonitorActor {
@@ -37,7 +38,7 @@ pub struct MonitorActor {
     grace: watch::Receiver<Duration>,
     /// `None` while this replica does not lead, and during an evaluation.
     leadership: Option<Leadership>,
-    events: EventQueue,
+    reports: Reports,
 }
 
 /// What the leader of one term knows.
@@ -49,7 +50,7 @@ struct Leadership {
     reported: Option<Instant>,
 }
 
-accept_commands!(MonitorActor: SetClusterAttributes, StartMaintenance, EndMaintenance, DeclareOutage);
+accept_commands!(MonitorActor: SetClusterAttributes, StartMaintenance, EndMaintenance, DeclareOutage, AcknowledgeIncidents);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
@@ -57,7 +58,7 @@ struct Evaluate;
 
 impl MonitorActor {
     pub fn new(server: &'static ServerContext, grace: watch::Receiver<Duration>) -> MonitorActor {
-        MonitorActor { server, grace, leadership: None, events: EventQueue::default() }
+        MonitorActor { server, grace, leadership: None, reports: Reports::default() }
     }
 }
 
@@ -107,7 +108,10 @@ impl Leadership {
     async fn evaluate(mut self, server: &ServerContext, grace: Duration) -> Leadership {
         let (term, now, state) = (self.term, server.now(), server.reader.local());
         let monitoring = state.fleet().monitoring();
-        if !monitoring.is_enabled() || state.fleet().is_empty() {
+        let has_work = !state.fleet().is_empty()
+            || !state.receivers().is_empty()
+            || state.incidents().open().next().is_some();
+        if !monitoring.is_enabled() || !has_work {
             return self;
         }
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
@@ -119,7 +123,8 @@ impl Leadership {
         let members = self.members.changed(status, monitoring.members(), Instant::now());
         let evaluation = move || (self.schedule.take_due(&state, term, now), self);
         let (clusters, mut this) = supervisor::blocking(evaluation).await;
-        let is_reported = this.reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL);
+        let is_reported =
+            this.reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL.min(grace / 4));
         let is_due = !clusters.is_empty() || !members.is_empty() || !is_reported;
         if is_due && propose(server, EvaluateFleet { term, clusters, members }).await {
             this.reported = Some(Instant::now());

@@ -1,50 +1,67 @@
-//! Proposes the events that only one replica knows of, such as a failed backup.
+//! Proposes what only one replica knows of: its problems, such as a failed backup, and its backups.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use actix::fut::ActorFutureExt as _;
 use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
-use muster_proto::muster::log::v1::{FleetEventKind, Internal, RecordServerEvent};
-use tokio::time::Instant;
+use muster_proto::muster::log::v1::{FleetEventKind, Internal, RecordServerEvent, Severity};
 
 use super::MonitorActor;
 use crate::actors::own_call;
 use crate::context::ServerContext;
 use crate::replica::CallError;
+use crate::state::State;
+use crate::state::incidents::IncidentExt as _;
+use crate::state::level::Feature;
+use crate::state::monitoring::group::server_incident;
 
-/// Events that wait for a leader. Further ones are only in the log of this replica.
-const QUEUE_MAX: usize = 64;
-/// An older event is dropped: it would be recorded with the wrong time.
-const AGE_MAX: Duration = Duration::from_mins(10);
-/// Between two equal events, for problems that come and go.
-const REPEAT_INTERVAL: Duration = Duration::from_mins(10);
-
-/// Records an event, with the name of the backup or certificate if there is one.
-#[derive(Clone, Message, PartialEq, Eq, PartialOrd, Ord)]
+/// The current condition of backups, the audit file or a certificate, or a new backup. The actor
+/// keeps the last report of each, and corrects the incident whenever it differs.
+#[derive(Clone, Debug, Message, PartialEq, Eq)]
 #[rtype(result = "()")]
-pub struct ServerEvent(pub FleetEventKind, pub String);
+pub struct ServerEvent {
+    pub kind: FleetEventKind,
+    /// Of the certificate or backup.
+    pub name: String,
+    /// None if there is no problem.
+    pub severity: Severity,
+}
+
+impl ServerEvent {
+    pub fn backups(is_failing: bool) -> ServerEvent {
+        let severity = if is_failing { Severity::Warning } else { Severity::None };
+        ServerEvent { kind: FleetEventKind::BackupFailed, name: String::new(), severity }
+    }
+
+    pub fn audit_file(is_failing: bool) -> ServerEvent {
+        let severity = if is_failing { Severity::Critical } else { Severity::None };
+        ServerEvent { kind: FleetEventKind::AuditSinkFailed, name: String::new(), severity }
+    }
+
+    pub fn new_backup(name: String) -> ServerEvent {
+        ServerEvent { kind: FleetEventKind::BackupSucceeded, name, severity: Severity::None }
+    }
+
+    fn key(&self) -> (FleetEventKind, String) {
+        let is_certificate = self.kind == FleetEventKind::CertificateExpiring;
+        (self.kind, if is_certificate { self.name.clone() } else { String::new() })
+    }
+}
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct WriteEvents;
 
+/// The last report of each kind, and whether it was recorded.
 #[derive(Default)]
-pub(super) struct EventQueue {
-    /// The oldest first.
-    waiting: VecDeque<(Instant, ServerEvent)>,
-    recent: BTreeMap<ServerEvent, Instant>,
-}
+pub(super) struct Reports(BTreeMap<(FleetEventKind, String), (ServerEvent, bool)>);
 
 impl Handler<ServerEvent> for MonitorActor {
     type Result = ();
 
     fn handle(&mut self, event: ServerEvent, _: &mut Self::Context) {
-        let EventQueue { waiting, recent } = &mut self.events;
-        recent.retain(|_, last| last.elapsed() < REPEAT_INTERVAL);
-        if waiting.len() < QUEUE_MAX && !recent.contains_key(&event) {
-            recent.insert(event.clone(), Instant::now());
-            waiting.push_back((Instant::now(), event));
+        if self.reports.0.get(&event.key()).is_none_or(|(known, _)| *known != event) {
+            self.reports.0.insert(event.key(), (event, false));
         }
     }
 }
@@ -53,32 +70,62 @@ impl Handler<WriteEvents> for MonitorActor {
     type Result = ResponseActFuture<Self, ()>;
 
     fn handle(&mut self, _: WriteEvents, _: &mut Self::Context) -> Self::Result {
-        self.events.waiting.retain(|(happened, _)| happened.elapsed() < AGE_MAX);
-        let written = write(self.server, self.events.waiting.clone()).into_actor(self);
-        Box::pin(written.map(|count, this, _| drop(this.events.waiting.drain(..count))))
+        let server = self.server;
+        if server.config.backups.is_none() {
+            let report = ServerEvent::backups(false);
+            self.reports.0.insert(report.key(), (report, true));
+        }
+        // Only the leader knows whether backups work.
+        if !server.replica.is_leader() {
+            self.reports.0.remove(&ServerEvent::backups(false).key());
+        }
+        let due = server.reader.with_local(|state| {
+            let reports = self.reports.0.values();
+            let due = reports
+                .filter(|(it, is_recorded)| is_due(&command(server, it), *is_recorded, state));
+            due.map(|(event, _)| event.clone()).collect()
+        });
+        Box::pin(write(server, due).into_actor(self).map(|written, this, _| {
+            for (event, is_recorded) in this.reports.0.values_mut() {
+                *is_recorded |= written.contains(event);
+            }
+        }))
     }
 }
 
-/// Returns how many of the first events need no repetition. A duplicate is better than a lost
-/// alert.
-async fn write(server: &ServerContext, events: VecDeque<(Instant, ServerEvent)>) -> usize {
-    // Replicas of the previous release do not know the command.
-    if !server.reader.with_local(|state| state.fleet().monitoring().is_enabled()) {
-        return 0;
+fn command(server: &ServerContext, event: &ServerEvent) -> RecordServerEvent {
+    RecordServerEvent {
+        kind: event.kind.into(),
+        replica: server.replica.name().to_owned(),
+        name: event.name.clone(),
+        severity: event.severity.into(),
     }
-    let mut count = 0;
-    for (_, ServerEvent(kind, name)) in events {
-        let event = RecordServerEvent {
-            kind: kind.into(),
-            replica: server.replica.name().to_owned(),
-            name,
-        };
-        match server.proposer().execute(own_call(Internal::LicenseServer), event).await {
+}
+
+fn is_due(report: &RecordServerEvent, is_recorded: bool, state: &State) -> bool {
+    match server_incident(report) {
+        // Replicas of the first release do not know the command.
+        _ if !state.has(Feature::FleetMonitoring) => false,
+        None => !is_recorded,
+        Some((kind, subject)) if state.has(Feature::Incidents) => {
+            let known = state.incidents().find_open(kind, &subject).map(|it| it.severity());
+            known.unwrap_or_default() != report.severity()
+        }
+        Some(_) => !is_recorded && report.severity() != Severity::None,
+    }
+}
+
+/// Returns the events that need no repetition.
+async fn write(server: &ServerContext, events: Vec<ServerEvent>) -> Vec<ServerEvent> {
+    let mut written = Vec::new();
+    for event in events {
+        let call = own_call(Internal::LicenseServer);
+        match server.proposer().execute(call, command(server, &event)).await {
             Ok(()) => (),
             Err(CallError::NotDone(_) | CallError::MayBeDone) => break,
-            Err(error) => tracing::warn!(%error, ?kind, "cannot record an event"),
+            Err(error) => tracing::warn!(%error, kind = ?event.kind, "cannot record an event"),
         }
-        count += 1;
+        written.push(event);
     }
-    count
+    written
 }

@@ -1,21 +1,10 @@
 //! The notifier actor owns the receivers of notifications, and the deliveries to them.
 //!
 //! Messages: the commands `SetReceiver`, `RemoveReceiver` and `RetryDeliveries`.
-//! Timers: on the leader, it keeps one task running for each URL of a receiver, so that a slow
-//! receiver delays no other.
-//!
-//! ```text
-//! events ──► WebhookTask ─────────┐
-//!                                 ├──► NotificationSender ──► receivers
-//! state ───► AlertmanagerTask ────┘
-//! ```
-//!
-//! The replicated position of a webhook is updated after its deliveries. After a change of the
-//! leader, the last events may be sent again, with the same IDs.
+//! Timers: on the leader, it keeps one task running for each receiver, so that a slow one delays no
+//! other.
 
-mod alertmanager;
-mod delivery_batch;
-mod webhook;
+mod delivery;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,28 +13,22 @@ use std::time::Duration;
 use actix::fut::ActorFutureExt as _;
 use actix::{Actor, Context, Handler, Message, ResponseActFuture, WrapFuture as _};
 use muster_cluster::group::RaftRole;
-use muster_proto::muster::log::v1::command::Kind;
-use muster_proto::muster::log::v1::{Internal, ReceiverKind, ReceiverRecord, RecordDeliveries};
+use muster_proto::muster::log::v1::{Internal, ReceiverRecord};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use self::alertmanager::AlertmanagerTask;
-use self::webhook::WebhookTask;
+use self::delivery::DeliveryTask;
 use super::{ENTRY_TIMEOUT, own_call};
 use crate::context::ServerContext;
 use crate::context::mailbox::{On, ReplicaActor};
 use crate::fleet::notifications::receiver_url;
-use crate::fleet::notifications::sender::SendError;
-use crate::replica::CallError;
 use crate::replica::secret_counts::is_key_of_group;
 use crate::runtime::supervisor::Policy;
-use crate::state::State;
 use crate::state::level::Feature;
-use crate::state::notifications::{ENCRYPTED_URL_PREFIX, urls_of};
+use crate::state::notifications::{ENCRYPTED_URL_PREFIX, name_of, urls_of};
 
 /// Between two searches for new receivers.
 const TICK: Duration = Duration::from_millis(500);
-const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub struct NotifierActor {
     server: &'static ServerContext,
@@ -60,16 +43,8 @@ accept_commands!(NotifierActor: SetReceiver, RemoveReceiver, RetryDeliveries);
 #[rtype(result = "()")]
 struct UpdateDeliveries;
 
-/// One URL of a receiver.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Target {
-    /// The ID of the receiver.
-    id: u64,
-    name: String,
-    /// In its stored form.
-    url: String,
-    kind: ReceiverKind,
-}
+/// The name and ID of a receiver.
+type Target = (String, u64);
 
 impl Actor for NotifierActor {
     type Context = Context<NotifierActor>;
@@ -116,9 +91,12 @@ impl NotifierActor {
         NotifierActor { server, term: None, deliveries: BTreeMap::new() }
     }
 
-    /// Starts the tasks of new URLs, and stops those of removed ones.
+    /// Starts the tasks of new receivers, and stops those of removed ones.
     fn start_deliveries(&mut self) {
-        let (server, targets) = (self.server, self.server.reader.with_local(targets));
+        let server = self.server;
+        let targets: Vec<Target> = server.reader.with_local(|state| {
+            state.receivers().iter().map(|it| (name_of(it).to_owned(), it.id)).collect()
+        });
         self.deliveries.retain(|target, task| targets.contains(target) && !task.is_finished());
         for target in targets {
             self.deliveries.entry(target.clone()).or_insert_with(|| {
@@ -131,14 +109,10 @@ impl NotifierActor {
 }
 
 /// Returns when the receiver was removed, or the shutdown begins.
-async fn deliver(server: &'static ServerContext, target: Target, delay: Duration) {
+async fn deliver(server: &'static ServerContext, (name, id): Target, delay: Duration) {
     let run = async {
         tokio::time::sleep(delay).await;
-        if target.kind == ReceiverKind::Webhook {
-            WebhookTask::new(server, target).run().await;
-        } else {
-            AlertmanagerTask::new(server, target).run().await;
-        }
+        DeliveryTask::new(server).run(&name, id).await;
     };
     server.stopping.run_until_cancelled(run).await;
 }
@@ -163,56 +137,5 @@ async fn encrypt_plaintext_urls(server: &ServerContext) {
             return;
         }
         tracing::info!(receiver, "encrypted the URLs of a receiver");
-    }
-}
-
-/// Records deliveries, with retries until the actor aborts the task. Returns the log index.
-async fn record_deliveries(server: &ServerContext, record: RecordDeliveries) -> u64 {
-    loop {
-        let kind = Kind::RecordDeliveries(record.clone());
-        match server.proposer().propose(own_call(Internal::LicenseServer), kind).await {
-            Ok(reply) => return reply.index,
-            // The receiver was removed.
-            Err(CallError::Rejected(_)) => return 0,
-            Err(error) => {
-                tracing::debug!(%error, "cannot record the deliveries of notifications");
-                tokio::time::sleep(RECORD_RETRY_DELAY).await;
-            }
-        }
-    }
-}
-
-/// All URLs of all receivers.
-fn targets(state: &State) -> Vec<Target> {
-    let receivers = state.receivers().iter().filter_map(|it| Some((it.id, it.settings.as_ref()?)));
-    let targets = receivers.flat_map(|(id, settings)| {
-        settings.urls.iter().map(move |url| Target {
-            id,
-            name: settings.name.clone(),
-            url: url.clone(),
-            kind: settings.kind(),
-        })
-    });
-    targets.collect()
-}
-
-impl Target {
-    /// None if the receiver was removed.
-    fn receiver<'a>(&self, state: &'a State) -> Option<&'a Arc<ReceiverRecord>> {
-        state.receivers().get(&self.name).filter(|receiver| receiver.id == self.id)
-    }
-
-    fn count(&self, sent: &Result<(), SendError>) {
-        let kind = if self.kind == ReceiverKind::Webhook { "webhook" } else { "alertmanager" };
-        let result = if sent.is_ok() { "ok" } else { "error" };
-        metrics::counter!(
-            "muster_notifications_total", "receiver_kind" => kind, "result" => result
-        )
-        .increment(1);
-    }
-
-    /// Whether the state has this result of the last attempt.
-    fn is_known_result(&self, receiver: &ReceiverRecord, error: &str) -> bool {
-        receiver.results.iter().any(|known| known.url == self.url && known.error == error)
     }
 }

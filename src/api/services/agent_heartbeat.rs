@@ -56,7 +56,10 @@ impl AgentHeartbeat {
             .and_then(|report| checked(report, interval))
             .inspect_err(|reason| debug!(id, reason, "report of an agent ignored"));
         let report = report.ok().filter(|_| state.has(Feature::FleetMonitoring));
-        let report = report.map(|report| with_known_region(report, id, state));
+        let report = report.map(|mut report| {
+            report.is_recommended &= state.has(Feature::Incidents);
+            with_known_region(report, id, state)
+        });
         AgentHeartbeat { report, interval }
     }
 }
@@ -87,6 +90,7 @@ fn checked(report: WireReport, recommended: Duration) -> Result<AgentReport, Str
         labels: labels.collect(),
         interval_ms: u64::try_from(interval.as_millis()).unwrap_or(u64::MAX),
         problem: report.problem,
+        is_recommended: report.interval.is_none(),
     };
     check_report(&report).map_err(|rejection| rejection.subject)?;
     Ok(report)

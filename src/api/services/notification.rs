@@ -154,6 +154,7 @@ fn receiver_settings(receiver: NotificationReceiver) -> Result<ReceiverSettings,
         urls: receiver.urls,
         min_severity: severity.into(),
         regions: receiver.regions,
+        ..ReceiverSettings::default()
     })
 }
 
@@ -198,7 +199,12 @@ fn status_message(
     let urls = receiver_url::masked(receiver, key);
     let events = state.fleet().monitoring().events();
     let kind = match settings.kind() {
-        ReceiverKind::Unspecified => NotificationReceiverKind::Unspecified,
+        ReceiverKind::Unspecified
+        | ReceiverKind::Slack
+        | ReceiverKind::Teams
+        | ReceiverKind::Pagerduty
+        | ReceiverKind::Email
+        | ReceiverKind::Watchdog => NotificationReceiverKind::Unspecified,
         ReceiverKind::Alertmanager => NotificationReceiverKind::Alertmanager,
         ReceiverKind::Webhook => NotificationReceiverKind::Webhook,
     };
@@ -222,7 +228,7 @@ fn status_message(
             regions: settings.regions.clone(),
         }),
         disabled: receiver.disabled,
-        queue: queue_len(receiver, events),
+        queue: queue_len(receiver, state),
         failed: failed.collect(),
         attempts: attempts.collect(),
     })

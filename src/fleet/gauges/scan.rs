@@ -16,7 +16,6 @@ use crate::runtime::clock::{Clock as _, SystemClock};
 use crate::runtime::supervisor;
 use crate::runtime::telemetry::to_f64;
 use crate::state::fleet::Cluster;
-use crate::state::monitoring::evaluation::is_secret_rejected;
 use crate::state::monitoring::status::Status;
 use crate::state::{LogTime, State};
 
@@ -98,7 +97,7 @@ fn scan(state: &State, now: LogTime) -> FleetScan {
             cluster.attributes.as_ref().is_some_and(|it| it.muted),
             health.flapping,
             health.status >= Status::Missing && !health.alerted,
-            is_secret_rejected(cluster, now),
+            monitoring.is_secret_rejected(cluster, now),
         ];
         for (count, applies) in scan.overlays.iter_mut().zip(overlays) {
             *count += u64::from(applies);

@@ -1,13 +1,20 @@
 //! Events of the fleet as `CloudEvents` 1.0 in JSON.
 
-use muster_proto::muster::log::v1::FleetEvent;
-use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
+use muster_proto::muster::log::v1::{FleetEvent, Incident, IncidentChange};
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
+
+use super::message::Notice;
+use super::problem::Problem;
 use crate::runtime::clock;
-use crate::state::State;
+use crate::state::incidents::IncidentExt as _;
 use crate::state::monitoring::events::{event_id, kind_name, severity_name};
 use crate::state::monitoring::sentences::event_sentence;
+use crate::state::{LogTime, State};
 
+const REMINDER_TYPE: &str = "muster.IncidentReminder";
 /// The type of the sample that `muster notification test` sends.
 const TEST_TYPE: &str = "muster.Test";
 
@@ -19,19 +26,54 @@ pub(crate) struct CloudEvent {
 }
 
 impl CloudEvent {
-    pub(crate) fn of(event: &FleetEvent, state: &State) -> CloudEvent {
+    /// One event, or one with `count` and `clusters` for several of the same type.
+    pub(crate) fn of(notices: &[Notice], state: &State) -> Option<CloudEvent> {
+        let (first, event) = notices.first().map(|first| (first, first.event()))?;
+        let kind = format!("muster.{}", kind_name(event.kind()));
+        if notices.len() == 1 {
+            return Some(CloudEvent::new(
+                event_id(event),
+                &kind,
+                &event.subject,
+                event.time_us,
+                &data(first),
+                state,
+            ));
+        }
+        let shared = |field: fn(&FleetEvent) -> &String| {
+            let is_shared = notices.iter().all(|it| field(it.event()) == field(event));
+            if is_shared { field(event).as_str() } else { "" }
+        };
         let data = json!({
             "severity": severity_name(event.severity()),
-            "message": event_sentence(event),
-            "region": event.region,
-            "tier": event.tier,
-            "previous": event.previous,
-            "current": event.current,
-            "reason": event.reason,
-            "count": event.count,
+            "message": format!("{}; and the same for {} more clusters", event_sentence(event), notices.len() - 1),
+            "region": shared(|it| &it.region),
+            "tier": shared(|it| &it.tier),
+            "previous": shared(|it| &it.previous),
+            "current": shared(|it| &it.current),
+            "reason": shared(|it| &it.reason),
+            "count": notices.len(),
+            "clusters": entries(notices),
         });
-        let kind = format!("muster.{}", kind_name(event.kind()));
-        CloudEvent::new(event_id(event), &kind, &event.subject, event.time_us, &data, state)
+        Some(CloudEvent::new(combined_id(notices), &kind, "", event.time_us, &data, state))
+    }
+
+    /// `previous` is the time of the previous reminder, which makes the ID unique.
+    pub(crate) fn reminder(
+        notices: &[Notice],
+        omitted: usize,
+        (previous, now): (LogTime, LogTime),
+        state: &State,
+    ) -> CloudEvent {
+        let count = notices.len() + omitted;
+        let data = json!({
+            "severity": "critical",
+            "message": format!("critical incidents that nobody has acknowledged: {count}"),
+            "count": count,
+            "incidents": entries(notices),
+        });
+        let id = format!("reminder-{}-{}", previous.0, combined_id(notices));
+        CloudEvent::new(id, REMINDER_TYPE, "", now.0, &data, state)
     }
 
     pub(crate) fn sample(id: String, time_us: u64, state: &State) -> CloudEvent {
@@ -67,6 +109,51 @@ impl CloudEvent {
     }
 }
 
+fn data(notice: &Notice) -> Value {
+    let event = notice.event();
+    json!({
+        "severity": severity_name(event.severity()),
+        "message": event_sentence(event),
+        "region": event.region,
+        "tier": event.tier,
+        "previous": event.previous,
+        "current": event.current,
+        "reason": event.reason,
+        "count": event.count,
+        "duration_seconds": event.duration_us / 1_000_000,
+        "incident": notice.incident().map(|it| incident(it, notice.change())),
+    })
+}
+
+fn incident(incident: &Incident, change: IncidentChange) -> Value {
+    let labels: BTreeMap<_, _> = incident.labels.iter().map(|it| (&it.key, &it.value)).collect();
+    json!({
+        "id": incident.id,
+        "change": change.as_str_name().trim_start_matches("INCIDENT_CHANGE_").to_ascii_lowercase(),
+        "severity": severity_name(incident.severity()),
+        "opened": clock::rfc3339(incident.opened().0),
+        "last_heartbeat": (incident.last_seen_us != 0).then(|| clock::rfc3339(incident.last_seen_us)),
+        "address": incident.address,
+        "labels": labels,
+        "next_step": Problem::next_step(incident),
+    })
+}
+
+/// Each one has the ID, subject and data that the event has when it is sent alone.
+fn entries(notices: &[Notice]) -> Vec<Value> {
+    let entry = |notice: &Notice| json!({"id": event_id(notice.event()), "subject": notice.event().subject, "data": data(notice)});
+    notices.iter().map(entry).collect()
+}
+
+/// The same only for the same events.
+fn combined_id(notices: &[Notice]) -> String {
+    let hash =
+        notices.iter().fold(Sha256::new(), |hash, it| hash.chain_update(event_id(it.event())));
+    let first = notices.first().map(|it| event_id(it.event())).unwrap_or_default();
+    let hash = hash.finalize().into_iter().take(8).fold(0, |all, byte| all << 8 | u64::from(byte));
+    format!("{first}-{hash:016x}")
+}
+
 #[cfg(test)]
 mod tests {
     use muster_proto::muster::log::v1::{FleetEventKind, Severity};
@@ -83,7 +170,8 @@ mod tests {
             severity: Severity::Critical.into(),
             ..FleetEvent::default()
         };
-        let sent = CloudEvent::of(&event, &State::default());
+        let sent =
+            CloudEvent::of(&[Notice::Event(event.clone().into())], &State::default()).unwrap();
         assert_eq!(sent.id, event_id(&event));
         let body: Value = serde_json::from_str(&sent.body).unwrap();
         for (name, value) in [

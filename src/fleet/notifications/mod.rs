@@ -1,7 +1,18 @@
-//! What receivers of notifications get, how it is sent, and how their secrets are stored.
+//! What receivers of notifications get, and how it is sent.
+//!
+//! ```text
+//! state ──► backlog ──► packing ──► dispatcher ──► sender ──► receiver
+//!           what waits  in which    when           in which
+//!                       messages                   format
+//! ```
 
 pub mod alerts;
+mod backlog;
 pub mod cloud_event;
+pub mod dispatcher;
+pub mod message;
+mod packing;
+pub mod problem;
 pub mod receiver_url;
 pub mod sender;
 pub mod webhook_secret;

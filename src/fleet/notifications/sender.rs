@@ -8,13 +8,14 @@ use reqwest::{Method, Response, StatusCode, Url};
 
 use super::alerts::{self, ALERTS_PATH};
 use super::cloud_event::CloudEvent;
+use super::message::{Message, SendError};
 use super::{receiver_url, webhook_secret};
 use crate::net::client_tls::{ClientTlsOptions, TrustedRoots};
 use crate::net::http_client::{HttpClient, HttpError, check_address, read_body};
 use crate::runtime::clock::{Clock as _, SystemClock};
 use crate::secrets::data_key::DataKey;
 use crate::secrets::entropy;
-use crate::state::notifications::name_of;
+use crate::state::notifications::{bit_of, name_of};
 use crate::state::{LogTime, State, limits};
 
 /// Statuses of a receiver that cannot process any request at the moment.
@@ -33,26 +34,6 @@ const REASON_BYTES_MAX: usize = 4096;
 pub struct NotificationSender {
     http: HttpClient,
     data_key: Option<DataKey>,
-}
-
-/// Why a request failed. The texts contain nothing of the response.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum SendError {
-    /// The receiver wants no further events.
-    Gone,
-    /// The receiver cannot be reached, or cannot process any request.
-    Unavailable(String),
-    /// The receiver does not accept this request.
-    Rejected(String),
-}
-
-impl SendError {
-    pub(crate) fn text(&self) -> &str {
-        match self {
-            SendError::Gone => "HTTP status 410: the receiver wants no further events",
-            SendError::Unavailable(text) | SendError::Rejected(text) => text,
-        }
-    }
 }
 
 /// The result of a request to one URL of a receiver.
@@ -79,19 +60,51 @@ impl NotificationSender {
 
     fn decrypt_url(&self, receiver: &ReceiverRecord, stored: &str) -> Result<Url, SendError> {
         let url = receiver_url::decrypt(name_of(receiver), stored, self.data_key())
-            .map_err(|error| SendError::Unavailable(error.to_string()))?;
-        Url::parse(&url).map_err(|error| SendError::Unavailable(error.to_string()))
+            .map_err(SendError::unavailable)?;
+        Url::parse(&url).map_err(SendError::unavailable)
     }
 
-    /// Sends an event to a webhook. `url` is in its stored form.
-    pub(crate) async fn send_event(
+    /// Sends a message to one URL of a receiver, which is in its stored form.
+    pub async fn send(
+        &self,
+        (state, receiver): (&State, &ReceiverRecord),
+        url: &str,
+        message: &Message,
+    ) -> Result<(), SendError> {
+        let (kind, now) = (receiver.settings.as_ref().map(|it| it.kind()), wall_clock());
+        let event = match message {
+            Message::Alerts(incidents) => {
+                let alerts =
+                    incidents.iter().flat_map(|it| alerts::of(it, bit_of(receiver), state, now));
+                return self.send_alerts(receiver, url, &alerts.collect::<Vec<_>>()).await;
+            }
+            Message::Test(_) if kind == Some(ReceiverKind::Alertmanager) => {
+                return self.send_alerts(receiver, url, &[alerts::sample(state, now)]).await;
+            }
+            Message::Test(id) => Some(CloudEvent::sample(id.clone(), now.0, state)),
+            Message::Events(notices) => CloudEvent::of(notices, state),
+            Message::Reminder { notices, omitted } => Some(CloudEvent::reminder(
+                notices,
+                *omitted,
+                (LogTime(receiver.repeated_us), now),
+                state,
+            )),
+            Message::Digest(_) | Message::Page { .. } | Message::SignOfLife => None,
+        };
+        let event = event.ok_or_else(|| {
+            SendError::Rejected("the receiver has no format for the message".to_owned())
+        })?;
+        self.send_event(receiver, url, event, state.time()).await
+    }
+
+    async fn send_event(
         &self,
         receiver: &ReceiverRecord,
         url: &str,
         event: CloudEvent,
         now: LogTime,
     ) -> Result<(), SendError> {
-        let unavailable = |error: &dyn Error| SendError::Unavailable(error.to_string());
+        let unavailable = |error: &dyn Error| SendError::unavailable(error);
         let secrets = webhook_secret::decrypt(receiver, self.data_key.as_ref(), now)
             .map_err(|error| unavailable(&error))?;
         let timestamp = wall_clock().0 / 1_000_000;
@@ -113,8 +126,7 @@ impl NotificationSender {
         check_status(response.status())
     }
 
-    /// Sends alerts to one Alertmanager. `url` is in its stored form.
-    pub(crate) async fn send_alerts(
+    async fn send_alerts(
         &self,
         receiver: &ReceiverRecord,
         url: &str,
@@ -148,12 +160,7 @@ impl NotificationSender {
         let id = format!("test-{}", entropy::uuid());
         let masked = receiver_url::masked(receiver, self.data_key());
         let results = settings.urls.iter().map(async |url| {
-            let sent = if settings.kind() == ReceiverKind::Webhook {
-                let event = CloudEvent::sample(id.clone(), wall_clock().0, state);
-                self.send_event(receiver, url, event, state.time()).await
-            } else {
-                self.send_alerts(receiver, url, &[alerts::sample(state, wall_clock())]).await
-            };
+            let sent = self.send((state, receiver), url, &Message::Test(id.clone())).await;
             sent.err().map(|error| error.text().to_owned()).unwrap_or_default()
         });
         let errors = futures::future::join_all(results).await;
@@ -167,7 +174,7 @@ impl NotificationSender {
         body: String,
     ) -> Result<Response, SendError> {
         let sent = self.http.send(Method::POST, url, headers, body.into_bytes()).await;
-        sent.map_err(|error| SendError::Unavailable(describe(&error)))
+        sent.map_err(|error| SendError::unavailable(describe(&error)))
     }
 }
 
@@ -183,7 +190,7 @@ fn check_status(status: StatusCode) -> Result<(), SendError> {
     } else if status == StatusCode::GONE {
         Err(SendError::Gone)
     } else if UNAVAILABLE.contains(&status) {
-        Err(SendError::Unavailable(text))
+        Err(SendError::unavailable(text))
     } else if status.is_redirection() {
         Err(SendError::Rejected(format!("{text}: redirects are not followed")))
     } else {
@@ -256,7 +263,7 @@ mod tests {
         assert_eq!(check(204), Ok(()));
         assert_eq!(check(410), Err(SendError::Gone));
         for status in [408, 429, 502, 503, 504] {
-            assert!(matches!(check(status), Err(SendError::Unavailable(_))), "{status}");
+            assert!(matches!(check(status), Err(SendError::Unavailable(..))), "{status}");
         }
         for status in [302, 400, 404, 500] {
             assert!(matches!(check(status), Err(SendError::Rejected(_))), "{status}");

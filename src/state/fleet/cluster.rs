@@ -89,6 +89,10 @@ impl Cluster {
         self.attributes.as_ref().map_or("", |it| &it.tier)
     }
 
+    pub fn is_muted(&self) -> bool {
+        self.attributes.as_ref().is_some_and(|it| it.muted)
+    }
+
     /// The value of a label, or of the attributes `region` and `tier`.
     pub fn label(&self, key: &str) -> Option<&str> {
         match key {
@@ -152,6 +156,7 @@ impl Cluster {
             tier: self.attributes.as_ref().map(|it| Arc::clone(&it.tier)).unwrap_or_default(),
             status: self.health.status,
             in_maintenance: self.health.in_maintenance,
+            muted: self.is_muted(),
         }
     }
 }

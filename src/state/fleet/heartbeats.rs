@@ -112,6 +112,7 @@ impl Fleet {
             return BeatOutcome::LicenseAbsent;
         }
 
+        self.monitoring.report_heartbeat(&self.counts, now);
         let cluster = Arc::make_mut(cluster);
         cluster.use_secret(secret, self.has_agent_secrets && heartbeat.report.is_some());
         let merged =
@@ -122,6 +123,7 @@ impl Fleet {
         replace(&mut cluster.client_id, &heartbeat.client_id);
         cluster.auth_enabled = heartbeat.auth_enabled;
         cluster.last_heartbeat = now;
+        self.monitoring.report_heard(cluster.region());
         if let Some(change) = change {
             self.finish_heartbeat(&heartbeat.id, *change);
         }

@@ -146,7 +146,7 @@ impl Fleet {
         self.clusters.remove(&id);
         self.keep_attributes([(&id, &cluster)], now);
         let severity = if cluster.health.notified { Severity::Info } else { Severity::None };
-        self.monitoring.record_event(FleetEvent {
+        self.monitoring.record_deletion(FleetEvent {
             principal: principal.name().to_owned(),
             severity: severity.into(),
             ..cluster_event(FleetEventKind::ClusterDeleted, &id, &cluster)
@@ -160,6 +160,7 @@ impl Fleet {
         let clusters = std::mem::take(&mut self.clusters);
         self.keep_attributes(&clusters, now);
         self.counts = ClusterCounts::default();
+        self.monitoring.resolve_all_clusters(principal.name());
         self.all_changed();
         self.monitoring.record_event(FleetEvent {
             kind: FleetEventKind::ClusterDeleted.into(),
@@ -249,6 +250,8 @@ impl Fleet {
             cluster.attributes = (*attributes != Attributes::default()).then_some(attributes);
         });
         self.record_update(id, principal, change);
+        self.update_incidents(id, Vec::new());
+        self.monitoring.incidents.route_cluster_again(id);
     }
 
     fn record_update(&mut self, id: &str, principal: &str, change: &str) {

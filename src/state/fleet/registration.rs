@@ -234,6 +234,7 @@ impl ReplicatedCommand for UpdateCluster {
         let (id, _) = state.fleet.get_shared(&self.id).ok_or_else(|| cluster_unknown(&self.id))?;
 
         let (now, has_agent_secrets) = (state.time, state.fleet.has_agent_secrets);
+        let has_incidents = state.has(Feature::Incidents);
         state.fleet.modify(&id, |cluster| {
             replace_unless_empty(&mut cluster.address, &self.address);
             replace_unless_empty(&mut cluster.user_address, &self.user_address);
@@ -244,6 +245,9 @@ impl ReplicatedCommand for UpdateCluster {
                 }
                 Some(secret) => cluster.change_secret(secret, now, has_agent_secrets),
                 None => (),
+            }
+            if secret.is_some() && has_incidents {
+                cluster.health.forget_rejected_secret();
             }
         });
         let change = self.audited_change(state).filter(|_| state.has(Feature::AttributedAudit));

@@ -32,6 +32,9 @@ pub struct Attributes {
     pub interval_ms: u64,
     pub maintenance_until: LogTime,
     pub muted: bool,
+    /// When the muting ends by itself.
+    pub muted_until: LogTime,
+    pub mute_reason: String,
 }
 
 /// What the agent of a cluster reports with its heartbeats.
@@ -44,9 +47,15 @@ pub struct Report {
     pub interval_ms: u64,
     /// Why the agent cannot use the cluster; empty = it is available.
     pub problem: String,
+    /// The interval is the one that the server recommended, not the agent's own.
+    pub is_recommended: bool,
 }
 
 impl Attributes {
+    pub(super) fn unmuted(self) -> Attributes {
+        Attributes { muted: false, muted_until: LogTime::NEVER, mute_reason: String::new(), ..self }
+    }
+
     pub(in crate::state) fn load(record: &ClusterAttributes) -> Attributes {
         Attributes {
             region: Arc::from(record.region.as_str()),
@@ -55,6 +64,8 @@ impl Attributes {
             interval_ms: record.interval_ms,
             maintenance_until: LogTime(record.maintenance_until_us),
             muted: record.muted,
+            muted_until: LogTime(record.muted_until_us),
+            mute_reason: record.mute_reason.clone(),
         }
     }
 
@@ -66,6 +77,8 @@ impl Attributes {
             interval_ms: self.interval_ms,
             maintenance_until_us: self.maintenance_until.0,
             muted: self.muted,
+            muted_until_us: self.muted_until.0,
+            mute_reason: self.mute_reason.clone(),
         }
     }
 }
@@ -83,6 +96,8 @@ impl AttributeChange<'_> {
         check_value("tier", command.tier.as_deref().unwrap_or_default())?;
         check_labels(&command.set_labels)?;
         check_interval(command.interval_ms.unwrap_or(0))?;
+        limits::check_text("reason", &command.mute_reason, limits::NOTE_BYTES_MAX)?;
+        check_visible("reason", &command.mute_reason)?;
         let removed_labels = command.remove_labels.iter().map(String::as_str).collect();
         Ok(AttributeChange { command, removed_labels })
     }
@@ -103,7 +118,14 @@ impl AttributeChange<'_> {
         }
         new.interval_ms = change.interval_ms.unwrap_or(new.interval_ms);
         new.maintenance_until = change.maintenance_until_us.map_or(new.maintenance_until, LogTime);
-        new.muted = change.muted.unwrap_or(new.muted);
+        match change.muted {
+            Some(true) => {
+                (new.muted, new.muted_until) = (true, LogTime(change.muted_until_us));
+                new.mute_reason.clone_from(&change.mute_reason);
+            }
+            Some(false) => new = new.unmuted(),
+            None => (),
+        }
         if new.labels.len() > limits::LABELS_MAX {
             return Err(rejection::too_many("labels", limits::LABELS_MAX));
         }
@@ -119,7 +141,17 @@ fn describe_change(change: &SetClusterAttributes, now: LogTime) -> String {
             .as_ref()
             .map(|it| if it.is_empty() { format!("no {name}") } else { format!("{name} {it}") })
     };
-    let muted = change.muted.map(|muted| if muted { "muted" } else { "unmuted" }.to_owned());
+    let muted = change.muted.map(|muted| {
+        let duration = match change.muted_until_us.saturating_sub(now.0) {
+            0 => String::new(),
+            micros => format!(" for {}", format_seconds(micros.div_ceil(1_000_000))),
+        };
+        match (muted, change.mute_reason.as_str()) {
+            (false, _) => "unmuted".to_owned(),
+            (true, "") => format!("muted{duration}"),
+            (true, reason) => format!("muted{duration} ({reason})"),
+        }
+    });
     let maintenance = change.maintenance_until_us.map(|until| match until.saturating_sub(now.0) {
         0 => "no maintenance".to_owned(),
         micros => format!("maintenance for {}", format_seconds(micros.div_ceil(1_000_000))),
@@ -153,6 +185,7 @@ impl Report {
             labels: load_labels(&record.labels),
             interval_ms: record.interval_ms,
             problem: record.problem.clone(),
+            is_recommended: record.is_recommended,
         }
     }
 
@@ -162,6 +195,7 @@ impl Report {
             labels: label_records(&self.labels),
             interval_ms: self.interval_ms,
             problem: self.problem.clone(),
+            is_recommended: self.is_recommended,
         }
     }
 }

@@ -14,8 +14,8 @@ pub(in crate::state) struct CountedBy {
     pub(in crate::state) region: Arc<str>,
     pub(in crate::state) tier: Arc<str>,
     pub(in crate::state) status: Status,
-    /// Does not count as a problem of its region.
     pub(in crate::state) in_maintenance: bool,
+    pub(in crate::state) muted: bool,
 }
 
 /// The clusters of one region and tier.
@@ -25,6 +25,11 @@ pub struct GroupCounts {
     by_status: [u64; Status::ALL.len()],
     /// LATE or worse, and not in maintenance.
     pub problems: u64,
+    /// Clusters that show whether their region reaches the group: not those that are muted, silent
+    /// during their maintenance, or PENDING.
+    pub watched: u64,
+    /// Those of them that are LATE or worse.
+    pub watched_problems: u64,
 }
 
 impl GroupCounts {
@@ -88,7 +93,7 @@ impl ClusterCounts {
     }
 
     fn change(&mut self, id: &Arc<str>, by: CountedBy, adds: bool) {
-        let CountedBy { region, tier, status, in_maintenance } = by;
+        let CountedBy { region, tier, status, in_maintenance, muted } = by;
         let change =
             |count: &mut u64| *count = if adds { *count + 1 } else { count.saturating_sub(1) };
         let key = (region, tier);
@@ -98,6 +103,12 @@ impl ClusterCounts {
         }
         if status >= Status::Late && !in_maintenance {
             change(&mut group.problems);
+        }
+        if status != Status::Pending && !in_maintenance && !muted {
+            change(&mut group.watched);
+            if status >= Status::Late {
+                change(&mut group.watched_problems);
+            }
         }
         if group.total() == 0 {
             self.groups.remove(&key);

@@ -1,5 +1,5 @@
 //! Regions in which no replica responds to the leader. Their clusters probably cannot send
-//! heartbeats either, so that time is an outage of the region, with one event.
+//! heartbeats either, so that time is an outage of the region, until a heartbeat from there arrives.
 
 use std::collections::BTreeSet;
 
@@ -29,38 +29,37 @@ impl Monitoring {
 
     /// Extends the outages of the disconnected regions up to `now`.
     pub(super) fn excuse_disconnected_regions(&mut self, now: LogTime) {
-        for it in &self.disconnected_regions {
+        for it in self.disconnected_regions.iter().filter(|it| !it.is_heard) {
             let start = LogTime(it.since_us.saturating_sub(DETECTION_TIME));
             self.outages.insert(&it.region, Outage { start, end: now });
         }
     }
 
-    /// Records which regions are disconnected now, with an event for each change.
-    pub(super) fn set_disconnected_regions(&mut self, regions: &BTreeSet<&str>, now: LogTime) {
-        let before = std::mem::take(&mut self.disconnected_regions);
-        for old in before.iter().filter(|old| !regions.contains(old.region.as_str())) {
-            self.record_event(FleetEvent {
-                duration_us: now.0.saturating_sub(old.since_us),
-                ..region_event(FleetEventKind::RegionReconnected, Severity::Info, &old.region)
-            });
+    /// A heartbeat from a disconnected region shows that its clusters reach other replicas.
+    pub(in crate::state) fn report_heard(&mut self, region: &str) {
+        if self.has_incidents
+            && let Some(it) = self.disconnected_regions.iter_mut().find(|it| it.region == region)
+        {
+            it.is_heard = true;
         }
-        for region in regions {
-            let since = before.iter().find(|old| old.region == *region).map(|old| old.since_us);
-            if since.is_none() {
-                let kind = FleetEventKind::RegionDisconnected;
-                self.record_event(region_event(kind, Severity::Critical, region));
-            }
-            self.disconnected_regions.push(Disruption {
-                region: (*region).to_owned(),
-                since_us: since.unwrap_or(now.0),
+    }
+
+    /// Stores which regions are disconnected, after the replicas have changed.
+    pub(super) fn update_disconnected_regions(&mut self, now: LogTime) {
+        let regions = disconnected(&self.members).into_iter().map(|region| {
+            let known = self.disconnected_regions.iter().find(|old| old.region == region);
+            known.cloned().unwrap_or_else(|| Disruption {
+                region: region.to_owned(),
+                since_us: now.0,
                 ..Disruption::default()
-            });
-        }
+            })
+        });
+        self.disconnected_regions = regions.collect();
         self.excuse_disconnected_regions(now);
     }
 }
 
-fn region_event(kind: FleetEventKind, severity: Severity, region: &str) -> FleetEvent {
+pub(super) fn region_event(kind: FleetEventKind, severity: Severity, region: &str) -> FleetEvent {
     FleetEvent {
         kind: kind.into(),
         subject: region.to_owned(),

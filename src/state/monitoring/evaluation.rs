@@ -3,9 +3,8 @@
 use muster_proto::muster::log::v1::{FleetEventKind, Severity};
 
 use crate::state::fleet::Cluster;
-use crate::state::limits;
 use crate::state::monitoring::Monitoring;
-use crate::state::monitoring::health::{INTERVAL_DEFAULT_MS, IntervalSource};
+use crate::state::monitoring::health::{GAPS, INTERVAL_DEFAULT_MS, IntervalSource};
 use crate::state::monitoring::silence::Silence;
 use crate::state::monitoring::status::Status;
 use crate::state::time::LogTime;
@@ -13,35 +12,27 @@ use crate::state::time::LogTime;
 /// The tier whose lost clusters are critical.
 const PRODUCTION: &str = "production";
 
-/// The health that a cluster should have.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// A cluster is unobserved after this many intervals and grace periods without a heartbeat: later
+/// than it would be LOST after one excused heartbeat.
+const UNOBSERVED_AFTER: (u64, u64) = (4, 15);
+
+/// A cluster without an agent is restarting if it sends this many times more heartbeats than expected.
+const RESTART_FACTOR: u64 = 6;
+
+/// The health that a cluster should have. The fields are those of its stored health.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub struct Evaluation {
     pub status: Status,
     pub in_maintenance: bool,
     pub flapping: bool,
-    /// Its problem should be notified, or was notified.
     pub alerted: bool,
-}
-
-/// Why the problem of a cluster is not notified.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Suppression {
-    Maintenance,
-    Muted,
-    Flapping,
-    /// Most clusters of the region have problems.
-    Disruption,
-}
-
-impl Suppression {
-    pub fn name(self) -> &'static str {
-        match self {
-            Suppression::Maintenance => "maintenance",
-            Suppression::Muted => "muted",
-            Suppression::Flapping => "flapping",
-            Suppression::Disruption => "disruption",
-        }
-    }
+    pub overdue: bool,
+    pub restarting: bool,
+    pub rejected: bool,
+    pub has_incidents: bool,
+    /// The time for which it was muted is over.
+    pub ends_muting: bool,
 }
 
 /// The earliest of several times.
@@ -49,6 +40,12 @@ impl Suppression {
 struct Earliest(Option<LogTime>);
 
 impl Earliest {
+    /// Whether `time` has come; otherwise it is added.
+    fn has_come(&mut self, time: LogTime, now: LogTime) -> bool {
+        self.add((now < time).then_some(time));
+        now >= time
+    }
+
     fn add(&mut self, time: Option<LogTime>) {
         self.0 = match (self.0, time) {
             (Some(own), Some(time)) => Some(own.min(time)),
@@ -67,28 +64,82 @@ impl Monitoring {
         let maintenance_end = self.maintenance_end(cluster, now);
         let (flapping, flapping_end) = health.evaluate_flapping(self.flapping_span(cluster), now);
         next.add(flapping_end);
-        let alerted = match status {
-            // The event after a day without a first heartbeat.
-            Status::Pending => {
-                let end = cluster.created_at.plus_seconds(limits::PENDING_SECONDS);
-                next.add((now < end).then_some(end));
-                now >= end
-            }
-            Status::Missing | Status::Lost => {
-                next.add(maintenance_end);
-                // A cluster that is LOST does not change its state any more.
-                let is_flapping = flapping && status != Status::Lost;
-                let suppression = self.suppression(cluster, is_flapping, now);
-                suppression.is_none()
-                    || (suppression == Some(Suppression::Disruption) && health.alerted)
-            }
-            Status::Healthy | Status::Recovering | Status::Late => false,
-        };
         let in_maintenance = status >= Status::Late && maintenance_end.is_some();
-        if in_maintenance {
+        let mut new = Evaluation { status, in_maintenance, flapping, ..Evaluation::default() };
+        let mut has_problem = false;
+        if self.has_incidents {
+            new.overdue = status != Status::Lost
+                && (health.overdue || next.has_come(self.overdue_at(cluster), now));
+            new.restarting = self.restarts_until(cluster).is_some_and(|it| !next.has_come(it, now));
+            new.rejected = self.rejected_until(cluster).is_some_and(|it| !next.has_come(it, now));
+            let muted_until =
+                cluster.attributes.as_ref().map_or(LogTime::NEVER, |it| it.muted_until);
+            new.ends_muting = muted_until != LogTime::NEVER && next.has_come(muted_until, now);
+            // The incident of a flapping cluster covers its short absences.
+            let is_unheard = new.overdue
+                || status == Status::Lost
+                || (status == Status::Missing && (!flapping || health.alerted));
+            let is_watched = maintenance_end.is_none() && (!cluster.is_muted() || new.ends_muting);
+            has_problem = is_unheard || flapping || new.restarting || new.rejected;
+            (new.alerted, new.has_incidents) =
+                (is_unheard && is_watched, has_problem && is_watched);
+        } else {
+            let (alerted, end) = self.alerts_at_level_2(cluster, new, now);
+            new.alerted = alerted;
+            next.add(end);
+        }
+        if in_maintenance || has_problem {
             next.add(maintenance_end);
         }
-        (Evaluation { status, in_maintenance, flapping, alerted }, next.0)
+        (new, next.0)
+    }
+
+    /// When the first heartbeat is overdue, or when a cluster is unobserved. For that, only long
+    /// outages of the whole group are excused.
+    fn overdue_at(&self, cluster: &Cluster) -> LogTime {
+        if cluster.last_heartbeat == LogTime::NEVER {
+            let silence = self.silence_since(cluster, cluster.created_at);
+            let lost = silence.next_status(Status::Missing, LogTime::NEVER);
+            return lost.map_or(LogTime::NEVER, |(_, at)| at);
+        }
+        let (last_seen, (intervals, periods)) = (cluster.last_seen(), UNOBSERVED_AFTER);
+        let silence = Silence::new(last_seen, self.interval(cluster), (self.grace(), true), vec![]);
+        let missing = silence.expected_at(intervals).0.saturating_add(silence.slack() + 1);
+        let mut at = missing.max(last_seen.0.saturating_add(self.grace().saturating_mul(periods)));
+        for outage in self.outages.since("", last_seen) {
+            if outage.start.0 <= at && outage.duration() >= self.grace() {
+                at = at.saturating_add(outage.end.0 - outage.start.max(last_seen).0);
+                // The cluster needs time to notice that the group is back.
+                at = at.max(outage.end.0.saturating_add(self.grace()));
+            }
+        }
+        LogTime(at)
+    }
+
+    /// Until when a cluster counts as restarting. pachd sends a heartbeat at each start.
+    pub(super) fn restarts_until(&self, cluster: &Cluster) -> Option<LogTime> {
+        if cluster.report.is_some() || !self.has_incidents {
+            return None;
+        }
+        let longest = self.interval(cluster) / RESTART_FACTOR;
+        // Shorter gaps are retries, or come from several pods.
+        let restarts = self.grace() / 12..longest;
+        let gaps = cluster.health.gaps_ms().map(|gap| u64::from(gap) * 1000);
+        (gaps.take_while(|gap| restarts.contains(gap)).count() == GAPS)
+            .then(|| LogTime(cluster.last_heartbeat.0.saturating_add(longest)))
+    }
+
+    /// Until when a wrong secret counts: until the next heartbeat of its sender is missing. That takes
+    /// at least an hour: pachd sends no more, whatever the interval of an agent beside it is.
+    fn rejected_until(&self, cluster: &Cluster) -> Option<LogTime> {
+        let rejected = Some(cluster.health.secret_rejected()).filter(|it| *it != LogTime::NEVER)?;
+        let interval = self.interval(cluster).max(INTERVAL_DEFAULT_MS * 1000);
+        Some(LogTime(rejected.0.saturating_add(interval + interval / 4)))
+    }
+
+    /// Whether a heartbeat with a wrong secret has arrived recently.
+    pub fn is_secret_rejected(&self, cluster: &Cluster, now: LogTime) -> bool {
+        cluster.health.is_locked_out() || self.rejected_until(cluster).is_some_and(|it| now < it)
     }
 
     fn evaluate_status(&self, cluster: &Cluster, now: LogTime, next: &mut Earliest) -> Status {
@@ -112,22 +163,10 @@ impl Monitoring {
         status
     }
 
-    /// Why a problem of the cluster is not notified.
-    pub fn suppression(
-        &self,
-        cluster: &Cluster,
-        flapping: bool,
-        now: LogTime,
-    ) -> Option<Suppression> {
-        if self.maintenance_end(cluster, now).is_some() {
-            Some(Suppression::Maintenance)
-        } else if cluster.attributes.as_ref().is_some_and(|it| it.muted) {
-            Some(Suppression::Muted)
-        } else if flapping {
-            Some(Suppression::Flapping)
-        } else {
-            self.disruptions.is_disrupted(cluster.region()).then_some(Suppression::Disruption)
-        }
+    /// Why the problems of a cluster open no incident: `maintenance` or `muted`.
+    pub fn silenced_by(&self, cluster: &Cluster, now: LogTime) -> Option<&'static str> {
+        let maintenance = self.maintenance_end(cluster, now).map(|_| "maintenance");
+        maintenance.or(cluster.is_muted().then_some("muted"))
     }
 
     /// The end of the maintenance of a cluster, if it is in maintenance at `now`.
@@ -143,37 +182,45 @@ impl Monitoring {
     }
 
     pub(super) fn silence_since(&self, cluster: &Cluster, last_heartbeat: LogTime) -> Silence {
-        let interval = interval_ms(cluster).0.saturating_mul(1000);
-        let outages = self.outages.since(cluster.region(), last_heartbeat);
-        Silence::new(last_heartbeat, interval, self.grace(), outages)
+        let mut outages = self.outages.since(cluster.region(), last_heartbeat);
+        if self.has_incidents && !cluster.problem().is_empty() {
+            // The agent has reported after them that the cluster is down.
+            outages.retain(|outage| outage.end > cluster.last_heartbeat);
+        }
+        let grace = (self.grace(), self.has_incidents);
+        Silence::new(last_heartbeat, self.interval(cluster), grace, outages)
     }
 
     /// The time in which flapping clusters change their state often, in microseconds.
     fn flapping_span(&self, cluster: &Cluster) -> u64 {
-        let intervals = interval_ms(cluster).0.saturating_mul(10 * 1000);
-        intervals.max(self.grace().saturating_mul(60))
+        self.interval(cluster).saturating_mul(10).max(self.grace().saturating_mul(60))
     }
-}
 
-/// The expected time between two heartbeats in milliseconds, and where it comes from.
-pub fn interval_ms(cluster: &Cluster) -> (u64, IntervalSource) {
-    let configured = cluster.attributes.as_ref().map_or(0, |it| it.interval_ms);
-    let reported = cluster.report.as_ref().map_or(0, |it| it.interval_ms);
-    match (configured, reported) {
-        (0, 0) => cluster.health.learned_interval_ms(),
-        // An agent uses a shorter interval only after its next heartbeat.
-        (configured, reported) if reported > configured => (reported, IntervalSource::Reported),
-        (configured, _) => (configured, IntervalSource::Configured),
+    /// The expected time between two heartbeats, in microseconds.
+    pub(super) fn interval(&self, cluster: &Cluster) -> u64 {
+        self.interval_ms(cluster).0.saturating_mul(1000)
     }
-}
 
-/// Whether a heartbeat with a wrong secret arrived within the last interval. That is at least an
-/// hour: pachd sends no more, whatever the interval of an agent beside it is.
-pub fn is_secret_rejected(cluster: &Cluster, now: LogTime) -> bool {
-    let rejected = cluster.health.secret_rejected();
-    let interval = interval_ms(cluster).0.max(INTERVAL_DEFAULT_MS).saturating_mul(1000);
-    cluster.health.is_locked_out()
-        || (rejected != LogTime::NEVER && rejected.0.saturating_add(interval) > now.0)
+    /// The expected time between two heartbeats in milliseconds, and where it comes from.
+    pub fn interval_ms(&self, cluster: &Cluster) -> (u64, IntervalSource) {
+        let configured = cluster.attributes.as_ref().map_or(0, |it| it.interval_ms);
+        let report = cluster.report.as_deref();
+        // Such an agent uses a shorter interval only after its next heartbeat.
+        let adopts = report.is_some_and(|it| it.is_recommended) || !self.has_incidents;
+        match (configured, report.map_or(0, |it| it.interval_ms)) {
+            (0, 0) => match cluster.health.learned_interval_ms() {
+                // Only a crash loop makes pachd send more often.
+                (..INTERVAL_DEFAULT_MS, _) if self.has_incidents => {
+                    (INTERVAL_DEFAULT_MS, IntervalSource::Default)
+                }
+                learned => learned,
+            },
+            (_, reported) if configured == 0 || (adopts && reported > configured) => {
+                (reported, IntervalSource::Reported)
+            }
+            _ => (configured, IntervalSource::Configured),
+        }
+    }
 }
 
 /// The event for a new state.
@@ -187,11 +234,7 @@ pub(super) fn event_kind(status: Status) -> FleetEventKind {
     }
 }
 
-/// How urgent a notified problem is.
-pub fn severity(status: Status, tier: &str) -> Severity {
-    match status {
-        Status::Lost if tier == PRODUCTION => Severity::Critical,
-        Status::Lost | Status::Missing => Severity::Warning,
-        Status::Pending | Status::Healthy | Status::Recovering | Status::Late => Severity::None,
-    }
+/// How urgent the loss of a cluster is.
+pub(super) fn loss_severity(tier: &str) -> Severity {
+    if tier == PRODUCTION { Severity::Critical } else { Severity::Warning }
 }

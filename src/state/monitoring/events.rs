@@ -1,10 +1,9 @@
-//! The events of the fleet. Many events of one kind in one region are counted instead of recorded,
-//! so that an incident with thousands of clusters does not hide the others.
+//! The events of the fleet: its history.
 
 use std::sync::Arc;
 
-use imbl::OrdMap;
-use muster_proto::muster::log::v1::{EventLimit, FleetEvent, FleetEventKind, Severity};
+use imbl::{OrdMap, OrdSet};
+use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind, Severity};
 
 use crate::state::limits;
 use crate::state::snapshot::StateLoadError;
@@ -13,104 +12,70 @@ use crate::state::time::LogTime;
 /// Crockford's Base32.
 const ULID_DIGITS: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct EventLog {
-    /// By sequence number, without gaps.
+    /// By sequence number.
     events: OrdMap<u64, Arc<FleetEvent>>,
-    next: u64,
-    windows: OrdMap<WindowKey, EventLimit>,
-}
-
-/// Kind and region. Events with a notification are counted separately, so that others do not hide
-/// them.
-type WindowKey = (i32, Arc<str>, bool);
-
-fn window_key(window: &EventLimit) -> WindowKey {
-    (window.kind, Arc::from(window.region.as_str()), window.notified)
-}
-
-impl Default for EventLog {
-    fn default() -> EventLog {
-        EventLog { events: OrdMap::new(), next: 1, windows: OrdMap::new() }
-    }
+    /// The events about clusters, by ID and sequence number.
+    by_cluster: OrdSet<(Arc<str>, u64)>,
+    last: u64,
 }
 
 impl EventLog {
-    /// Records an event; the log sets its number. Events of clusters beyond the limit are counted.
-    pub(in crate::state) fn record(&mut self, event: FleetEvent) {
-        if !is_limited(event.kind()) {
-            return self.push(event);
+    /// Records an event, and returns it with its number. A cluster with too many events loses its
+    /// own oldest one.
+    pub(super) fn record(&mut self, event: FleetEvent) -> Arc<FleetEvent> {
+        if let Some(id) = cluster_of(&event) {
+            let own = self.sequences_of(id);
+            if own.count() >= limits::CLUSTER_EVENTS_MAX
+                && let Some(oldest) = { self.sequences_of(id).next() }
+            {
+                self.remove(oldest);
+            }
         }
-        let mut new = EventLimit {
-            kind: event.kind,
-            region: event.region.clone(),
-            start_us: event.time_us,
-            notified: event.severity() != Severity::None,
-            ..EventLimit::default()
-        };
-        self.end_window(&window_key(&new), event.time_us, event.index);
-        if self.windows.len() >= limits::EVENT_WINDOWS_MAX
-            && !self.windows.contains_key(&window_key(&new))
-        {
-            // Clusters choose their regions.
-            new.region = String::new();
-        }
-        let window = self.windows.entry(window_key(&new)).or_insert(new);
-        if window.recorded < limits::EVENTS_PER_WINDOW_MAX {
-            window.recorded += 1;
-            self.push(event);
-        } else {
-            window.omitted += 1;
-            window.severity = window.severity.max(event.severity);
-        }
+        self.push(event)
     }
 
-    /// Records the number of omitted events in all windows that have ended.
-    pub(in crate::state) fn end_windows(&mut self, now: LogTime, index: u64) {
-        let keys: Vec<_> = self.windows.keys().cloned().collect();
-        for key in keys {
-            self.end_window(&key, now.0, index);
-        }
-    }
-
-    fn end_window(&mut self, key: &WindowKey, now_us: u64, index: u64) {
-        let end = |window: &EventLimit| {
-            LogTime(window.start_us).plus_seconds(limits::EVENT_WINDOW_SECONDS).0
-        };
-        if self.windows.get(key).is_none_or(|window| now_us < end(window)) {
-            return;
-        }
-        let Some(window) = self.windows.remove(key) else { return };
-        if window.omitted > 0 {
-            self.push(FleetEvent {
-                time_us: now_us,
-                index,
-                kind: window.kind,
-                region: window.region,
-                count: window.omitted,
-                severity: window.severity,
-                ..FleetEvent::default()
-            });
-        }
-    }
-
-    fn push(&mut self, event: FleetEvent) {
-        let sequence = self.next;
-        self.next += 1;
-        let oldest = LogTime(event.time_us);
-        self.events.insert(sequence, Arc::new(FleetEvent { sequence, ..event }));
-        let is_expired = |event: &FleetEvent| {
-            LogTime(event.time_us).plus_seconds(limits::EVENT_SECONDS_MAX) < oldest
+    /// As [`EventLog::record`], without the limit for each cluster.
+    pub(super) fn push(&mut self, event: FleetEvent) -> Arc<FleetEvent> {
+        self.last += 1;
+        let event = Arc::new(FleetEvent { sequence: self.last, ..event });
+        self.insert(Arc::clone(&event));
+        let is_expired = |old: &FleetEvent| {
+            LogTime(old.time_us).plus_seconds(limits::EVENT_SECONDS_MAX).0 < event.time_us
         };
         // Two at most, so that applying an entry takes limited time.
         for _ in 0..2 {
-            if let Some((first, event)) = self.events.get_min()
-                && (self.events.len() > limits::EVENTS_MAX || is_expired(event))
+            if let Some((first, old)) = self.events.get_min()
+                && (self.events.len() > limits::EVENTS_MAX || is_expired(old))
             {
-                let first = *first;
-                self.events.remove(&first);
+                self.remove(*first);
             }
         }
+        event
+    }
+
+    fn insert(&mut self, event: Arc<FleetEvent>) {
+        if let Some(id) = cluster_of(&event) {
+            self.by_cluster.insert((Arc::from(id), event.sequence));
+        }
+        self.events.insert(event.sequence, event);
+    }
+
+    fn remove(&mut self, sequence: u64) {
+        if let Some(id) = self.events.remove(&sequence).as_deref().and_then(cluster_of) {
+            self.by_cluster.remove(&(Arc::from(id), sequence));
+        }
+    }
+
+    fn sequences_of(&self, id: &str) -> impl DoubleEndedIterator<Item = u64> {
+        let id: Arc<str> = Arc::from(id);
+        self.by_cluster.range((Arc::clone(&id), 0)..=(id, u64::MAX)).map(|(_, sequence)| *sequence)
+    }
+
+    /// The events of a cluster, oldest first.
+    pub fn of_cluster(&self, id: &str) -> impl DoubleEndedIterator<Item = &Arc<FleetEvent>> {
+        self.sequences_of(id).filter_map(|sequence| self.get(sequence))
     }
 
     /// The events with a higher number than `sequence`, oldest first.
@@ -124,7 +89,7 @@ impl EventLog {
 
     /// The number of the last event; 0 = there was none.
     pub fn last(&self) -> u64 {
-        self.next - 1
+        self.last
     }
 
     pub fn len(&self) -> usize {
@@ -135,42 +100,40 @@ impl EventLog {
         self.events.is_empty()
     }
 
-    pub(super) fn windows(&self) -> impl Iterator<Item = &EventLimit> {
-        self.windows.values()
-    }
-
-    pub(super) fn load(last: u64, windows: Vec<EventLimit>) -> EventLog {
-        let windows = windows.into_iter();
-        EventLog {
-            events: OrdMap::new(),
-            next: last + 1,
-            windows: windows.map(|it| (window_key(&it), it)).collect(),
-        }
+    pub(super) fn load(last: u64) -> EventLog {
+        EventLog { last, ..EventLog::default() }
     }
 
     pub(super) fn load_events(&mut self, events: Vec<FleetEvent>) -> Result<(), StateLoadError> {
         for event in events {
-            let last = self.events.get_max().map_or(0, |(last, _)| *last);
-            if event.sequence <= last || event.sequence >= self.next {
+            let previous = self.events.get_max().map_or(0, |(last, _)| *last);
+            if event.sequence <= previous || event.sequence > self.last {
                 return Err(StateLoadError::OrderWrong("fleet events"));
             }
-            self.events.insert(event.sequence, Arc::new(event));
+            self.insert(Arc::new(event));
         }
         Ok(())
     }
 
-    /// Whether numbers and limits are correct.
+    /// Whether the index and the limit are correct.
     pub(in crate::state) fn is_consistent(&self) -> bool {
-        let first = self.events.get_min().map_or(self.next, |(first, _)| *first);
-        let count = u64::try_from(self.events.len()).unwrap_or(u64::MAX);
-        first + count == self.next && self.events.len() <= limits::EVENTS_MAX
+        let of_clusters = self.events.values().filter_map(|event| cluster_of(event)).count();
+        of_clusters == self.by_cluster.len() && self.events.len() <= limits::EVENTS_MAX
     }
 }
 
-/// Whether each cluster can cause events of this kind.
-fn is_limited(kind: FleetEventKind) -> bool {
-    let number = i32::from(kind);
-    (1..i32::from(FleetEventKind::MaintenanceStarted)).contains(&number)
+/// Whether the subject of this kind of events is a cluster.
+pub fn is_about_cluster(kind: FleetEventKind) -> bool {
+    (FleetEventKind::ClusterRegistered..FleetEventKind::MaintenanceStarted).contains(&kind)
+}
+
+/// The ID of the cluster that an event is about.
+pub fn cluster_of(event: &FleetEvent) -> Option<&str> {
+    // Events that any incident can have name its kind.
+    let is_cluster = is_about_cluster(event.kind())
+        || (event.kind() >= FleetEventKind::IncidentAcknowledged
+            && event.previous.starts_with("Cluster"));
+    is_cluster.then_some(event.subject.as_str())
 }
 
 pub fn all_kinds() -> impl Iterator<Item = FleetEventKind> {
@@ -237,19 +200,20 @@ mod tests {
     }
 
     #[test]
-    fn many_events_of_one_kind_and_region_are_counted() {
+    fn a_cluster_displaces_only_its_own_events() {
         let mut log = EventLog::default();
+        let of = |id: &str| FleetEvent {
+            subject: id.to_owned(),
+            ..event(FleetEventKind::ClusterVersionChanged, "eu", 5)
+        };
+        log.record(of("quiet"));
         for _ in 0..1000 {
-            log.record(event(FleetEventKind::ClusterLate, "eu", 5));
+            log.record(of("noisy"));
         }
-        log.record(event(FleetEventKind::ClusterLate, "us", 5));
-        log.record(event(FleetEventKind::ClusterLost, "eu", 5));
-        let recorded = limits::EVENTS_PER_WINDOW_MAX;
-        assert_eq!(log.last(), recorded + 2);
-        log.end_windows(LogTime(2_000_000_000), 9);
-        let counts: Vec<u64> = log.after(recorded + 2).map(|event| event.count).collect();
-        assert_eq!(counts, [1000 - recorded]);
-        assert!(log.is_consistent());
+        assert_eq!(log.of_cluster("quiet").count(), 1);
+        let kept: Vec<u64> = log.of_cluster("noisy").map(|event| event.sequence).collect();
+        assert_eq!(kept, (902..=1001).collect::<Vec<u64>>());
+        assert!(log.len() == 101 && log.is_consistent());
     }
 
     #[test]

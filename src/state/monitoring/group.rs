@@ -1,16 +1,19 @@
-//! Events about the replicas and the license of the group.
+//! Events and incidents that are not about clusters: replicas, the license, a restore, receivers.
 
 use muster_proto::muster::log::v1::{
-    FleetEvent, FleetEventKind, GroupMemberState, License, RecordServerEvent, Rejection,
+    FleetEvent, FleetEventKind, GroupMemberState, IncidentKind, RecordServerEvent, Rejection,
     RejectionKind, Severity, reply,
 };
 
 use crate::state::access::AccessRule;
 use crate::state::auth::principal::Principal;
 use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::fleet::Fleet;
+use crate::state::fleet::count_licensed_clusters;
+use crate::state::incidents::{IncidentExt as _, resolution};
 use crate::state::license::effective_expiry;
-use crate::state::monitoring::{Monitoring, disconnection};
+use crate::state::monitoring::Monitoring;
+use crate::state::monitoring::disconnection::{disconnected, region_event};
+use crate::state::notifications::name_of;
 use crate::state::time::LogTime;
 use crate::state::{State, limits, rejection};
 
@@ -31,6 +34,9 @@ const SERVER_EVENTS: [(FleetEventKind, Severity); 4] = [
     (FleetEventKind::AuditSinkFailed, Severity::Critical),
 ];
 
+/// Grace periods for which a receiver must fail before that is an incident.
+const RECEIVER_FAILURE_PERIODS: u64 = 2;
+
 impl ReplicatedCommand for RecordServerEvent {
     const ACCESS: AccessRule = AccessRule::Internal;
     const GROWS_STATE: bool = false;
@@ -45,14 +51,96 @@ impl ReplicatedCommand for RecordServerEvent {
         let (_, severity) = known.ok_or_else(unknown)?;
         limits::check_text("replica", &self.replica, limits::TEXT_BYTES_MAX)?;
         limits::check_text("name", &self.name, limits::TEXT_BYTES_MAX)?;
-        state.fleet.monitoring.record_event(FleetEvent {
-            kind: self.kind,
+
+        let event = FleetEvent {
             subject: self.replica.clone(),
             current: self.name.clone(),
-            severity: (*severity).into(),
-            ..FleetEvent::default()
-        });
+            ..plain_event(self.kind(), *severity)
+        };
+        let monitoring = &mut state.fleet.monitoring;
+        match server_incident(self).filter(|_| monitoring.has_incidents) {
+            None => monitoring.record_event(event),
+            Some((kind, subject)) if self.severity() != Severity::None => {
+                monitoring.raise(
+                    kind,
+                    &subject,
+                    FleetEvent { severity: self.severity, ..event },
+                    None,
+                );
+            }
+            Some((kind, subject)) => {
+                if let Some(incident) = monitoring.incidents.find_open(kind, &subject) {
+                    let event = resolution(incident, "the problem has ended");
+                    monitoring.resolve(kind, &subject, event);
+                }
+            }
+        }
         Ok(DONE)
+    }
+}
+
+/// The kind and subject of the incident that a report of a replica is about.
+pub fn server_incident(report: &RecordServerEvent) -> Option<(IncidentKind, String)> {
+    let RecordServerEvent { replica, name, .. } = report;
+    let incidents = [
+        // Whichever replica leads writes the backups.
+        (FleetEventKind::BackupFailed, IncidentKind::Backup, String::new()),
+        (
+            FleetEventKind::CertificateExpiring,
+            IncidentKind::Certificate,
+            format!("{replica}: {name}"),
+        ),
+        (FleetEventKind::AuditSinkFailed, IncidentKind::AuditFile, replica.clone()),
+    ];
+    incidents.into_iter().find(|it| it.0 == report.kind()).map(|(_, kind, subject)| (kind, subject))
+}
+
+impl State {
+    /// Keeps the incidents that are not about one cluster equal to the problems.
+    pub(super) fn evaluate_group(&mut self) {
+        use FleetEventKind::{RestoreConfirmed, RestoreQuarantined};
+        let is_quota_near = self.incidents().find_open(IncidentKind::Quota, "").is_some();
+        let (license, quota) = (license_notices(self).pop(), quota_event(self, is_quota_near));
+        let quarantine = self
+            .quarantine
+            .is_active()
+            .then(|| plain_event(RestoreQuarantined, Severity::Critical));
+        let receivers = self.failing_receivers();
+
+        let monitoring = &mut self.fleet.monitoring;
+        monitoring.update_disruption_incidents(&self.fleet.counts);
+        monitoring.update_member_incidents();
+        monitoring.update_all(IncidentKind::Quarantine, Vec::from_iter(quarantine), |_| {
+            plain_event(RestoreConfirmed, Severity::Info)
+        });
+        for (kind, problems, why) in [
+            (IncidentKind::License, Vec::from_iter(license), "the license was replaced"),
+            (IncidentKind::Quota, Vec::from_iter(quota), "less than 70 % are registered now"),
+            (IncidentKind::Receiver, receivers, "it works again, or was removed"),
+        ] {
+            monitoring.update_all(kind, problems, |incident| resolution(incident, why));
+        }
+        monitoring.incidents.remove_expired(self.time);
+    }
+
+    fn failing_receivers(&self) -> Vec<FleetEvent> {
+        let patience = self.fleet.monitoring.grace().saturating_mul(RECEIVER_FAILURE_PERIODS);
+        let failing = self.receivers.iter().filter(|it| {
+            let is_failing =
+                (1..=self.time.0.saturating_sub(patience)).contains(&it.failing_since_us);
+            it.disabled || is_failing
+        });
+        failing
+            .map(|receiver| {
+                let errors = receiver.results.iter().map(|it| &it.error);
+                let mut errors = errors.chain(receiver.failed.iter().map(|it| &it.error));
+                FleetEvent {
+                    subject: name_of(receiver).to_owned(),
+                    reason: errors.find(|it| !it.is_empty()).cloned().unwrap_or_default(),
+                    ..plain_event(FleetEventKind::ReceiverFailing, Severity::Warning)
+                }
+            })
+            .collect()
     }
 }
 
@@ -61,101 +149,124 @@ impl Monitoring {
     pub fn members(&self) -> &[GroupMemberState] {
         &self.members
     }
-}
 
-impl Fleet {
     /// Stores the replicas of the group, and records what changed since the last report.
     pub(super) fn report_members(&mut self, members: &[GroupMemberState], now: LogTime) {
-        let known = std::mem::replace(&mut self.monitoring.members, members.to_vec());
-        let regions = disconnection::disconnected(members);
-        let regions_before = disconnection::disconnected(&known);
-        self.monitoring.set_disconnected_regions(&regions, now);
+        let known = std::mem::replace(&mut self.members, members.to_vec());
+        if !self.has_incidents {
+            self.record_regions_at_level_2();
+        }
+        self.update_disconnected_regions(now);
         if known.is_empty() {
             return;
         }
-        let before = |id: &str| known.iter().find(|member| member.id == id);
         for member in members {
-            let old = before(&member.id);
-            let is_new = old.is_none();
-            let was_voter = old.is_some_and(|old| old.votes);
-            // The event of a disconnected region replaces those of its replicas.
-            let region = member.region.as_str();
-            let was_unreachable =
-                old.is_some_and(|old| old.unreachable) && !regions_before.contains(region);
-            let changes = [
-                (is_new, FleetEventKind::MemberJoined, Severity::None),
-                (member.votes && !was_voter, FleetEventKind::MemberPromoted, Severity::None),
-                (
-                    member.unreachable && !was_unreachable && !regions.contains(region),
-                    FleetEventKind::MemberUnreachable,
-                    Severity::Warning,
-                ),
-                (
-                    was_unreachable && !member.unreachable,
-                    FleetEventKind::MemberReachable,
-                    Severity::Info,
-                ),
-            ];
-            for (_, kind, severity) in changes.into_iter().filter(|(has_changed, ..)| *has_changed)
-            {
-                self.record_member_event(kind, severity, member);
+            let old = known.iter().find(|old| old.id == member.id);
+            if old.is_none() {
+                self.record_event(member_event(
+                    FleetEventKind::MemberJoined,
+                    Severity::None,
+                    member,
+                ));
+            }
+            if member.votes && !old.is_some_and(|old| old.votes) {
+                self.record_event(member_event(
+                    FleetEventKind::MemberPromoted,
+                    Severity::None,
+                    member,
+                ));
+            }
+            if !self.has_incidents {
+                self.record_reachability_at_level_2(member, &known);
             }
         }
         for member in known.iter().filter(|old| !members.iter().any(|it| it.id == old.id)) {
-            self.record_member_event(FleetEventKind::MemberRemoved, Severity::None, member);
+            self.record_event(member_event(FleetEventKind::MemberRemoved, Severity::None, member));
+            self.resolve_removed_replica(&member.name);
         }
     }
 
-    fn record_member_event(
-        &mut self,
-        kind: FleetEventKind,
-        severity: Severity,
-        member: &GroupMemberState,
-    ) {
-        self.monitoring.record_event(FleetEvent {
-            kind: kind.into(),
-            subject: member.name.clone(),
-            current: member.id.clone(),
-            severity: severity.into(),
-            ..FleetEvent::default()
+    /// A removed replica cannot report the end of its problems.
+    fn resolve_removed_replica(&mut self, name: &str) {
+        for kind in
+            [IncidentKind::ReplicaUnreachable, IncidentKind::Certificate, IncidentKind::AuditFile]
+        {
+            let own = self.incidents.open_of(kind).filter(|it| it.problem().subject == name);
+            for incident in own.cloned().collect::<Vec<_>>() {
+                let event = resolution(&incident, "the replica was removed");
+                self.resolve(kind, &incident.subject, event);
+            }
+        }
+    }
+
+    fn update_member_incidents(&mut self) {
+        use FleetEventKind as Event;
+        let regions = disconnected(&self.members);
+        // The incident of a disconnected region covers its replicas.
+        let replicas = self.members.iter().filter(|it| {
+            let is_open =
+                self.incidents.find_open(IncidentKind::ReplicaUnreachable, &it.name).is_some();
+            it.unreachable && (is_open || !regions.contains(it.region.as_str()))
+        });
+        let replicas =
+            replicas.map(|it| member_event(Event::MemberUnreachable, Severity::Warning, it));
+        let replicas = replicas.collect();
+        let regions = regions
+            .iter()
+            .map(|it| region_event(Event::RegionDisconnected, Severity::Critical, it));
+        self.update_all(IncidentKind::RegionDisconnected, regions.collect(), |incident| {
+            region_event(Event::RegionReconnected, Severity::Info, &incident.subject)
+        });
+        self.update_all(IncidentKind::ReplicaUnreachable, replicas, |incident| FleetEvent {
+            kind: Event::MemberReachable.into(),
+            ..incident.problem().clone()
         });
     }
+}
 
-    /// Records when 80 % of the allowed clusters are registered; again only after less than 70 %.
-    pub(super) fn report_quota(&mut self, license: Option<&License>, clusters: u64) {
-        let most = u64::try_from(limits::CLUSTERS_MAX).unwrap_or(u64::MAX);
-        let limit = license.and_then(|it| it.max_clusters).map_or(most, |max| max.min(most));
-        let percent = if self.monitoring.quota_near { 70 } else { 80 };
-        let is_near = clusters > 0 && clusters * 100 >= limit * percent;
-        if !std::mem::replace(&mut self.monitoring.quota_near, is_near) && is_near {
-            self.monitoring.record_event(FleetEvent {
-                kind: FleetEventKind::QuotaNear.into(),
-                current: limit.to_string(),
-                severity: Severity::Warning.into(),
-                ..FleetEvent::default()
-            });
-        }
+fn plain_event(kind: FleetEventKind, severity: Severity) -> FleetEvent {
+    FleetEvent { kind: kind.into(), severity: severity.into(), ..FleetEvent::default() }
+}
+
+pub(super) fn member_event(
+    kind: FleetEventKind,
+    severity: Severity,
+    member: &GroupMemberState,
+) -> FleetEvent {
+    FleetEvent {
+        subject: member.name.clone(),
+        current: member.id.clone(),
+        ..plain_event(kind, severity)
     }
+}
 
-    /// Records once for each license that it expires soon, and that it has expired.
-    pub(super) fn report_license(&mut self, license: Option<&License>, now: LogTime) {
-        let end = license.and_then(effective_expiry);
-        let is_due =
-            |days: u64| end.as_ref().is_some_and(|end| now.plus_seconds(days * DAY).is_after(end));
-        let mut due = LICENSE_NOTICES.iter().filter(|(days, _)| is_due(*days));
-        let number = u32::try_from(due.clone().count()).unwrap_or(0);
-        let last = std::mem::replace(&mut self.monitoring.license_notices, number);
-        let Some((days, severity)) = due.next_back().filter(|_| number > last) else { return };
-        let kind = if *days == 0 {
+/// The event if 80 % of the allowed clusters are registered, or 70 % while the limit `is_near`.
+pub(super) fn quota_event(state: &State, is_near: bool) -> Option<FleetEvent> {
+    let clusters = count_licensed_clusters(&state.fleet, &state.enterprise);
+    let most = u64::try_from(limits::CLUSTERS_MAX).unwrap_or(u64::MAX);
+    let licensed = state.licensing.record().and_then(|it| it.max_clusters);
+    let limit = licensed.map_or(most, |max| max.min(most));
+    let percent = if is_near { 70 } else { 80 };
+    (clusters > 0 && clusters * 100 >= limit * percent).then(|| FleetEvent {
+        current: limit.to_string(),
+        ..plain_event(FleetEventKind::QuotaNear, Severity::Warning)
+    })
+}
+
+/// The events about the end of the license whose time has come, the most urgent one last.
+pub(super) fn license_notices(state: &State) -> Vec<FleetEvent> {
+    let end = state.licensing.record().and_then(|it| effective_expiry(it));
+    let is_due = |days: u64| {
+        end.as_ref().is_some_and(|end| state.time.plus_seconds(days * DAY).is_after(end))
+    };
+    let due = LICENSE_NOTICES.into_iter().filter(|(days, _)| is_due(*days));
+    let event = |(days, severity): (u64, Severity)| {
+        let kind = if days == 0 {
             FleetEventKind::LicenseExpired
         } else {
             FleetEventKind::LicenseExpiring
         };
-        self.monitoring.record_event(FleetEvent {
-            kind: kind.into(),
-            current: days.to_string(),
-            severity: (*severity).into(),
-            ..FleetEvent::default()
-        });
-    }
+        FleetEvent { current: days.to_string(), ..plain_event(kind, severity) }
+    };
+    due.map(event).collect()
 }

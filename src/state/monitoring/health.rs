@@ -2,12 +2,13 @@
 
 use muster_proto::muster::log::v1 as log;
 
+use crate::state::monitoring::downtime::Downtimes;
 use crate::state::monitoring::evaluation::Evaluation;
 use crate::state::monitoring::status::Status;
 use crate::state::time::LogTime;
 
 /// Number of stored gaps between heartbeats.
-const GAPS: usize = 8;
+pub(super) const GAPS: usize = 8;
 /// Number of stored changes of the state.
 const CHANGES_MAX: usize = 20;
 
@@ -28,12 +29,20 @@ pub struct ClusterHealth {
     pub flapping: bool,
     /// As of the last evaluation.
     pub in_maintenance: bool,
+    /// It was not heard for too long, which its state does not show.
+    pub overdue: bool,
+    /// Its heartbeats arrive as from a crash loop.
+    pub restarting: bool,
+    /// A heartbeat with a wrong secret has arrived recently.
+    pub rejected: bool,
+    /// It has an open incident.
+    pub has_incidents: bool,
     /// Number of last gaps from which the interval can be learned.
     regular_gaps: u8,
     learned_ms: u32,
     /// Times between the last heartbeats, newest first; zero = none.
     gaps: [ShortGap; GAPS],
-    pub(super) incidents: Option<Box<Incidents>>,
+    pub(super) irregular: Option<Box<Irregularities>>,
 }
 
 /// Milliseconds in two bytes, as there can be a million clusters: 11 significant bits, which is more
@@ -54,7 +63,7 @@ impl ShortGap {
 
 /// What only clusters with problems or with two senders of heartbeats have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Incidents {
+pub(super) struct Irregularities {
     /// Times at which a problem started or ended, oldest first.
     pub(super) changes: Vec<LogTime>,
     /// Time of the last heartbeat with a wrong secret.
@@ -65,6 +74,7 @@ pub(super) struct Incidents {
     pub(super) locked_out: LogTime,
     /// The last heartbeat of the agent, if pachd has sent a later one.
     pub(super) agent_seen: LogTime,
+    pub(super) downtimes: Downtimes,
 }
 
 /// Where the expected interval comes from.
@@ -120,12 +130,22 @@ impl ClusterHealth {
         true
     }
 
+    /// Whether it was not heard for a long time, most of which is excused.
+    pub fn is_unobserved(&self) -> bool {
+        self.overdue && self.status != Status::Pending
+    }
+
     pub fn evaluation(&self) -> Evaluation {
         Evaluation {
             status: self.status,
             in_maintenance: self.in_maintenance,
             flapping: self.flapping,
             alerted: self.alerted,
+            overdue: self.overdue,
+            restarting: self.restarting,
+            rejected: self.rejected,
+            has_incidents: self.has_incidents,
+            ends_muting: false,
         }
     }
 
@@ -134,6 +154,8 @@ impl ClusterHealth {
         self.in_maintenance = evaluation.in_maintenance;
         self.flapping = evaluation.flapping;
         self.alerted = evaluation.alerted;
+        (self.overdue, self.restarting) = (evaluation.overdue, evaluation.restarting);
+        (self.rejected, self.has_incidents) = (evaluation.rejected, evaluation.has_incidents);
         self.notified |= evaluation.alerted && evaluation.status >= Status::Missing;
     }
 
@@ -145,7 +167,7 @@ impl ClusterHealth {
         let has_changed = is_problem(self.status) != is_problem(status);
         (self.status, self.since) = (status, now);
         if has_changed {
-            let changes = &mut self.incidents.get_or_insert_default().changes;
+            let changes = &mut self.irregular.get_or_insert_default().changes;
             if changes.len() >= CHANGES_MAX {
                 changes.remove(0);
             }
@@ -156,7 +178,7 @@ impl ClusterHealth {
     /// Whether problems start and end too often, and when that must be evaluated again. Flapping
     /// starts with six changes within `span` microseconds, and ends with two.
     pub(super) fn evaluate_flapping(&self, span: u64, now: LogTime) -> (bool, Option<LogTime>) {
-        let changes = self.incidents.as_deref().map_or(&[][..], |it| it.changes.as_slice());
+        let changes = self.irregular.as_deref().map_or(&[][..], |it| it.changes.as_slice());
         let recent = changes.iter().rev().take_while(|at| at.0.saturating_add(span) > now.0);
         let recent: Vec<LogTime> = recent.copied().collect();
         let is_flapping = recent.len() >= if self.flapping { 3 } else { 6 };
@@ -166,28 +188,33 @@ impl ClusterHealth {
 
     /// The last heartbeat before the cluster had a problem; `NEVER` without a problem.
     pub(in crate::state) fn available_until(&self) -> LogTime {
-        self.incidents.as_ref().map_or(LogTime::NEVER, |it| it.available_until)
+        self.irregular.as_ref().map_or(LogTime::NEVER, |it| it.available_until)
     }
 
     /// Whether pachd sends a secret that is no longer valid, and has disabled its features.
     pub(in crate::state) fn is_locked_out(&self) -> bool {
-        self.incidents.as_ref().is_some_and(|it| it.locked_out != LogTime::NEVER)
+        self.irregular.as_ref().is_some_and(|it| it.locked_out != LogTime::NEVER)
     }
 
-    /// Changes the incidents, if there are any.
-    pub(super) fn end_incidents(&mut self, change: impl FnOnce(&mut Incidents)) {
-        if let Some(incidents) = &mut self.incidents {
-            change(incidents);
+    /// Changes the irregularities, if there are any.
+    pub(super) fn change_irregular(&mut self, change: impl FnOnce(&mut Irregularities)) {
+        if let Some(irregular) = &mut self.irregular {
+            change(irregular);
         }
-        self.incidents.take_if(|it| **it == Incidents::default());
+        self.irregular.take_if(|it| **it == Irregularities::default());
     }
 
     pub(super) fn reset_learned_interval(&mut self) {
         (self.learned_ms, self.regular_gaps) = (0, 0);
     }
 
+    /// A new secret corrects the wrong one.
+    pub(in crate::state) fn forget_rejected_secret(&mut self) {
+        self.change_irregular(|it| it.secret_rejected = LogTime::NEVER);
+    }
+
     pub fn secret_rejected(&self) -> LogTime {
-        self.incidents.as_ref().map_or(LogTime::NEVER, |it| it.secret_rejected)
+        self.irregular.as_ref().map_or(LogTime::NEVER, |it| it.secret_rejected)
     }
 
     pub(in crate::state) fn load(record: &log::ClusterHealth, derived: Status) -> ClusterHealth {
@@ -195,12 +222,13 @@ impl ClusterHealth {
         for (gap, stored) in gaps.iter_mut().zip(record.gaps_ms.iter()) {
             *gap = ShortGap::new(*stored);
         }
-        let incidents = Incidents {
+        let irregular = Irregularities {
             changes: record.changes_us.iter().copied().map(LogTime).collect(),
             secret_rejected: LogTime(record.secret_rejected_us),
             available_until: LogTime(record.available_until_us),
             locked_out: LogTime(record.locked_out_us),
             agent_seen: LogTime(record.agent_seen_us),
+            downtimes: Downtimes::load(record),
         };
         ClusterHealth {
             status: Status::from_proto(record.status()).unwrap_or(derived),
@@ -209,16 +237,20 @@ impl ClusterHealth {
             notified: record.notified,
             flapping: record.flapping,
             in_maintenance: record.in_maintenance,
+            overdue: record.overdue,
+            restarting: record.restarting,
+            rejected: record.rejected,
+            has_incidents: record.has_incidents,
             regular_gaps: u8::try_from(record.regular_gaps).unwrap_or(0).min(8),
             learned_ms: record.learned_ms,
             gaps,
-            incidents: (incidents != Incidents::default()).then(|| Box::new(incidents)),
+            irregular: (irregular != Irregularities::default()).then(|| Box::new(irregular)),
         }
     }
 
     /// None if it has only the state that follows from the last heartbeat.
     pub(in crate::state) fn to_proto(&self, derived: Status) -> Option<log::ClusterHealth> {
-        let incidents = self.incidents.as_deref().cloned().unwrap_or_default();
+        let irregular = self.irregular.as_deref().cloned().unwrap_or_default();
         let record = log::ClusterHealth {
             status: if self.status == derived { 0 } else { self.status.to_proto().into() },
             since_us: self.since.0,
@@ -227,13 +259,19 @@ impl ClusterHealth {
             flapping: self.flapping,
             gaps_ms: self.gaps_ms().collect(),
             learned_ms: self.learned_ms,
-            changes_us: incidents.changes.iter().map(|at| at.0).collect(),
-            secret_rejected_us: incidents.secret_rejected.0,
-            available_until_us: incidents.available_until.0,
-            locked_out_us: incidents.locked_out.0,
-            agent_seen_us: incidents.agent_seen.0,
+            changes_us: irregular.changes.iter().map(|at| at.0).collect(),
+            secret_rejected_us: irregular.secret_rejected.0,
+            available_until_us: irregular.available_until.0,
+            locked_out_us: irregular.locked_out.0,
+            agent_seen_us: irregular.agent_seen.0,
             in_maintenance: self.in_maintenance,
             regular_gaps: self.regular_gaps.into(),
+            overdue: self.overdue,
+            restarting: self.restarting,
+            rejected: self.rejected,
+            has_incidents: self.has_incidents,
+            downtimes: irregular.downtimes.periods,
+            downtimes_known_since_us: irregular.downtimes.known_since.0,
         };
         (record != log::ClusterHealth::default()).then_some(record)
     }

@@ -8,7 +8,7 @@ use muster_proto::muster::log::v1::{Beat, FleetEvent, FleetEventKind, Severity};
 use crate::state::fleet::{Cluster, Fleet};
 use crate::state::monitoring::attributes::Report;
 use crate::state::monitoring::counts::CountedBy;
-use crate::state::monitoring::evaluation::interval_ms;
+use crate::state::monitoring::sentences::UNOBSERVED;
 use crate::state::monitoring::status::Status;
 use crate::state::monitoring::{Monitoring, cluster_event};
 use crate::state::secret;
@@ -23,12 +23,18 @@ const LOCKED_OUT_SECONDS: u64 = 75 * 60;
 /// maintenance of the agent.
 const REPORT_SECONDS: u64 = 24 * 60 * 60;
 
+/// The time of a wrong secret is stored at most this often, as anybody can send one.
+const REJECTION_SECONDS: u64 = 60;
+
 /// What a heartbeat changed, except for the times of heartbeats.
 #[derive(Clone, Debug)]
 pub(in crate::state) struct HeartbeatChange {
     counted_by: CountedBy,
     /// There was a notification about its problem.
     notified: bool,
+    was_overdue: bool,
+    /// Since the cluster was last seen working.
+    silence_us: u64,
     /// The previous version, if it changed.
     version: Option<Arc<str>>,
     auth_changed: bool,
@@ -44,7 +50,7 @@ impl Monitoring {
         now: LogTime,
     ) -> Cow<'a, Beat> {
         if let Some(report) = &heartbeat.report {
-            cluster.health.end_incidents(|it| {
+            cluster.health.change_irregular(|it| {
                 it.agent_seen = LogTime::NEVER;
                 if it.locked_out.plus_seconds(LOCKED_OUT_SECONDS) < now {
                     it.locked_out = LogTime::NEVER;
@@ -57,22 +63,22 @@ impl Monitoring {
             }
             return Cow::Owned(merged);
         }
-        cluster.health.end_incidents(|it| it.locked_out = LogTime::NEVER);
+        cluster.health.change_irregular(|it| it.locked_out = LogTime::NEVER);
         let Some(mut report) = cluster.report.as_ref().map(|it| it.to_proto()) else {
             return Cow::Borrowed(heartbeat);
         };
-        let incidents = cluster.health.incidents.get_or_insert_default();
-        if incidents.agent_seen == LogTime::NEVER {
-            incidents.agent_seen = cluster.last_heartbeat;
+        let irregular = cluster.health.irregular.get_or_insert_default();
+        if irregular.agent_seen == LogTime::NEVER {
+            irregular.agent_seen = cluster.last_heartbeat;
         }
-        let agent_seen = incidents.agent_seen;
+        let agent_seen = irregular.agent_seen;
         if self.silence_since(cluster, agent_seen).status(now) < Status::Late {
             return Cow::Owned(Beat { report: Some(report), ..heartbeat.clone() });
         }
         // The agent has stopped: from now on, only the heartbeats of pachd are expected.
         cluster.health.reset_learned_interval();
         if agent_seen.plus_seconds(REPORT_SECONDS) < now {
-            cluster.health.end_incidents(|it| it.agent_seen = LogTime::NEVER);
+            cluster.health.change_irregular(|it| it.agent_seen = LogTime::NEVER);
             return Cow::Borrowed(heartbeat);
         }
         (report.interval_ms, report.problem) = (0, String::new());
@@ -97,78 +103,101 @@ impl Monitoring {
         let mut change = None;
         let has_report = heartbeat.report.is_some() || cluster.report.is_some();
         if cluster.health.status != Status::Healthy
+            || cluster.health.overdue
             || has_report
             || *cluster.version != *heartbeat.version
             || cluster.auth_enabled != heartbeat.auth_enabled
         {
             let before = cluster.counted_by();
-            change = observe_change(cluster, heartbeat, now, before);
+            change = self.observe_change(cluster, heartbeat, now, before);
         }
         if !is_first {
             let gap = now.0.saturating_sub(cluster.last_heartbeat.0);
-            let is_regular = gap >= self.grace() / 2
-                && self.outages.is_available(cluster.region(), cluster.last_heartbeat, now);
-            if cluster.health.add_gap(gap, is_regular) && change.is_none() {
+            let was_available =
+                self.outages.is_available(cluster.region(), cluster.last_heartbeat, now);
+            let is_regular = gap >= self.grace() / 2 && was_available;
+            let has_changed = cluster.health.add_gap(gap, is_regular)
+                || self.restarts_until(cluster).is_some() != cluster.health.restarting
+                // The report of a problem withdraws the excuse.
+                || (!was_available && !cluster.problem().is_empty());
+            if has_changed && change.is_none() {
                 change = Some(HeartbeatChange::new(cluster.counted_by(), cluster));
             }
         }
         change.map(Box::new)
     }
-}
 
-fn observe_change(
-    cluster: &mut Cluster,
-    heartbeat: &Beat,
-    now: LogTime,
-    before: CountedBy,
-) -> Option<HeartbeatChange> {
-    let notified = cluster.health.notified;
-    let is_first = cluster.last_heartbeat == LogTime::NEVER;
-    let old_interval = interval_ms(cluster).0;
-    let was_available = cluster.health.available_until() == LogTime::NEVER;
-    let report = heartbeat.report.as_ref().map(Report::load);
-    if cluster.report.as_deref() != report.as_ref() {
-        cluster.report = report.map(Arc::new);
-    }
-    let has_problem = !cluster.problem().is_empty();
-    if has_problem {
-        if was_available {
-            // The agent may be new, and then the last heartbeat was sent at another interval.
-            let interval = interval_ms(cluster).0.saturating_mul(1000);
-            let last_seen = cluster.last_heartbeat.max(LogTime(now.0.saturating_sub(interval)));
-            cluster.health.incidents.get_or_insert_default().available_until = last_seen;
+    fn observe_change(
+        &self,
+        cluster: &mut Cluster,
+        heartbeat: &Beat,
+        now: LogTime,
+        before: CountedBy,
+    ) -> Option<HeartbeatChange> {
+        let (notified, was_overdue) = (cluster.health.notified, cluster.health.overdue);
+        let silence_us = now.0.saturating_sub(cluster.last_seen().0);
+        let is_first = cluster.last_heartbeat == LogTime::NEVER;
+        let old_interval = self.interval(cluster);
+        let was_available = cluster.health.available_until() == LogTime::NEVER;
+        let report = heartbeat.report.as_ref().map(Report::load);
+        if cluster.report.as_deref() != report.as_ref() {
+            cluster.report = report.map(Arc::new);
         }
-        if is_first {
-            cluster.health.set_status(Status::Healthy, now);
+        let has_problem = !cluster.problem().is_empty();
+        if has_problem {
+            if was_available {
+                // The agent may be new, and then the last heartbeat was sent at another interval.
+                let interval = self.interval(cluster);
+                let last_seen = cluster.last_heartbeat.max(LogTime(now.0.saturating_sub(interval)));
+                cluster.health.irregular.get_or_insert_default().available_until = last_seen;
+            }
+            if is_first {
+                cluster.health.set_status(Status::Healthy, now);
+                (cluster.health.overdue, cluster.health.alerted) =
+                    (false, cluster.health.alerted && !self.has_incidents);
+            }
+        } else {
+            cluster.health.change_irregular(|it| it.available_until = LogTime::NEVER);
+            let status = match cluster.health.status {
+                Status::Missing | Status::Lost | Status::Recovering => Status::Recovering,
+                Status::Pending | Status::Healthy | Status::Late => Status::Healthy,
+            };
+            cluster.health.set_status(status, now);
+            (cluster.health.alerted, cluster.health.in_maintenance) = (false, false);
+            (cluster.health.notified, cluster.health.overdue) = (false, false);
+            if self.has_incidents {
+                cluster.health.update_downtime(now, now);
+            }
         }
-    } else {
-        cluster.health.end_incidents(|it| it.available_until = LogTime::NEVER);
-        let status = match cluster.health.status {
-            Status::Missing | Status::Lost | Status::Recovering => Status::Recovering,
-            Status::Pending | Status::Healthy | Status::Late => Status::Healthy,
-        };
-        cluster.health.set_status(status, now);
-        (cluster.health.alerted, cluster.health.in_maintenance) = (false, false);
-        cluster.health.notified = false;
+        let has_changed = before != cluster.counted_by()
+            || was_overdue != cluster.health.overdue
+            || was_available == has_problem
+            || old_interval != self.interval(cluster)
+            || *cluster.version != *heartbeat.version
+            || cluster.auth_enabled != heartbeat.auth_enabled;
+        has_changed.then(|| HeartbeatChange {
+            counted_by: before,
+            notified,
+            was_overdue,
+            silence_us,
+            version: (!is_first && *cluster.version != *heartbeat.version)
+                .then(|| Arc::clone(&cluster.version)),
+            auth_changed: !is_first && cluster.auth_enabled != heartbeat.auth_enabled,
+        })
     }
-    let has_changed = before != cluster.counted_by()
-        || was_available == has_problem
-        || old_interval != interval_ms(cluster).0
-        || *cluster.version != *heartbeat.version
-        || cluster.auth_enabled != heartbeat.auth_enabled;
-    has_changed.then(|| HeartbeatChange {
-        counted_by: before,
-        notified,
-        version: (!is_first && *cluster.version != *heartbeat.version)
-            .then(|| Arc::clone(&cluster.version)),
-        auth_changed: !is_first && cluster.auth_enabled != heartbeat.auth_enabled,
-    })
 }
 
 impl HeartbeatChange {
     fn new(counted_by: CountedBy, cluster: &Cluster) -> HeartbeatChange {
         let notified = cluster.health.notified;
-        HeartbeatChange { counted_by, notified, version: None, auth_changed: false }
+        HeartbeatChange {
+            counted_by,
+            notified,
+            was_overdue: false,
+            silence_us: 0,
+            version: None,
+            auth_changed: false,
+        }
     }
 }
 
@@ -180,20 +209,27 @@ impl Fleet {
         let event = |kind| cluster_event(kind, &id, &cluster);
         let old = change.counted_by.status;
         let new = cluster.health.status;
-        if old == Status::Pending {
-            self.monitoring.record_event(event(FleetEventKind::ClusterFirstHeartbeat));
-        } else if old >= Status::Late && new < Status::Late {
+        let has_incidents = self.monitoring.has_incidents;
+        let is_heard = change.was_overdue && !cluster.health.overdue;
+        let fact = if old == Status::Pending {
+            Some(event(FleetEventKind::ClusterFirstHeartbeat))
+        } else if is_heard || (old >= Status::Late && new < Status::Late) {
+            // Webhooks also get the recovery of a cluster that was muted after their notification.
             let severity = if change.notified { Severity::Info } else { Severity::None };
-            let is_silent =
-                !change.notified && self.monitoring.disruptions().is_disrupted(cluster.region());
-            if !is_silent {
-                self.monitoring.record_event(FleetEvent {
-                    previous: old.name().to_owned(),
-                    current: new.name().to_owned(),
-                    severity: severity.into(),
-                    ..event(FleetEventKind::ClusterRecovered)
-                });
-            }
+            Some(FleetEvent {
+                previous: if is_heard { UNOBSERVED } else { old.name() }.to_owned(),
+                current: new.name().to_owned(),
+                severity: severity.into(),
+                duration_us: if has_incidents { change.silence_us } else { 0 },
+                ..event(FleetEventKind::ClusterRecovered)
+            })
+        } else {
+            None
+        };
+        if has_incidents {
+            self.update_incidents(&id, fact.into_iter().collect());
+        } else if let Some(fact) = fact {
+            self.monitoring.record_at_level_2(fact);
         }
         if let Some(previous) = change.version {
             self.monitoring.record_event(FleetEvent {
@@ -216,40 +252,27 @@ impl Fleet {
     /// send such heartbeats, so the state changes only for a secret that the cluster had.
     pub(in crate::state) fn record_rejected_secret(&mut self, heartbeat: &Beat, now: LogTime) {
         let id = heartbeat.id.as_str();
-        self.record_rejection_event(id, now);
+        if !self.monitoring.has_incidents {
+            return self.record_rejection_at_level_2(id, now);
+        }
+        let Some(cluster) = self.get(id) else { return };
         // A rejected agent was replaced by another one, or its cluster becomes LATE anyway.
-        let is_own = self.has_agent_secrets
-            && heartbeat.report.is_none()
+        let is_own = heartbeat.report.is_none()
             && secret::read("secret_digest", &heartbeat.secret_digest)
-                .is_ok_and(|secret| self.get(id).is_some_and(|it| it.had_secret(&secret)));
+                .is_ok_and(|secret| cluster.had_secret(&secret));
+        let last = cluster.health.secret_rejected();
         if is_own {
+            if !cluster.health.is_locked_out() {
+                let event = cluster_event(FleetEventKind::ClusterSecretRejected, id, cluster);
+                self.monitoring.record_event(event);
+            }
             self.modify(id, |cluster| {
                 let last_seen = cluster.last_seen();
-                let incidents = cluster.health.incidents.get_or_insert_default();
-                (incidents.locked_out, incidents.available_until) = (now, last_seen);
+                let irregular = cluster.health.irregular.get_or_insert_default();
+                (irregular.locked_out, irregular.available_until) = (now, last_seen);
             });
-            self.evaluate(id, now);
+        } else if last == LogTime::NEVER || last.plus_seconds(REJECTION_SECONDS) <= now {
+            self.modify(id, |it| it.health.irregular.get_or_insert_default().secret_rejected = now);
         }
-    }
-
-    /// At most one event per hour.
-    fn record_rejection_event(&mut self, id: &str, now: LogTime) {
-        let last = self.get(id).map(|cluster| cluster.health.secret_rejected());
-        let is_due = |last: LogTime| last == LogTime::NEVER || last.plus_seconds(3600) <= now;
-        if !self.monitoring.is_enabled || !last.is_some_and(is_due) {
-            return;
-        }
-        self.modify(id, |cluster| {
-            cluster.health.incidents.get_or_insert_default().secret_rejected = now;
-        });
-        let Some(cluster) = self.get(id) else { return };
-        let suppression = self.monitoring.suppression(cluster, cluster.health.flapping, now);
-        let severity = if suppression.is_none() { Severity::Warning } else { Severity::None };
-        let event = FleetEvent {
-            severity: severity.into(),
-            suppressed: suppression.map_or("", |it| it.name()).to_owned(),
-            ..cluster_event(FleetEventKind::ClusterSecretRejected, id, cluster)
-        };
-        self.monitoring.record_event(event);
     }
 }

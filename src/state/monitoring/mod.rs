@@ -8,16 +8,19 @@
 
 pub mod attributes;
 pub mod changes;
+mod cluster_incidents;
 mod commands;
 pub mod counts;
 mod disconnection;
 mod disruption;
+pub mod downtime;
 pub mod evaluation;
 pub mod events;
-mod group;
+pub mod group;
 pub mod health;
 pub mod heartbeats;
 pub mod history;
+mod level2;
 pub mod maintenance;
 pub mod outages;
 pub mod selector;
@@ -31,47 +34,63 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use muster_proto::muster::log::v1::{
-    self as log, DeletedAttributesRecords, EventLimit, FleetEvent, FleetEventKind,
-    FleetEventRecords, GroupMemberState, MonitoringRecord, record::Kind,
+    self as log, DeletedAttributesRecords, FleetEvent, FleetEventKind, FleetEventRecords,
+    GroupMemberState, MonitoringRecord, record::Kind,
 };
 
 use crate::state::fleet::{Cluster, Fleet};
+use crate::state::incidents::Incidents;
 use crate::state::snapshot::{RecordChunks, StateLoadError};
 use crate::state::time::LogTime;
 
 use self::attributes::Attributes;
-use self::disruption::Disruptions;
 use self::events::EventLog;
+use self::level2::{Disruptions, EventWindows};
 use self::maintenance::MaintenanceWindows;
 use self::outages::Outages;
 use self::silence::GRACE_DEFAULT;
 
 /// What the evaluation of all clusters depends on.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub struct Monitoring {
     /// The group's feature level includes it.
     is_enabled: bool,
+    /// The group's feature level includes them.
+    has_incidents: bool,
     /// In microseconds; 0 = the default.
     grace: u64,
     outages: Outages,
     maintenance: MaintenanceWindows,
-    disruptions: Disruptions,
     events: EventLog,
-    /// Whether the last event about a restore was its quarantine.
-    quarantined: bool,
+    pub(in crate::state) incidents: Incidents,
     members: Vec<GroupMemberState>,
     /// Ordered by region.
     disconnected_regions: Vec<log::Disruption>,
+    /// Index and time of the current entry; not stored.
+    entry: (u64, LogTime),
+
+    // Only for `level2`.
+    disruptions: Disruptions,
+    event_windows: EventWindows,
+    /// Whether the last event about a restore was its quarantine.
+    quarantined: bool,
     /// Number of events about the end of the current license.
     license_notices: u32,
     quota_near: bool,
-    /// Index and time of the current entry; not stored.
-    entry: (u64, LogTime),
 }
 
 impl Monitoring {
-    pub(in crate::state) fn enable(&mut self) {
-        self.is_enabled = true;
+    pub(in crate::state) fn enable(&mut self, has_incidents: bool) {
+        (self.is_enabled, self.has_incidents) = (true, has_incidents);
+        if has_incidents {
+            (self.disruptions, self.event_windows) = Default::default();
+        }
+    }
+
+    /// The time of the current entry.
+    pub(in crate::state) fn now(&self) -> LogTime {
+        self.entry.1
     }
 
     pub fn is_enabled(&self) -> bool {
@@ -95,25 +114,29 @@ impl Monitoring {
         &self.maintenance
     }
 
-    pub fn disruptions(&self) -> &Disruptions {
-        &self.disruptions
-    }
-
     pub fn events(&self) -> &EventLog {
         &self.events
     }
 
     /// Records an event of the current entry.
     pub(in crate::state) fn record_event(&mut self, event: FleetEvent) {
-        if self.is_enabled {
+        if self.has_incidents {
+            self.recorded(event);
+        } else if self.is_enabled {
             let (index, time) = self.entry;
-            self.events.record(FleetEvent { index, time_us: time.0, ..event });
+            let event = FleetEvent { index, time_us: time.0, ..event };
+            self.event_windows.record(&mut self.events, event);
         }
+    }
+
+    /// Records an event of the current entry, and returns it with its number and time.
+    pub(in crate::state) fn recorded(&mut self, event: FleetEvent) -> Arc<FleetEvent> {
+        let (index, time) = self.entry;
+        self.events.record(FleetEvent { index, time_us: time.0, ..event })
     }
 
     pub(in crate::state) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
         let (disruptions, fleet_disrupted_us) = self.disruptions.records();
-        let windows: Vec<EventLimit> = self.events.windows().cloned().collect();
         let record = MonitoringRecord {
             grace_ms: self.grace / 1000,
             available_until_us: self.outages.available_until().0,
@@ -123,7 +146,8 @@ impl Monitoring {
             disruptions,
             fleet_disrupted_us,
             last_event: self.events.last(),
-            event_limits: windows,
+            event_limits: self.event_windows.records(),
+            longest_gap: self.outages.longest_gap_record(),
             quarantined: self.quarantined,
             members: self.members.clone(),
             disconnected_regions: self.disconnected_regions.clone(),
@@ -134,7 +158,7 @@ impl Monitoring {
         let events = self.events.after(0).map(|event| event.as_ref().clone());
         let events =
             RecordChunks::of(events).map(|events| Kind::FleetEvents(FleetEventRecords { events }));
-        record.map(Kind::Monitoring).into_iter().chain(events)
+        record.map(Kind::Monitoring).into_iter().chain(events).chain(self.incidents.records())
     }
 
     pub(in crate::state) fn load(
@@ -143,11 +167,14 @@ impl Monitoring {
     ) -> Result<(), StateLoadError> {
         *self = Monitoring {
             is_enabled: self.is_enabled,
+            has_incidents: self.has_incidents,
+            incidents: Incidents::default(),
             grace: record.grace_ms.saturating_mul(1000),
             outages: Outages::load(&record),
             maintenance: MaintenanceWindows::load(&record.maintenance)?,
             disruptions: Disruptions::load(&record),
-            events: EventLog::load(record.last_event, record.event_limits),
+            events: EventLog::load(record.last_event),
+            event_windows: EventWindows::load(record.event_limits),
             quarantined: record.quarantined,
             members: record.members,
             disconnected_regions: record.disconnected_regions,

@@ -1,5 +1,6 @@
-//! When the group did not accept heartbeats. The leader reports regularly that the group is
-//! available; the time between the reports of two leaders is an outage, however short.
+//! When the group did not accept heartbeats. Accepted heartbeats and the regular reports of the leader
+//! show that the group is available. A long gap between them is an outage, and so is the longest one
+//! around a change of the leader.
 
 use std::sync::Arc;
 
@@ -9,10 +10,21 @@ use muster_proto::muster::log::v1 as log;
 use crate::state::limits;
 use crate::state::time::LogTime;
 
+/// The longest time between two reports of one leader without an outage, in microseconds. The leader
+/// reports every five seconds.
+const GAP_MAX: u64 = 15_000_000;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outage {
     pub start: LogTime,
     pub end: LogTime,
+}
+
+impl Outage {
+    /// In microseconds.
+    pub fn duration(self) -> u64 {
+        self.end.0.saturating_sub(self.start.0)
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -22,27 +34,53 @@ pub struct Outages {
     available_until: LogTime,
     /// The Raft term of the last report.
     term: u64,
+    /// The longest time before a heartbeat since the last report.
+    longest_gap: Option<Outage>,
 }
 
 impl Outages {
     /// Records that the group is available. Returns the outage before this report, if any.
     ///
-    /// Also when the reports of one leader stop for longer than `gap_max` microseconds, there was
-    /// no quorum, or log time has stepped to the clocks of the replicas.
-    pub(in crate::state) fn report_available(
-        &mut self,
-        term: u64,
-        gap_max: u64,
-        now: LogTime,
-    ) -> Option<Outage> {
-        let outage = Outage { start: self.available_until, end: now };
-        let is_outage = term != self.term || now.0.saturating_sub(outage.start.0) > gap_max;
-        (self.term, self.available_until) = (term, now);
-        if !is_outage {
-            return None;
-        }
+    /// Also when the reports of one leader stop for long, there was no quorum, or log time has
+    /// stepped to the clocks of the replicas.
+    pub(super) fn report_available(&mut self, term: u64, now: LogTime) -> Option<Outage> {
+        let gap = self.end_gap(now);
+        let longest = self.longest_gap.take().filter(|it| it.duration() > gap.duration());
+        let is_new_term = std::mem::replace(&mut self.term, term) != term;
+        let outage = match longest {
+            // A long gap has its own outage already.
+            Some(longest) => is_new_term.then_some(longest).filter(|it| it.duration() <= GAP_MAX),
+            None => (is_new_term || gap.duration() > GAP_MAX).then_some(gap),
+        };
+        let outage = outage.or((gap.duration() > GAP_MAX).then_some(gap))?;
         self.insert("", outage);
         Some(outage)
+    }
+
+    /// Records that the group has accepted a heartbeat. Returns the outage before it, if any.
+    pub(super) fn report_heartbeat(&mut self, now: LogTime) -> Option<Outage> {
+        if self.available_until == now || self.available_until == LogTime::NEVER {
+            return None;
+        }
+        let gap = self.end_gap(now);
+        if self.longest_gap.is_none_or(|longest| gap.duration() > longest.duration()) {
+            self.longest_gap = Some(gap);
+        }
+        let outage = (gap.duration() > GAP_MAX).then_some(gap)?;
+        self.insert("", outage);
+        Some(outage)
+    }
+
+    fn end_gap(&mut self, now: LogTime) -> Outage {
+        Outage { start: std::mem::replace(&mut self.available_until, now), end: now }
+    }
+
+    /// Removes the regions whose outages have all expired.
+    pub(super) fn remove_expired_regions(&mut self, now: LogTime) {
+        let is_current = |end: &LogTime| end.plus_seconds(limits::OUTAGE_SECONDS_MAX) >= now;
+        let regions = std::mem::take(&mut self.by_region).into_iter();
+        self.by_region =
+            regions.filter(|(region, it)| region.is_empty() || it.keys().any(is_current)).collect();
     }
 
     /// Adds an outage of the clusters in `region`, and merges it with those that it overlaps.
@@ -105,7 +143,7 @@ impl Outages {
         })
     }
 
-    /// The time of the last report.
+    /// The time of the last report or heartbeat.
     pub fn available_until(&self) -> LogTime {
         self.available_until
     }
@@ -127,6 +165,10 @@ impl Outages {
             by_region: OrdMap::new(),
             available_until: LogTime(record.available_until_us),
             term: record.term,
+            longest_gap: record
+                .longest_gap
+                .as_ref()
+                .map(|it| Outage { start: LogTime(it.start_us), end: LogTime(it.end_us) }),
         };
         for it in &record.outages {
             let region = outages.by_region.entry(Arc::from(it.region.as_str())).or_default();
@@ -136,13 +178,16 @@ impl Outages {
     }
 
     pub(super) fn records(&self) -> Vec<log::Outage> {
-        let record = |(region, outage): (&str, Outage)| log::Outage {
-            start_us: outage.start.0,
-            end_us: outage.end.0,
-            region: region.to_owned(),
-        };
         self.iter().map(record).collect()
     }
+
+    pub(super) fn longest_gap_record(&self) -> Option<log::Outage> {
+        self.longest_gap.map(|gap| record(("", gap)))
+    }
+}
+
+fn record((region, outage): (&str, Outage)) -> log::Outage {
+    log::Outage { start_us: outage.start.0, end_us: outage.end.0, region: region.to_owned() }
 }
 
 #[cfg(test)]
@@ -153,16 +198,45 @@ mod tests {
         outages.iter().map(|outage| (outage.start.0, outage.end.0)).collect()
     }
 
+    const SECOND: u64 = 1_000_000;
+
+    fn seconds(outages: &Outages) -> Vec<(u64, u64)> {
+        let spans = spans(&outages.since("eu", LogTime(0))).into_iter();
+        spans.map(|(start, end)| (start / SECOND, end / SECOND)).collect()
+    }
+
     #[test]
     fn new_leaders_and_late_reports_are_outages() {
         let mut outages = Outages::default();
         for (term, now) in [(1, 10), (1, 15), (1, 20), (2, 22), (2, 27), (2, 90)] {
-            outages.report_available(term, 10, LogTime(now));
+            outages.report_available(term, LogTime(now * SECOND));
         }
-        assert_eq!(spans(&outages.since("", LogTime(0))), [(0, 10), (20, 22), (27, 90)]);
-        assert_eq!(spans(&outages.since("eu", LogTime(23))), [(27, 90)]);
-        assert!(outages.is_available("", LogTime(11), LogTime(19)));
-        assert!(!outages.is_available("", LogTime(11), LogTime(21)));
+        assert_eq!(seconds(&outages), [(0, 10), (20, 22), (27, 90)]);
+        assert!(outages.is_available("", LogTime(11 * SECOND), LogTime(19 * SECOND)));
+        assert!(!outages.is_available("", LogTime(11 * SECOND), LogTime(21 * SECOND)));
+    }
+
+    #[test]
+    fn the_time_in_which_heartbeats_arrive_is_no_outage() {
+        let mut outages = Outages::default();
+        outages.report_available(1, LogTime(10 * SECOND));
+        for now in [11, 12, 15, 16].into_iter().chain(17..60) {
+            assert_eq!(outages.report_heartbeat(LogTime(now * SECOND)), None);
+        }
+        outages.report_available(7, LogTime(60 * SECOND));
+        assert!(outages.report_heartbeat(LogTime(100 * SECOND)).is_some());
+        assert_eq!(outages.report_available(8, LogTime(101 * SECOND)), None);
+        assert_eq!(seconds(&outages), [(0, 10), (12, 15), (60, 100)]);
+    }
+
+    #[test]
+    fn regions_with_only_old_outages_are_removed() {
+        let mut outages = Outages::default();
+        let now = LogTime(20).plus_seconds(limits::OUTAGE_SECONDS_MAX);
+        outages.insert("old", Outage { start: LogTime(1), end: LogTime(19) });
+        outages.insert("eu", Outage { start: LogTime(1), end: LogTime(20) });
+        outages.remove_expired_regions(now);
+        assert!(outages.has_region("eu") && !outages.has_region("old"));
     }
 
     #[test]

@@ -3,15 +3,20 @@
 use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind as Kind};
 
 use crate::state::fleet::Cluster;
+use crate::state::monitoring::Monitoring;
 use crate::state::monitoring::status::Status;
+use crate::state::time::LogTime;
 
 /// The problem of a cluster that sends a secret which is no longer valid.
 pub const LOCKED_OUT: &str = "its secret was replaced and is rejected: register it again";
 
+/// In place of the state of a cluster that was not heard for a long time, most of which is excused.
+pub const UNOBSERVED: &str = "UNOBSERVED";
+
 /// Describes an event, such as `cluster pach-1 is LOST: 3 heartbeats are missing`.
 #[expect(clippy::too_many_lines, reason = "one sentence for each kind of event")]
 pub fn event_sentence(event: &FleetEvent) -> String {
-    let FleetEvent { subject, previous, current, reason, count, .. } = event;
+    let FleetEvent { subject, previous, current, reason, count, incident, principal, .. } = event;
     let clusters = match (count, event.region.as_str()) {
         (0, _) => format!("cluster {subject}"),
         (1, "") => "1 more cluster".to_owned(),
@@ -21,6 +26,10 @@ pub fn event_sentence(event: &FleetEvent) -> String {
     let are = if *count > 1 { "are" } else { "is" };
     let duration = format_seconds(event.duration_us / 1_000_000);
     let because = if reason.is_empty() { String::new() } else { format!(": {reason}") };
+    let hint = match event.unreachable.as_str() {
+        "" => String::new(),
+        names => format!("; it may use only the address of the unreachable replica {names}"),
+    };
     match event.kind() {
         Kind::Unspecified => "unknown event".to_owned(),
         Kind::ClusterRegistered => format!("{clusters} registered"),
@@ -29,9 +38,25 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         Kind::ClusterLate | Kind::ClusterMissing | Kind::ClusterLost if !reason.is_empty() => {
             format!("{clusters} {are} {current}: {}", problem_sentence(reason))
         }
-        Kind::ClusterLate => format!("{clusters} {are} LATE: one heartbeat is missing"),
-        Kind::ClusterMissing => format!("{clusters} {are} MISSING: two heartbeats are missing"),
-        Kind::ClusterLost => format!("{clusters} {are} LOST: three heartbeats are missing"),
+        Kind::ClusterLate => {
+            format!("{clusters} {are} LATE: {}{hint}", missing(event.missed.max(1)))
+        }
+        Kind::ClusterMissing => {
+            format!("{clusters} {are} MISSING: {}{hint}", missing(event.missed.max(2)))
+        }
+        Kind::ClusterLost => {
+            format!("{clusters} {are} LOST: {}{hint}", missing(event.missed.max(3)))
+        }
+        Kind::ClusterUnobserved => format!(
+            "{clusters} is unobserved: no heartbeat for {duration}, in which it may not have \
+             reached Muster"
+        ),
+        Kind::ClusterRestarting => {
+            format!("{clusters} sends heartbeats as if it restarts again and again")
+        }
+        Kind::ClusterRecovered if event.duration_us > 0 => {
+            format!("{clusters} sent a heartbeat after {duration}: {current}, was {previous}")
+        }
         Kind::ClusterRecovered if previous.is_empty() => {
             format!("{clusters} sent heartbeats again")
         }
@@ -105,7 +130,7 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         Kind::MemberReachable => format!("replica {subject} responds to the leader again"),
         Kind::RegionDisconnected => format!(
             "no replica in region {subject} responds to the leader: heartbeats of its clusters are \
-             excused"
+             excused until one arrives"
         ),
         Kind::RegionReconnected => format!("region {subject} is connected again after {duration}"),
         Kind::LicenseChanged => "license changed".to_owned(),
@@ -120,16 +145,59 @@ pub fn event_sentence(event: &FleetEvent) -> String {
             format!("{current} of replica {subject} expires soon or has expired: renew it")
         }
         Kind::AuditSinkFailed => format!("replica {subject} cannot write its audit file"),
+        Kind::ReceiverFailing => format!("receiver {subject} gets no notifications{because}"),
+        Kind::IncidentAcknowledged => {
+            let by = if principal.is_empty() { String::new() } else { format!(" by {principal}") };
+            format!("incident {incident} ({}) was acknowledged{by}{because}", topic(event))
+        }
+        Kind::IncidentResolved => {
+            format!("incident {incident} ({}) is resolved after {duration}{because}", topic(event))
+        }
+    }
+}
+
+/// The type of the problem and its subject, in an event that any incident can have.
+fn topic(event: &FleetEvent) -> String {
+    format!("{} {}", event.previous, event.subject).trim_end().to_owned()
+}
+
+fn missing(heartbeats: u64) -> String {
+    match heartbeats {
+        1 => "one heartbeat is missing".to_owned(),
+        2 => "two heartbeats are missing".to_owned(),
+        3 => "three heartbeats are missing".to_owned(),
+        _ => format!("{heartbeats} heartbeats are missing"),
     }
 }
 
 /// Why a cluster has its state.
-pub fn state_sentence(cluster: &Cluster, missed: u64) -> String {
+pub fn state_sentence(
+    monitoring: &Monitoring,
+    cluster: &Cluster,
+    missed: u64,
+    now: LogTime,
+) -> String {
+    let silence = monitoring.silence(cluster);
+    let unheard = now.0.saturating_sub(cluster.last_heartbeat.0);
+    let is_overdue = unheard > silence.interval.saturating_add(silence.slack());
+    let unheard = format_seconds(unheard / 1_000_000);
     if !cluster.problem().is_empty() {
         return problem_sentence(cluster.problem());
     }
     match cluster.health.status {
         Status::Pending => "no heartbeat since the registration".to_owned(),
+        _ if cluster.health.is_unobserved() => {
+            format!(
+                "unobserved: no heartbeat for {unheard}, in which it may not have reached Muster"
+            )
+        }
+        Status::Healthy if is_overdue && monitoring.is_enabled() => {
+            let excuse = if missed == 0 { ", which an outage of Muster excuses" } else { "" };
+            format!("no heartbeat for {unheard}{excuse}")
+        }
+        Status::Healthy if cluster.health.restarting => {
+            "sends heartbeats as if it restarts again and again".to_owned()
+        }
         Status::Healthy => "heartbeats arrive in time".to_owned(),
         Status::Recovering => "sends heartbeats again".to_owned(),
         Status::Late | Status::Missing | Status::Lost if missed == 1 => {

@@ -2,7 +2,8 @@
 //!
 //! The k-th heartbeat is expected k intervals after the last one. It is missing when its time plus
 //! the slack has passed, unless the group was unavailable around that time: most clusters do not
-//! retry, so such a heartbeat proves nothing. It is *excused*.
+//! retry, so such a heartbeat proves nothing. It is *excused*. Short outages, such as elections,
+//! together excuse only as many heartbeats as their duration covers.
 
 use crate::state::monitoring::outages::Outage;
 use crate::state::monitoring::status::Status;
@@ -29,21 +30,24 @@ pub struct Silence {
     pub grace: u64,
     /// Since `last_seen`, ordered by start.
     pub outages: Vec<Outage>,
+    /// Outages below this duration are short, in microseconds.
+    short_below: u64,
 }
 
 impl Silence {
-    /// `outages` are those since `last_heartbeat`.
+    /// `outages` are those since `last_heartbeat`. At feature level 2, none counts as short.
     pub fn new(
         last_heartbeat: LogTime,
         interval: u64,
-        grace: u64,
+        (grace, has_short_outages): (u64, bool),
         outages: Vec<Outage>,
     ) -> Silence {
-        let is_long = |outage: &&Outage| outage.end.0.saturating_sub(outage.start.0) >= interval;
+        let short_below = if has_short_outages { grace } else { 0 };
+        let is_long = |outage: &&Outage| outage.duration() >= interval.max(short_below);
         let last_outage = outages.iter().filter(is_long).map(|outage| outage.end).max();
         let last_seen = last_outage.map_or(last_heartbeat, |end| end.max(last_heartbeat));
         let outages = outages.into_iter().filter(|outage| outage.end > last_seen).collect();
-        Silence { last_seen, interval, grace, outages }
+        Silence { last_seen, interval, grace, outages, short_below }
     }
 
     /// The state at `now`: HEALTHY, LATE, MISSING or LOST.
@@ -113,13 +117,20 @@ impl Silence {
     /// The numbers of excused heartbeats as inclusive ranges, ascending and without overlaps.
     fn excused_ranges(&self) -> Vec<(u64, u64)> {
         let mut ranges: Vec<(u64, u64)> = Vec::new();
+        let (mut short_duration, mut short_excused) = (0_u64, 0_u64);
         for outage in &self.outages {
             let (before, after) = self.margins(outage);
             let start = outage.start.0.saturating_sub(before).saturating_sub(self.last_seen.0);
             let end = outage.end.0.saturating_add(after).saturating_sub(self.last_seen.0);
             let first = start.div_ceil(self.interval()).max(1);
             let first = ranges.last().map_or(first, |(_, last)| first.max(last.saturating_add(1)));
-            let last = end / self.interval();
+            let mut last = end / self.interval();
+            if outage.duration() < self.short_below {
+                short_duration = short_duration.saturating_add(outage.duration().max(1));
+                let left = short_duration.div_ceil(self.interval()).saturating_sub(short_excused);
+                last = last.min(first.saturating_add(left) - 1);
+                short_excused += last.saturating_add(1).saturating_sub(first);
+            }
             if first <= last {
                 ranges.push((first, last));
             }
@@ -131,7 +142,7 @@ impl Silence {
     /// may have waited for its timeout; after it, as the interval is not exact. Replicas delay
     /// requests during an election, so around a short outage few are lost.
     fn margins(&self, outage: &Outage) -> (u64, u64) {
-        if outage.end.0.saturating_sub(outage.start.0) < self.grace {
+        if outage.duration() < self.grace {
             return (self.grace / 12, self.grace / 12);
         }
         (self.grace, self.grace.max(self.interval / 50))
@@ -151,7 +162,7 @@ mod tests {
             end: LogTime(START + end),
         };
         let outages = outages.iter().map(outage).collect();
-        Silence::new(LogTime(START), interval, GRACE_DEFAULT, outages)
+        Silence::new(LogTime(START), interval, (GRACE_DEFAULT, true), outages)
     }
 
     /// Minutes after the last heartbeat at which the cluster becomes LATE, MISSING and LOST.
@@ -188,6 +199,14 @@ mod tests {
         let short =
             silence(HOUR, &[(60 * MINUTE - 1, 60 * MINUTE + 1), (120 * MINUTE, 121 * MINUTE)]);
         assert_eq!(deadlines(&short), [195, 255, 315]);
+    }
+
+    #[test]
+    fn elections_excuse_only_as_many_heartbeats_as_they_took_time() {
+        let second = MINUTE / 60;
+        let elections: Vec<_> =
+            (0..500).map(|n| (n * 12 * second, (n * 12 + 2) * second)).collect();
+        assert_eq!(deadlines(&silence(MINUTE, &elections)), [2, 3, 12]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::state::command::{DONE, ReplicatedCommand};
 use crate::state::level::Feature;
 use crate::state::monitoring::attributes::invalid;
 use crate::state::monitoring::events::severity_name;
-use crate::state::notifications::{check, urls_of};
+use crate::state::notifications::{bit_of, check, urls_of};
 use crate::state::time::LogTime;
 use crate::state::{State, limits, rejection};
 
@@ -88,8 +88,9 @@ impl ReplicatedCommand for SetReceiver {
         receiver.results.retain(|result| settings.urls.contains(&result.url));
         receiver.settings = Some(settings.clone());
         receiver.revision = state.index;
-        receiver.disabled = false;
+        (receiver.disabled, receiver.paused_until_us) = (false, 0);
         state.receivers.insert(receiver);
+        state.fleet.monitoring.incidents.route_all_again();
         Ok(DONE)
     }
 }
@@ -103,8 +104,9 @@ impl ReplicatedCommand for RemoveReceiver {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        state.receivers.require(&self.name)?;
+        let bit = bit_of(state.receivers.require(&self.name)?);
 
+        state.fleet.monitoring.incidents.forget_receiver(bit);
         state.receivers.0.remove(&self.name);
         Ok(DONE)
     }
@@ -125,7 +127,7 @@ impl ReplicatedCommand for RetryDeliveries {
             failed.next_us = state.time.0.max(1);
         }
         receiver.revision = state.index;
-        receiver.disabled = false;
+        (receiver.disabled, receiver.paused_until_us) = (false, 0);
         state.receivers.insert(receiver);
         Ok(DONE)
     }
@@ -145,14 +147,18 @@ impl ReplicatedCommand for RecordDeliveries {
         let mut receiver =
             Some(receiver).filter(|it| it.id == self.id).ok_or_else(unknown)?.as_ref().clone();
         let position = receiver.position.max(self.position);
-        let is_ahead = position > state.fleet.monitoring().events().last()
-            || self.failed.iter().any(|failed| failed.event > position);
+        let last = state.fleet.monitoring().events().last();
+        let last_failed = if state.has(Feature::Incidents) { last } else { position };
+        let is_ahead = position > last || self.failed.iter().any(|it| it.event > last_failed);
         if is_ahead {
             return Err(rejection::with_subject(RejectionKind::CommandIncomplete, "position"));
         }
         if self.failed.len() > limits::FAILED_DELIVERIES_MAX {
             let limit = u64::try_from(limits::FAILED_DELIVERIES_MAX).unwrap_or(u64::MAX);
             return Err(rejection::limit_exceeded(RejectionKind::CommandTooLarge, limit));
+        }
+        if self.delivered.len() > limits::INCIDENTS_PER_COMMAND_MAX {
+            return Err(rejection::too_many("incidents", limits::INCIDENTS_PER_COMMAND_MAX));
         }
         let errors = self.failed.iter().map(|it| &it.error);
         for error in errors.chain(self.result.iter().map(|it| &it.error)) {
@@ -168,6 +174,20 @@ impl ReplicatedCommand for RecordDeliveries {
             record_result(&mut receiver, result, state.time);
         }
         receiver.disabled |= self.disable;
+        for it in &self.delivered {
+            state.fleet.monitoring.incidents.deliver(it.incident, it.event, bit_of(&receiver));
+        }
+        match self.is_failing {
+            Some(true) if receiver.failing_since_us == 0 => {
+                receiver.failing_since_us = state.time.0
+            }
+            Some(false) => receiver.failing_since_us = 0,
+            Some(true) | None => (),
+        }
+        receiver.paused_until_us = self.paused_until_us.unwrap_or(receiver.paused_until_us);
+        if self.has_repeated {
+            receiver.repeated_us = state.time.0;
+        }
         state.receivers.insert(receiver);
         Ok(DONE)
     }

@@ -1,21 +1,23 @@
-//! Receivers of notifications about the fleet, and how far each one got its events. The leader sends
-//! the notifications, see `actors::notifier`.
+//! Receivers of notifications about the fleet, and what each one has got. The leader sends the
+//! notifications, see `actors::notifier`.
 
 mod commands;
+mod routing;
 
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use muster_proto::muster::log::v1::{
-    FleetEvent, FleetEventKind, ReceiverKind, ReceiverRecord, ReceiverRecords, ReceiverSettings,
-    Rejection, RejectionKind, Severity, record::Kind,
+    ReceiverKind, ReceiverRecord, ReceiverRecords, ReceiverSettings, Rejection, RejectionKind,
+    Severity, record::Kind,
 };
 
 pub use self::commands::resource as audited_resource;
+pub use self::routing::{Route, bit_of, plain_events, queue_len};
 
 use crate::state::monitoring::attributes::invalid;
 use crate::state::monitoring::events::EventLog;
-use crate::state::monitoring::selector::is_label_value;
+use crate::state::monitoring::selector::{Selector, is_label_value};
 use crate::state::snapshot::{RecordChunks, StateLoadError};
 use crate::state::{limits, rejection};
 
@@ -76,7 +78,7 @@ impl Receivers {
         let is_sound = |receiver: &Arc<ReceiverRecord>| {
             let is_ordered = receiver.failed.is_sorted_by(|one, next| one.event < next.event);
             let is_behind = receiver.position <= events.last()
-                && receiver.failed.iter().all(|failed| failed.event <= receiver.position);
+                && receiver.failed.iter().all(|failed| failed.event <= events.last());
             receiver.settings.as_ref().is_some_and(|settings| check(settings, true).is_ok())
                 && receiver.failed.len() <= limits::FAILED_DELIVERIES_MAX
                 && is_ordered
@@ -98,57 +100,10 @@ pub fn urls_of(receiver: &ReceiverRecord) -> &[String] {
 /// Removes everything that the delivery of notifications changes.
 pub(super) fn clear_deliveries(receiver: &mut ReceiverRecord) {
     (receiver.position, receiver.disabled) = (0, false);
+    (receiver.slot, receiver.failing_since_us) = (0, 0);
+    (receiver.paused_until_us, receiver.repeated_us) = (0, 0);
     receiver.failed.clear();
     receiver.results.clear();
-}
-
-/// The events after `position` that a receiver with these settings gets, oldest first.
-pub fn selected_events<'a>(
-    settings: &'a ReceiverSettings,
-    events: &'a EventLog,
-    position: u64,
-) -> impl Iterator<Item = &'a Arc<FleetEvent>> {
-    events.after(position).filter(|event| is_selected(settings, event))
-}
-
-/// Number of events that a webhook has not got yet, without failed deliveries.
-pub fn queue_len(receiver: &ReceiverRecord, events: &EventLog) -> u64 {
-    let settings = receiver.settings.iter().filter(|it| it.kind() == ReceiverKind::Webhook);
-    let events = settings.map(|it| selected_events(it, events, receiver.position).count());
-    events.map(|count| u64::try_from(count).unwrap_or(u64::MAX)).sum()
-}
-
-fn is_selected(settings: &ReceiverSettings, event: &FleetEvent) -> bool {
-    is_urgent(settings, event.severity())
-        && (is_in_region(settings, &event.region)
-            || (event.region.is_empty() && concerns_whole_fleet(event.kind())))
-}
-
-pub fn is_urgent(settings: &ReceiverSettings, severity: Severity) -> bool {
-    severity != Severity::None && i32::from(severity) >= settings.min_severity
-}
-
-pub fn is_in_region(settings: &ReceiverSettings, region: &str) -> bool {
-    settings.regions.is_empty() || settings.regions.iter().any(|wanted| wanted == region)
-}
-
-fn concerns_whole_fleet(kind: FleetEventKind) -> bool {
-    matches!(
-        kind,
-        FleetEventKind::FleetDisrupted
-            | FleetEventKind::FleetRecovered
-            | FleetEventKind::LeaderChanged
-            | FleetEventKind::ServerUnavailable
-            | FleetEventKind::LicenseChanged
-            | FleetEventKind::LicenseExpiring
-            | FleetEventKind::LicenseExpired
-            | FleetEventKind::QuotaNear
-            | FleetEventKind::BackupFailed
-            | FleetEventKind::CertificateExpiring
-            | FleetEventKind::AuditSinkFailed
-            | FleetEventKind::RestoreQuarantined
-            | FleetEventKind::RestoreConfirmed
-    )
 }
 
 /// Checks the settings, except for what only a URL parser can check.
@@ -191,24 +146,5 @@ fn check(settings: &ReceiverSettings, has_encrypted_urls: bool) -> Result<(), Re
     if settings.regions.iter().any(|region| region.is_empty() || !is_label_value(region)) {
         return Err(invalid("region", "it must be like a label value in Kubernetes"));
     }
-    Ok(())
-}
-
-#[cfg(test)]
-pub(crate) mod test_events {
-    use super::*;
-
-    /// An event log with these subjects and severities.
-    pub(crate) fn event_log(events: &[(&str, i32)]) -> EventLog {
-        let mut log = EventLog::default();
-        for (subject, severity) in events {
-            log.record(FleetEvent {
-                kind: FleetEventKind::RegionDisrupted.into(),
-                subject: (*subject).to_owned(),
-                severity: *severity,
-                ..FleetEvent::default()
-            });
-        }
-        log
-    }
+    Selector::parse(&settings.selector).map(drop)
 }

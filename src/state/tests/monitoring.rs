@@ -2,12 +2,11 @@ use std::fmt::Write as _;
 
 use expect_test::{Expect, expect};
 use muster_proto::muster::log::v1::{
-    AgentReport, ConfigureMonitoring, DeclareOutage, EndMaintenance, EvaluateFleet, FleetEventKind,
-    GroupMemberState, Label, MaintenanceWindow, Outage, SetClusterAttributes, StartMaintenance,
-    command::Kind,
+    AcknowledgeIncidents, AgentReport, ConfigureMonitoring, DeclareOutage, EndMaintenance,
+    EvaluateFleet, FleetEventKind, GroupMemberState, Label, MaintenanceWindow, Outage,
+    SetClusterAttributes, StartMaintenance, command::Kind,
 };
 
-use super::super::monitoring::evaluation::{interval_ms, is_secret_rejected};
 use super::super::monitoring::events::{kind_name, severity_name};
 use super::super::monitoring::sentences::event_sentence;
 use super::super::monitoring::status::Status;
@@ -37,6 +36,8 @@ impl ScriptLine<'_> {
                 interval_ms: self.number("interval").map(|seconds| seconds * 1000),
                 maintenance_until_us: seconds("maintenance"),
                 muted: text("muted").map(|text| text == "yes"),
+                muted_until_us: seconds("until").unwrap_or(0),
+                mute_reason: self.text("reason"),
             }),
             "outage" => Kind::DeclareOutage(DeclareOutage {
                 outage: Some(Outage {
@@ -52,6 +53,10 @@ impl ScriptLine<'_> {
                     end_us: seconds("end").unwrap_or(0),
                     ..MaintenanceWindow::default()
                 }),
+            }),
+            "ack" => Kind::AcknowledgeIncidents(AcknowledgeIncidents {
+                ids: self.words[1..].iter().map(|id| id.parse().unwrap()).collect(),
+                note: self.text("note"),
             }),
             "maintenance-end" => Kind::EndMaintenance(EndMaintenance { name: self.word(1) }),
             _ => return None,
@@ -540,7 +545,7 @@ fn pachd_and_agent_keep_each_others_fields() {
         let loaded = State::from_records(replica.state.records()).unwrap();
         assert_eq!(loaded.digest(), replica.state.digest());
         let it = loaded.fleet().get("a").unwrap();
-        let seconds = interval_ms(it).0 / 1000;
+        let seconds = replica.state.fleet().monitoring().interval_ms(it).0 / 1000;
         let (version, auth) = (&it.version, it.auth_enabled);
         format!(
             "{version} {auth} {:?} {:?} {seconds} {:?}",
@@ -619,7 +624,7 @@ fn wrong_secrets_of_others_do_not_change_the_state() {
     let cluster = replica.state.fleet().get("a").unwrap();
     assert_eq!((cluster.health.status, cluster.problem()), (Status::Healthy, ""));
     assert!(
-        is_secret_rejected(cluster, replica.state.time()),
+        replica.state.fleet().monitoring().is_secret_rejected(cluster, replica.state.time()),
         "the remark outlasts the agent's interval"
     );
 }

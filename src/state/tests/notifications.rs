@@ -21,6 +21,9 @@ impl ScriptLine<'_> {
             "receiver" => {
                 let kind = match self.text("kind").as_str() {
                     "alertmanager" => ReceiverKind::Alertmanager,
+                    "slack" => ReceiverKind::Slack,
+                    "pagerduty" => ReceiverKind::Pagerduty,
+                    "watchdog" => ReceiverKind::Watchdog,
                     _ => ReceiverKind::Webhook,
                 };
                 let severity = self.number("severity").unwrap_or(1);
@@ -31,6 +34,8 @@ impl ScriptLine<'_> {
                         urls: list("urls"),
                         min_severity: i32::try_from(severity).unwrap(),
                         regions: list("regions"),
+                        selector: self.text("selector").replace(':', "="),
+                        repeat_ms: self.number("repeat").unwrap_or(0) * 1000,
                     }),
                     secret_sealed: self.text("secret").into(),
                     replace: self.words.contains(&"replace"),
@@ -58,6 +63,7 @@ impl ScriptLine<'_> {
                     ..DeliveryResult::default()
                 }),
                 disable: self.words.contains(&"disable"),
+                ..RecordDeliveries::default()
             }),
             _ => return None,
         })
@@ -108,7 +114,7 @@ fn receiver<'a>(replica: &'a ScriptReplica, name: &str) -> &'a ReceiverRecord {
 }
 
 fn queue(replica: &ScriptReplica, name: &str) -> u64 {
-    queue_len(receiver(replica, name), replica.state.fleet().monitoring().events())
+    queue_len(receiver(replica, name), &replica.state)
 }
 
 #[test]

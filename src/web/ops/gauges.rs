@@ -61,10 +61,9 @@ fn update_object_counts(state: &State) {
 }
 
 fn update_notification_queue(state: &State) {
-    let events = state.fleet().monitoring().events();
     let waiting = state.receivers().iter().map(|receiver| {
         let failed = u64::try_from(receiver.failed.len()).unwrap_or(u64::MAX);
-        queue_len(receiver, events).saturating_add(failed)
+        queue_len(receiver, state).saturating_add(failed)
     });
     gauge!("muster_notification_queue").set(to_f64(waiting.sum()));
 }

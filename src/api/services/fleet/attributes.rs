@@ -41,6 +41,7 @@ pub(super) fn command(
         maintenance_until_us: until.map(|it| it.0),
         muted: request.muted,
         filter: filter.map(describe_filter).unwrap_or_default(),
+        ..SetClusterAttributes::default()
     })
 }
 

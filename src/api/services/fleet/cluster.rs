@@ -8,7 +8,6 @@ use tonic::Status;
 use super::events::event_message;
 use crate::api::search::Search;
 use crate::state::fleet::Cluster;
-use crate::state::monitoring::evaluation::{self, Suppression};
 use crate::state::monitoring::status::Status as Health;
 use crate::state::monitoring::{health, history, sentences};
 use crate::state::{LogTime, State};
@@ -34,8 +33,7 @@ pub(super) fn fleet_cluster(
         Health::Lost => 3,
     });
     let next = silence.next_status(cluster.health.status, now).filter(|_| was_seen);
-    let (interval_ms, source) = evaluation::interval_ms(cluster);
-    let suppression = monitoring.suppression(cluster, cluster.health.flapping, now);
+    let (interval_ms, source) = monitoring.interval_ms(cluster);
     let attributes = cluster.attributes.as_deref();
     FleetCluster {
         id: id.to_owned(),
@@ -53,7 +51,7 @@ pub(super) fn fleet_cluster(
         missed,
         next_state: next.map_or(ClusterState::Unspecified, |(next, _)| state_message(next)).into(),
         next_state_at: next.and_then(|(_, at)| at.to_proto()),
-        reason: sentences::state_sentence(cluster, missed),
+        reason: sentences::state_sentence(monitoring, cluster, missed, now),
         region: cluster.region().to_owned(),
         tier: cluster.tier().to_owned(),
         labels: cluster.labels(),
@@ -62,8 +60,8 @@ pub(super) fn fleet_cluster(
         maintenance_until: monitoring.maintenance_end(cluster, now).and_then(LogTime::to_proto),
         muted: attributes.is_some_and(|it| it.muted),
         flapping: cluster.health.flapping,
-        secret_rejected: evaluation::is_secret_rejected(cluster, now),
-        suppressed: suppression == Some(Suppression::Disruption),
+        secret_rejected: monitoring.is_secret_rejected(cluster, now),
+        suppressed: cluster.health.status >= Health::Missing && !cluster.health.alerted,
         agent_problem: cluster.report.as_ref().map(|it| it.problem.clone()).unwrap_or_default(),
     }
 }
@@ -78,8 +76,7 @@ pub(super) fn describe(
     let cluster = cluster.ok_or_else(|| Status::not_found("no cluster has this ID"))?;
     let monitoring = state.fleet().monitoring();
     let heartbeats = monitoring.heartbeats(cluster, now).into_iter();
-    let events =
-        search.scan(monitoring.events().after(0).rev()).filter(|event| event.subject == id);
+    let events = search.scan(monitoring.events().of_cluster(id).rev());
     Ok(DescribeResponse {
         cluster: Some(fleet_cluster(state, id, cluster, now)),
         heartbeats: heartbeats

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use muster_proto::muster::log::v1::IncidentKind;
 use muster_proto::muster::v1::{
     ClusterCount, ClusterFilter, Disruption, FleetCluster, ListOrder, ListRequest, ListResponse,
     MaintenanceWindow, Outage, SummaryResponse,
@@ -14,6 +15,7 @@ use super::cluster::{fleet_cluster, state_message};
 use crate::api::search::Search;
 use crate::replica::CallError;
 use crate::state::fleet::Cluster;
+use crate::state::incidents::IncidentExt as _;
 use crate::state::monitoring::selector::Selector;
 use crate::state::monitoring::status::Status as Health;
 use crate::state::{LogTime, State};
@@ -237,13 +239,8 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
     };
     let problems = fleet.counts().unhealthy_after(None);
     let problems = problems.take_while(|(status, _)| *status >= Health::Late).take(SUMMARY_MAX);
-    let disruptions = monitoring.disruptions();
-    let all = disruptions.fleet().map(|since| ("", since));
-    let disruptions = if all.is_some() {
-        all.into_iter().collect()
-    } else {
-        disruptions.regions().collect::<Vec<_>>()
-    };
+    let kinds = [IncidentKind::FleetDisrupted, IncidentKind::RegionDisrupted];
+    let disruptions = search.scan(state.open_incidents()).filter(|it| kinds.contains(&it.kind()));
     let mut outages: Vec<_> = monitoring.outages().iter().collect();
     outages.sort_by_key(|(_, outage)| std::cmp::Reverse(outage.end));
     let is_known =
@@ -257,11 +254,7 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
         in_maintenance: count(&|it| monitoring.maintenance_end(it, now).is_some()),
         suppressed: count(&|it| it.health.status >= Health::Missing && !it.health.alerted),
         disruptions: disruptions
-            .into_iter()
-            .map(|(region, since)| Disruption {
-                region: region.to_owned(),
-                since: since.to_proto(),
-            })
+            .map(|it| Disruption { region: it.subject.clone(), since: it.opened().to_proto() })
             .collect(),
         maintenance: monitoring.maintenance().iter().map(|it| window_message(&it.window)).collect(),
         outages: outages

@@ -1,0 +1,194 @@
+//! Puts waiting notices into messages. Many notices share a message; none is dropped.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use muster_proto::muster::log::v1::{Incident, IncidentChange};
+
+use super::backlog::Chain;
+use super::message::{Message, NOTICES_MAX, Notice, PageAction, SUBJECTS_BYTES_MAX, subject_bytes};
+use crate::state::incidents::{IncidentExt as _, Incidents, UpdateExt as _};
+use crate::state::monitoring::events::cluster_of;
+
+/// Incidents in one request to Alertmanager.
+const ALERTS_MAX: usize = 500;
+
+/// Messages that deliver some notices, once the receiver has accepted all of them.
+#[derive(Clone, Debug)]
+pub struct Delivery {
+    pub messages: Vec<Message>,
+    /// The notices, with the subjects of their chains. Empty for a repetition.
+    pub(super) covers: Vec<(String, Notice)>,
+}
+
+impl Delivery {
+    pub(super) fn repetition(messages: Vec<Message>) -> Delivery {
+        Delivery { messages, covers: Vec::new() }
+    }
+
+    fn of(covers: Vec<(String, Notice)>, message: impl Fn(Vec<Notice>) -> Message) -> Delivery {
+        let notices = covers.iter().map(|(_, notice)| notice.clone()).collect();
+        Delivery { messages: vec![message(notices)], covers }
+    }
+}
+
+/// The first notice of each chain as an event. With `combines`, those of clusters with the same type
+/// and severity share a message.
+pub(super) fn events(chains: &[Chain], combines: bool) -> Vec<Delivery> {
+    let groups = group_first_notices(chains, |notice| {
+        let event = notice.event();
+        let is_combined = combines && cluster_of(event).is_some();
+        (event.kind, event.severity, if is_combined { 0 } else { event.sequence })
+    });
+    groups.into_iter().map(|(_, covers)| Delivery::of(covers, Message::Events)).collect()
+}
+
+/// The first notice of each chain for a pager with this `bit`. A page that incidents share is
+/// acknowledged and resolved with the last of them.
+pub(super) fn pages(chains: &[Chain], incidents: &Incidents, bit: u64) -> Vec<Delivery> {
+    let groups = group_first_notices(chains, |notice| {
+        let Notice::Update(incident, at) = notice else { return (PageAction::Resolve, Vec::new()) };
+        let mut keys: Vec<String> = keys(incident, bit, *at).map(str::to_owned).collect();
+        keys.dedup();
+        match notice.change() {
+            IncidentChange::Acknowledged => (PageAction::Acknowledge, keys),
+            IncidentChange::Resolved | IncidentChange::Unspecified => (PageAction::Resolve, keys),
+            IncidentChange::Opened | IncidentChange::Escalated => {
+                (PageAction::Trigger, Vec::from_iter(keys.pop()))
+            }
+        }
+    });
+    // What must not be sent: first because of other incidents, then also because it was sent.
+    let mut skipped = BTreeSet::new();
+    if groups.iter().any(|((action, _), _)| *action != PageAction::Trigger) {
+        for incident in incidents.open() {
+            for key in keys(incident, bit, usize::MAX) {
+                skipped.insert((PageAction::Resolve, key));
+                if incident.acknowledgement().is_none() {
+                    skipped.insert((PageAction::Acknowledge, key));
+                }
+            }
+        }
+    }
+    let mut deliveries = Vec::new();
+    for ((action, keys), covers) in &groups {
+        let notices: Vec<Notice> = covers.iter().map(|(_, notice)| notice.clone()).collect();
+        let is_trigger = *action == PageAction::Trigger;
+        let keys = keys.iter().filter(|key| is_trigger || skipped.insert((*action, key.as_str())));
+        let page = |key: &String| Message::Page {
+            action: *action,
+            key: key.clone(),
+            notices: notices.clone(),
+        };
+        deliveries.push(Delivery { messages: keys.map(page).collect(), covers: covers.clone() });
+    }
+    deliveries
+}
+
+/// The keys of the pages that a receiver gets for an incident, up to the update `last`.
+fn keys(incident: &Incident, bit: u64, last: usize) -> impl Iterator<Item = &str> {
+    let updates = incident.updates.iter().take(last.saturating_add(1));
+    updates.filter(move |it| it.is_start() && it.addressed & bit != 0).map(|it| it.page.as_str())
+}
+
+/// The first notice of each chain, in groups with the same key that fit into a message.
+fn group_first_notices<K: Ord + Clone>(
+    chains: &[Chain],
+    key: impl Fn(&Notice) -> K,
+) -> Vec<(K, Vec<(String, Notice)>)> {
+    let mut groups: Vec<(K, Vec<(String, Notice)>)> = Vec::new();
+    // The position of the last group with each key, and its size.
+    let mut last = BTreeMap::<K, (usize, Size)>::new();
+    for (chain, notice) in chains.iter().filter_map(|it| Some((it, it.notices.first()?))) {
+        let (key, cover) = (key(notice), (chain.subject.clone(), notice.clone()));
+        if let Some((at, size)) = last.get_mut(&key)
+            && size.try_add(&chain.subject, 1)
+            && let Some((_, group)) = groups.get_mut(*at)
+        {
+            group.push(cover);
+        } else {
+            last.insert(
+                key.clone(),
+                (groups.len(), Size { notices: 1, bytes: subject_bytes(&chain.subject) }),
+            );
+            groups.push((key, vec![cover]));
+        }
+    }
+    groups
+}
+
+/// One message for people, with as many of the first chains as fit.
+pub(super) fn digest(chains: &[Chain]) -> Option<Delivery> {
+    let mut size = Size::default();
+    let fitting = chains.iter().take_while(|it| size.try_add(&it.subject, it.notices.len()));
+    let covers = covers(fitting);
+    let notices = last_updates(&covers).collect();
+    (!covers.is_empty()).then(|| Delivery { messages: vec![Message::Digest(notices)], covers })
+}
+
+pub(super) fn reminder(incidents: &[&Arc<Incident>]) -> Delivery {
+    let mut size = Size::default();
+    let fitting = incidents.iter().take_while(|it| size.try_add(&it.subject, 1));
+    let notices: Vec<Notice> = fitting.map(|it| Notice::problem_of(it)).collect();
+    let omitted = incidents.len() - notices.len();
+    Delivery::repetition(vec![Message::Reminder { notices, omitted }])
+}
+
+/// One request to Alertmanager, with as many of the first chains as fit.
+pub(super) fn alerts(chains: &[Chain]) -> Option<Delivery> {
+    let mut notices = 0;
+    let covers = covers(chains.iter().take_while(|chain| {
+        notices += chain.notices.len();
+        notices <= ALERTS_MAX
+    }));
+    let incidents = last_updates(&covers).filter_map(|it| it.incident().cloned()).collect();
+    (!covers.is_empty()).then(|| Delivery { messages: vec![Message::Alerts(incidents)], covers })
+}
+
+pub(super) fn repeated_alerts(incidents: &[Arc<Incident>]) -> Delivery {
+    Delivery::repetition(
+        incidents.chunks(ALERTS_MAX).map(|it| Message::Alerts(it.to_vec())).collect(),
+    )
+}
+
+fn covers<'a>(chains: impl Iterator<Item = &'a Chain>) -> Vec<(String, Notice)> {
+    let notices =
+        |chain: &'a Chain| chain.notices.iter().map(|it| (chain.subject.clone(), it.clone()));
+    chains.flat_map(notices).collect()
+}
+
+/// The last update of each incident. An acknowledgement does not hide the start that precedes it.
+fn last_updates(covers: &[(String, Notice)]) -> impl Iterator<Item = Notice> {
+    let mut last = BTreeMap::<u64, usize>::new();
+    for (at, (_, notice)) in covers.iter().enumerate() {
+        let known = last.entry(notice.event().incident).or_insert(at);
+        if notice.change() != IncidentChange::Acknowledged {
+            *known = at;
+        }
+    }
+    let shown = covers.iter().enumerate();
+    let shown = shown.filter(move |(at, (_, it))| last.get(&it.event().incident) == Some(at));
+    shown.map(|(_, (_, notice))| notice.clone())
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Size {
+    notices: usize,
+    bytes: usize,
+}
+
+impl Size {
+    /// Adds notices about a subject, if they fit. The first ones always do.
+    fn try_add(&mut self, subject: &str, notices: usize) -> bool {
+        let sum = Size {
+            notices: self.notices + notices,
+            bytes: self.bytes + notices * subject_bytes(subject),
+        };
+        let fits =
+            self.notices == 0 || (sum.notices <= NOTICES_MAX && sum.bytes <= SUBJECTS_BYTES_MAX);
+        if fits {
+            *self = sum;
+        }
+        fits
+    }
+}

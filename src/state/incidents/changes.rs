@@ -1,0 +1,200 @@
+//! Opens, escalates, acknowledges and resolves incidents. Each change is also an event.
+
+use muster_proto::muster::log::v1::{
+    AcknowledgeIncidents, FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind,
+    IncidentUpdate, Label, Rejection, RejectionKind, SetClusterAttributes, Severity, reply,
+};
+
+use super::{IncidentExt as _, UpdateExt as _};
+use crate::state::access::AccessRule;
+use crate::state::auth::principal::Principal;
+use crate::state::command::{DONE, ReplicatedCommand};
+use crate::state::fleet::Cluster;
+use crate::state::level::Feature;
+use crate::state::monitoring::Monitoring;
+use crate::state::monitoring::events::{event_id, kind_name};
+use crate::state::names::check_visible;
+use crate::state::{State, limits, rejection};
+
+impl Monitoring {
+    /// Opens an incident for the problem that `event` describes, or escalates the open one. Nothing
+    /// happens if the problem is known. A lower severity is a new incident.
+    pub(in crate::state) fn raise(
+        &mut self,
+        kind: IncidentKind,
+        subject: &str,
+        event: FleetEvent,
+        cluster: Option<&Cluster>,
+    ) {
+        if !self.incidents.is_news(kind, subject, event.kind(), event.severity()) {
+            return;
+        }
+        let open = self.incidents.find_open(kind, subject);
+        if let Some(incident) = open.filter(|it| it.severity() > event.severity()) {
+            let end = resolution(incident, "a less severe incident replaces it");
+            self.resolve(kind, subject, end);
+        }
+        let (id, change) = if let Some(incident) = self.incidents.find_open(kind, subject) {
+            (incident.id, IncidentChange::Escalated)
+        } else {
+            self.incidents.limit_subject(kind, subject);
+            self.incidents.last_id += 1;
+            let id = self.incidents.last_id;
+            self.incidents.insert(Incident { id, ..new_incident(kind, subject, &event, cluster) });
+            (id, IncidentChange::Opened)
+        };
+        self.add_update(id, change, event);
+        self.incidents.unrouted.push_back(id);
+    }
+
+    /// Resolves the open incident of a subject, if there is one.
+    pub(in crate::state) fn resolve(
+        &mut self,
+        kind: IncidentKind,
+        subject: &str,
+        mut end: FleetEvent,
+    ) {
+        let Some(incident) = self.incidents.find_open(kind, subject) else { return };
+        if end.duration_us == 0 {
+            end.duration_us = self.now().0.saturating_sub(incident.opened().0);
+        }
+        end.set_severity(Severity::Info);
+        self.add_update(incident.id, IncidentChange::Resolved, end);
+    }
+
+    /// Makes the open incidents of a kind equal to the `problems`, by the subjects of these events.
+    /// `end` returns the event for an incident whose problem is gone.
+    pub(in crate::state) fn update_all(
+        &mut self,
+        kind: IncidentKind,
+        problems: Vec<FleetEvent>,
+        end: impl Fn(&Incident) -> FleetEvent,
+    ) {
+        let open = self.incidents.open_of(kind);
+        let gone = open.filter(|incident| problems.iter().all(|it| it.subject != incident.subject));
+        for incident in gone.cloned().collect::<Vec<_>>() {
+            self.resolve(kind, &incident.subject, end(&incident));
+        }
+        for problem in problems {
+            self.raise(kind, &problem.subject.clone(), problem, None);
+        }
+    }
+
+    /// Records the event, and addresses it to all receivers of the earlier updates.
+    fn add_update(&mut self, id: u64, change: IncidentChange, event: FleetEvent) {
+        let event = self.recorded(FleetEvent { incident: id, ..event }).as_ref().clone();
+        let Some(incident) = self.incidents.get(id) else { return };
+        let mut update = IncidentUpdate {
+            change: change.into(),
+            addressed: incident.audience(),
+            pending: incident.audience(),
+            ..IncidentUpdate::default()
+        };
+        if update.is_start() {
+            let previous = incident.updates.iter().rfind(|it| it.is_start());
+            update.page = match previous.filter(|it| it.event().severity == event.severity) {
+                Some(previous) => previous.page.clone(),
+                None if incident.is_about_cluster() => {
+                    self.incidents.cluster_page(&event, self.grace())
+                }
+                None => event_id(&event),
+            };
+        }
+        update.event = Some(event);
+        self.incidents.change(id, |incident| {
+            // A new note replaces the previous one, so that the number of updates is limited.
+            if change == IncidentChange::Acknowledged {
+                incident.updates.pop_if(|last| last.change() == change);
+            }
+            incident.updates.reserve_exact(1);
+            incident.updates.push(update);
+        });
+    }
+}
+
+/// An incident without an ID and updates.
+pub(in crate::state) fn new_incident(
+    kind: IncidentKind,
+    subject: &str,
+    event: &FleetEvent,
+    cluster: Option<&Cluster>,
+) -> Incident {
+    let labels = cluster.map(Cluster::labels).unwrap_or_default().into_iter();
+    let address =
+        cluster.map(|it| if it.user_address.is_empty() { &it.address } else { &it.user_address });
+    Incident {
+        kind: kind.into(),
+        subject: subject.to_owned(),
+        region: event.region.clone(),
+        address: address.map(ToString::to_string).unwrap_or_default(),
+        labels: labels.map(|(key, value)| Label { key, value }).collect(),
+        last_seen_us: cluster.map_or(0, |it| it.last_seen().0),
+        ..Incident::default()
+    }
+}
+
+/// The end of an incident for which there is no other type of event.
+pub(in crate::state) fn resolution(incident: &Incident, why: &str) -> FleetEvent {
+    general_event(FleetEventKind::IncidentResolved, incident, why)
+}
+
+/// An event that any incident can have. `previous` is the type of the problem.
+fn general_event(kind: FleetEventKind, incident: &Incident, reason: &str) -> FleetEvent {
+    let problem = incident.problem();
+    FleetEvent {
+        kind: kind.into(),
+        subject: problem.subject.clone(),
+        region: problem.region.clone(),
+        tier: problem.tier.clone(),
+        previous: kind_name(problem.kind()),
+        reason: reason.to_owned(),
+        severity: Severity::Info.into(),
+        ..FleetEvent::default()
+    }
+}
+
+impl ReplicatedCommand for AcknowledgeIncidents {
+    /// Who may mute a cluster may also do less.
+    const ACCESS: AccessRule = SetClusterAttributes::ACCESS;
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        let ids: Vec<String> = self.ids.iter().map(ToString::to_string).collect();
+        Some(format!("incident:{}", ids.join(",")))
+    }
+
+    fn check_names(&self, _: &State) -> Result<(), Rejection> {
+        check_visible("note", &self.note)
+    }
+
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+        if !state.has(Feature::Incidents) {
+            return Err(rejection::new(RejectionKind::CommandIncomplete));
+        }
+        if self.ids.len() > limits::INCIDENTS_PER_COMMAND_MAX {
+            return Err(rejection::too_many("incidents", limits::INCIDENTS_PER_COMMAND_MAX));
+        }
+        limits::check_text("note", &self.note, limits::NOTE_BYTES_MAX)?;
+
+        let monitoring = &mut state.fleet.monitoring;
+        for id in &self.ids {
+            let Some(incident) = monitoring.incidents.get(*id).filter(|it| it.is_open()) else {
+                continue;
+            };
+            let known = incident.acknowledgement();
+            if known.is_some_and(|it| self.note.is_empty() || it.reason == self.note) {
+                continue;
+            }
+            let event = FleetEvent {
+                principal: caller.name().to_owned(),
+                ..general_event(FleetEventKind::IncidentAcknowledged, incident, &self.note)
+            };
+            monitoring.add_update(*id, IncidentChange::Acknowledged, event);
+        }
+        Ok(DONE)
+    }
+
+    fn has_effect(&self, before: &State, after: &State) -> bool {
+        before.fleet.monitoring.events().last() != after.fleet.monitoring.events().last()
+    }
+}

@@ -1,0 +1,114 @@
+//! What follows from the updates of an incident.
+
+use std::sync::LazyLock;
+
+use muster_proto::muster::log::v1::{
+    FleetEvent, Incident, IncidentChange, IncidentUpdate, Severity,
+};
+
+use super::CLUSTER_KINDS;
+use crate::state::monitoring::selector;
+use crate::state::time::LogTime;
+
+/// In place of an event that a damaged record lacks.
+static NO_EVENT: LazyLock<FleetEvent> = LazyLock::new(FleetEvent::default);
+
+pub trait UpdateExt {
+    fn event(&self) -> &FleetEvent;
+
+    /// Whether it is an opening or an escalation.
+    fn is_start(&self) -> bool;
+}
+
+impl UpdateExt for IncidentUpdate {
+    fn event(&self) -> &FleetEvent {
+        self.event.as_ref().unwrap_or(&NO_EVENT)
+    }
+
+    fn is_start(&self) -> bool {
+        matches!(self.change(), IncidentChange::Opened | IncidentChange::Escalated)
+    }
+}
+
+pub trait IncidentExt {
+    /// The event of the last escalation, or of the opening.
+    fn problem(&self) -> &FleetEvent;
+
+    /// It never decreases.
+    fn severity(&self) -> Severity {
+        self.problem().severity()
+    }
+
+    fn opened(&self) -> LogTime;
+
+    /// The last one, unless the severity has increased since.
+    fn acknowledgement(&self) -> Option<&FleetEvent>;
+
+    fn resolution(&self) -> Option<&FleetEvent>;
+
+    fn is_open(&self) -> bool {
+        self.resolution().is_none()
+    }
+
+    fn is_about_cluster(&self) -> bool;
+
+    /// The value of a label, or of `region` and `tier`, as of the opening or the last escalation.
+    fn label(&self, key: &str) -> Option<&str>;
+
+    /// The bits of the receivers that get it.
+    fn audience(&self) -> u64;
+
+    /// The bits of the receivers that have not got all their updates.
+    fn pending(&self) -> u64;
+
+    /// The bits of the receivers that have got an update.
+    fn told(&self) -> u64;
+}
+
+impl IncidentExt for Incident {
+    fn problem(&self) -> &FleetEvent {
+        self.updates.iter().rfind(|it| it.is_start()).map_or(&NO_EVENT, UpdateExt::event)
+    }
+
+    fn opened(&self) -> LogTime {
+        LogTime(self.updates.first().map_or(0, |it| it.event().time_us))
+    }
+
+    fn acknowledgement(&self) -> Option<&FleetEvent> {
+        let severity = self.severity();
+        let reached = |it: &&IncidentUpdate| it.is_start() && it.event().severity() == severity;
+        let since = self.updates.iter().skip_while(|it| !reached(it));
+        since.filter(|it| it.change() == IncidentChange::Acknowledged).last().map(UpdateExt::event)
+    }
+
+    fn resolution(&self) -> Option<&FleetEvent> {
+        self.updates
+            .last()
+            .filter(|it| it.change() == IncidentChange::Resolved)
+            .map(UpdateExt::event)
+    }
+
+    fn is_about_cluster(&self) -> bool {
+        CLUSTER_KINDS.contains(&self.kind())
+    }
+
+    fn label(&self, key: &str) -> Option<&str> {
+        match key {
+            selector::REGION => Some(self.region.as_str()).filter(|it| !it.is_empty()),
+            selector::TIER => Some(self.problem().tier.as_str()).filter(|it| !it.is_empty()),
+            _ => self.labels.iter().find(|it| it.key == key).map(|it| it.value.as_str()),
+        }
+    }
+
+    fn audience(&self) -> u64 {
+        self.updates.iter().fold(0, |bits, it| bits | it.addressed)
+    }
+
+    fn pending(&self) -> u64 {
+        self.updates.iter().fold(0, |bits, it| bits | it.pending)
+    }
+
+    fn told(&self) -> u64 {
+        self.updates.iter().fold(0, |bits, it| bits | (it.addressed & !it.pending))
+    }
+}

@@ -1,0 +1,302 @@
+//! Incidents: one for each lasting problem. An incident is opened, escalated, acknowledged and
+//! resolved. Each of these *updates* notes which receivers have not got it yet, so the incidents are
+//! also the queue of notifications: nothing is lost while a receiver or the leader fails.
+//!
+//! `monitoring` decides what is a problem, and `notifications` who is told.
+
+mod changes;
+mod incident;
+mod pages;
+
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet, Vector};
+use muster_proto::muster::log::v1::{
+    FleetEventKind, Incident, IncidentBurst, IncidentChange, IncidentCounters, IncidentKind,
+    IncidentRecords, Severity, record::Kind,
+};
+
+pub(in crate::state) use self::changes::{new_incident, resolution};
+pub use self::incident::{IncidentExt, UpdateExt};
+use crate::state::limits;
+use crate::state::snapshot::{RecordChunks, StateLoadError};
+use crate::state::time::LogTime;
+
+/// The kinds whose subject is a cluster.
+pub const CLUSTER_KINDS: [IncidentKind; 4] = [
+    IncidentKind::ClusterUnheard,
+    IncidentKind::ClusterFlapping,
+    IncidentKind::ClusterRestarting,
+    IncidentKind::ClusterRejected,
+];
+
+#[derive(Clone, Debug, Default)]
+pub struct Incidents {
+    all: OrdMap<u64, Arc<Incident>>,
+    /// IDs by kind and subject, oldest first. Only the last one can be open.
+    by_subject: OrdMap<IncidentKind, OrdMap<Arc<str>, Arc<[u64]>>>,
+    open: OrdSet<u64>,
+    /// Those that a receiver waits for.
+    undelivered: OrdSet<u64>,
+    /// The others that are resolved, by the time of their end.
+    finished: OrdSet<(LogTime, u64)>,
+    /// The number of updates that wait, by the bit of their receiver.
+    waiting: OrdMap<u64, u64>,
+    last_id: u64,
+    bursts: Vec<IncidentBurst>,
+    /// Open incidents that further receivers may match. Empty between two entries.
+    unrouted: Vector<u64>,
+}
+
+impl Incidents {
+    pub fn get(&self, id: u64) -> Option<&Arc<Incident>> {
+        self.all.get(&id)
+    }
+
+    /// Open and resolved incidents, oldest first.
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Arc<Incident>> {
+        self.all.values()
+    }
+
+    pub fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Oldest first.
+    pub fn open(&self) -> impl Iterator<Item = &Arc<Incident>> {
+        self.open.iter().filter_map(|id| self.get(*id))
+    }
+
+    /// Ordered by subject.
+    pub fn open_of(&self, kind: IncidentKind) -> impl Iterator<Item = &Arc<Incident>> {
+        let subjects = self.by_subject.get(&kind).into_iter().flat_map(OrdMap::values);
+        subjects.filter_map(|ids| self.get(*ids.last()?)).filter(|it| it.is_open())
+    }
+
+    /// Oldest first.
+    pub fn of_subject(
+        &self,
+        kind: IncidentKind,
+        subject: &str,
+    ) -> impl DoubleEndedIterator<Item = &Arc<Incident>> {
+        let ids = self.by_subject.get(&kind).and_then(|subjects| subjects.get(subject));
+        ids.into_iter().flat_map(|ids| ids.iter()).filter_map(|id| self.get(*id))
+    }
+
+    pub fn find_open(&self, kind: IncidentKind, subject: &str) -> Option<&Arc<Incident>> {
+        self.of_subject(kind, subject).next_back().filter(|it| it.is_open())
+    }
+
+    /// The incidents with updates that a receiver has not got yet, oldest first.
+    pub fn undelivered(&self, bit: u64) -> impl Iterator<Item = &Arc<Incident>> {
+        let ids = (self.waiting(bit) > 0).then_some(&self.undelivered).into_iter().flatten();
+        ids.filter_map(|id| self.get(*id)).filter(move |it| it.pending() & bit != 0)
+    }
+
+    /// The number of updates that a receiver has not got yet.
+    pub fn waiting(&self, bit: u64) -> u64 {
+        self.waiting.get(&bit).copied().unwrap_or(0)
+    }
+
+    /// Whether a problem opens or changes an incident.
+    pub(in crate::state) fn is_news(
+        &self,
+        kind: IncidentKind,
+        subject: &str,
+        event: FleetEventKind,
+        severity: Severity,
+    ) -> bool {
+        let known = self.find_open(kind, subject).map(|it| it.problem());
+        known.is_none_or(|known| (known.kind(), known.severity()) != (event, severity))
+    }
+
+    /// Notes whether the problem of an open incident is absent. Returns for how many microseconds.
+    pub(in crate::state) fn set_calm(
+        &mut self,
+        kind: IncidentKind,
+        subject: &str,
+        is_calm: bool,
+        now: LogTime,
+    ) -> u64 {
+        let Some(incident) = self.find_open(kind, subject) else { return 0 };
+        let (id, since) = (incident.id, incident.calm_since_us);
+        if is_calm != (since != 0) {
+            self.change(id, |it| it.calm_since_us = if is_calm { now.0 } else { 0 });
+            return 0;
+        }
+        if is_calm { now.0.saturating_sub(since) } else { 0 }
+    }
+
+    /// After the labels of a cluster may have changed.
+    pub(in crate::state) fn route_cluster_again(&mut self, id: &str) {
+        let open = CLUSTER_KINDS.map(|kind| self.find_open(kind, id).map(|it| it.id));
+        self.unrouted.extend(open.into_iter().flatten());
+    }
+
+    /// After a receiver has changed.
+    pub(in crate::state) fn route_all_again(&mut self) {
+        self.unrouted = self.open.iter().copied().collect();
+    }
+
+    pub(in crate::state) fn take_unrouted(&mut self) -> Option<u64> {
+        self.unrouted.pop_front()
+    }
+
+    /// Addresses the current problem of an open incident, and all later updates, to more receivers.
+    pub(in crate::state) fn address(&mut self, id: u64, receivers: u64) {
+        let new = self.get(id).map_or(0, |it| receivers & !it.audience());
+        if new == 0 {
+            return;
+        }
+        self.change(id, |incident| {
+            let current = incident.updates.iter().rposition(UpdateExt::is_start).unwrap_or(0);
+            for update in incident.updates.iter_mut().skip(current) {
+                update.addressed |= new;
+                update.pending |= new;
+            }
+        });
+    }
+
+    /// A receiver has got the updates of an incident up to an event.
+    pub(in crate::state) fn deliver(&mut self, id: u64, sequence: u64, bit: u64) {
+        self.change(id, |incident| {
+            let delivered =
+                incident.updates.iter_mut().filter(|it| it.event().sequence <= sequence);
+            delivered.for_each(|update| update.pending &= !bit);
+        });
+    }
+
+    /// Frees the bit of a removed receiver.
+    pub(in crate::state) fn forget_receiver(&mut self, bit: u64) {
+        let addressed = self.iter().filter(|it| it.audience() & bit != 0).map(|it| it.id);
+        for id in addressed.collect::<Vec<_>>() {
+            self.change(id, |incident| {
+                for update in &mut incident.updates {
+                    update.addressed &= !bit;
+                    update.pending &= !bit;
+                }
+            });
+        }
+    }
+
+    /// Removes some of the finished incidents that are too old or too many.
+    pub(in crate::state) fn remove_expired(&mut self, now: LogTime) {
+        for _ in 0..limits::INCIDENTS_PER_COMMAND_MAX {
+            let is_full = self.finished.len() > limits::RESOLVED_INCIDENTS_MAX;
+            match self.finished.get_min().copied() {
+                Some((end, id)) if is_full || end.plus_seconds(limits::EVENT_SECONDS_MAX) < now => {
+                    self.remove(id);
+                }
+                _ => return,
+            }
+        }
+    }
+
+    /// Makes room for another incident of a subject. One whose end a receiver still needs is kept.
+    fn limit_subject(&mut self, kind: IncidentKind, subject: &str) {
+        if self.of_subject(kind, subject).count() < limits::SUBJECT_INCIDENTS_MAX {
+            return;
+        }
+        let oldest = self.of_subject(kind, subject).find(|it| it.told() & it.pending() == 0);
+        if let Some(id) = oldest.map(|it| it.id) {
+            self.remove(id);
+        }
+    }
+
+    fn insert(&mut self, incident: Incident) {
+        let subjects = self.by_subject.entry(incident.kind()).or_default();
+        let ids = subjects.entry(Arc::from(incident.subject.as_str())).or_default();
+        *ids = ids.iter().copied().chain([incident.id]).collect();
+        self.index(&incident, true);
+        self.all.insert(incident.id, Arc::new(incident));
+    }
+
+    fn remove(&mut self, id: u64) {
+        let Some(incident) = self.all.remove(&id) else { return };
+        self.index(&incident, false);
+        let subjects = self.by_subject.entry(incident.kind()).or_default();
+        if let Some((subject, ids)) = subjects.remove_with_key(incident.subject.as_str())
+            && ids.len() > 1
+        {
+            subjects.insert(subject, ids.iter().copied().filter(|it| *it != id).collect());
+        }
+    }
+
+    fn change(&mut self, id: u64, change: impl FnOnce(&mut Incident)) {
+        let Some(mut incident) = self.all.remove(&id) else { return };
+        self.index(&incident, false);
+        change(Arc::make_mut(&mut incident));
+        self.index(&incident, true);
+        self.all.insert(id, incident);
+    }
+
+    /// Adds an incident to the sets and counts that depend on its updates, or removes it.
+    fn index(&mut self, incident: &Incident, adds: bool) {
+        fn set<T: Ord + Clone>(set: &mut OrdSet<T>, item: T, adds: bool) {
+            if adds {
+                set.insert(item)
+            } else {
+                set.remove(&item)
+            };
+        }
+        if incident.is_open() {
+            set(&mut self.open, incident.id, adds);
+        }
+        if incident.pending() != 0 {
+            set(&mut self.undelivered, incident.id, adds);
+        } else if let Some(end) = incident.resolution() {
+            set(&mut self.finished, (LogTime(end.time_us), incident.id), adds);
+        }
+        for update in &incident.updates {
+            let bits = (0..u64::BITS).map(|slot| 1 << slot).filter(|bit| update.pending & bit != 0);
+            for bit in bits {
+                let count = self.waiting.entry(bit).or_default();
+                *count = if adds { *count + 1 } else { count.saturating_sub(1) };
+            }
+        }
+    }
+
+    pub(in crate::state) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
+        let counters = IncidentCounters { last_id: self.last_id, bursts: self.bursts.clone() };
+        let counters = (self.last_id > 0).then_some(Kind::IncidentCounters(counters));
+        let incidents = RecordChunks::of(self.iter().map(|it| it.as_ref().clone()));
+        counters
+            .into_iter()
+            .chain(incidents.map(|incidents| Kind::Incidents(IncidentRecords { incidents })))
+    }
+
+    pub(in crate::state) fn load_counters(&mut self, counters: IncidentCounters) {
+        (self.last_id, self.bursts) = (counters.last_id, counters.bursts);
+    }
+
+    pub(in crate::state) fn load(
+        &mut self,
+        records: IncidentRecords,
+    ) -> Result<(), StateLoadError> {
+        for incident in records.incidents {
+            let previous = self.all.get_max().map_or(0, |(id, _)| *id);
+            if incident.id <= previous || incident.id > self.last_id {
+                return Err(StateLoadError::OrderWrong("incidents"));
+            }
+            self.insert(incident);
+        }
+        Ok(())
+    }
+
+    /// Whether the updates are in a possible order, and only for the `receivers` that exist.
+    pub(in crate::state) fn is_consistent(&self, receivers: u64) -> bool {
+        self.iter().all(|incident| {
+            let mut changes = incident.updates.iter().map(|it| it.change());
+            let is_last = self.find_open(incident.kind(), &incident.subject) == Some(incident);
+            changes.next() == Some(IncidentChange::Opened)
+                && changes.rev().skip(1).all(|it| it != IncidentChange::Resolved)
+                && incident.is_open() == is_last
+                && incident.audience() & !receivers == 0
+                && incident.pending() & !incident.audience() == 0
+        })
+    }
+}

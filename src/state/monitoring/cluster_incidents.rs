@@ -1,0 +1,219 @@
+//! Records what changes about a cluster, and keeps its incidents equal to its problems.
+
+use std::sync::Arc;
+
+use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind, IncidentKind, Severity};
+
+use crate::state::fleet::{Cluster, Fleet};
+use crate::state::incidents::{CLUSTER_KINDS, resolution};
+use crate::state::monitoring::attributes::Attributes;
+use crate::state::monitoring::evaluation::{Evaluation, event_kind, loss_severity};
+use crate::state::monitoring::sentences::UNOBSERVED;
+use crate::state::monitoring::status::Status;
+use crate::state::monitoring::{Monitoring, cluster_event};
+use crate::state::time::LogTime;
+
+impl Fleet {
+    /// Changes the health of a cluster to what it should be now.
+    pub(super) fn evaluate(&mut self, id: &str, now: LogTime) {
+        let Some(cluster) = self.get(id) else { return };
+        let (old, (new, _)) = (cluster.health.evaluation(), self.monitoring.evaluate(cluster, now));
+        if new == old {
+            return;
+        }
+        let unmuted = cluster.attributes.as_deref().filter(|_| new.ends_muting);
+        let unmuted = unmuted.cloned().map(Attributes::unmuted);
+        let due = self.monitoring.silence(cluster).expected_at(1);
+        self.modify(id, |cluster| {
+            cluster.health.apply(new, now);
+            cluster.health.update_downtime(due, now);
+        });
+        let facts = self.get(id).map(|cluster| self.monitoring.facts(id, cluster, old));
+        self.update_incidents(id, facts.unwrap_or_default());
+        if let Some(attributes) = unmuted {
+            self.set_attributes(id, Arc::new(attributes), "", "unmuted, as the time is over");
+        }
+    }
+
+    /// Opens, escalates and resolves the incidents of a cluster, and records the `facts`. A fact that
+    /// changes an incident is the event of that change.
+    pub(in crate::state) fn update_incidents(&mut self, id: &str, facts: Vec<FleetEvent>) {
+        let Some((id, cluster)) = self.get_shared(id).filter(|_| self.monitoring.has_incidents)
+        else {
+            return;
+        };
+        self.monitoring.update_incidents(&id, &cluster, facts);
+        let is_open = |kind| self.monitoring.incidents.find_open(kind, &id).is_some();
+        let has_incidents = CLUSTER_KINDS.into_iter().any(is_open);
+        if has_incidents != cluster.health.has_incidents {
+            self.modify(&id, |cluster| cluster.health.has_incidents = has_incidents);
+        }
+    }
+}
+
+impl Monitoring {
+    /// The events for all differences between the health of a cluster and the `old` one.
+    fn facts(&self, id: &str, cluster: &Cluster, old: Evaluation) -> Vec<FleetEvent> {
+        use FleetEventKind as Kind;
+        let new = cluster.health.evaluation();
+        let is_worse = new.status > old.status && new.status >= Status::Late;
+        let overdue = if new.status == Status::Pending {
+            Kind::ClusterSilent
+        } else {
+            Kind::ClusterUnobserved
+        };
+        let is_overrun = old.in_maintenance && !new.in_maintenance && new.status >= Status::Late;
+        let facts = [
+            (new.flapping && !old.flapping, Kind::ClusterFlappingStarted),
+            (old.flapping && !new.flapping, Kind::ClusterFlappingEnded),
+            (is_overrun, Kind::MaintenanceOverrun),
+            (is_worse, event_kind(new.status)),
+            (new.overdue && !old.overdue, overdue),
+            (new.restarting && !old.restarting, Kind::ClusterRestarting),
+            (new.rejected && !old.rejected, Kind::ClusterSecretRejected),
+        ];
+        let facts = facts.into_iter().filter(|(has_happened, _)| *has_happened);
+        facts.map(|(_, kind)| self.fact(kind, id, cluster, old.status)).collect()
+    }
+
+    fn fact(&self, kind: FleetEventKind, id: &str, cluster: &Cluster, old: Status) -> FleetEvent {
+        let (event, status) = (cluster_event(kind, id, cluster), cluster.health.status);
+        let is_unobserved = kind == FleetEventKind::ClusterUnobserved;
+        if !is_unobserved && kind != event_kind(status) {
+            return event;
+        }
+        let unreachable =
+            self.members.iter().filter(|it| it.unreachable).map(|it| it.name.as_str());
+        let last_seen = cluster.last_seen().max(cluster.created_at);
+        FleetEvent {
+            previous: old.name().to_owned(),
+            current: if is_unobserved { UNOBSERVED } else { status.name() }.to_owned(),
+            reason: cluster.problem().to_owned(),
+            missed: self.silence_since(cluster, last_seen).missed(self.now()),
+            duration_us: self.now().0.saturating_sub(last_seen.0),
+            unreachable: unreachable.collect::<Vec<_>>().join(", "),
+            ..event
+        }
+    }
+
+    /// The event that describes a problem of this kind, if the cluster has one.
+    pub(super) fn problem_event(
+        &self,
+        kind: IncidentKind,
+        id: &str,
+        cluster: &Cluster,
+    ) -> Option<FleetEvent> {
+        let (event, severity) = self.problem(kind, id, cluster)?;
+        let event = self.fact(event, id, cluster, cluster.health.status);
+        Some(FleetEvent { severity: severity.into(), ..event })
+    }
+
+    fn problem(
+        &self,
+        kind: IncidentKind,
+        id: &str,
+        cluster: &Cluster,
+    ) -> Option<(FleetEventKind, Severity)> {
+        use FleetEventKind as Event;
+        let (health, loss) = (&cluster.health, loss_severity(cluster.tier()));
+        let warning = |has_problem: bool, event| has_problem.then_some((event, Severity::Warning));
+        if kind == IncidentKind::ClusterFlapping {
+            warning(health.flapping, Event::ClusterFlappingStarted)
+        } else if kind == IncidentKind::ClusterRestarting {
+            warning(health.restarting, Event::ClusterRestarting)
+        } else if kind == IncidentKind::ClusterRejected {
+            warning(health.rejected, Event::ClusterSecretRejected)
+        } else if health.status == Status::Lost {
+            Some((Event::ClusterLost, loss))
+        } else if health.overdue {
+            let is_new = health.status == Status::Pending;
+            Some((if is_new { Event::ClusterSilent } else { Event::ClusterUnobserved }, loss))
+        } else {
+            let is_covered = health.flapping && self.incidents.find_open(kind, id).is_none();
+            warning(health.status == Status::Missing && !is_covered, Event::ClusterMissing)
+        }
+    }
+
+    fn update_incidents(&mut self, id: &str, cluster: &Cluster, mut facts: Vec<FleetEvent>) {
+        let silenced_by = self.silenced_by(cluster, self.now());
+        if let Some(overrun) = take(&mut facts, &[FleetEventKind::MaintenanceOverrun]) {
+            self.record_event(overrun);
+        }
+        for kind in CLUSTER_KINDS {
+            let problem = self.problem(kind, id, cluster);
+            if let (Some((event, severity)), None) = (problem, silenced_by) {
+                if self.incidents.is_news(kind, id, event, severity) {
+                    let fact = take(&mut facts, &[event]);
+                    let fact = fact
+                        .unwrap_or_else(|| self.fact(event, id, cluster, cluster.health.status));
+                    let event = FleetEvent { severity: severity.into(), ..fact };
+                    self.raise(kind, id, event, Some(cluster));
+                }
+            } else if let Some(incident) = self.incidents.find_open(kind, id) {
+                let (ends, why) = end_of(kind);
+                let why = match silenced_by.filter(|_| problem.is_some()) {
+                    Some("muted") => "the cluster was muted",
+                    Some(_) => "the cluster is in maintenance",
+                    None => why,
+                };
+                let event = take(&mut facts, ends).unwrap_or_else(|| resolution(incident, why));
+                self.resolve(kind, id, event);
+            }
+        }
+        for fact in facts {
+            let would_notify = fact.kind() != FleetEventKind::ClusterLate
+                && CLUSTER_KINDS.into_iter().all(|kind| !end_of(kind).0.contains(&fact.kind()));
+            let is_covered =
+                fact.kind() == FleetEventKind::ClusterMissing && cluster.health.flapping;
+            let why = silenced_by.or(is_covered.then_some("flapping")).filter(|_| would_notify);
+            self.record_event(FleetEvent {
+                suppressed: why.unwrap_or_default().to_owned(),
+                ..fact
+            });
+        }
+    }
+
+    /// Records the deletion of a cluster, which resolves its incidents.
+    pub(in crate::state) fn record_deletion(&mut self, deletion: FleetEvent) {
+        let (id, mut deletion) = (deletion.subject.clone(), Some(deletion));
+        for kind in CLUSTER_KINDS {
+            if let Some(incident) = self.incidents.find_open(kind, &id) {
+                let event = deletion.take();
+                let event =
+                    event.unwrap_or_else(|| resolution(incident, "the cluster was deleted"));
+                self.resolve(kind, &id, event);
+            }
+        }
+        if let Some(deletion) = deletion {
+            self.record_event(deletion);
+        }
+    }
+
+    /// After all clusters were deleted.
+    pub(in crate::state) fn resolve_all_clusters(&mut self, principal: &str) {
+        for kind in CLUSTER_KINDS {
+            self.update_all(kind, Vec::new(), |incident| FleetEvent {
+                principal: principal.to_owned(),
+                ..resolution(incident, "the cluster was deleted")
+            });
+        }
+    }
+}
+
+/// The events that end an incident of a cluster, and the reason of an end without one.
+fn end_of(kind: IncidentKind) -> (&'static [FleetEventKind], &'static str) {
+    use FleetEventKind::{ClusterFirstHeartbeat, ClusterFlappingEnded, ClusterRecovered};
+    if kind == IncidentKind::ClusterFlapping {
+        (&[ClusterFlappingEnded], "the cluster does not change its state often any more")
+    } else if kind == IncidentKind::ClusterRestarting {
+        (&[], "the cluster does not restart any more")
+    } else if kind == IncidentKind::ClusterRejected {
+        (&[], "no wrong secret arrives any more")
+    } else {
+        (&[ClusterRecovered, ClusterFirstHeartbeat], "no heartbeat is missing")
+    }
+}
+
+fn take(facts: &mut Vec<FleetEvent>, kinds: &[FleetEventKind]) -> Option<FleetEvent> {
+    facts.iter().position(|fact| kinds.contains(&fact.kind())).map(|at| facts.remove(at))
+}

@@ -1,0 +1,56 @@
+//! When a cluster was down: from its first missing heartbeat until the next one arrives, if it
+//! became MISSING in between.
+
+use muster_proto::muster::log::v1::{self as log, Downtime};
+
+use crate::state::limits;
+use crate::state::monitoring::health::ClusterHealth;
+use crate::state::monitoring::status::Status;
+use crate::state::time::LogTime;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Downtimes {
+    /// Oldest first, without overlaps. Only the last one may have no end.
+    pub periods: Vec<Downtime>,
+    /// Downtimes up to this time were deleted, as there were too many.
+    pub known_since: LogTime,
+}
+
+impl Downtimes {
+    pub(super) fn load(record: &log::ClusterHealth) -> Downtimes {
+        let known_since = LogTime(record.downtimes_known_since_us);
+        Downtimes { periods: record.downtimes.clone(), known_since }
+    }
+}
+
+impl ClusterHealth {
+    /// None if the cluster was never down.
+    pub fn downtimes(&self) -> Option<&Downtimes> {
+        self.irregular.as_ref().map(|it| &it.downtimes).filter(|it| !it.periods.is_empty())
+    }
+
+    /// Starts or ends a downtime after the state or the maintenance has changed. `due` is the time of
+    /// the first missing heartbeat.
+    pub(super) fn update_downtime(&mut self, due: LogTime, now: LogTime) {
+        let wanted = (self.status >= Status::Missing).then_some(self.in_maintenance);
+        let last = self.downtimes().and_then(|it| it.periods.last());
+        let current = last.filter(|it| it.end_us == 0).map(|it| it.is_planned);
+        if wanted == current {
+            return;
+        }
+        let downtimes = &mut self.irregular.get_or_insert_default().downtimes;
+        let mut start_us = due.min(now).0;
+        if let Some(last) = downtimes.periods.last_mut() {
+            if last.end_us == 0 {
+                last.end_us = now.0;
+            }
+            start_us = start_us.max(last.end_us);
+        }
+        if let Some(is_planned) = wanted {
+            if downtimes.periods.len() >= limits::DOWNTIMES_MAX {
+                downtimes.known_since = LogTime(downtimes.periods.remove(0).end_us);
+            }
+            downtimes.periods.push(Downtime { start_us, end_us: 0, is_planned });
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Many events of one kind in one region are counted instead of recorded.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use muster_proto::muster::log::v1::{EventLimit, FleetEvent, Severity};
+
+use crate::state::monitoring::events::{EventLog, is_about_cluster};
+use crate::state::time::LogTime;
+
+/// Events of one kind and region in a window before further ones are only counted.
+const EVENTS_PER_WINDOW_MAX: u64 = 20;
+/// Kinds and regions of events that are counted separately: they are stored in one record.
+const WINDOWS_MAX: usize = 1000;
+const WINDOW_SECONDS: u64 = 10 * 60;
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::state::monitoring) struct EventWindows {
+    windows: OrdMap<WindowKey, EventLimit>,
+}
+
+/// Kind and region. Events with a notification are counted separately, so that others do not hide
+/// them.
+type WindowKey = (i32, Arc<str>, bool);
+
+fn window_key(window: &EventLimit) -> WindowKey {
+    (window.kind, Arc::from(window.region.as_str()), window.notified)
+}
+
+impl EventWindows {
+    /// Records an event; the log sets its number. Events of clusters beyond the limit are counted.
+    pub(in crate::state::monitoring) fn record(&mut self, log: &mut EventLog, event: FleetEvent) {
+        if !is_about_cluster(event.kind()) {
+            log.push(event);
+            return;
+        }
+        let mut new = EventLimit {
+            kind: event.kind,
+            region: event.region.clone(),
+            start_us: event.time_us,
+            notified: event.severity() != Severity::None,
+            ..EventLimit::default()
+        };
+        self.end_window(log, &window_key(&new), event.time_us, event.index);
+        if self.windows.len() >= WINDOWS_MAX && !self.windows.contains_key(&window_key(&new)) {
+            // Clusters choose their regions.
+            new.region = String::new();
+        }
+        let window = self.windows.entry(window_key(&new)).or_insert(new);
+        if window.recorded < EVENTS_PER_WINDOW_MAX {
+            window.recorded += 1;
+            log.push(event);
+        } else {
+            window.omitted += 1;
+            window.severity = window.severity.max(event.severity);
+        }
+    }
+
+    /// Records the number of omitted events in all windows that have ended.
+    pub(in crate::state::monitoring) fn end_windows(
+        &mut self,
+        log: &mut EventLog,
+        now: LogTime,
+        index: u64,
+    ) {
+        let keys: Vec<_> = self.windows.keys().cloned().collect();
+        for key in keys {
+            self.end_window(log, &key, now.0, index);
+        }
+    }
+
+    fn end_window(&mut self, log: &mut EventLog, key: &WindowKey, now_us: u64, index: u64) {
+        let end = |window: &EventLimit| LogTime(window.start_us).plus_seconds(WINDOW_SECONDS).0;
+        if self.windows.get(key).is_none_or(|window| now_us < end(window)) {
+            return;
+        }
+        let Some(window) = self.windows.remove(key) else { return };
+        if window.omitted > 0 {
+            log.push(FleetEvent {
+                time_us: now_us,
+                index,
+                kind: window.kind,
+                region: window.region,
+                count: window.omitted,
+                severity: window.severity,
+                ..FleetEvent::default()
+            });
+        }
+    }
+
+    pub(in crate::state::monitoring) fn records(&self) -> Vec<EventLimit> {
+        self.windows.values().cloned().collect()
+    }
+
+    pub(in crate::state::monitoring) fn load(windows: Vec<EventLimit>) -> EventWindows {
+        EventWindows { windows: windows.into_iter().map(|it| (window_key(&it), it)).collect() }
+    }
+}

@@ -1,0 +1,61 @@
+//! Shows the notified problems as incidents, for everything that reads the state.
+
+use std::sync::Arc;
+
+use muster_proto::muster::log::v1::{
+    FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind, IncidentUpdate, Severity,
+};
+
+use crate::state::incidents::new_incident;
+use crate::state::monitoring::disconnection::region_event;
+use crate::state::monitoring::status::Status;
+use crate::state::{LogTime, State};
+
+impl State {
+    /// The open incidents, oldest first. At feature level 2, they have the ID 0, are not ordered,
+    /// and are not addressed to any receiver.
+    pub fn open_incidents(&self) -> impl Iterator<Item = Arc<Incident>> {
+        let problems = (!self.fleet.monitoring.has_incidents).then(|| self.problems_at_level_2());
+        self.incidents().open().cloned().chain(problems.into_iter().flatten().map(Arc::new))
+    }
+
+    fn problems_at_level_2(&self) -> impl Iterator<Item = Incident> {
+        use FleetEventKind as Event;
+        let monitoring = &self.fleet.monitoring;
+        let critical = |kind, event, (region, since): (&str, LogTime)| {
+            let event = region_event(event, Severity::Critical, region);
+            opened(new_incident(kind, region, &event, None), event, since)
+        };
+        let quarantine = self.quarantine.since().map(move |since| {
+            critical(IncidentKind::Quarantine, Event::RestoreQuarantined, ("", since))
+        });
+        let fleet = monitoring.disruptions.fleet();
+        let regions = monitoring.disruptions.regions().filter(move |_| fleet.is_none());
+        let regions = regions
+            .map(move |it| critical(IncidentKind::RegionDisrupted, Event::RegionDisrupted, it));
+        let fleet = fleet.map(move |since| {
+            critical(IncidentKind::FleetDisrupted, Event::FleetDisrupted, ("", since))
+        });
+        let disconnected = monitoring.disconnected_regions().map(move |it| {
+            critical(IncidentKind::RegionDisconnected, Event::RegionDisconnected, it)
+        });
+        let unhealthy = self.fleet.counts().unhealthy_after(None);
+        let clusters = unhealthy.take_while(|(status, _)| *status >= Status::Missing);
+        let clusters = clusters.filter_map(move |(_, id)| {
+            let cluster = self.fleet.get(id).filter(|it| it.health.alerted)?;
+            let kind = IncidentKind::ClusterUnheard;
+            let event = monitoring.problem_event(kind, id, cluster)?;
+            Some(opened(new_incident(kind, id, &event, Some(cluster)), event, cluster.health.since))
+        });
+        quarantine.into_iter().chain(fleet).chain(regions).chain(disconnected).chain(clusters)
+    }
+}
+
+fn opened(incident: Incident, event: FleetEvent, since: LogTime) -> Incident {
+    let update = IncidentUpdate {
+        change: IncidentChange::Opened.into(),
+        event: Some(FleetEvent { time_us: since.0, ..event }),
+        ..IncidentUpdate::default()
+    };
+    Incident { updates: vec![update], ..incident }
+}

@@ -1,0 +1,132 @@
+//! Which receiver gets which incidents and events.
+
+use std::sync::Arc;
+
+use muster_proto::muster::log::v1::{
+    FleetEvent, FleetEventKind, Incident, IncidentKind, ReceiverKind, ReceiverRecord,
+    ReceiverSettings, Severity,
+};
+
+use super::Receivers;
+use crate::state::State;
+use crate::state::fleet::Cluster;
+use crate::state::incidents::IncidentExt as _;
+use crate::state::monitoring::events::is_about_cluster;
+use crate::state::monitoring::selector::Selector;
+
+/// The conditions of a receiver.
+#[derive(Debug)]
+pub struct Route<'a> {
+    settings: &'a ReceiverSettings,
+    selector: Selector,
+}
+
+impl Route<'_> {
+    pub fn of(receiver: &ReceiverRecord) -> Option<Route<'_>> {
+        let settings =
+            receiver.settings.as_ref().filter(|it| it.kind() != ReceiverKind::Watchdog)?;
+        Some(Route { settings, selector: Selector::parse(&settings.selector).ok()? })
+    }
+
+    /// Whether the receiver gets an incident. The current labels of its `cluster` count.
+    pub fn matches(&self, incident: &Incident, cluster: Option<&Cluster>) -> bool {
+        let label = |key: &str| cluster.map_or_else(|| incident.label(key), |it| it.label(key));
+        let has_region = incident.kind() < IncidentKind::FleetDisrupted;
+        let region = cluster.map_or(incident.region.as_str(), Cluster::region);
+        let is_own =
+            incident.kind() == IncidentKind::Receiver && incident.subject == self.settings.name;
+        !is_own
+            && self.is_urgent(incident.severity())
+            && (!has_region || self.is_in_region(region))
+            && self.selector.matches(label)
+    }
+
+    fn matches_event(&self, event: &FleetEvent, state: &State) -> bool {
+        use FleetEventKind::{RegionDisrupted, RegionRecovered};
+        let is_cluster = is_about_cluster(event.kind());
+        let has_region = is_cluster
+            || !event.region.is_empty()
+            || [RegionDisrupted, RegionRecovered].contains(&event.kind());
+        let cluster = || state.fleet.get(&event.subject).filter(|_| is_cluster);
+        self.is_urgent(event.severity())
+            && (!has_region || self.is_in_region(&event.region))
+            && self.selector.matches(|key| cluster()?.label(key))
+    }
+
+    fn is_urgent(&self, severity: Severity) -> bool {
+        severity != Severity::None && severity >= self.settings.min_severity()
+    }
+
+    fn is_in_region(&self, region: &str) -> bool {
+        self.settings.regions.is_empty() || self.settings.regions.iter().any(|it| it == region)
+    }
+}
+
+/// The bit of a receiver in the updates of incidents; 0 until the first one is routed.
+pub fn bit_of(receiver: &ReceiverRecord) -> u64 {
+    receiver.slot.checked_sub(1).and_then(|shift| 1_u64.checked_shl(shift)).unwrap_or(0)
+}
+
+/// The events after `position` that belong to no incident and that a receiver gets, oldest first. Only
+/// webhooks get such events.
+pub fn plain_events<'a>(
+    receiver: &'a ReceiverRecord,
+    state: &'a State,
+    position: u64,
+) -> impl Iterator<Item = &'a Arc<FleetEvent>> {
+    let route = Route::of(receiver).filter(|it| it.settings.kind() == ReceiverKind::Webhook);
+    route.into_iter().flat_map(move |route| {
+        let events = state.fleet.monitoring.events().after(position);
+        events.filter(move |event| event.incident == 0 && route.matches_event(event, state))
+    })
+}
+
+/// The number of notifications that a receiver has not got yet, without the failed deliveries.
+pub fn queue_len(receiver: &ReceiverRecord, state: &State) -> u64 {
+    let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
+    let events = plain_events(receiver, state, receiver.position).count();
+    let is_counted = |event: u64| {
+        let stored = state.fleet.monitoring.events().get(event);
+        event > receiver.position || stored.is_none_or(|it| it.incident != 0)
+    };
+    let failed = receiver.failed.iter().filter(|it| is_counted(it.event)).count();
+    (state.incidents().waiting(bit_of(receiver)) + count(events)).saturating_sub(count(failed))
+}
+
+impl Receivers {
+    /// The bits of all receivers.
+    pub(in crate::state) fn slots(&self) -> u64 {
+        self.iter().fold(0, |bits, receiver| bits | bit_of(receiver))
+    }
+
+    fn assign_slots(&mut self) {
+        while let Some(receiver) = { self.iter().find(|it| it.slot == 0).cloned() } {
+            let slot = self.slots().trailing_ones() + 1;
+            self.insert(ReceiverRecord { slot, ..receiver.as_ref().clone() });
+        }
+    }
+}
+
+impl State {
+    /// Addresses the incidents that an entry has opened or changed to the receivers that match.
+    pub(in crate::state) fn route_incidents(&mut self) {
+        let mut next = self.fleet.monitoring.incidents.take_unrouted();
+        if next.is_none() {
+            return;
+        }
+        self.receivers.assign_slots();
+        let routes = self.receivers.iter().filter_map(|it| Some((bit_of(it), Route::of(it)?)));
+        let routes: Vec<_> = routes.collect();
+        while let Some(id) = next {
+            let incident = self.incidents().get(id).filter(|it| it.is_open());
+            let receivers = incident.map_or(0, |incident| {
+                let cluster =
+                    self.fleet.get(&incident.subject).filter(|_| incident.is_about_cluster());
+                let matching = routes.iter().filter(|(_, route)| route.matches(incident, cluster));
+                matching.fold(0, |bits, (bit, _)| bits | bit)
+            });
+            self.fleet.monitoring.incidents.address(id, receivers);
+            next = self.fleet.monitoring.incidents.take_unrouted();
+        }
+    }
+}
