@@ -2,6 +2,9 @@
 #
 # Replace https://git.example/muster with the address of your copy of the manual.
 # alertmanager.yml has the inhibition rules.
+#
+# The label `replaceable` marks the rules that an alert of Muster itself replaces. They must start after that alert and
+# end with the recovery, so they have no `keep_firing_for`. Rules that can fire together have different values.
 groups:
   # The group of replicas.
   - name: muster-group
@@ -31,7 +34,7 @@ groups:
           max by (job) (muster_raft_failure_tolerance) < 1 and on (job) max by (job) (sum by (job, instance)
           (muster_raft_members{role="voter"})) > 2
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, replaceable: quorum}
         annotations:
           summary: The next failure stops Muster
           description: >-
@@ -40,7 +43,7 @@ groups:
       - alert: MusterReplicaDown
         expr: up == 0 and on (job) max by (job) (muster_raft_has_leader)
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, replaceable: replica}
         annotations:
           summary: A replica does not respond
           description: >-
@@ -173,15 +176,13 @@ groups:
             same time before.
           runbook_url: https://git.example/muster/docs/runbooks.md#musternoheartbeats
 
-  # Registered clusters. Muster does not count clusters as notified that are muted, flapping or in maintenance, or whose
-  # region is disrupted.
+  # Registered clusters, except those that are muted or in maintenance.
   - name: muster-clusters
     rules:
       - alert: MusterClustersMissing
         expr: sum by (job, region, tier) (muster:clusters_alerted{state=~"missing|lost"}) > 0
         for: 5m
-        keep_firing_for: 10m
-        labels: {severity: warning}
+        labels: {severity: warning, replaceable: missing}
         annotations:
           summary: Clusters send no heartbeats
           description: >-
@@ -190,8 +191,7 @@ groups:
       - alert: MusterClustersLost
         expr: muster:clusters_alerted{state="lost",tier="production"} > 0
         for: 5m
-        keep_firing_for: 10m
-        labels: {severity: critical}
+        labels: {severity: critical, replaceable: lost}
         annotations:
           summary: Production clusters are lost
           description: >-
@@ -201,28 +201,34 @@ groups:
       - alert: MusterClustersLost
         expr: muster:clusters_alerted{state="lost",tier!="production"} > 0
         for: 5m
-        keep_firing_for: 10m
-        labels: {severity: warning}
+        labels: {severity: warning, replaceable: lost}
         annotations:
           summary: Clusters are lost
           description: >-
             {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} have missed three or more heartbeats.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterslost
       - alert: MusterClustersPending
-        expr: muster:clusters_alerted{state="pending"} > 0
-        keep_firing_for: 10m
-        labels: {severity: info}
+        expr: muster:clusters_alerted{state="pending",tier="production"} > 0
+        for: 5m
+        labels: {severity: critical, replaceable: pending}
+        annotations:
+          summary: Production clusters never sent a heartbeat
+          description: >-
+            The first heartbeat of {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} is overdue.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterspending
+      - alert: MusterClustersPending
+        expr: muster:clusters_alerted{state="pending",tier!="production"} > 0
+        for: 5m
+        labels: {severity: warning, replaceable: pending}
         annotations:
           summary: Registered clusters never sent a heartbeat
           description: >-
-            {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} were registered more than a day ago
-            and never sent a heartbeat.
+            The first heartbeat of {{ $value }} clusters{{ with $labels.region }} in {{ . }}{{ end }} is overdue.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterspending
       - alert: MusterRegionDisrupted
         expr: muster:region_disrupted == 1
         for: 1m
-        keep_firing_for: 10m
-        labels: {severity: critical}
+        labels: {severity: critical, replaceable: region}
         annotations:
           summary: Most clusters of a region have problems
           description: >-
@@ -232,18 +238,15 @@ groups:
       - alert: MusterFleetDisrupted
         expr: muster:fleet_disrupted == 1
         for: 1m
-        keep_firing_for: 10m
-        labels: {severity: critical}
+        labels: {severity: critical, replaceable: fleet}
         annotations:
           summary: Most clusters have problems
           description: >-
-            More than half of the clusters in every region miss heartbeats. Probably they do not reach {{ $labels.job
-            }}.
+            More than half of all clusters miss heartbeats. Probably they do not reach {{ $labels.job }}.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterfleetdisrupted
       - alert: MusterClustersFlapping
         expr: muster:clusters_overlay{overlay="flapping"} > 0
         for: 30m
-        keep_firing_for: 10m
         labels: {severity: info}
         annotations:
           summary: Clusters miss heartbeats again and again
@@ -252,8 +255,8 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#musterclustersflapping
       - alert: MusterSecretRejections
         expr: sum by (job) (increase(muster_heartbeats_total{result="bad_secret"}[1h])) > 0
-        keep_firing_for: 15m
-        labels: {severity: warning}
+        for: 1m
+        labels: {severity: warning, replaceable: secret}
         annotations:
           summary: A cluster has disabled its enterprise features
           description: >-
@@ -269,7 +272,7 @@ groups:
       - alert: MusterRestoreQuarantine
         expr: max by (job) (muster_restore_quarantined) == 1
         for: 1h
-        labels: {severity: warning}
+        labels: {severity: warning, replaceable: quarantine}
         annotations:
           summary: A restore is not confirmed
           description: >-
@@ -282,7 +285,7 @@ groups:
       - alert: MusterLicenseExpiring
         expr: (max by (job) (muster_license_expiry_timestamp_seconds > 0) - time() < 30 * 86400) >= 14 * 86400
         for: 1h
-        labels: {severity: info}
+        labels: {severity: info, replaceable: license_info}
         annotations:
           summary: The license expires within 30 days
           description: The license of {{ $labels.job }} expires in {{ $value | humanizeDuration }}.
@@ -290,7 +293,7 @@ groups:
       - alert: MusterLicenseExpiring
         expr: (max by (job) (muster_license_expiry_timestamp_seconds > 0) - time() < 14 * 86400) >= 3 * 86400
         for: 1h
-        labels: {severity: warning}
+        labels: {severity: warning, replaceable: license_warning}
         annotations:
           summary: The license expires within 14 days
           description: The license of {{ $labels.job }} expires in {{ $value | humanizeDuration }}.
@@ -298,14 +301,14 @@ groups:
       - alert: MusterLicenseExpiring
         expr: (max by (job) (muster_license_expiry_timestamp_seconds > 0) - time() < 3 * 86400) >= 0
         for: 1h
-        labels: {severity: critical}
+        labels: {severity: critical, replaceable: license_critical}
         annotations:
           summary: The license expires within 3 days
           description: The license of {{ $labels.job }} expires in {{ $value | humanizeDuration }}.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterlicenseexpiring
       - alert: MusterLicenseExpired
         expr: max by (job, state) (muster_license_state{state=~"grace|expired"}) == 1
-        labels: {severity: critical}
+        labels: {severity: critical, replaceable: "license_{{ $labels.state }}"}
         annotations:
           summary: The license has expired
           description: >-
@@ -315,7 +318,7 @@ groups:
       - alert: MusterCertificateExpiring
         expr: (muster_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400) >= 3 * 86400
         for: 1h
-        labels: {severity: warning}
+        labels: {severity: warning, replaceable: certificate_warning}
         annotations:
           summary: A certificate expires within 14 days
           description: >-
@@ -324,7 +327,7 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#mustercertificateexpiring
       - alert: MusterCertificateExpiring
         expr: muster_tls_certificate_expiry_timestamp_seconds - time() < 3 * 86400
-        labels: {severity: critical}
+        labels: {severity: critical, replaceable: certificate_critical}
         annotations:
           summary: A certificate expires within 3 days, or has expired
           description: >-
@@ -357,9 +360,10 @@ groups:
           runbook_url: https://git.example/muster/docs/runbooks.md#musterbackupmissing
       - alert: MusterBackupFailing
         expr: >-
-          sum by (job, operation) (increase(muster_backup_failures_total{operation="backup"}[15m])) > 8 or
+          (sum by (job, operation) (increase(muster_backup_failures_total{operation="backup"}[15m])) > 8
+          unless on (job) max by (job) (muster_backup_due_timestamp_seconds) > time()) or
           sum by (job, operation) (increase(muster_backup_failures_total{operation="retention"}[1h])) > 0
-        labels: {severity: warning}
+        labels: {severity: warning, replaceable: "{{ $labels.operation }}"}
         annotations:
           summary: Backups cannot be written or deleted
           description: The {{ $labels.operation }} of {{ $labels.job }} fails. The log of the leader has the reason.
@@ -380,7 +384,7 @@ groups:
       - alert: MusterAuditLag
         expr: muster_audit_lag_seconds > 300
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: warning, replaceable: audit}
         annotations:
           summary: The audit file cannot be written
           description: The audit file of {{ $labels.instance }} is {{ $value | humanizeDuration }} behind.
@@ -390,10 +394,25 @@ groups:
   - name: muster-notifications
     rules:
       - alert: MusterNotificationsFailing
-        expr: sum by (job, receiver_kind) (increase(muster_notifications_total{result="error"}[15m])) > 3
-        keep_firing_for: 15m
-        labels: {severity: warning}
+        expr: muster:notification_queue > 0
+        for: 10m
+        labels: {severity: warning, replaceable: receiver}
         annotations:
           summary: Notifications cannot be delivered
-          description: A receiver of the kind {{ $labels.receiver_kind }} rejects notifications or does not respond.
+          description: >-
+            {{ $value }} notifications of {{ $labels.job }} wait. A receiver rejects them, does not respond, or is
+            disabled.
           runbook_url: https://git.example/muster/docs/runbooks.md#musternotificationsfailing
+      # Only for the inhibition in alertmanager.yml. It waits longer than `group_interval`, so an alert that Muster has
+      # not replaced, for example because of the filters of its receiver, is sent first.
+      - alert: MusterAlertReplaced
+        expr: >-
+          count by (replaceable, job, instance, listener, region, tier)
+          (ALERTS{alertname!="MusterAlertReplaced",alertstate="firing",replaceable!=""})
+          and on (job) increase(muster_notifications_total{receiver_kind="alertmanager",result="ok"}[4h]) > 0
+        for: 6m
+        labels: {severity: info}
+        annotations:
+          summary: An alert of Prometheus is not sent any more
+          description: Muster sends the incidents of {{ $labels.job }} to Alertmanager itself.
+          runbook_url: https://git.example/muster/docs/runbooks.md#musteralertreplaced

@@ -42,26 +42,37 @@ tests:
       - series: 'muster_clusters_alerted{job="muster",instance="b",state="lost",region="eu",tier="production"}'
         values: 2x60 0x60
     promql_expr_test:
-      # Pending for 5 minutes, and then always firing until 10 minutes after the recovery.
+      # Pending for 5 minutes, and then always firing until the recovery.
       - expr: count_over_time(ALERTS{alertname="MusterClustersLost",alertstate="firing"}[30m])
         eval_time: 30m
         exp_samples:
-          - labels: '{alertname="MusterClustersLost",alertstate="firing",job="muster",region="eu",severity="critical",state="lost",tier="production"}'
-            value: 81
+          - labels: '{alertname="MusterClustersLost",alertstate="firing",job="muster",region="eu",replaceable="lost",severity="critical",state="lost",tier="production"}'
+            value: 41
       - expr: changes(ALERTS_FOR_STATE{alertname="MusterClustersLost"}[30m])
         eval_time: 30m
         exp_samples:
-          - labels: '{alertname="MusterClustersLost",job="muster",region="eu",severity="critical",state="lost",tier="production"}'
+          - labels: '{alertname="MusterClustersLost",job="muster",region="eu",replaceable="lost",severity="critical",state="lost",tier="production"}'
             value: 0
     alert_rule_test:
       - alertname: MusterClustersLost
         eval_time: 10m30s
         exp_alerts:
-          - exp_labels: {job: muster, region: eu, tier: production, state: lost, severity: critical}
+          - exp_labels: {job: muster, region: eu, tier: production, state: lost, severity: critical, replaceable: lost}
             exp_annotations:
               summary: Production clusters are lost
               description: 2 production clusters in eu have missed three or more heartbeats.
               runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterslost
+
+  - name: an alert continues for 4 hours while no replica responds
+    interval: 1m
+    input_series:
+      - {series: 'muster_raft_is_leader{job="muster",instance="a"}', values: 1x10 stale}
+      - {series: 'muster_clusters_alerted{job="muster",instance="a",state="lost"}', values: 1x10 stale}
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="MusterClustersLost",alertstate="firing"})
+        eval_time: 4h
+        exp_samples: [{value: 1}]
+      - {expr: 'ALERTS{alertname="MusterClustersLost"}', eval_time: 4h15m, exp_samples: []}
 
   - name: a group without a quorum has one alert
     interval: 15s
@@ -77,8 +88,8 @@ tests:
       - expr: sort(ALERTS{alertstate="firing"})
         eval_time: 5m
         exp_samples:
-          - {labels: 'ALERTS{alertname="MusterQuorumAtRisk",alertstate="firing",job="muster",severity="warning"}', value: 1}
-          - labels: 'ALERTS{alertname="MusterReplicaDown",alertstate="firing",instance="b",job="muster",severity="warning"}'
+          - {labels: 'ALERTS{alertname="MusterQuorumAtRisk",alertstate="firing",job="muster",replaceable="quorum",severity="warning"}', value: 1}
+          - labels: 'ALERTS{alertname="MusterReplicaDown",alertstate="firing",instance="b",job="muster",replaceable="replica",severity="warning"}'
             value: 1
       - expr: ALERTS{alertname="MusterNoLeader",alertstate="firing"}
         eval_time: 6m

@@ -1,5 +1,6 @@
 """An agent stops, the leader and another replica fail, and the agent returns: alerts.py MUSTER
 
+That happens twice: with only the rules of Prometheus, and with Muster's own alerts in addition.
 Uses the files of deploy/monitoring with shorter times. Needs prometheus, promtool and prometheus-alertmanager.
 """
 
@@ -33,9 +34,7 @@ class Receiver:
             def do_POST(self):
                 body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
                 for alert in body["alerts"]:
-                    seen = (alert["labels"]["alertname"], alert["status"], alert["startsAt"])
-                    if seen not in receiver.notifications:
-                        receiver.notifications.append(seen)
+                    receiver.notifications.append((alert["labels"]["alertname"], alert["status"]))
                 self.send_response(200)
                 self.end_headers()
 
@@ -45,8 +44,8 @@ class Receiver:
         self.server = http.server.ThreadingHTTPServer(("127.0.0.1", port), Handler)
         threading.Thread(target=self.server.serve_forever, daemon=True).start()
 
-    def of(self, alert):
-        return [(status, start) for name, status, start in self.notifications if name == alert]
+    def about_clusters(self):
+        return [seen for seen in self.notifications if seen[0].startswith("MusterCluster")]
 
 
 def request(url, body=None):
@@ -69,6 +68,8 @@ class Monitoring:
     def __init__(self, group, processes):
         self.prometheus, self.alertmanager, self.agent, port = free_ports(4)
         self.receiver = Receiver(port)
+        processes.callback(self.receiver.server.server_close)
+        processes.callback(self.receiver.server.shutdown)
         self.folder = group.folder
         self.processes = {}
         targets = ", ".join(f'"127.0.0.1:{port}"' for port in group.ops)
@@ -81,7 +82,7 @@ class Monitoring:
         alerts = replaced(
             (FILES / "alerts.rules.yml").read_text(),
             (r"keep_firing_for: \w+", "keep_firing_for: 20s"),
-            (r" for: \w+", " for: 1s"),
+            (r" for: \w+", " for: 2s"),
         )
         routes = replaced(
             (FILES / "alertmanager.yml").read_text(),
@@ -121,7 +122,7 @@ class Monitoring:
         def is_notified():
             for name, process in self.processes.items():
                 assert process.poll() is None, f"{name} exited with {process.returncode}"
-            return status in [seen for seen, _ in self.receiver.of(alert)]
+            return (alert, status) in self.receiver.notifications
 
         until(f"{alert} to be {status}", is_notified)
 
@@ -152,7 +153,8 @@ def start_agent(group, port):
         *("--enterprise-server", group.address(0)),
         *("--id", CLUSTER),
         *("--address", f"grpc://127.0.0.1:{port}"),
-        *("--interval", "2s"),
+        # Also the time in which the warning must be sent before the loss inhibits it.
+        *("--interval", "5s"),
     ]
     with open(group.folder / "log-agent", "ab") as log:
         return subprocess.Popen(command, env=group.environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
@@ -167,64 +169,101 @@ def check_scrape(group):
 def check_inhibition(monitoring):
     """Of the alerts that Prometheus and Muster itself send, only the most useful ones remain."""
     url = f"http://127.0.0.1:{monitoring.alertmanager}/api/v2/alerts"
-    # Name, region, cluster, and the expected state.
     alerts = [
-        ("MusterRegionDisrupted", "eu", "", "active"),
-        ("MusterClusterLost", "eu", "a", "suppressed"),
-        ("MusterClusterLost", "us", "b", "active"),
-        ("MusterClustersLost", "us", "", "suppressed"),
-        ("MusterClustersLost", "asia", "", "active"),
+        ("active", "MusterRegionDisrupted", "critical", "muster=a region=eu"),
+        ("suppressed", "MusterClusterLost", "warning", "muster=a region=eu cluster_id=lab"),
+        ("active", "MusterClusterLost", "critical", "muster=a region=eu cluster_id=payroll"),
+        ("active", "MusterClusterLost", "warning", "muster=b region=eu cluster_id=lab"),
+        ("active", "MusterFleetDisrupted", "critical", "muster=c"),
+        ("suppressed", "MusterClusterMissing", "warning", "muster=c region=us cluster_id=lab"),
+        ("active", "MusterClusterLost", "critical", "muster=c region=us cluster_id=payroll"),
+        # Escalations.
+        ("suppressed", "MusterClusterMissing", "warning", "muster=b region=eu cluster_id=lab"),
+        ("active", "MusterClusterMissing", "warning", "muster=b region=asia cluster_id=payroll"),
+        ("active", "MusterCertificateExpiring", "critical", "muster=a subject=r0"),
+        ("suppressed", "MusterCertificateExpiring", "warning", "muster=a subject=r0"),
+        ("active", "MusterCertificateExpiring", "warning", "muster=a subject=r1"),
+        ("active", "MusterLicenseExpired", "critical", "muster=a"),
+        ("suppressed", "MusterLicenseExpiring", "critical", "muster=a"),
+        ("active", "MusterLicenseExpiring", "critical", "muster=b"),
+        # Rules of Prometheus.
+        ("suppressed", "MusterRegionDisrupted", "critical", "job=a region=eu replaceable=region"),
+        ("suppressed", "MusterClustersLost", "critical", "job=a region=us replaceable=lost"),
+        ("suppressed", "MusterClustersMissing", "warning", "job=b region=asia replaceable=missing"),
+        ("active", "MusterAlertReplaced", "info", "job=a region=asia replaceable=missing"),
+        ("active", "MusterClustersLost", "critical", "job=a region=asia replaceable=lost"),
+        ("active", "MusterNoLeader", "critical", "job=a"),
+        ("suppressed", "MusterNoHeartbeats", "critical", "job=a"),
+        ("active", "MusterNoHeartbeats", "critical", "job=b"),
     ]
-    names = ("alertname", "region", "cluster_id")
-    request(url, [{"labels": dict(zip(names, alert))} for alert in alerts])
+    expected = [
+        (state, {"alertname": name, "severity": severity, **dict(it.split("=") for it in labels.split())})
+        for state, name, severity, labels in alerts
+    ]
+    request(url, [{"labels": labels} for _, labels in expected])
 
-    def states():
-        found = json.loads(request(url))
-        found = [(*(it["labels"].get(name, "") for name in names), it["status"]["state"]) for it in found]
-        return set(alerts) <= set(found)
+    def has_states():
+        found = [(it["status"]["state"], it["labels"]) for it in json.loads(request(url))]
+        return all(it in found for it in expected)
 
-    until("the expected inhibition of alerts", states)
+    until("the expected inhibition of alerts", has_states)
 
 
-def scenario(group, processes):
-    monitoring = Monitoring(group, processes)
-    group.run("connect", group.address(0))
-    group.run("license", "activate", "--no-register", text=group.license())
-    agent = start_agent(group, monitoring.agent)
-    processes.callback(stop, agent)
-    heartbeats = 'sum(muster_heartbeats_total{result="ok"})'
-    until("heartbeats", lambda: any(count >= HEARTBEATS_TO_LEARN for _, count in monitoring.query(heartbeats)))
-    until("a healthy cluster", lambda: monitoring.has_number('muster:clusters{state="healthy"}', 1))
-    check_scrape(group)
-
-    stop(agent)
-    monitoring.wait("MusterClustersMissing", "firing")
-
-    # Without a leader, there are no numbers. The remaining replica cannot be elected alone.
+def lose_majority(group, monitoring):
+    """Without a leader, there are no numbers. The remaining replica cannot be elected alone."""
     leader = group.leader()
     follower = (leader + 1) % group.size
     group.kill(leader)
     group.kill(follower)
+    monitoring.wait("MusterNoLeader", "firing")
     until("no numbers", lambda: not monitoring.query("muster:clusters"))
     group.restart(follower)
     until("numbers of the new leader", lambda: monitoring.query("muster:clusters"))
     group.restart(leader)
+    monitoring.wait("MusterNoLeader", "resolved")
+
+
+def check_incident(group, monitoring, processes, missing, lost):
+    """A loss, its escalation, an outage and the recovery start and end each of these two alerts once."""
+    with contextlib.ExitStack() as running:
+        running.callback(stop, start_agent(group, monitoring.agent))
+        heartbeats = 'sum(muster_heartbeats_total{result="ok"})'
+        until("heartbeats", lambda: any(count >= HEARTBEATS_TO_LEARN for _, count in monitoring.query(heartbeats)))
+        until("a healthy cluster", lambda: monitoring.has_number('muster:clusters{state="healthy"}', 1))
+        group.run("fleet", "set", CLUSTER, "--tier", "production")
+    monitoring.wait(lost, "firing")
+    until("the rule", lambda: monitoring.query('ALERTS{alertname="MusterClustersLost",alertstate="firing"}'))
+    lose_majority(group, monitoring)
+    firing = [(missing, "firing"), (lost, "firing")]
+    assert monitoring.receiver.about_clusters() == firing, monitoring.receiver.notifications
+
+    processes.callback(stop, start_agent(group, monitoring.agent))
+    monitoring.wait(lost, "resolved")
+    monitoring.wait(missing, "resolved")
+    until("the end of the rules", lambda: not monitoring.query('ALERTS{alertname=~"MusterClusters(Missing|Lost)"}'))
+    ends = sorted(monitoring.receiver.about_clusters()[len(firing) :])
+    assert ends == [(lost, "resolved"), (missing, "resolved")], monitoring.receiver.notifications
+
+
+def only_prometheus(group, monitoring, processes):
+    check_incident(group, monitoring, processes, "MusterClustersMissing", "MusterClustersLost")
+    check_scrape(group)
     check_inhibition(monitoring)
 
-    agent = start_agent(group, monitoring.agent)
-    processes.callback(stop, agent)
-    monitoring.wait("MusterClustersMissing", "resolved")
-    # The alert fired once, also while there was no leader.
-    (first, start), *rest = monitoring.receiver.of("MusterClustersMissing")
-    assert (first, rest) == ("firing", [("resolved", start)]), monitoring.receiver.notifications
-    changes = 'changes(ALERTS_FOR_STATE{alertname="MusterClustersMissing"}[10m])'
-    assert monitoring.has_number(changes, 0), monitoring.query(changes)
+
+def both_sources(group, monitoring, processes):
+    group.run("notification", "add", "alertmanager", "alerts", f"http://127.0.0.1:{monitoring.alertmanager}")
+    check_incident(group, monitoring, processes, "MusterClusterMissing", "MusterClusterLost")
 
 
 def main():
-    with Group(sys.argv[1], flags=("--heartbeat-grace", "2s")) as group, contextlib.ExitStack() as processes:
-        scenario(group, processes)
-    print("an alert fires once for a stopped cluster, also if the leader fails, and is resolved: ok")
+    for scenario in (only_prometheus, both_sources):
+        with Group(sys.argv[1], flags=("--heartbeat-grace", "2s")) as group, contextlib.ExitStack() as processes:
+            monitoring = Monitoring(group, processes)
+            group.run("connect", group.address(0))
+            group.run("license", "activate", "--no-register", text=group.license())
+            scenario(group, monitoring, processes)
+        print(f"{scenario.__name__}: a lost cluster pages once, also if the leader fails, and is resolved: ok")
 
 
 if __name__ == "__main__":

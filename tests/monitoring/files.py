@@ -9,6 +9,7 @@ import tempfile
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 FILES = ROOT / "deploy/monitoring"
 TABLE = ROOT / "src/runtime/telemetry/metric_table.rs"
+PROBLEMS = ROOT / "src/fleet/notifications/problem.rs"
 HISTOGRAM_SUFFIX = re.compile(r"_(bucket|sum|count)$")
 
 
@@ -66,12 +67,14 @@ def main():
         missing(f"unknown recording rules in {board}.json", recorded_names("\n".join(queries)), recorded)
 
     alerts = set(re.findall(r"alert: (\w+)", rules))
+    alerts |= set(re.findall(r'\(Kind::\w+, "(Muster\w+)"', PROBLEMS.read_text()))
     runbook = set(re.findall(r"^### (Muster\w+)$", (ROOT / "docs/runbooks.md").read_text(), re.MULTILINE))
     assert alerts == runbook, f"alerts and entries of the runbook differ: {sorted(alerts ^ runbook)}"
     for alert in re.split(r"- alert: ", rules)[1:]:
         name = alert.split()[0]
         for part in ("summary:", "description:", f"/runbooks.md#{name.lower()}\n"):
             assert part in alert, f"{name} has no {part}"
+        assert not ("replaceable:" in alert and "keep_firing_for:" in alert), f"{name} would page after the recovery"
     print(f"{len(alerts)} alerts and {len(documented)} metrics agree with dashboards, runbook and code")
 
 
