@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use muster_proto::muster::v1::audit_server::AuditServer;
 use muster_proto::muster::v1::fleet_server::FleetServer;
+use muster_proto::muster::v1::incident_server::IncidentServer;
 use muster_proto::muster::v1::membership_server::MembershipServer;
 use muster_proto::muster::v1::notification_server::NotificationServer;
 use muster_proto::muster::v1::provider_server::ProviderServer;
@@ -30,6 +31,7 @@ use super::services::enterprise::EnterpriseService;
 use super::services::fleet::FleetService;
 use super::services::health::Health;
 use super::services::identity::IdentityService;
+use super::services::incident::IncidentService;
 use super::services::license::LicenseService;
 use super::services::membership::MembershipService;
 use super::services::notification::NotificationService;
@@ -107,6 +109,7 @@ fn routes(server: &'static ServerContext, diagnostics: DiagnosticsSource) -> Rou
     let restore = RestoreService { server, admission: operators() };
     let provider = ProviderService { server, admission: operators(), identity: identity.clone() };
     let audit = AuditService { admission: operators(), exports: streams(&limits.exports) };
+    let incident = IncidentService { server, admission: operators() };
     let notification = NotificationService { server, admission: operators() };
     let fleet =
         FleetService { server, admission: operators(), watchers: streams(&limits.watchers) };
@@ -130,6 +133,7 @@ fn routes(server: &'static ServerContext, diagnostics: DiagnosticsSource) -> Rou
         .add_service(tuned!(RestoreServer::new(restore)))
         .add_service(tuned!(ProviderServer::new(provider)))
         .add_service(tuned!(AuditServer::new(audit)))
+        .add_service(tuned!(IncidentServer::new(incident)))
         .add_service(tuned!(NotificationServer::new(notification)))
         .add_service(tuned!(FleetServer::new(fleet)));
     with_reflection(routes)

@@ -8,7 +8,7 @@ use clap::{Command, Subcommand as _};
 pub const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
     ("Run Muster", &["demo", "serve", "agent"]),
     ("Connect to a server", &["connect", "config", "version", "inspect"]),
-    ("License and fleet", &["license", "enterprise", "fleet", "notification"]),
+    ("License and fleet", &["license", "enterprise", "fleet", "incident", "notification"]),
     ("Users and access", &["auth", "idp", "audit"]),
     ("Replicas", &["status", "health", "replica", "upgrade", "tls", "data-key"]),
     ("Backup, recovery and migration", &["snapshot", "backup", "restore", "recover", "migrate"]),

@@ -15,6 +15,7 @@ mod fleet;
 mod format;
 mod health;
 mod help;
+mod incident;
 mod license_authority;
 mod man;
 mod migrate;
@@ -120,6 +121,8 @@ enum Command {
     #[command(subcommand)]
     Fleet(fleet::Fleet),
     #[command(subcommand)]
+    Incident(incident::Incident),
+    #[command(subcommand)]
     Notification(notification::Notification),
     #[command(subcommand)]
     Audit(audit::Audit),
@@ -175,6 +178,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Upgrade(command) => block_on(upgrade::run(command, &invocation)),
         Command::Replica(command) => block_on(replica::run(command, &invocation)),
         Command::Fleet(command) => block_on(fleet::run(command, &invocation)),
+        Command::Incident(command) => block_on(incident::run(command, &invocation)),
         Command::Notification(command) => block_on(notification::run(command, &invocation)),
         Command::Snapshot(command) => block_on(snapshot::run(command, &invocation)),
         Command::Backup(command) => block_on(backup::run(command, &invocation)),

@@ -6,14 +6,16 @@ use clap::Args;
 use muster::runtime::clock::{self, Clock as _, SystemClock};
 use muster_proto::enterprise_v2::GetStateRequest;
 use muster_proto::muster::v1::{
-    ClusterState, FleetCluster, GroupHealth, GroupStatus, HealthLevel, SummaryRequest,
-    SummaryResponse,
+    ClusterState, FleetCluster, GroupHealth, GroupStatus, HealthLevel, ListIncidentsRequest,
+    ListIncidentsResponse, SummaryRequest, SummaryResponse,
 };
 use muster_text::{format_duration, go_duration};
 use serde_json::{Value, json};
-use tonic::Status;
+use tonic::{Code, Response, Status};
 
 use super::fleet::cluster::{STATES, cluster_json, state_name};
+use super::incident::format::list_json;
+use super::incident::summary::incident_problems;
 use super::output::{self, Exit, Failure};
 use super::replica::fetch_group;
 use super::replica::health::{
@@ -30,11 +32,12 @@ use crate::format::table::properties;
 const FLEET_TIMEOUT: Duration = Duration::from_secs(3);
 /// Without a quorum, the fleet of an older state is shown with its age. Replicas have a lower limit.
 pub(super) const STALENESS_MAX: Duration = Duration::from_hours(1);
-/// IDs of clusters in a problem.
-const SHOWN_MAX: usize = 3;
+/// Clusters or incidents that a problem names.
+const SHOWN_MAX: u8 = 3;
 
-/// Print the state of the group, its license and the fleet. Each problem comes with a command to
-/// try next. The exit code is 0 if the group is healthy, 7 if it is degraded and 8 if it is down.
+/// Print the state of the group, its license and the fleet. Open incidents follow, the most severe
+/// first, and each problem comes with a command to try next. The exit code is 0 if the group is
+/// healthy, 7 if it is degraded and 8 if it is down.
 #[derive(Debug, Args)]
 pub(super) struct ShowStatus {
     /// First wait until the group is healthy, for at most this time.
@@ -63,15 +66,24 @@ impl ShowStatus {
         if health.level() == HealthLevel::Down {
             server.allow_staleness(STALENESS_MAX);
         }
-        let fleet = fetch_fleet(&server).await;
+        let (fleet, incidents) = tokio::join!(fetch_fleet(&server), fetch_incidents(&server));
+        // An earlier release has no incidents, and a failure of both requests is reported below.
+        if let (Ok(_), Err(status)) = (&fleet, &incidents)
+            && status.code() != Code::Unimplemented
+        {
+            let failure = request_failure(&server, "cannot list the incidents of", status);
+            output::write_stderr_line(&format!("warning: {}", failure.summary()));
+        }
         let license = match health.license_seconds_left {
             None => fetch_license_seconds_left(&server).await,
             left => left,
         };
-        let summary = fleet.as_ref().ok();
+        let (summary, incidents) = (fleet.as_ref().ok(), incidents.as_ref().ok());
         output::data(&match self.remote.output {
-            Format::Table => format_status(&group, &health, license, summary),
-            Format::Json => format!("{:#}\n", status_json(&group, &health, license, summary)),
+            Format::Table => format_status(&group, &health, license, summary, incidents),
+            Format::Json => {
+                format!("{:#}\n", status_json(&group, &health, license, summary, incidents))
+            }
         })?;
         require_healthy(&health)?;
         if !self.has_voters(&health) {
@@ -106,6 +118,17 @@ pub(super) async fn fetch_fleet(server: &Server) -> Result<SummaryResponse, Stat
     server.call(with_timeout(FLEET_TIMEOUT, client.summary(SummaryRequest {}))).await
 }
 
+/// The first open incidents of each alert and severity.
+pub(super) async fn fetch_incidents(server: &Server) -> Result<ListIncidentsResponse, Status> {
+    let mut client = server.incident();
+    let request = ListIncidentsRequest {
+        limit_per_alert: SHOWN_MAX.into(),
+        ..ListIncidentsRequest::default()
+    };
+    // Not `Server::call`: the age of a stale response is printed once, with that of the summary.
+    with_timeout(FLEET_TIMEOUT, client.list(request)).await.map(Response::into_inner)
+}
+
 /// For a license that was activated a moment ago, which the replicas do not report yet.
 async fn fetch_license_seconds_left(server: &Server) -> Option<i64> {
     let mut client = server.enterprise();
@@ -119,6 +142,7 @@ pub(super) fn format_status(
     health: &GroupHealth,
     license_seconds_left: Option<i64>,
     fleet: Option<&SummaryResponse>,
+    incidents: Option<&ListIncidentsResponse>,
 ) -> String {
     let mut text = properties(&[
         ("group", group_text(group, health)),
@@ -126,7 +150,7 @@ pub(super) fn format_status(
         ("license", license_text(license_seconds_left)),
         ("clusters", fleet.map_or_else(|| "unknown".to_owned(), fleet_text)),
     ]);
-    for problem in problems(health, fleet) {
+    for problem in problems(health, fleet, incidents) {
         text.extend(["\n", &problem.text, "\n"]);
         if !problem.command.is_empty() {
             text.extend(["  try: ", &problem.command, "\n"]);
@@ -180,13 +204,17 @@ fn fleet_text(fleet: &SummaryResponse) -> String {
     format!("{}: {}", fleet.total, parts.join(", "))
 }
 
-struct Problem {
-    text: String,
+pub(super) struct Problem {
+    pub(super) text: String,
     /// The command that shows more, or solves it; may be empty.
-    command: String,
+    pub(super) command: String,
 }
 
-fn problems(health: &GroupHealth, fleet: Option<&SummaryResponse>) -> Vec<Problem> {
+fn problems(
+    health: &GroupHealth,
+    fleet: Option<&SummaryResponse>,
+    incidents: Option<&ListIncidentsResponse>,
+) -> Vec<Problem> {
     let mut problems = Vec::new();
     let of_group: Vec<&str> =
         health.problems.iter().chain(&health.notices).map(String::as_str).collect();
@@ -194,7 +222,29 @@ fn problems(health: &GroupHealth, fleet: Option<&SummaryResponse>) -> Vec<Proble
         let command = "muster replica status".to_owned();
         problems.push(Problem { text: of_group.join("\n"), command });
     }
-    let Some(fleet) = fleet else { return problems };
+    if let Some(incidents) = incidents {
+        problems.extend(incident_problems(incidents));
+        problems.extend(fleet.and_then(suppressed_problem));
+    } else {
+        problems.extend(fleet.map(fleet_problems).unwrap_or_default());
+    }
+    problems
+}
+
+fn suppressed_problem(fleet: &SummaryResponse) -> Option<Problem> {
+    let count = fleet.suppressed;
+    let verb = if count == 1 { "cluster is" } else { "clusters are" };
+    (count > 0).then(|| Problem {
+        text: format!(
+            "{count} missing or lost {verb} not notified, such as during muting or maintenance"
+        ),
+        command: "muster fleet list --state missing,lost".to_owned(),
+    })
+}
+
+/// For a server that does not list its incidents.
+fn fleet_problems(fleet: &SummaryResponse) -> Vec<Problem> {
+    let mut problems = Vec::new();
     for disruption in &fleet.disruptions {
         let (clusters, filter) = match disruption.region.as_str() {
             "" => ("the fleet".to_owned(), String::new()),
@@ -222,8 +272,8 @@ fn clusters_problem(fleet: &SummaryResponse, state: ClusterState) -> Option<Prob
         let age = milliseconds_between(cluster.state_since.as_ref()?, fleet.time.as_ref()?);
         Some(format!("{} ({})", cluster.id, format_duration(age)))
     };
-    let clusters = fleet.problems.iter().filter(|it| it.state() == state);
-    let mut shown: Vec<String> = clusters.take(SHOWN_MAX).filter_map(since).collect();
+    let clusters = fleet.problems.iter().filter(|it| it.state() == state && !it.muted);
+    let mut shown: Vec<String> = clusters.take(SHOWN_MAX.into()).filter_map(since).collect();
     if u64::try_from(shown.len()).is_ok_and(|shown| shown < count) {
         shown.push("…".to_owned());
     }
@@ -239,6 +289,7 @@ pub(super) fn status_json(
     health: &GroupHealth,
     license_seconds_left: Option<i64>,
     fleet: Option<&SummaryResponse>,
+    incidents: Option<&ListIncidentsResponse>,
 ) -> Value {
     let by_state = |fleet: &SummaryResponse| {
         STATES
@@ -268,13 +319,16 @@ pub(super) fn status_json(
         "survives": survives_json(health),
         "license_seconds_left": license_seconds_left,
         "clusters": fleet,
+        "open_incidents": incidents.map(list_json),
     })
 }
 
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
-    use muster_proto::muster::v1::{ClusterCount, Disruption, Expiry};
+    use muster_proto::muster::v1::{
+        ClusterCount, Disruption, Expiry, FleetIncident, IncidentCount,
+    };
 
     use super::super::fleet::cluster::tests::{NOW, ago, late, lost};
     use super::super::replica::health::tests::{group, report};
@@ -325,11 +379,66 @@ mod tests {
             4 clusters are LOST: lab (2h49m), web (2h49m), x (2h49m), …
               try: muster fleet list --state lost
         "#]]
-        .assert_eq(&format_status(&group, &health, health.license_seconds_left, Some(&fleet)));
-        let value = status_json(&group, &health, None, Some(&fleet));
+        .assert_eq(&format_status(
+            &group,
+            &health,
+            health.license_seconds_left,
+            Some(&fleet),
+            None,
+        ));
+        let value = status_json(&group, &health, None, Some(&fleet), None);
         assert_eq!(value["health"], "degraded");
         assert_eq!(value["clusters"]["by_state"]["healthy"], 9_995);
         assert_eq!(value["clusters"]["problems"][0]["id"], "lab");
+    }
+
+    #[test]
+    fn incidents_replace_the_problems_of_the_summary() {
+        let mut incidents = ListIncidentsResponse { time: Some(NOW), ..Default::default() };
+        for (id, severity, alert, subject, total) in [
+            (7, "critical", "MusterClusterLost", "payroll", 1),
+            (8, "warning", "MusterNotificationsFailing", "pager", 1),
+            (0, "warning", "MusterClusterLost", "lab", 2),
+        ] {
+            incidents.incidents.push(FleetIncident {
+                id,
+                severity: severity.to_owned(),
+                alert: alert.to_owned(),
+                subject: subject.to_owned(),
+                message: format!("receiver {subject} fails"),
+                opened_at: ago(10_140),
+                ..FleetIncident::default()
+            });
+            let (alert, severity) = (alert.to_owned(), severity.to_owned());
+            incidents.counts.push(IncidentCount { alert, severity, incidents: total });
+        }
+        let group = group(vec![report("a", Some("a"))]);
+        let fleet = SummaryResponse { suppressed: 1, ..fleet() };
+        expect![[r#"
+            group:    HEALTHY, 1 of 1 voter respond, can lose 0, leader a
+            survives: no failure of a voter
+            license:  NONE
+            clusters: 10000: 4 lost, 1 late, 9995 healthy, 40 in maintenance
+
+            critical: 1 cluster is LOST: payroll (2h49m)
+              try: muster incident describe 7
+
+            warning: receiver pager fails (2h49m)
+              try: muster incident describe 8
+
+            warning: 2 clusters are LOST: lab (2h49m), and 1 more
+              try: muster incident list
+
+            1 missing or lost cluster is not notified, such as during muting or maintenance
+              try: muster fleet list --state missing,lost
+        "#]]
+        .assert_eq(&format_status(
+            &group,
+            &health_of(&group),
+            None,
+            Some(&fleet),
+            Some(&incidents),
+        ));
     }
 
     #[test]
@@ -342,7 +451,13 @@ mod tests {
             license:  NONE
             clusters: 0
         "#]]
-        .assert_eq(&format_status(&group, &health, None, Some(&SummaryResponse::default())));
-        assert_eq!(status_json(&group, &health, None, None)["clusters"], Value::Null);
+        .assert_eq(&format_status(
+            &group,
+            &health,
+            None,
+            Some(&SummaryResponse::default()),
+            Some(&ListIncidentsResponse::default()),
+        ));
+        assert_eq!(status_json(&group, &health, None, None, None)["clusters"], Value::Null);
     }
 }

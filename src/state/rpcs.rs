@@ -6,12 +6,12 @@
 
 use muster_proto::auth_v2::Permission as P;
 use muster_proto::muster::log::v1::{
-    ActivateAuth, ActivateEnterprise, ActivateLicense, AddCluster, ConfigureAuth,
-    ConfigureIdentity, ConfirmRestore, CreateClient, CreateConnector, DeactivateAuth,
-    DeactivateEnterprise, DeclareOutage, DeleteClient, DeleteCluster, DeleteConnector,
-    DeleteExpiredTokens, DeleteIdentity, EndMaintenance, HeartbeatEnterprise, IssueRobotToken,
-    ModifyMembers, ModifyRoleBinding, RecordHeartbeats, RemoveLicenseAndClusters, RemoveReceiver,
-    RestoreToken, RetryDeliveries, RevokeToken, RevokeTokensOf, RotateRootToken,
+    AcknowledgeIncidents, ActivateAuth, ActivateEnterprise, ActivateLicense, AddCluster,
+    ConfigureAuth, ConfigureIdentity, ConfirmRestore, CreateClient, CreateConnector,
+    DeactivateAuth, DeactivateEnterprise, DeclareOutage, DeleteClient, DeleteCluster,
+    DeleteConnector, DeleteExpiredTokens, DeleteIdentity, EndMaintenance, HeartbeatEnterprise,
+    IssueRobotToken, ModifyMembers, ModifyRoleBinding, RecordHeartbeats, RemoveLicenseAndClusters,
+    RemoveReceiver, RestoreToken, RetryDeliveries, RevokeToken, RevokeTokensOf, RotateRootToken,
     SetClusterAttributes, SetGroups, SetReceiver, StartMaintenance, UpdateClient, UpdateCluster,
     UpdateConnector,
 };
@@ -154,10 +154,14 @@ pub static RPCS: &[Rpc] = &[
     rpc("/muster.v1.Fleet/EndMaintenance", EndMaintenance::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Fleet/Events", FLEET_READ, Denials, USUAL, General),
     rpc("/muster.v1.Fleet/List", FLEET_READ, Denials, USUAL, General),
+    rpc("/muster.v1.Fleet/Report", FLEET_READ, Denials, USUAL, General),
     rpc("/muster.v1.Fleet/SetAttributes", SetClusterAttributes::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Fleet/StartMaintenance", StartMaintenance::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Fleet/Summary", FLEET_READ, Denials, USUAL, General),
     rpc("/muster.v1.Fleet/Watch", FLEET_READ, Denials, USUAL, General),
+    rpc("/muster.v1.Incident/Acknowledge", AcknowledgeIncidents::ACCESS, Always, USUAL, General),
+    rpc("/muster.v1.Incident/Describe", FLEET_READ, Denials, USUAL, General),
+    rpc("/muster.v1.Incident/List", FLEET_READ, Denials, USUAL, General),
     rpc("/muster.v1.Membership/Abandon", OPERATOR_CHANGE, Always, USUAL, General),
     rpc("/muster.v1.Membership/AcceptClock", OPERATOR_CHANGE, Always, USUAL, General),
     rpc("/muster.v1.Membership/Configure", OPERATOR_CHANGE, Always, USUAL, General),

@@ -11,6 +11,7 @@ pub(crate) mod group_settings;
 pub(crate) mod health;
 pub(crate) mod id_conflicts;
 pub(crate) mod identity;
+pub(crate) mod incident;
 pub(crate) mod license;
 pub(crate) mod membership;
 pub(crate) mod notification;

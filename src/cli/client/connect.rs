@@ -18,6 +18,7 @@ use muster_proto::identity_v2::api_client::ApiClient as IdentityClient;
 use muster_proto::license_v2::api_client::ApiClient as LicenseClient;
 use muster_proto::muster::v1::audit_client::AuditClient;
 use muster_proto::muster::v1::fleet_client::FleetClient;
+use muster_proto::muster::v1::incident_client::IncidentClient;
 use muster_proto::muster::v1::membership_client::MembershipClient;
 use muster_proto::muster::v1::notification_client::NotificationClient;
 use muster_proto::muster::v1::provider_client::ProviderClient;
@@ -278,6 +279,11 @@ impl Server {
 
     pub(crate) fn fleet(&self) -> FleetClient<AuthorizedChannel> {
         FleetClient::with_interceptor(self.channel.clone(), self.metadata.clone())
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    pub(crate) fn incident(&self) -> IncidentClient<AuthorizedChannel> {
+        IncidentClient::with_interceptor(self.channel.clone(), self.metadata.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 

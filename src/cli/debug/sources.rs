@@ -66,10 +66,11 @@ async fn add_group(bundle: &mut Bundle, server: &mut Server, group: &GroupStatus
     }
     let failed = |status: &Status| request_failure(server, "cannot get it from", status);
     let fleet = status::fetch_fleet(server).await;
+    let incidents = status::fetch_incidents(server).await.ok();
     let (license, summary) = (health.license_seconds_left, fleet.as_ref().ok());
-    let text = status::format_status(group, &health, license, summary);
+    let text = status::format_status(group, &health, license, summary, incidents.as_ref());
     bundle.add("status.txt", "the output of muster status", &text);
-    let json = status::status_json(group, &health, license, summary);
+    let json = status::status_json(group, &health, license, summary, incidents.as_ref());
     bundle.add("status.json", "the same as JSON", &format!("{json:#}\n"));
     bundle.add("members.txt", "each replica's view of the group", &format!("{group:#?}\n"));
     if let Err(status) = &fleet {

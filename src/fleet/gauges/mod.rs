@@ -2,6 +2,7 @@
 //! number of clusters.
 
 mod group_labels;
+mod incidents;
 mod scan;
 mod version_counts;
 

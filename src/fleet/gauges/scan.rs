@@ -9,6 +9,7 @@ use metrics::gauge;
 use tokio::time::Instant;
 
 use super::group_labels::{Group, GroupLabels};
+use super::incidents::publish_incidents;
 use super::state_label;
 use super::version_counts::VersionLabels;
 use crate::replica::Reader;
@@ -55,6 +56,7 @@ impl FleetScanner {
             let labels = Arc::clone(&self.labels);
             supervisor::blocking(move || {
                 scan(&state, now).publish(&labels);
+                publish_incidents(&state);
                 labels.versions.refresh(&state);
             })
             .await;

@@ -93,11 +93,11 @@ pub static METRICS: &[(&str, &[Metric])] = &[
     ]),
     ("Clusters", &[
         metric("muster_clusters", Gauge, &["state", "region", "tier"], "Registered clusters: `healthy`, `pending`, `recovering`, `late`, `missing`, `lost`"),
-        metric("muster_clusters_alerted", Gauge, &["state", "region", "tier"], "Clusters with a problem that is notified: `missing`, `lost`, or `pending` for a day"),
+        metric("muster_clusters_alerted", Gauge, &["state", "region", "tier"], "Clusters with an incident because they are not heard: `missing`, `lost`, or `pending` for too long; not those that are muted or in maintenance"),
         metric("muster_clusters_overlay", Gauge, &["overlay"], "Clusters that are in `maintenance`, `muted` or `flapping`, or have a `suppressed` problem or a `rejected` secret"),
         metric("muster_cluster_transitions_total", Counter, &["from", "to"], "Changes of the state of clusters, by previous and new state"),
         metric("muster_region_disrupted", Gauge, &["region"], "1 while most clusters of the region have problems"),
-        metric("muster_fleet_disrupted", Gauge, &[], "1 while all regions are disrupted"),
+        metric("muster_fleet_disrupted", Gauge, &[], "1 while most clusters of the fleet have problems"),
         metric("muster_fleet_events", Gauge, &[], "Sequence number of the newest event of the fleet"),
         metric("muster_cluster_versions", Gauge, &["version"], "Registered clusters by version: the 20 most frequent, and all others as `other`"),
         metric("muster_cluster_heartbeat_age_clusters", Gauge, &["bracket", "region"], "Clusters by the age of their last heartbeat; the bracket is the maximum age in seconds"),
@@ -147,7 +147,8 @@ pub static METRICS: &[(&str, &[Metric])] = &[
         metric("muster_audit_dropped_total", Counter, &["sink"], "Requests that are missing from the audit log (`log`) or its file (`file`)"),
     ]),
     ("Notifications", &[
-        metric("muster_notifications_total", Counter, &["receiver_kind", "result"], "Requests to a `webhook` or an `alertmanager`: `ok`, `error`; leader only"),
-        metric("muster_notification_queue", Gauge, &[], "Events that webhooks have not accepted yet, including failed deliveries"),
+        metric("muster_incidents", Gauge, &["alert", "severity", "acknowledged"], "Open incidents, by the name of their alert; `acknowledged` is `true` or `false`"),
+        metric("muster_notifications_total", Counter, &["receiver_kind", "result"], "Requests to a `webhook`, `alertmanager`, `slack`, `teams`, `pagerduty`, `email` or `watchdog` receiver: `ok`, `error`; leader only"),
+        metric("muster_notification_queue", Gauge, &[], "Notifications that receivers have not accepted yet, including failed deliveries"),
     ]),
 ];

@@ -137,10 +137,14 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Fleet/EndMaintenance: (off) clusterAdmin licenseAdmin root
         /muster.v1.Fleet/Events: (off) clusterAdmin licenseAdmin root
         /muster.v1.Fleet/List: (off) clusterAdmin licenseAdmin root
+        /muster.v1.Fleet/Report: (off) clusterAdmin licenseAdmin root
         /muster.v1.Fleet/SetAttributes: (off) clusterAdmin licenseAdmin root
         /muster.v1.Fleet/StartMaintenance: (off) clusterAdmin licenseAdmin root
         /muster.v1.Fleet/Summary: (off) clusterAdmin licenseAdmin root
         /muster.v1.Fleet/Watch: (off) clusterAdmin licenseAdmin root
+        /muster.v1.Incident/Acknowledge: (off) clusterAdmin licenseAdmin root
+        /muster.v1.Incident/Describe: (off) clusterAdmin licenseAdmin root
+        /muster.v1.Incident/List: (off) clusterAdmin licenseAdmin root
         /muster.v1.Membership/Abandon: (off) clusterAdmin root
         /muster.v1.Membership/AcceptClock: (off) clusterAdmin root
         /muster.v1.Membership/Configure: (off) clusterAdmin root

@@ -140,7 +140,14 @@ async fn record_fleet(recorder: &mut Recorder, replicas: &Replicas) {
     recorder.record("fleet maintenance end", "--cluster=spare");
     recorder.record_with("status", "", &["/clusters/problems/0"]);
     recorder.record_with("fleet describe", "edge", &["/heartbeats/0", "/events/0"]);
+    recorder.record_with("incident list", "--cluster=edge", &["/incidents/0"]);
+    let listed = recorder.record("incident list", "--cluster=edge");
+    let id = listed["incidents"][0]["id"].to_string();
+    recorder.record("incident ack", &id);
+    recorder.record_with("incident describe", &id, &["/timeline/0", "/deliveries/0"]);
+    recorder.record_with("status", "", &["/open_incidents/incidents/0"]);
     recorder.record("fleet list", "");
+    recorder.record("fleet report", "");
     recorder.record("fleet events", "");
     let receiver = ["/receivers/0/failed/0", "/receivers/0/attempts/0"];
     recorder.record_with("notification list", "", &receiver);

@@ -1,0 +1,163 @@
+//! Texts and JSON about incidents.
+
+use std::fmt::Write as _;
+
+use muster_proto::muster::v1::{
+    DescribeIncidentResponse, FleetIncident, IncidentDelivery, IncidentTimelineEntry,
+    ListIncidentsResponse,
+};
+use prost_types::Timestamp;
+use serde_json::{Value, json};
+
+use crate::fleet::event::event_json;
+use crate::format::go_format;
+use crate::format::relative_time::{ago, whole_seconds};
+use crate::format::table::{or_dash, properties, table};
+
+pub(super) fn format_list(response: &ListIncidentsResponse) -> String {
+    if response.incidents.is_empty() {
+        return "no incidents\n".to_owned();
+    }
+    let row = |incident: &FleetIncident| {
+        [
+            if incident.id == 0 { "-".to_owned() } else { incident.id.to_string() },
+            incident.severity.clone(),
+            state_name(incident).to_owned(),
+            incident.problem.clone(),
+            or_dash(&incident.subject),
+            or_dash(&incident.region),
+            ago(incident.opened_at.as_ref(), response.time.as_ref()),
+            or_dash(incident.acknowledgement.as_ref().map_or("", |it| &it.note)),
+        ]
+    };
+    let rows: Vec<_> = response.incidents.iter().map(row).collect();
+    let header = ["ID", "SEVERITY", "STATE", "PROBLEM", "SUBJECT", "REGION", "OPENED", "NOTE"];
+    let mut text = table(header, &rows);
+    if response.omitted > 0 {
+        let _ = writeln!(text, "and {} more: use --severity or --cluster", response.omitted);
+    }
+    text
+}
+
+fn state_name(incident: &FleetIncident) -> &'static str {
+    match (&incident.resolved_at, &incident.acknowledgement) {
+        (Some(_), _) => "resolved",
+        (None, Some(_)) => "acknowledged",
+        (None, None) => "open",
+    }
+}
+
+pub(super) fn format_description(response: &DescribeIncidentResponse) -> String {
+    let incident = response.incident.clone().unwrap_or_default();
+    let timeline: Vec<_> = response.timeline.iter().map(timeline_row).collect();
+    let deliveries: Vec<_> = response.deliveries.iter().map(delivery_row).collect();
+    let deliveries = if deliveries.is_empty() {
+        "no receiver gets this incident: see muster notification list\n".to_owned()
+    } else {
+        table(["RECEIVER", "DELIVERED", "WAITING", "ERROR"], &deliveries)
+    };
+    [
+        properties(&property_lines(&incident, response.time.as_ref())),
+        table(["TIME", "CHANGE", "SEVERITY", "EVENT"], &timeline),
+        deliveries,
+    ]
+    .join("\n")
+}
+
+/// Without those that do not apply to the incident.
+fn property_lines(
+    incident: &FleetIncident,
+    now: Option<&Timestamp>,
+) -> Vec<(&'static str, String)> {
+    let with_age = |time: Option<&Timestamp>| match time {
+        None => String::new(),
+        Some(_) => format!("{} ({})", whole_seconds(time), ago(time, now)),
+    };
+    let known = incident.acknowledgement.clone().unwrap_or_default();
+    let by = if known.principal.is_empty() { "" } else { " by " };
+    let labels: Vec<_> = incident.labels.iter().map(|(key, it)| format!("{key}={it}")).collect();
+    let next_step = if incident.resolved_at.is_none() { incident.next_step.as_str() } else { "" };
+    let mut lines = vec![
+        ("id", incident.id.to_string()),
+        ("state", state_name(incident).to_owned()),
+        ("severity", incident.severity.clone()),
+        ("problem", incident.message.clone()),
+        ("alert", incident.alert.clone()),
+        ("since", with_age(incident.opened_at.as_ref())),
+        ("last seen", with_age(incident.last_seen.as_ref())),
+        ("acknowledged", format!("{}{by}{}", with_age(known.time.as_ref()), known.principal)),
+        ("note", known.note),
+        ("resolved", with_age(incident.resolved_at.as_ref())),
+        ("region", incident.region.clone()),
+        ("tier", incident.tier.clone()),
+        ("labels", labels.join(",")),
+        ("address", incident.address.clone()),
+        ("next step", next_step.to_owned()),
+    ];
+    lines.retain(|(_, value)| !value.is_empty());
+    lines
+}
+
+fn timeline_row(entry: &IncidentTimelineEntry) -> [String; 4] {
+    let event = entry.event.clone().unwrap_or_default();
+    [whole_seconds(event.time.as_ref()), entry.change.clone(), event.severity, event.message]
+}
+
+fn delivery_row(delivery: &IncidentDelivery) -> [String; 4] {
+    let IncidentDelivery { receiver, delivered, waiting, error } = delivery;
+    [receiver.clone(), delivered.to_string(), waiting.to_string(), or_dash(error)]
+}
+
+pub(crate) fn list_json(response: &ListIncidentsResponse) -> Value {
+    json!({
+        "incidents": response.incidents.iter().map(incident_json).collect::<Vec<_>>(),
+        "omitted": response.omitted,
+    })
+}
+
+/// The fields of the incident, its timeline and its deliveries.
+pub(super) fn description_json(response: &DescribeIncidentResponse) -> Value {
+    let mut value = incident_json(&response.incident.clone().unwrap_or_default());
+    let timeline = response
+        .timeline
+        .iter()
+        .map(|it| json!({ "change": it.change, "event": it.event.as_ref().map(event_json) }));
+    let deliveries = response.deliveries.iter().map(|it| {
+        json!({
+            "receiver": it.receiver,
+            "delivered": it.delivered,
+            "waiting": it.waiting,
+            "error": it.error,
+        })
+    });
+    if let Some(fields) = value.as_object_mut() {
+        fields.insert("timeline".to_owned(), timeline.collect());
+        fields.insert("deliveries".to_owned(), deliveries.collect());
+    }
+    value
+}
+
+fn incident_json(incident: &FleetIncident) -> Value {
+    let time = |time: Option<Timestamp>| time.map(|it| go_format::rfc3339_or_nil(Some(&it)));
+    let acknowledgement = incident.acknowledgement.as_ref();
+    let acknowledgement = acknowledgement
+        .map(|it| json!({ "time": time(it.time), "principal": it.principal, "note": it.note }));
+    json!({
+        "id": incident.id,
+        "state": state_name(incident),
+        "severity": incident.severity,
+        "alert": incident.alert,
+        "problem": incident.problem,
+        "subject": incident.subject,
+        "message": incident.message,
+        "next_step": incident.next_step,
+        "region": incident.region,
+        "tier": incident.tier,
+        "address": incident.address,
+        "labels": incident.labels,
+        "last_seen": time(incident.last_seen),
+        "opened_at": time(incident.opened_at),
+        "acknowledgement": acknowledgement,
+        "resolved_at": time(incident.resolved_at),
+    })
+}

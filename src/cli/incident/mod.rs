@@ -1,0 +1,138 @@
+//! `muster incident …`: lasting problems of clusters, regions and the group.
+
+pub(super) mod format;
+pub(super) mod summary;
+
+use clap::{Args, Subcommand};
+use muster_proto::muster::v1::{
+    AcknowledgeIncidentsRequest, DescribeIncidentRequest, ListIncidentsRequest,
+};
+use serde_json::json;
+use tonic::{Code, Status};
+
+use self::format::{description_json, format_description, format_list, list_json};
+use crate::client::connect::{Invocation, Server};
+use crate::client::failures::is_auth_inactive;
+use crate::client::remote::{Format, Remote, request_failure};
+use crate::output::{self, Exit, Failure};
+
+/// Show and acknowledge incidents. Each lasting problem of a cluster, a region or the group is one.
+#[derive(Debug, Subcommand)]
+pub(super) enum Incident {
+    /// List the open incidents, the most severe first.
+    List(List),
+    /// Print the problem of an incident, what to do next, its timeline, and which receivers have got
+    /// it.
+    Describe(Describe),
+    /// Acknowledge open incidents. Their receivers are told, and get no further reminders unless the
+    /// severity increases.
+    Ack(Acknowledge),
+}
+
+pub(super) async fn run(command: Incident, invocation: &Invocation) -> Result<(), Failure> {
+    match command {
+        Incident::List(command) => command.run(invocation).await,
+        Incident::Describe(command) => command.run(invocation).await,
+        Incident::Ack(command) => command.run(invocation).await,
+    }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct List {
+    /// Also list resolved incidents, after the open ones.
+    #[arg(long)]
+    all: bool,
+    /// Only incidents with at least this severity.
+    #[arg(long, value_parser = ["info", "warning", "critical"])]
+    severity: Option<String>,
+    /// Only incidents of this cluster.
+    #[arg(long, value_name = "ID")]
+    cluster: Option<String>,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+impl List {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.remote.connect(invocation).await?;
+        let request = ListIncidentsRequest {
+            all: self.all,
+            min_severity: self.severity.unwrap_or_default(),
+            cluster: self.cluster.unwrap_or_default(),
+            ..ListIncidentsRequest::default()
+        };
+        let response = server.call(server.incident().list(request)).await;
+        let response =
+            response.map_err(|status| failure(&server, "cannot list the incidents of", &status))?;
+        output::data(&match self.remote.output {
+            Format::Table => format_list(&response),
+            Format::Json => format!("{:#}\n", list_json(&response)),
+        })
+    }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Describe {
+    /// ID of the incident, as in `muster incident list`.
+    id: u64,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+impl Describe {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.remote.connect(invocation).await?;
+        let request = DescribeIncidentRequest { id: self.id };
+        let response = server.call(server.incident().describe(request)).await;
+        let response = response
+            .map_err(|status| failure(&server, "cannot describe an incident of", &status))?;
+        output::data(&match self.remote.output {
+            Format::Table => format_description(&response),
+            Format::Json => format!("{:#}\n", description_json(&response)),
+        })
+    }
+}
+
+#[derive(Debug, Args)]
+pub(super) struct Acknowledge {
+    /// IDs of the incidents. If one is unknown or resolved, none is acknowledged.
+    #[arg(value_name = "ID", required = true)]
+    ids: Vec<u64>,
+    /// A note for the others, such as who works on it. It replaces an earlier one.
+    #[arg(long, value_name = "TEXT")]
+    note: Option<String>,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+impl Acknowledge {
+    async fn run(mut self, invocation: &Invocation) -> Result<(), Failure> {
+        self.ids.sort_unstable();
+        self.ids.dedup();
+        let server = self.remote.connect(invocation).await?;
+        let note = self.note.unwrap_or_default();
+        let request = AcknowledgeIncidentsRequest { ids: self.ids.clone(), note };
+        let response = server.call(server.incident().acknowledge(request)).await;
+        response.map_err(|status| failure(&server, "cannot acknowledge incidents of", &status))?;
+        output::data(&match self.remote.output {
+            Format::Table => {
+                output::lines(self.ids.iter().map(|id| format!("acknowledged incident {id}")))
+            }
+            Format::Json => format!("{:#}\n", json!({ "acknowledged": self.ids })),
+        })
+    }
+}
+
+fn failure(server: &Server, what: &str, status: &Status) -> Failure {
+    let failure = request_failure(server, what, status);
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other codes have the usual text")]
+    match status.code() {
+        Code::NotFound => Failure::new(status.message()).hint("muster incident list --all"),
+        Code::FailedPrecondition => Failure::new(status.message()),
+        Code::InvalidArgument => failure.exit(Exit::Usage),
+        Code::Unimplemented if !is_auth_inactive(status) => {
+            failure.hint("this server has no incidents: upgrade it, or use muster fleet list")
+        }
+        _ => failure,
+    }
+}

@@ -1,0 +1,44 @@
+//! The open incidents in `muster status`: one paragraph for each alert and severity.
+
+use muster_proto::muster::v1::{FleetIncident, IncidentCount, ListIncidentsResponse};
+use muster_text::escape::escape_line;
+use muster_text::format_duration;
+
+use crate::format::relative_time::milliseconds_between;
+use crate::status::Problem;
+
+/// The rest of such an alert's name says what the cluster is, such as `Lost`.
+const CLUSTER_ALERT: &str = "MusterCluster";
+
+/// The most severe first.
+pub(crate) fn incident_problems(response: &ListIncidentsResponse) -> Vec<Problem> {
+    response.counts.iter().map(|count| problem(count, response)).collect()
+}
+
+fn problem(count: &IncidentCount, response: &ListIncidentsResponse) -> Problem {
+    let IncidentCount { alert, severity, incidents: total } = count;
+    let listed = response.incidents.iter();
+    let shown: Vec<_> =
+        listed.filter(|it| it.alert == *alert && it.severity == *severity).collect();
+    let more = total.saturating_sub(u64::try_from(shown.len()).unwrap_or(u64::MAX));
+    let more = (more > 0).then(|| format!("and {more} more"));
+    let with_age = |text: &str, incident: &FleetIncident| {
+        let times = incident.opened_at.zip(response.time);
+        let age = times.map_or(0, |(opened, now)| milliseconds_between(&opened, &now));
+        let known = if incident.acknowledgement.is_some() { ", acknowledged" } else { "" };
+        format!("{} ({}{known})", escape_line(text), format_duration(age))
+    };
+    let text = if let Some(state) = alert.strip_prefix(CLUSTER_ALERT) {
+        let names: Vec<_> = shown.iter().map(|it| with_age(&it.subject, it)).chain(more).collect();
+        let verb = if *total == 1 { "cluster is" } else { "clusters are" };
+        format!("{severity}: {total} {verb} {}: {}", state.to_uppercase(), names.join(", "))
+    } else {
+        let lines = shown.iter().map(|it| format!("{severity}: {}", with_age(&it.message, it)));
+        lines.chain(more).collect::<Vec<_>>().join("\n")
+    };
+    let command = match shown.as_slice() {
+        [only] if only.id != 0 => format!("muster incident describe {}", only.id),
+        _ => "muster incident list".to_owned(),
+    };
+    Problem { text, command }
+}
