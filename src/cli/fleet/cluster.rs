@@ -38,10 +38,12 @@ pub(super) fn remarks(cluster: &FleetCluster) -> String {
 pub(super) fn flags(cluster: &FleetCluster) -> impl Iterator<Item = &str> {
     let flags = [
         (cluster.secret_rejected, "sends a wrong secret"),
+        (cluster.unobserved, "unobserved"),
+        (cluster.restarting, "restarting"),
         (cluster.flapping, "flapping"),
         (cluster.maintenance_until.is_some(), "in maintenance"),
         (cluster.muted, "muted"),
-        (cluster.suppressed, "part of a disruption"),
+        (cluster.suppressed, "no incident"),
     ];
     flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, text)| text)
 }
@@ -102,7 +104,11 @@ pub(crate) fn cluster_json(cluster: &FleetCluster) -> Value {
         "interval_source": source_name(cluster.interval_source()),
         "maintenance_until": time_json(cluster.maintenance_until.as_ref()),
         "muted": cluster.muted,
+        "muted_until": time_json(cluster.muted_until.as_ref()),
+        "mute_reason": cluster.mute_reason,
         "flapping": cluster.flapping,
+        "unobserved": cluster.unobserved,
+        "restarting": cluster.restarting,
         "secret_rejected": cluster.secret_rejected,
         "suppressed": cluster.suppressed,
         "agent_problem": cluster.agent_problem,
@@ -182,5 +188,13 @@ pub(crate) mod tests {
             ..healthy("a")
         };
         assert_eq!(remarks(&reported), problem);
+    }
+
+    #[test]
+    fn remarks_name_problems_that_the_state_does_not_show() {
+        assert_eq!(remarks(&FleetCluster { restarting: true, ..healthy("a") }), "restarting");
+        assert_eq!(remarks(&FleetCluster { unobserved: true, ..healthy("a") }), "unobserved");
+        let muted = FleetCluster { muted: true, suppressed: true, ..lost("a") };
+        assert_eq!(remarks(&muted), "5 heartbeats are missing, muted, no incident");
     }
 }

@@ -1,6 +1,7 @@
 //! Comma-separated values (RFC 4180) for spreadsheets.
 
 use muster_text::escape::escape;
+use serde_json::Value;
 
 /// Characters with which a spreadsheet starts a formula, which could send data to others.
 const FORMULA_STARTS: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
@@ -8,6 +9,16 @@ const FORMULA_STARTS: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
 pub(super) fn line<'a>(cells: impl IntoIterator<Item = &'a str>) -> String {
     let cells: Vec<String> = cells.into_iter().map(cell).collect();
     format!("{}\n", cells.join(","))
+}
+
+/// A line with these fields of an object.
+pub(super) fn fields(object: &Value, names: &[&str]) -> String {
+    let cells = names.iter().map(|name| match object.get(name) {
+        None | Some(Value::Null) => String::new(),
+        Some(Value::String(text)) => text.clone(),
+        Some(number) => number.to_string(),
+    });
+    line(cells.collect::<Vec<_>>().iter().map(String::as_str))
 }
 
 fn cell(text: &str) -> String {

@@ -122,7 +122,17 @@ fn health_lines(cluster: &FleetCluster, now: Option<&Timestamp>) -> Vec<(&'stati
         ("interval", or_dash(&interval_text(cluster))),
         ("remarks", or_dash(&flags(cluster).collect::<Vec<_>>().join(", "))),
         ("maintenance", or_dash(&maintenance.unwrap_or_default())),
+        ("muted", muting_text(cluster, now)),
     ]
+}
+
+fn muting_text(cluster: &FleetCluster, now: Option<&Timestamp>) -> String {
+    let end = match cluster.muted_until.as_ref() {
+        _ if !cluster.muted => return "-".to_owned(),
+        None => "without an end".to_owned(),
+        until => format!("until {} ({})", whole_seconds(until), in_future(until, now)),
+    };
+    if cluster.mute_reason.is_empty() { end } else { format!("{end}: {}", cluster.mute_reason) }
 }
 
 fn property_lines(cluster: &FleetCluster, now: Option<&Timestamp>) -> Vec<(&'static str, String)> {
@@ -199,6 +209,7 @@ mod tests {
             interval:          1h00m (learned)
             remarks:           in maintenance
             maintenance:       until 2021-05-21T21:40:00Z (in 2h00m)
+            muted:             -
             region:            eu
             tier:              production
             labels:            env=prod,team=data

@@ -45,13 +45,7 @@ pub(super) fn wide_row(event: &FleetEvent) -> [String; 8] {
 }
 
 pub(super) fn csv_line(event: &FleetEvent) -> String {
-    let fields = event_json(event);
-    let cells = CSV_COLUMNS.map(|name| match fields.get(name) {
-        None | Some(Value::Null) => String::new(),
-        Some(Value::String(text)) => text.clone(),
-        Some(number) => number.to_string(),
-    });
-    csv::line(cells.iter().map(String::as_str))
+    csv::fields(&event_json(event), &CSV_COLUMNS)
 }
 
 pub(crate) fn event_json(event: &FleetEvent) -> Value {
@@ -70,6 +64,7 @@ pub(crate) fn event_json(event: &FleetEvent) -> Value {
         "count": event.count,
         "message": event.message,
         "index": event.index,
+        "incident": (event.incident != 0).then_some(event.incident),
     })
 }
 
@@ -116,6 +111,7 @@ pub(super) mod tests {
               "count": 0,
               "current": "",
               "id": "01F66XKZ000000000000000007",
+              "incident": null,
               "index": 9,
               "message": "cluster payroll LATE: one heartbeat is missing",
               "previous": "",

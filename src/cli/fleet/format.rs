@@ -331,16 +331,20 @@ mod tests {
                   "last_heartbeat": "2021-05-21T18:19:00Z",
                   "maintenance_until": "2021-05-21T21:40:00Z",
                   "missed": 1,
+                  "mute_reason": "",
                   "muted": false,
+                  "muted_until": null,
                   "next_state": "MISSING",
                   "next_state_at": "2021-05-21T20:34:00Z",
                   "reason": "1 heartbeat is missing",
                   "region": "eu",
+                  "restarting": false,
                   "secret_rejected": false,
                   "state": "LATE",
                   "state_since": "2021-05-21T19:34:00Z",
                   "suppressed": false,
                   "tier": "production",
+                  "unobserved": false,
                   "user_address": "",
                   "version": "2.11.6"
                 }
@@ -372,16 +376,20 @@ mod tests {
               last_heartbeat: "2021-05-21T18:19:00Z"
               maintenance_until: "2021-05-21T21:40:00Z"
               missed: 1
+              mute_reason: ""
               muted: false
+              muted_until: null
               next_state: MISSING
               next_state_at: "2021-05-21T20:34:00Z"
               reason: 1 heartbeat is missing
               region: eu
+              restarting: false
               secret_rejected: false
               state: LATE
               state_since: "2021-05-21T19:34:00Z"
               suppressed: false
               tier: production
+              unobserved: false
               user_address: ""
               version: "2.11.6"
             index: 9

@@ -13,6 +13,8 @@ mod label;
 mod list;
 mod maintenance;
 mod outage;
+mod report;
+mod report_format;
 mod screen;
 mod set;
 mod watch;
@@ -32,6 +34,12 @@ pub(super) enum Fleet {
     /// Print the health of a cluster with its reason, its recent heartbeats and events, and all
     /// properties.
     Describe(describe::Describe),
+    /// Print the availability and downtime of each cluster in a period, the versions, and the use
+    /// of the license.
+    ///
+    /// A cluster is down from its first missing heartbeat until the next one arrives, if it becomes
+    /// MISSING in between. Downtime in a maintenance is planned, and counts as neither up nor down.
+    Report(Box<report::Report>),
     /// Set region, tier, heartbeat interval or notifications of clusters.
     Set(Box<set::Set>),
     /// Set and remove labels of clusters.
@@ -50,6 +58,7 @@ pub(super) async fn run(command: Fleet, invocation: &Invocation) -> Result<(), F
     match command {
         Fleet::List(command) => command.run(invocation).await,
         Fleet::Describe(command) => command.run(invocation).await,
+        Fleet::Report(command) => command.run(invocation).await,
         Fleet::Set(command) => command.run(invocation).await,
         Fleet::Label(command) => command.run(invocation).await,
         Fleet::Maintenance(command) => command.run(invocation).await,

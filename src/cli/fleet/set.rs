@@ -5,10 +5,12 @@ use std::time::Duration;
 use clap::Args;
 use muster_proto::muster::v1::SetAttributesRequest;
 use muster_text::go_duration;
+use prost_types::Timestamp;
 
 use super::change::{ChangeOptions, targets};
 use super::filter::HealthFilter;
-use crate::client::connect::Invocation;
+use super::fleet_failure;
+use crate::client::connect::{Invocation, Server};
 use crate::output::Failure;
 
 #[derive(Debug, Args)]
@@ -18,6 +20,18 @@ pub(crate) struct Set {
     ids: Vec<String>,
     #[command(flatten)]
     changes: Changes,
+    /// With `--mute`: end the muting after this time, such as `7d`. Default: never.
+    #[arg(
+        long = "for",
+        value_name = "DURATION",
+        requires = "mute",
+        conflicts_with = "unmute",
+        value_parser = go_duration::parse
+    )]
+    duration: Option<Duration>,
+    /// With `--mute`: a reason for other operators.
+    #[arg(long, value_name = "TEXT", requires = "mute", conflicts_with = "unmute")]
+    reason: Option<String>,
     #[command(flatten)]
     options: ChangeOptions,
     // The last one, as clap continues its heading.
@@ -37,7 +51,8 @@ struct Changes {
     /// Expected time between two heartbeats, such as `30m`; 0: learned from the heartbeats.
     #[arg(long, value_name = "DURATION", value_parser = go_duration::parse)]
     interval: Option<Duration>,
-    /// Never notify about problems of the clusters.
+    /// Open no incidents for problems of the clusters; their events are still recorded. Replaces
+    /// the end and the reason of an earlier muting.
     #[arg(long, conflicts_with = "unmute")]
     mute: bool,
     /// Notify about problems again.
@@ -48,7 +63,7 @@ struct Changes {
 impl Set {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let Changes { region, tier, interval, mute, unmute } = self.changes;
-        let request = SetAttributesRequest {
+        let mut request = SetAttributesRequest {
             filter: Some(targets(self.ids, self.filter.to_message())?),
             region,
             tier,
@@ -57,6 +72,40 @@ impl Set {
             ..SetAttributesRequest::default()
         };
         let server = self.options.remote.connect(invocation).await?;
+        if self.duration.is_some() || self.reason.is_some() {
+            let now = server_time(&server, &request).await?;
+            request.muted_until = self.duration.map(|duration| after(now, duration));
+            request.mute_reason = self.reason.unwrap_or_default();
+        }
         self.options.change(&server, request).await
     }
+}
+
+/// Fails for an older release, which would mute the clusters without an end and a reason.
+async fn server_time(
+    server: &Server,
+    request: &SetAttributesRequest,
+) -> Result<Timestamp, Failure> {
+    let request = SetAttributesRequest { dry_run: true, ..request.clone() };
+    let response = server.call(server.fleet().set_attributes(request)).await;
+    let response =
+        response.map_err(|status| fleet_failure(server, "cannot change clusters of", &status))?;
+    response.time.ok_or_else(|| {
+        Failure::new(format!(
+            "the replica {} is of an older release, which cannot mute with --for or --reason",
+            server.address
+        ))
+        .hint("upgrade all replicas")
+    })
+}
+
+fn after(time: Timestamp, duration: Duration) -> Timestamp {
+    let seconds = i64::try_from(duration.as_secs()).unwrap_or(i64::MAX);
+    let nanos = i32::try_from(duration.subsec_nanos()).unwrap_or(0);
+    let mut end = Timestamp {
+        seconds: time.seconds.saturating_add(seconds),
+        nanos: time.nanos.saturating_add(nanos),
+    };
+    end.normalize();
+    end
 }

@@ -196,6 +196,8 @@ async fn invalid_arguments_of_fleet_commands_are_explained() {
         ("set pach-1", 2, "--region"),
         ("set --mute", 2, "no clusters are selected"),
         ("set pach-1 pach-9 --mute", 1, "no cluster is registered as \"pach-9\""),
+        ("set pach-1 --region eu --for 1h", 2, "--mute"),
+        ("set pach-1 --unmute --reason x", 2, "cannot be used with"),
         ("set pach-1 --region a/b", 2, "invalid region"),
         ("set -l team=x --mute", 1, "no cluster matches the filter"),
         ("label pach-1 team", 2, "no label is given"),

@@ -6,6 +6,7 @@ use prost_types::{Duration, Timestamp};
 use tonic::Status;
 
 use super::query::Query;
+use super::require_incidents;
 use crate::api::search::Search;
 use crate::api::status::{id_without_spaces, partly_done};
 use crate::api::times::check_time;
@@ -23,6 +24,7 @@ pub(super) const SHOWN_MAX: usize = 100;
 pub(super) fn command(
     request: &SetAttributesRequest,
     state: &State,
+    now: LogTime,
 ) -> Result<SetClusterAttributes, Status> {
     let labels = request.set_labels.iter();
     let until = log_time("maintenance_until", request.maintenance_until.as_ref())?;
@@ -41,8 +43,29 @@ pub(super) fn command(
         maintenance_until_us: until.map(|it| it.0),
         muted: request.muted,
         filter: filter.map(describe_filter).unwrap_or_default(),
-        ..SetClusterAttributes::default()
+        muted_until_us: check_muting(request, state, now)?.0,
+        mute_reason: request.mute_reason.clone(),
     })
+}
+
+/// Returns the end of the muting.
+fn check_muting(
+    request: &SetAttributesRequest,
+    state: &State,
+    now: LogTime,
+) -> Result<LogTime, Status> {
+    let end = log_time("muted_until", request.muted_until.as_ref())?;
+    if end.is_none() && request.mute_reason.is_empty() {
+        return Ok(LogTime::NEVER);
+    }
+    if request.muted != Some(true) {
+        return Err(Status::invalid_argument("muted_until and mute_reason require muted"));
+    }
+    require_incidents(state, "muting with an end or a reason")?;
+    if end.is_some_and(|end| end <= now) {
+        return Err(Status::invalid_argument("the end of the muting is in the past"));
+    }
+    Ok(end.unwrap_or(LogTime::NEVER))
 }
 
 /// The conditions of a filter except its IDs, for the audit log.

@@ -35,6 +35,7 @@ pub(crate) fn event_message(event: &log::FleetEvent) -> FleetEvent {
         count: event.count,
         message: event_sentence(event),
         index: event.index,
+        incident: event.incident,
     }
 }
 

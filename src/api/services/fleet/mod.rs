@@ -1,18 +1,21 @@
 //! `muster.v1.Fleet`: the registered clusters, their health, attributes and events.
 
 mod attributes;
+mod availability;
 mod cluster;
 mod events;
 mod query;
+mod report;
+mod version;
 mod watch;
 
 use muster_proto::muster::log::v1 as log;
 use muster_proto::muster::v1::{
     DeclareOutageRequest, DeclareOutageResponse, DescribeRequest, DescribeResponse,
     EndMaintenanceRequest, EndMaintenanceResponse, EventsRequest, EventsResponse, ListRequest,
-    ListResponse, SetAttributesRequest, SetAttributesResponse, StartMaintenanceRequest,
-    StartMaintenanceResponse, SummaryRequest, SummaryResponse, WatchRequest, WatchResponse,
-    fleet_server,
+    ListResponse, ReportRequest, ReportResponse, SetAttributesRequest, SetAttributesResponse,
+    StartMaintenanceRequest, StartMaintenanceResponse, SummaryRequest, SummaryResponse,
+    WatchRequest, WatchResponse, fleet_server,
 };
 use tonic::{Request, Response, Status};
 
@@ -71,6 +74,19 @@ impl fleet_server::Fleet for FleetService {
         Ok(response_with_age(self.admission.search(&call, summary).await?, age))
     }
 
+    async fn report(
+        &self,
+        request: Request<ReportRequest>,
+    ) -> Result<Response<ReportResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let StateRead { state, age } = self.admission.requested_state(&call).await?;
+        require_incidents(&state, "a report")?;
+        let now = time(&state, self.server.now());
+        let request = request.into_inner();
+        let page = move |search: &_| report::page(search, &state, now, &request);
+        Ok(response_with_age(self.admission.search(&call, page).await??, age))
+    }
+
     type WatchStream = ResponseStream<WatchResponse>;
 
     async fn watch(
@@ -102,12 +118,12 @@ impl fleet_server::Fleet for FleetService {
         let (_permit, call) = self.admission.admit(&request)?;
         let state = self.monitored_state(&call).await?;
         let request = request.into_inner();
-        let command = attributes::command(&request, &state)?;
+        let now = time(&state, self.server.now());
+        let command = attributes::command(&request, &state, now)?;
         let query = Query::new(request.filter.as_ref(), "")?;
         if query.is_unrestricted() {
             return Err(required("SetAttributesRequest", "filter"));
         }
-        let now = time(&state, self.server.now());
         let change = command.clone();
         let select = move |search: &_| attributes::select(search, &state, now, &query, &change);
         let ids = self.admission.search(&call, select).await??;
@@ -119,6 +135,7 @@ impl fleet_server::Fleet for FleetService {
         Ok(Response::new(SetAttributesResponse {
             changed: u64::try_from(ids.len()).unwrap_or(u64::MAX),
             ids: ids.into_iter().take(attributes::SHOWN_MAX).collect(),
+            time: now.to_proto(),
         }))
     }
 
@@ -207,6 +224,16 @@ pub(crate) fn require_monitoring(state: &State) -> Result<(), Status> {
     Err(Status::failed_precondition(
         "fleet monitoring starts when all voters run this release: retry later",
     ))
+}
+
+/// Replicas of the previous release store neither downtimes nor the end and reason of a muting.
+fn require_incidents(state: &State, what: &str) -> Result<(), Status> {
+    if state.has(Feature::Incidents) {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(format!(
+        "{what} is possible when all voters run this release: retry later"
+    )))
 }
 
 /// The time of a response: log time does not advance without writes, but ages grow.

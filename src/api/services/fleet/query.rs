@@ -111,6 +111,13 @@ impl Query {
     }
 }
 
+pub(super) fn page_size(requested: u32) -> usize {
+    match usize::try_from(requested) {
+        Ok(0) | Err(_) => PAGE_MAX,
+        Ok(size) => size.min(PAGE_MAX),
+    }
+}
+
 pub(super) fn page(
     search: &Search,
     state: &State,
@@ -119,10 +126,7 @@ pub(super) fn page(
     request: &ListRequest,
 ) -> Result<ListResponse, Status> {
     let now = super::time(state, now);
-    let size = match usize::try_from(request.page_size) {
-        Ok(0) | Err(_) => PAGE_MAX,
-        Ok(size) => size.min(PAGE_MAX),
-    };
+    let size = page_size(request.page_size);
     let (clusters, next_page_token) = if request.order() == ListOrder::Severity {
         page_by_severity(search, state, now, query, &request.page_token, size)?
     } else {

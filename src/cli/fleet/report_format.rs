@@ -1,0 +1,151 @@
+//! A report about the fleet as table, JSON and CSV.
+
+use std::collections::BTreeMap;
+
+use muster_proto::muster::v1::{ClusterReport, LicenseUse, ReportResponse};
+use muster_text::format_duration;
+use prost_types::Duration;
+use serde_json::{Value, json};
+
+use super::cluster::{state_name, time_json};
+use super::csv;
+use crate::format::relative_time::whole_seconds;
+use crate::format::table::{or_dash, properties, table};
+
+const COLUMNS: [&str; 10] = [
+    "ID",
+    "STATE",
+    "AVAILABILITY",
+    "DOWNTIME",
+    "TIMES",
+    "PLANNED",
+    "SINCE",
+    "REGION",
+    "TIER",
+    "VERSION",
+];
+
+/// Fields of [`cluster_json`].
+const CSV_COLUMNS: [&str; 12] = [
+    "id",
+    "state",
+    "region",
+    "tier",
+    "version",
+    "uses_license",
+    "since",
+    "until",
+    "availability_percent",
+    "downtime_ms",
+    "downtimes",
+    "planned_downtime_ms",
+];
+
+pub(super) fn report_table(report: &ReportResponse) -> String {
+    let [since, until] = [&report.since, &report.until].map(|it| whole_seconds(it.as_ref()));
+    let summary = properties(&[
+        ("period", format!("{since} to {until}")),
+        ("clusters", format!("{} of {}", report.clusters.len(), report.total)),
+        ("license", or_dash(&report.license.as_ref().map(license_text).unwrap_or_default())),
+    ]);
+    let clusters: Vec<_> = report.clusters.iter().map(row).collect();
+    let versions = versions(report).into_iter();
+    let versions: Vec<_> = versions.map(|(it, count)| [or_dash(it), count.to_string()]).collect();
+    [table(COLUMNS, &clusters), table(["VERSION", "CLUSTERS"], &versions), summary].join("\n")
+}
+
+fn row(cluster: &ClusterReport) -> [String; 10] {
+    let duration = |duration| match milliseconds(duration) {
+        None | Some(0) => "0s".to_owned(),
+        Some(milliseconds) => format_duration(milliseconds),
+    };
+    let figures = cluster.availability.map(|it| {
+        // Rounded down, so that only a cluster without a downtime has 100 %.
+        let percent = it.up_ppm.map(|ppm| format!("{}.{:03}%", ppm / 10_000, ppm % 10_000 / 10));
+        [
+            percent.unwrap_or_default(),
+            duration(it.downtime),
+            it.downtimes.to_string(),
+            duration(it.planned_downtime),
+            whole_seconds(it.since.as_ref()),
+        ]
+    });
+    let [percent, down, times, planned, since] = figures.unwrap_or_default();
+    let (id, state) = (cluster.id.as_str(), state_name(cluster.state()));
+    let (region, tier, version) = (&cluster.region, &cluster.tier, &cluster.version);
+    [id, state, &percent, &down, &times, &planned, &since, region, tier, version].map(or_dash)
+}
+
+fn license_text(license: &LicenseUse) -> String {
+    let LicenseUse { state, expires, clusters, max_clusters } = license;
+    if expires.is_none() {
+        return state.clone();
+    }
+    let limit = max_clusters.map_or_else(|| "unlimited".to_owned(), |max| max.to_string());
+    format!("{state}, {clusters} of {limit} clusters, expiry {}", whole_seconds(expires.as_ref()))
+}
+
+/// The number of clusters with each version, the oldest first.
+fn versions(report: &ReportResponse) -> Vec<(&str, usize)> {
+    let mut counts = BTreeMap::new();
+    for cluster in &report.clusters {
+        *counts.entry(cluster.version.as_str()).or_default() += 1;
+    }
+    let mut counts: Vec<(&str, usize)> = counts.into_iter().collect();
+    counts.sort_by_cached_key(|(version, _)| {
+        let parts = version.split(|it: char| !it.is_ascii_digit());
+        parts.filter_map(|part| part.parse().ok()).collect::<Vec<u64>>()
+    });
+    counts
+}
+
+pub(super) fn report_json(report: &ReportResponse) -> Value {
+    let clusters = report.clusters.iter().map(|cluster| cluster_json(cluster, report));
+    let versions = versions(report).into_iter();
+    let versions =
+        versions.map(|(version, count)| json!({ "version": version, "clusters": count }));
+    let license = report.license.as_ref().map(|it| {
+        json!({
+            "state": it.state,
+            "expires": time_json(it.expires.as_ref()),
+            "clusters": it.clusters,
+            "max_clusters": it.max_clusters,
+        })
+    });
+    json!({
+        "since": time_json(report.since.as_ref()),
+        "until": time_json(report.until.as_ref()),
+        "total": report.total,
+        "clusters": clusters.collect::<Value>(),
+        "versions": versions.collect::<Value>(),
+        "license": license,
+    })
+}
+
+fn cluster_json(cluster: &ClusterReport, report: &ReportResponse) -> Value {
+    let known = cluster.availability;
+    json!({
+        "id": cluster.id,
+        "state": state_name(cluster.state()),
+        "region": cluster.region,
+        "tier": cluster.tier,
+        "version": cluster.version,
+        "uses_license": cluster.uses_license,
+        "since": known.and_then(|it| time_json(it.since.as_ref())),
+        "until": known.and(time_json(report.until.as_ref())),
+        "availability_percent": known.and_then(|it| it.up_ppm).map(|it| f64::from(it) / 10_000.0),
+        "downtime_ms": known.and_then(|it| milliseconds(it.downtime)),
+        "downtimes": known.map(|it| it.downtimes),
+        "planned_downtime_ms": known.and_then(|it| milliseconds(it.planned_downtime)),
+    })
+}
+
+pub(super) fn report_csv(report: &ReportResponse) -> String {
+    let lines =
+        report.clusters.iter().map(|it| csv::fields(&cluster_json(it, report), &CSV_COLUMNS));
+    std::iter::once(csv::line(CSV_COLUMNS)).chain(lines).collect()
+}
+
+fn milliseconds(duration: Option<Duration>) -> Option<u64> {
+    std::time::Duration::try_from(duration?).ok()?.as_millis().try_into().ok()
+}
