@@ -40,6 +40,7 @@ pub enum HttpError {
 pub(crate) struct HttpClient {
     http: reqwest::Client,
     resolver: HttpResolver,
+    timeout: Duration,
 }
 
 impl HttpClient {
@@ -63,11 +64,15 @@ impl HttpClient {
             .referer(false)
             .dns_resolver(resolver.clone())
             .connect_timeout(CONNECT_TIMEOUT)
-            .timeout(REQUEST_TIMEOUT)
             .user_agent(concat!("muster/", env!("CARGO_PKG_VERSION")))
             .build()
             .map_err(|error| error.to_string())?;
-        Ok(HttpClient { http, resolver })
+        Ok(HttpClient { http, resolver, timeout: REQUEST_TIMEOUT })
+    }
+
+    /// Replaces the limit for a whole request with its response.
+    pub(crate) fn with_timeout(self, timeout: Duration) -> HttpClient {
+        HttpClient { timeout, ..self }
     }
 
     /// Sends a request and returns the response without its body, whatever its status is.
@@ -83,7 +88,7 @@ impl HttpClient {
             self.resolver.set_port(host, port);
         }
         let request = self.http.request(method, url).headers(headers).body(body);
-        request.send().await.map_err(request_error)
+        request.timeout(self.timeout).send().await.map_err(request_error)
     }
 }
 

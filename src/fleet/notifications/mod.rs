@@ -9,12 +9,21 @@
 pub mod alerts;
 mod backlog;
 pub mod cloud_event;
+pub mod credentials;
 pub mod dispatcher;
+mod email;
 pub mod message;
 mod packing;
+mod pagerduty;
 pub mod problem;
 pub mod receiver_url;
+#[cfg(test)]
+mod samples;
 pub mod sender;
+mod slack;
+mod smtp;
+mod teams;
+mod text;
 pub mod webhook_secret;
 
 pub use sender::{NotificationSender, TestResult, check_receiver_url};

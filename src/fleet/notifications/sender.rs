@@ -1,18 +1,27 @@
-//! Sends requests to receivers of notifications.
+//! Sends messages to receivers of notifications, in the format of their kind.
 
 use std::error::Error;
+use std::time::{Duration, UNIX_EPOCH};
 
-use muster_proto::muster::log::v1::{ReceiverKind, ReceiverRecord};
-use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use muster_proto::muster::log::v1::{ReceiverKind, ReceiverRecord, ReceiverSettings};
+use reqwest::header::{
+    AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER,
+};
 use reqwest::{Method, Response, StatusCode, Url};
+use serde_json::{Value, json};
 
 use super::alerts::{self, ALERTS_PATH};
 use super::cloud_event::CloudEvent;
+use super::credentials::{self, Credentials};
 use super::message::{Message, SendError};
-use super::{receiver_url, webhook_secret};
+use super::smtp::{self, Recipients, SmtpClient};
+use super::text::{self, DETAILS_MAX, Text};
+use super::{email, pagerduty, receiver_url, slack, teams, webhook_secret};
 use crate::net::client_tls::{ClientTlsOptions, TrustedRoots};
 use crate::net::http_client::{HttpClient, HttpError, check_address, read_body};
-use crate::runtime::clock::{Clock as _, SystemClock};
+use crate::runtime::clock::{self, Clock as _, SystemClock};
 use crate::secrets::data_key::DataKey;
 use crate::secrets::entropy;
 use crate::state::notifications::{bit_of, name_of};
@@ -28,11 +37,14 @@ const UNAVAILABLE: [StatusCode; 5] = [
 ];
 /// Bytes of the reason of Alertmanager that are logged.
 const REASON_BYTES_MAX: usize = 4096;
+/// For an HTTP request with its response. Standard Webhooks recommends 15 to 30 seconds.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Sends requests to receivers. Cheap to clone.
+/// Sends messages to receivers. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct NotificationSender {
     http: HttpClient,
+    smtp: SmtpClient,
     data_key: Option<DataKey>,
 }
 
@@ -45,23 +57,26 @@ pub struct TestResult {
     pub error: String,
 }
 
+/// One URL of a receiver, with its decrypted secrets.
+struct Target<'a> {
+    receiver: &'a ReceiverRecord,
+    kind: ReceiverKind,
+    url: Url,
+    credentials: Credentials,
+}
+
 impl NotificationSender {
     pub fn new(
         roots: &TrustedRoots,
         data_key: Option<DataKey>,
     ) -> Result<NotificationSender, String> {
-        let http = HttpClient::new(&ClientTlsOptions::with_roots(roots))?;
-        Ok(NotificationSender { http, data_key })
+        let tls = ClientTlsOptions::with_roots(roots);
+        let http = HttpClient::new(&tls)?.with_timeout(REQUEST_TIMEOUT);
+        Ok(NotificationSender { http, smtp: SmtpClient::new(&tls)?, data_key })
     }
 
     fn data_key(&self) -> Option<&DataKey> {
         self.data_key.as_ref()
-    }
-
-    fn decrypt_url(&self, receiver: &ReceiverRecord, stored: &str) -> Result<Url, SendError> {
-        let url = receiver_url::decrypt(name_of(receiver), stored, self.data_key())
-            .map_err(SendError::unavailable)?;
-        Url::parse(&url).map_err(SendError::unavailable)
     }
 
     /// Sends a message to one URL of a receiver, which is in its stored form.
@@ -71,87 +86,8 @@ impl NotificationSender {
         url: &str,
         message: &Message,
     ) -> Result<(), SendError> {
-        let (kind, now) = (receiver.settings.as_ref().map(|it| it.kind()), wall_clock());
-        let event = match message {
-            Message::Alerts(incidents) => {
-                let alerts =
-                    incidents.iter().flat_map(|it| alerts::of(it, bit_of(receiver), state, now));
-                return self.send_alerts(receiver, url, &alerts.collect::<Vec<_>>()).await;
-            }
-            Message::Test(_) if kind == Some(ReceiverKind::Alertmanager) => {
-                return self.send_alerts(receiver, url, &[alerts::sample(state, now)]).await;
-            }
-            Message::Test(id) => Some(CloudEvent::sample(id.clone(), now.0, state)),
-            Message::Events(notices) => CloudEvent::of(notices, state),
-            Message::Reminder { notices, omitted } => Some(CloudEvent::reminder(
-                notices,
-                *omitted,
-                (LogTime(receiver.repeated_us), now),
-                state,
-            )),
-            Message::Digest(_) | Message::Page { .. } | Message::SignOfLife => None,
-        };
-        let event = event.ok_or_else(|| {
-            SendError::Rejected("the receiver has no format for the message".to_owned())
-        })?;
-        self.send_event(receiver, url, event, state.time()).await
-    }
-
-    async fn send_event(
-        &self,
-        receiver: &ReceiverRecord,
-        url: &str,
-        event: CloudEvent,
-        now: LogTime,
-    ) -> Result<(), SendError> {
-        let unavailable = |error: &dyn Error| SendError::unavailable(error);
-        let secrets = webhook_secret::decrypt(receiver, self.data_key.as_ref(), now)
-            .map_err(|error| unavailable(&error))?;
-        let timestamp = wall_clock().0 / 1_000_000;
-        let signature = webhook_secret::sign(&secrets, &event.id, timestamp, &event.body);
-        let mut headers = HeaderMap::new();
-        headers.insert(
-            CONTENT_TYPE,
-            HeaderValue::from_static("application/cloudevents+json; charset=utf-8"),
-        );
-        for (name, value) in [
-            ("webhook-id", event.id),
-            ("webhook-timestamp", timestamp.to_string()),
-            ("webhook-signature", signature),
-        ] {
-            let value = HeaderValue::from_str(&value).map_err(|error| unavailable(&error))?;
-            headers.insert(HeaderName::from_static(name), value);
-        }
-        let response = self.post(self.decrypt_url(receiver, url)?, headers, event.body).await?;
-        check_status(response.status())
-    }
-
-    async fn send_alerts(
-        &self,
-        receiver: &ReceiverRecord,
-        url: &str,
-        alerts: &[serde_json::Value],
-    ) -> Result<(), SendError> {
-        let mut url = self.decrypt_url(receiver, url)?;
-        // Error pages often repeat the path of the request, in any encoding.
-        let may_log_body = !receiver_url::has_secret_part(&url);
-        url.set_path(&format!("{}{ALERTS_PATH}", url.path().trim_end_matches('/')));
-        let mut headers = HeaderMap::new();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        let body = serde_json::Value::from(alerts).to_string();
-        let mut response = self.post(url, headers, body).await?;
-        let sent = check_status(response.status());
-        if matches!(sent, Err(SendError::Rejected(_))) {
-            let reason = read_body(&mut response, REASON_BYTES_MAX).await.unwrap_or_default();
-            let reason = String::from_utf8_lossy(&reason);
-            tracing::warn!(
-                receiver = name_of(receiver),
-                status = %response.status(),
-                reason = may_log_body.then_some(reason.trim()),
-                "alerts rejected by Alertmanager"
-            );
-        }
-        sent
+        let target = self.target(receiver, url).map_err(storable)?;
+        Box::pin(self.send_to(&target, message, state)).await.map_err(storable)
     }
 
     /// Sends a sample to all URLs of a receiver.
@@ -165,6 +101,129 @@ impl NotificationSender {
         });
         let errors = futures::future::join_all(results).await;
         masked.into_iter().zip(errors).map(|(url, error)| TestResult { url, error }).collect()
+    }
+
+    fn target<'a>(&self, receiver: &'a ReceiverRecord, url: &str) -> Result<Target<'a>, SendError> {
+        let url = receiver_url::decrypt(name_of(receiver), url, self.data_key())
+            .map_err(SendError::unavailable)?;
+        Ok(Target {
+            receiver,
+            kind: receiver.settings.as_ref().map(ReceiverSettings::kind).unwrap_or_default(),
+            url: Url::parse(&url).map_err(SendError::unavailable)?,
+            credentials: credentials::decrypt(receiver, self.data_key())
+                .map_err(SendError::unavailable)?,
+        })
+    }
+
+    async fn send_to(
+        &self,
+        target: &Target<'_>,
+        message: &Message,
+        state: &State,
+    ) -> Result<(), SendError> {
+        let group = state.server().cluster_id.as_str();
+        let bodies = match target.kind {
+            ReceiverKind::Webhook => return self.send_event(target, message, state).await,
+            ReceiverKind::Alertmanager => return self.send_alerts(target, message, state).await,
+            ReceiverKind::Email => return self.send_email(target, message).await,
+            ReceiverKind::Slack => Vec::from_iter(slack::body(message)),
+            ReceiverKind::Teams => Vec::from_iter(teams::body(message)),
+            ReceiverKind::Pagerduty => {
+                pagerduty::events(message, &target.credentials.routing_key, group)
+            }
+            ReceiverKind::Watchdog => Vec::from_iter(sign_of_life(message, group)),
+            ReceiverKind::Unspecified => Vec::new(),
+        };
+        if bodies.is_empty() {
+            return Err(no_format());
+        }
+        for body in bodies {
+            let headers = headers(&target.credentials)?;
+            let response = self.post(target.url.clone(), headers, body.to_string()).await?;
+            check_response(target.kind, &response)?;
+        }
+        Ok(())
+    }
+
+    async fn send_event(
+        &self,
+        target: &Target<'_>,
+        message: &Message,
+        state: &State,
+    ) -> Result<(), SendError> {
+        let now = wall_clock();
+        let event = match message {
+            Message::Test(id) => Some(CloudEvent::sample(id.clone(), now.0, state)),
+            Message::Events(notices) => CloudEvent::of(notices, state),
+            Message::Reminder { notices, omitted } => {
+                let previous = LogTime(target.receiver.repeated_us);
+                Some(CloudEvent::reminder(notices, *omitted, (previous, now), state))
+            }
+            Message::Digest(_)
+            | Message::Page { .. }
+            | Message::Alerts(_)
+            | Message::SignOfLife => None,
+        };
+        let event = event.ok_or_else(no_format)?;
+        let secrets = webhook_secret::decrypt(target.receiver, self.data_key(), state.time())
+            .map_err(SendError::unavailable)?;
+        let timestamp = now.0 / 1_000_000;
+        let signature = webhook_secret::sign(&secrets, &event.id, timestamp, &event.body);
+        let mut headers = headers(&target.credentials)?;
+        for (name, value) in [
+            ("content-type", "application/cloudevents+json; charset=utf-8".to_owned()),
+            ("webhook-id", event.id),
+            ("webhook-timestamp", timestamp.to_string()),
+            ("webhook-signature", signature),
+        ] {
+            let value = HeaderValue::from_str(&value).map_err(SendError::unavailable)?;
+            headers.insert(HeaderName::from_static(name), value);
+        }
+        check_response(target.kind, &self.post(target.url.clone(), headers, event.body).await?)
+    }
+
+    async fn send_alerts(
+        &self,
+        target: &Target<'_>,
+        message: &Message,
+        state: &State,
+    ) -> Result<(), SendError> {
+        let (bit, now) = (bit_of(target.receiver), wall_clock());
+        let alerts: Value = if let Message::Alerts(incidents) = message {
+            incidents.iter().flat_map(|it| alerts::of(it, bit, state, now)).collect()
+        } else if matches!(message, Message::Test(_)) {
+            json!([alerts::sample(state, now)])
+        } else {
+            return Err(no_format());
+        };
+        let (mut url, headers) = (target.url.clone(), headers(&target.credentials)?);
+        // Error pages often repeat the path and the headers of the request, in any encoding.
+        let may_log_body = !receiver_url::has_secret_part(&url)
+            && !headers.values().any(HeaderValue::is_sensitive);
+        url.set_path(&format!("{}{ALERTS_PATH}", url.path().trim_end_matches('/')));
+        let mut response = self.post(url, headers, alerts.to_string()).await?;
+        let sent = check_response(target.kind, &response);
+        if matches!(sent, Err(SendError::Rejected(_))) {
+            let reason = read_body(&mut response, REASON_BYTES_MAX).await.unwrap_or_default();
+            let reason = String::from_utf8_lossy(&reason);
+            tracing::warn!(
+                receiver = name_of(target.receiver),
+                status = %response.status(),
+                reason = may_log_body.then_some(reason.trim()),
+                "alerts rejected by Alertmanager"
+            );
+        }
+        sent
+    }
+
+    async fn send_email(&self, target: &Target<'_>, message: &Message) -> Result<(), SendError> {
+        let text = Text::of(message, DETAILS_MAX).ok_or_else(no_format)?;
+        let settings = target.receiver.settings.as_ref().ok_or_else(no_format)?;
+        let email = email::compose(&text, settings)?;
+        // A deleted mailbox must not silence the others, but a test must show it.
+        let is_test = matches!(message, Message::Test(_));
+        let required = if is_test { Recipients::All } else { Recipients::Any };
+        self.smtp.send(&target.url, &target.credentials, &email, required).await
     }
 
     async fn post(
@@ -183,19 +242,78 @@ pub(crate) fn wall_clock() -> LogTime {
     LogTime(SystemClock.now().0)
 }
 
-fn check_status(status: StatusCode) -> Result<(), SendError> {
+fn no_format() -> SendError {
+    SendError::Rejected("the receiver has no format for the message".to_owned())
+}
+
+fn sign_of_life(message: &Message, group: &str) -> Option<Value> {
+    let kind =
+        if matches!(message, Message::Test(_)) { "muster.Test" } else { "muster.SignOfLife" };
+    matches!(message, Message::SignOfLife | Message::Test(_)).then(|| {
+        json!({
+            "type": kind,
+            "source": format!("/muster/{group}"),
+            "time": clock::rfc3339(wall_clock().0),
+        })
+    })
+}
+
+/// The headers of a request with JSON. Those from `credentials` are marked as sensitive.
+fn headers(credentials: &Credentials) -> Result<HeaderMap, SendError> {
+    let Credentials { username, password, token, .. } = credentials;
+    let invalid = || SendError::Rejected("a header or token is invalid: set it again".to_owned());
+    let secret = |text: &str| {
+        let mut value = HeaderValue::from_str(text).map_err(|_| invalid())?;
+        value.set_sensitive(true);
+        Ok::<_, SendError>(value)
+    };
+    let mut headers = HeaderMap::new();
+    for (name, value) in &credentials.headers {
+        headers.append(name.parse::<HeaderName>().map_err(|_| invalid())?, secret(value)?);
+    }
+    if !token.is_empty() {
+        headers.insert(AUTHORIZATION, secret(&format!("Bearer {token}"))?);
+    } else if !username.is_empty() {
+        let encoded = STANDARD.encode(format!("{username}:{password}"));
+        headers.insert(AUTHORIZATION, secret(&format!("Basic {encoded}"))?);
+    }
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    Ok(headers)
+}
+
+fn check_response(kind: ReceiverKind, response: &Response) -> Result<(), SendError> {
+    let wait = response.headers().get(RETRY_AFTER).and_then(|it| it.to_str().ok());
+    check_status(kind, response.status(), wait.and_then(|it| retry_after(it, wall_clock())))
+}
+
+fn check_status(
+    kind: ReceiverKind,
+    status: StatusCode,
+    wait: Option<Duration>,
+) -> Result<(), SendError> {
     let text = format!("HTTP status {}", status.as_u16());
+    // These two take the end of the requests for good or bad news.
+    let can_end = ![ReceiverKind::Alertmanager, ReceiverKind::Watchdog].contains(&kind);
     if status.is_success() {
         Ok(())
-    } else if status == StatusCode::GONE {
+    } else if status == StatusCode::GONE && can_end {
         Err(SendError::Gone)
     } else if UNAVAILABLE.contains(&status) {
-        Err(SendError::unavailable(text))
+        Err(SendError::Unavailable(text, wait))
     } else if status.is_redirection() {
         Err(SendError::Rejected(format!("{text}: redirects are not followed")))
     } else {
         Err(SendError::Rejected(text))
     }
+}
+
+/// The value of `Retry-After`: seconds, or a date.
+fn retry_after(value: &str, now: LogTime) -> Option<Duration> {
+    if let Ok(seconds) = value.trim().parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+    let end = httpdate::parse_http_date(value).ok()?.duration_since(UNIX_EPOCH).ok()?;
+    Some(end.saturating_sub(Duration::from_micros(now.0)))
 }
 
 /// The error with its first cause.
@@ -205,10 +323,17 @@ fn describe(error: &HttpError) -> String {
         cause = next;
     }
     let (text, cause) = (error.to_string(), cause.to_string());
-    let text = if text.contains(&cause) { text } else { format!("{text}: {cause}") };
-    let text = text.replace(char::is_control, " ");
-    let end = text.floor_char_boundary(limits::DELIVERY_ERROR_BYTES_MAX);
-    text.get(..end).unwrap_or_default().to_owned()
+    if text.contains(&cause) { text } else { format!("{text}: {cause}") }
+}
+
+/// The error with a text that the state accepts.
+fn storable(error: SendError) -> SendError {
+    let clip = |text: &str| text::clip(text, limits::DELIVERY_ERROR_BYTES_MAX);
+    match error {
+        SendError::Gone => SendError::Gone,
+        SendError::Unavailable(text, wait) => SendError::Unavailable(clip(&text), wait),
+        SendError::Rejected(text) => SendError::Rejected(clip(&text)),
+    }
 }
 
 /// Checks a URL of a receiver; returns what is wrong with it.
@@ -216,10 +341,16 @@ pub fn check_receiver_url(kind: ReceiverKind, url: &str) -> Result<(), &'static 
     if url.contains(&format!("/{}", receiver_url::MASK)) {
         return Err("it is masked: give the complete URL");
     }
-    let url = Url::parse(url).map_err(|_| "it must be like https://host.example/path")?;
-    if !["http", "https"].contains(&url.scheme()) {
-        return Err("it must start with https:// or http://");
-    }
+    let url = if kind == ReceiverKind::Email {
+        let url = Url::parse(url).ok().filter(smtp::is_server_url);
+        url.ok_or("it must be like smtp://host.example:587 or smtps://host.example:465")?
+    } else {
+        let url = Url::parse(url).map_err(|_| "it must be like https://host.example/path")?;
+        if !["http", "https"].contains(&url.scheme()) {
+            return Err("it must start with https:// or http://");
+        }
+        url
+    };
     if !url.username().is_empty() || url.password().is_some() {
         return Err("it must not have a user name or password");
     }
@@ -238,14 +369,21 @@ mod tests {
 
     #[test]
     fn only_usable_urls_are_accepted() {
-        use ReceiverKind::{Alertmanager, Webhook};
+        use ReceiverKind::{Alertmanager, Email, Slack, Webhook};
         for (kind, url) in [
             (Webhook, "https://hooks.example/a?b=c"),
             (Alertmanager, "http://alerts.example:9093/prefix/"),
+            (Email, "smtp://mail.example"),
+            (Email, "smtps://[::1]:465/"),
         ] {
             assert_eq!(check_receiver_url(kind, url), Ok(()), "{url}");
         }
         for (kind, url) in [
+            (Email, "https://mail.example"),
+            (Email, "smtp:mail.example"),
+            (Email, "smtp://mail.example?tls=no"),
+            (Email, "smtp://user:password@mail.example"),
+            (Slack, "smtp://mail.example"),
             (Webhook, "hooks.example"),
             (Webhook, "ftp://hooks.example"),
             (Webhook, "https://hooks.example/(secret)"),
@@ -259,14 +397,59 @@ mod tests {
 
     #[test]
     fn statuses_have_different_consequences() {
-        let check = |status| check_status(StatusCode::from_u16(status).unwrap());
+        let wait = Some(Duration::from_secs(20));
+        let check = |status| {
+            check_status(ReceiverKind::Webhook, StatusCode::from_u16(status).unwrap(), wait)
+        };
         assert_eq!(check(204), Ok(()));
         assert_eq!(check(410), Err(SendError::Gone));
         for status in [408, 429, 502, 503, 504] {
-            assert!(matches!(check(status), Err(SendError::Unavailable(..))), "{status}");
+            let expected = SendError::Unavailable(format!("HTTP status {status}"), wait);
+            assert_eq!(check(status), Err(expected));
         }
         for status in [302, 400, 404, 500] {
             assert!(matches!(check(status), Err(SendError::Rejected(_))), "{status}");
         }
+        for kind in [ReceiverKind::Alertmanager, ReceiverKind::Watchdog] {
+            let result = check_status(kind, StatusCode::GONE, None);
+            assert!(matches!(result, Err(SendError::Rejected(_))), "{kind:?}");
+        }
+    }
+
+    #[test]
+    fn retry_after_is_a_number_or_a_date() {
+        for (value, seconds) in [
+            ("20", Some(20)),
+            ("Thu, 01 Jan 1970 00:01:30 GMT", Some(30)),
+            ("Thu, 01 Jan 1970 00:00:30 GMT", Some(0)),
+            ("-1", None),
+            ("soon", None),
+        ] {
+            let wait = retry_after(value, LogTime(60_000_000));
+            assert_eq!(wait, seconds.map(Duration::from_secs), "{value}");
+        }
+    }
+
+    #[test]
+    fn credentials_become_headers() {
+        let mut credentials = Credentials {
+            username: "user".to_owned(),
+            password: "hush".to_owned(),
+            headers: vec![("X-Scope".to_owned(), "a".to_owned())],
+            ..Credentials::default()
+        };
+        let sent = headers(&credentials).unwrap();
+        assert_eq!(sent["authorization"], "Basic dXNlcjpodXNo");
+        assert_eq!(sent["x-scope"], "a");
+        credentials.token = "hush".to_owned();
+        assert_eq!(headers(&credentials).unwrap()["authorization"], "Bearer hush");
+        credentials.token = "hush\n".to_owned();
+        assert!(!headers(&credentials).unwrap_err().text().contains("hush"));
+    }
+
+    #[test]
+    fn errors_can_be_stored() {
+        let error = storable(SendError::Rejected("ä\r\n".repeat(200)));
+        limits::check_text("error", error.text(), limits::DELIVERY_ERROR_BYTES_MAX).unwrap();
     }
 }

@@ -1,0 +1,110 @@
+//! Events for the Events API v2 of `PagerDuty`.
+
+use muster_proto::muster::log::v1::Severity;
+use serde_json::{Value, json};
+
+use super::message::{Message, Notice, PageAction};
+use super::problem::Problem;
+use super::text::{self, DETAILS_MAX, TEST_SENTENCE};
+use crate::runtime::clock;
+use crate::state::monitoring::events::severity_name;
+
+const SUMMARY_BYTES_MAX: usize = 1024;
+const SOURCE_BYTES_MAX: usize = 255;
+
+/// The requests for a message, in order. `group` is the ID of the group of replicas.
+pub(super) fn events(message: &Message, routing_key: &str, group: &str) -> Vec<Value> {
+    let change = |action: &str, key: &str| json!({"routing_key": routing_key, "event_action": action, "dedup_key": key});
+    let trigger = |key: &str, payload: Value| {
+        json!({
+            "routing_key": routing_key,
+            "event_action": "trigger",
+            "dedup_key": key,
+            "client": "Muster",
+            "payload": payload,
+        })
+    };
+    let muster = format!("muster/{group}");
+    match message {
+        Message::Page { action: PageAction::Trigger, key, notices } => {
+            Vec::from_iter(payload(notices, &muster).map(|payload| trigger(key, payload)))
+        }
+        Message::Page { action: PageAction::Acknowledge, key, .. } => {
+            vec![change("acknowledge", key)]
+        }
+        Message::Page { action: PageAction::Resolve, key, .. } => vec![change("resolve", key)],
+        Message::Test(id) => {
+            let payload = json!({"summary": TEST_SENTENCE, "source": muster, "severity": "info"});
+            vec![trigger(id, payload), change("resolve", id)]
+        }
+        Message::Events(_)
+        | Message::Digest(_)
+        | Message::Reminder { .. }
+        | Message::Alerts(_)
+        | Message::SignOfLife => Vec::new(),
+    }
+}
+
+fn payload(notices: &[Notice], muster: &str) -> Option<Value> {
+    let (first, others) = notices.split_first()?;
+    let event = first.event();
+    let summary = if others.is_empty() { text::sentence(first) } else { text::overview(notices) };
+    let has_source = others.is_empty() && !event.subject.is_empty();
+    let source = if has_source { event.subject.as_str() } else { muster };
+    let severity = notices.iter().map(|it| it.event().severity()).fold(Severity::Info, Ord::max);
+    let details: Vec<_> = notices.iter().take(DETAILS_MAX).map(text::lines).collect();
+    Some(json!({
+        "summary": text::clip(&summary, SUMMARY_BYTES_MAX),
+        "source": text::clip(source, SOURCE_BYTES_MAX),
+        "severity": severity_name(severity),
+        "timestamp": clock::rfc3339(event.time_us),
+        "group": muster,
+        "class": Problem::of(event.kind()).alert,
+        "custom_details": {"count": notices.len(), "details": details, "all": text::lists(notices)},
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fleet::notifications::samples::{full_messages, lost, marker};
+
+    fn page(action: PageAction, notices: &[Notice]) -> Value {
+        let message = Message::Page { action, key: "k".to_owned(), notices: notices.to_vec() };
+        let [event] = events(&message, "r", "g").try_into().unwrap();
+        event
+    }
+
+    #[test]
+    fn a_shared_page_names_all_clusters_within_the_limits() {
+        for notices in full_messages().iter().flat_map(|all| [&all[..1], &all[..]]) {
+            let event = page(PageAction::Trigger, notices);
+            assert!(event.to_string().len() < 512_000);
+            let payload = &event["payload"];
+            assert!((1..=1024).contains(&payload["summary"].as_str().unwrap().len()));
+            assert!((1..=255).contains(&payload["source"].as_str().unwrap().len()));
+            assert_eq!(payload["severity"], "critical");
+            let details = payload["custom_details"].to_string();
+            assert!(notices.iter().all(|it| details.contains(&marker(it))));
+        }
+    }
+
+    #[test]
+    fn all_actions_use_the_key_of_the_page() {
+        for (action, name) in [
+            (PageAction::Trigger, "trigger"),
+            (PageAction::Acknowledge, "acknowledge"),
+            (PageAction::Resolve, "resolve"),
+        ] {
+            let event = page(action, &[lost(1, "payroll")]);
+            let fields = ["routing_key", "event_action", "dedup_key"].map(|it| &event[it]);
+            assert_eq!(fields, ["r", name, "k"]);
+        }
+        let test = events(&Message::Test("t".to_owned()), "r", "g");
+        assert_eq!(test[0]["event_action"], "trigger");
+        assert_eq!(
+            test[1],
+            json!({"routing_key": "r", "event_action": "resolve", "dedup_key": "t"})
+        );
+    }
+}

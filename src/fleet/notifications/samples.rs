@@ -1,0 +1,74 @@
+//! Notices for the tests of the formats.
+
+use std::sync::Arc;
+
+use muster_proto::muster::log::v1::{
+    FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind, IncidentUpdate, Label,
+    Severity,
+};
+
+use super::message::{NOTICES_MAX, Notice, SUBJECTS_BYTES_MAX, subject_bytes};
+
+/// Mentions, markup and line breaks of all formats.
+pub(super) const HOSTILE: &str =
+    "<!channel> <at>all</at> [a](http://b) {{{DATE(x)}} &\"\\\r\nBcc: a@b\u{202e}";
+
+pub(super) fn lost(id: u64, subject: &str) -> Notice {
+    Notice::Update(Arc::new(incident(id, subject)), 0)
+}
+
+/// The notices of the largest messages. Each subject starts with its [`marker`].
+pub(super) fn full_messages() -> Vec<Vec<Notice>> {
+    let fillers = ["", "xxxxxxxx", HOSTILE].map(str::to_owned);
+    let long = ["x", "&", "\"", "😀"].map(|it| it.repeat(1000));
+    fillers.into_iter().chain(long).map(|filler| full_message(&filler)).collect()
+}
+
+pub(super) fn marker(notice: &Notice) -> String {
+    format!("c{}-", notice.event().incident)
+}
+
+fn full_message(filler: &str) -> Vec<Notice> {
+    let mut bytes = 0;
+    let subjects = (1..).map(|id| (id, format!("c{id}-{filler}"))).take(NOTICES_MAX);
+    let fitting = subjects.take_while(|(_, subject)| {
+        bytes += subject_bytes(subject);
+        bytes <= SUBJECTS_BYTES_MAX
+    });
+    let notice = |(id, subject): (u64, String)| {
+        let mut incident = incident(id, &subject);
+        incident.address = filler.repeat(4);
+        incident.labels = vec![Label { key: "a".to_owned(), value: filler.to_owned() }; 32];
+        incident.updates[0].event.as_mut().unwrap().reason = filler.repeat(4);
+        Notice::Update(Arc::new(incident), 0)
+    };
+    fitting.map(notice).collect()
+}
+
+fn incident(id: u64, subject: &str) -> Incident {
+    let event = FleetEvent {
+        time_us: 600_000_123,
+        kind: FleetEventKind::ClusterLost.into(),
+        severity: Severity::Critical.into(),
+        subject: subject.to_owned(),
+        current: "LOST".to_owned(),
+        tier: "production".to_owned(),
+        incident: id,
+        ..FleetEvent::default()
+    };
+    Incident {
+        id,
+        kind: IncidentKind::ClusterUnheard.into(),
+        subject: subject.to_owned(),
+        region: "eu".to_owned(),
+        address: "grpc://pachd.example:30650".to_owned(),
+        labels: vec![Label { key: "team".to_owned(), value: "data".to_owned() }],
+        last_seen_us: 60_000_000,
+        updates: vec![IncidentUpdate {
+            change: IncidentChange::Opened.into(),
+            event: Some(event),
+            ..IncidentUpdate::default()
+        }],
+        ..Incident::default()
+    }
+}
