@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// Messages with secrets. `src/masked.rs` implements `Debug` for them.
-const SECRET: [&str; 30] = [
+const SECRET: [&str; 31] = [
     ".license_v2.ActivateRequest",
     ".license_v2.GetActivationCodeResponse",
     ".license_v2.AddClusterRequest",
@@ -32,6 +32,7 @@ const SECRET: [&str; 30] = [
     ".muster.log.v1.License",
     ".muster.v1.MintJoinTokenResponse",
     ".muster.v1.JoinRequest",
+    ".muster.v1.ReceiverCredentials",
     ".muster.v1.SetReceiverRequest",
     ".muster.v1.SetReceiverResponse",
 ];

@@ -59,7 +59,8 @@ masked! {
     muster::log::v1::License { expires, customer, max_clusters, grace_days } hides { activation_code, activation_code_sealed }
     muster::v1::MintJoinTokenResponse { expires } hides { token }
     muster::v1::JoinRequest { name, peer_address, zone } hides { token, nonce }
-    muster::v1::SetReceiverRequest { new_secret, replace } hides { receiver, secret }
+    muster::v1::ReceiverCredentials {  } hides { username, password, token, routing_key, headers }
+    muster::v1::SetReceiverRequest { new_secret, replace, reset_credentials } hides { receiver, secret, credentials }
     muster::v1::SetReceiverResponse {  } hides { secret }
 }
 

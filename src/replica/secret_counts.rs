@@ -70,11 +70,11 @@ fn other_secrets(state: &State) -> impl Iterator<Item = &[u8]> {
     let clients = identity.clients().iter().map(|it| it.secret_sealed.as_ref());
     let keys = identity.keys().current().into_iter().chain(identity.keys().next());
     let keys = keys.map(|it| it.private_sealed.as_ref());
-    let webhooks = state
+    let receivers = state
         .receivers()
         .iter()
-        .flat_map(|it| [it.secret_sealed.as_ref(), it.previous_secret_sealed.as_ref()]);
+        .flat_map(|it| [&*it.secret_sealed, &*it.previous_secret_sealed, &*it.credentials_sealed]);
     let all = license_server.into_iter().chain(login).chain(connectors).chain(clients).chain(keys);
-    let all = all.chain(webhooks);
+    let all = all.chain(receivers);
     all.filter(|envelope: &&[u8]| !envelope.is_empty())
 }

@@ -288,6 +288,9 @@ pub const URL_BYTES_MAX: usize = 2048;
 /// Regions of a receiver: each event compares all of them.
 pub const RECEIVER_REGIONS_MAX: usize = 50;
 
+/// Recipients of a receiver of e-mail. Mail servers must accept 100.
+pub const RECEIVER_RECIPIENTS_MAX: usize = 50;
+
 /// Failed deliveries of a receiver: operators read the list.
 pub const FAILED_DELIVERIES_MAX: usize = 100;
 

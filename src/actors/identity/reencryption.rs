@@ -12,7 +12,7 @@ use tokio::time::Instant;
 use super::{is_done_by_other_leader, publish_key};
 use crate::actors::license::reencrypt_registration;
 use crate::context::ServerContext;
-use crate::fleet::notifications::{receiver_url, reencrypt_webhook_secrets};
+use crate::fleet::notifications::{credentials, receiver_url, reencrypt_webhook_secrets};
 use crate::identity::login::{DecryptedOidcConfig, encrypt_oidc_config};
 use crate::identity::provider::secrets::{
     decrypt_client_secret, decrypt_connector_config, encrypt_client_secret,
@@ -100,6 +100,7 @@ fn next_step(state: &State, key: &DataKey, cipher: &ActivationCodeCipher) -> Ree
         .or_else(|| clients(state, key, left))
         .or_else(|| webhook(state, key, left))
         .or_else(|| receiver_urls(state, key, left))
+        .or_else(|| receiver_credentials(state, key, left))
         .or_else(|| signing_key(state, key, left));
     step.unwrap_or_else(|| {
         refresh_tokens(state, key, &mut remaining);
@@ -270,6 +271,24 @@ fn receiver_urls(
         }
         let name = format!("URLs of notification receiver:{}", name_of(receiver));
         let command = receiver_url::reencrypt(receiver, key);
+        let Some(command) = or_remaining(&name, command, left) else { continue };
+        return Some(propose(&name, Kind::ReencryptReceiver(command)));
+    }
+    None
+}
+
+fn receiver_credentials(
+    state: &State,
+    key: &DataKey,
+    left: &mut RemainingSecrets,
+) -> Option<ReencryptionStep> {
+    for receiver in state.receivers().iter() {
+        let sealed = &receiver.credentials_sealed;
+        if sealed.is_empty() || !needs_reencryption(key, sealed) {
+            continue;
+        }
+        let name = format!("credentials of notification receiver:{}", name_of(receiver));
+        let command = credentials::reencrypt(receiver, key);
         let Some(command) = or_remaining(&name, command, left) else { continue };
         return Some(propose(&name, Kind::ReencryptReceiver(command)));
     }

@@ -1,9 +1,12 @@
 //! Output about receivers of notifications.
 
+use std::time::Duration;
+
 use muster_proto::muster::v1::{
-    DeliveryAttempt, FailedNotification, ListReceiversResponse, NotificationReceiverKind,
-    ReceiverStatus,
+    DeliveryAttempt, FailedNotification, ListReceiversResponse, NotificationReceiver,
+    NotificationReceiverKind, ReceiverStatus,
 };
+use muster_text::format_duration;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -39,12 +42,41 @@ pub(super) fn receivers_text(response: &ListReceiversResponse) -> String {
     }
     let header = ["NAME", "KIND", "SEVERITY", "REGIONS", "QUEUE", "FAILED", "LAST RESULT", "URL"];
     let mut text = table(header, &rows);
+    let settings: Vec<_> = response.receivers.iter().filter_map(settings_row).collect();
+    if !settings.is_empty() {
+        text.push_str("\nFurther settings:\n");
+        text.push_str(&table(["NAME", "SELECTOR", "REPEAT", "CREDENTIALS", "E-MAIL"], &settings));
+    }
     if !failed_rows.is_empty() {
         text.push_str("\nFailed deliveries:\n");
         let header = ["NAME", "EVENT", "ATTEMPTS", "NEXT", "ERROR", "MESSAGE"];
         text.push_str(&table(header, &failed_rows));
     }
     text
+}
+
+/// None if the receiver has none of these settings.
+fn settings_row(status: &ReceiverStatus) -> Option<[String; 5]> {
+    let receiver = status.receiver.as_ref()?;
+    let repeat = repeat(receiver).and_then(|it| u64::try_from(it.as_millis()).ok());
+    let email = (!receiver.email_to.is_empty())
+        .then(|| format!("from {} to {}", receiver.email_from, receiver.email_to.join(",")));
+    let settings = [
+        receiver.selector.clone(),
+        repeat.map(format_duration).unwrap_or_default(),
+        status.credentials.join(","),
+        email.unwrap_or_default(),
+    ];
+    if settings.iter().all(String::is_empty) {
+        return None;
+    }
+    let [selector, repeat, credentials, email] = settings.map(|it| or_dash(&it));
+    Some([receiver.name.clone(), selector, repeat, credentials, email])
+}
+
+/// The time between two reminders or signs of life, if there are any.
+fn repeat(receiver: &NotificationReceiver) -> Option<Duration> {
+    Duration::try_from(receiver.repeat?).ok().filter(|it| !it.is_zero())
 }
 
 fn failed_row(name: &str, failed: &FailedNotification, now: Option<&Timestamp>) -> [String; 6] {
@@ -66,9 +98,13 @@ fn last_result(status: &ReceiverStatus, url: &str, now: Option<&Timestamp>) -> S
     let attempt = status.attempts.iter().find(|attempt| attempt.url == url);
     let Some(attempt) = attempt else { return "-".to_owned() };
     let result = if attempt.error.is_empty() { "ok" } else { &attempt.error };
-    match (&attempt.time, now) {
+    let result = match (&attempt.time, now) {
         (Some(time), Some(now)) => format!("{result}, {}", ago(Some(time), Some(now))),
         _ => result.to_owned(),
+    };
+    match &status.next_attempt {
+        Some(next) => format!("{result}, next attempt {}", in_future(Some(next), now)),
+        None => result,
     }
 }
 
@@ -77,6 +113,11 @@ fn kind_name(kind: NotificationReceiverKind) -> &'static str {
         NotificationReceiverKind::Unspecified => "unknown",
         NotificationReceiverKind::Alertmanager => "alertmanager",
         NotificationReceiverKind::Webhook => "webhook",
+        NotificationReceiverKind::Slack => "slack",
+        NotificationReceiverKind::Teams => "teams",
+        NotificationReceiverKind::Pagerduty => "pagerduty",
+        NotificationReceiverKind::Email => "email",
+        NotificationReceiverKind::Watchdog => "watchdog",
     }
 }
 
@@ -89,6 +130,12 @@ pub(super) fn receivers_json(response: &ListReceiversResponse) -> Value {
             "urls": receiver.urls,
             "min_severity": receiver.min_severity,
             "regions": receiver.regions,
+            "selector": receiver.selector,
+            "repeat_seconds": repeat(&receiver).unwrap_or_default().as_secs(),
+            "email_from": receiver.email_from,
+            "email_to": receiver.email_to,
+            "credentials": status.credentials,
+            "next_attempt": time_json(status.next_attempt.as_ref()),
             "disabled": status.disabled,
             "queue": status.queue,
             "failed": status.failed.iter().map(failed_json).collect::<Vec<_>>(),
@@ -141,7 +188,7 @@ pub(super) fn attempts_text(attempts: &[DeliveryAttempt]) -> String {
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
-    use muster_proto::muster::v1::{FleetEvent, NotificationReceiver};
+    use muster_proto::muster::v1::FleetEvent;
 
     use super::*;
 
@@ -154,7 +201,7 @@ mod tests {
                 kind: kind.into(),
                 urls: urls.iter().map(|url| (*url).to_owned()).collect(),
                 min_severity: "info".to_owned(),
-                regions: Vec::new(),
+                ..NotificationReceiver::default()
             })
         };
         let event = FleetEvent {
@@ -191,7 +238,7 @@ mod tests {
                         time: time(95),
                         error: String::new(),
                     }],
-                    disabled: false,
+                    ..ReceiverStatus::default()
                 },
             ],
             time: time(100),
@@ -207,5 +254,37 @@ mod tests {
             ops   01ARYZ6S410000000000000001  2         in 30s  HTTP status 500  cluster a LOST: three heartbeats are missing
         "#]].assert_eq(&receivers_text(&response));
         assert_eq!(receivers_json(&response)["receivers"][1]["failed"][0]["attempts"], 2);
+    }
+
+    #[test]
+    fn further_settings_and_the_next_attempt_are_shown() {
+        let time = |seconds| Some(Timestamp { seconds, nanos: 0 });
+        let url = "smtp://mail:587".to_owned();
+        let status = ReceiverStatus {
+            receiver: Some(NotificationReceiver {
+                name: "mail".to_owned(),
+                kind: NotificationReceiverKind::Email.into(),
+                urls: vec![url.clone()],
+                min_severity: "info".to_owned(),
+                regions: Vec::new(),
+                selector: "team=data".to_owned(),
+                repeat: Some(prost_types::Duration { seconds: 30, nanos: 0 }),
+                email_from: "m@x".to_owned(),
+                email_to: vec!["a@x".to_owned(), "b@x".to_owned()],
+            }),
+            attempts: vec![DeliveryAttempt { url, time: time(95), error: "timed out".to_owned() }],
+            credentials: vec!["password".to_owned()],
+            next_attempt: time(125),
+            ..ReceiverStatus::default()
+        };
+        let response = ListReceiversResponse { receivers: vec![status], time: time(100) };
+        expect![[r#"
+            NAME  KIND   SEVERITY  REGIONS  QUEUE  FAILED  LAST RESULT                             URL
+            mail  email  info      -        0      0       timed out, 5s ago, next attempt in 25s  smtp://mail:587
+
+            Further settings:
+            NAME  SELECTOR   REPEAT  CREDENTIALS  E-MAIL
+            mail  team=data  30s     password     from m@x to a@x,b@x
+        "#]].assert_eq(&receivers_text(&response));
     }
 }

@@ -1,27 +1,39 @@
 //! `muster notification …`: receivers of notifications about the fleet.
 
+mod credentials;
 mod format;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use muster_proto::muster::v1::{
     ListReceiversRequest, NotificationReceiver, NotificationReceiverKind, RemoveReceiverRequest,
     RetryDeliveriesRequest, SetReceiverRequest, TestReceiverRequest,
 };
-use muster_text::file_name;
+use muster_text::{file_name, go_duration};
 use serde_json::json;
 
+use self::credentials::CredentialFlags;
 use super::output::{self, Failure};
 use crate::client::connect::Invocation;
 use crate::client::remote::{Format, Remote, request_failure};
 
+const KINDS_WITH_URL: [(&str, &str); 6] = [
+    ("kind", "webhook"),
+    ("kind", "alertmanager"),
+    ("kind", "slack"),
+    ("kind", "teams"),
+    ("kind", "email"),
+    ("kind", "watchdog"),
+];
+
 /// Manage the receivers of notifications about the fleet.
 #[derive(Debug, Subcommand)]
 pub(super) enum Notification {
-    /// Add a receiver. It gets all events from now on. For a webhook, the secret that signs its
-    /// requests is printed once.
-    Add(Add),
+    /// Add a receiver. It gets the open incidents, and all further ones. For a webhook, the secret that
+    /// signs its requests is printed once.
+    Add(Box<Add>),
     /// List the receivers with their last results and failed deliveries.
     List(Remote),
     /// Send a sample now and print the result.
@@ -38,27 +50,51 @@ pub(super) struct Add {
     kind: ReceiverKind,
     /// Letters, digits, `-`, `_` and `.`.
     name: String,
-    /// One URL for a webhook; those of all replicas for an Alertmanager, such as
-    /// `http://alerts.example:9093`. A path or query is never shown again. With `--replace`, a URL as
-    /// `list` shows it means the stored one.
-    #[arg(required = true, value_name = "URL")]
+    /// One URL; for an Alertmanager, those of all replicas, such as `http://alerts.example:9093`. For
+    /// `email`: `smtp://HOST:587` with STARTTLS, or `smtps://HOST:465`. Optional for `pagerduty`. A path
+    /// or query is never shown again. With `--replace`, a URL as `list` shows it means the stored one.
+    #[arg(value_name = "URL", required_if_eq_any = KINDS_WITH_URL)]
     urls: Vec<String>,
-    /// Only notifications with at least this severity. Recoveries are `info`.
+    /// Only incidents with at least this severity. A receiver that got the start of an incident always
+    /// gets its end.
     #[arg(long, value_name = "SEVERITY", default_value = "info")]
     min_severity: Severity,
     /// Only notifications about these regions, and about the whole fleet.
     #[arg(long, value_name = "REGION", value_delimiter = ',')]
     region: Vec<String>,
+    /// Only incidents with these labels, in Kubernetes syntax: `team=data,env in (prod, test),!old`.
+    /// The keys `region` and `tier` are the attributes.
+    #[arg(short = 'l', long, default_value = "", hide_default_value = true)]
+    selector: String,
+    /// Time between reminders of critical incidents that are not acknowledged; `0` = none. By default
+    /// `1h` for `slack`, `teams` and `email`, and none for `webhook`.
+    #[arg(long, value_name = "DURATION", value_parser = go_duration::parse)]
+    remind: Option<Duration>,
+    /// For `watchdog`: time between signs of life. By default `1m`.
+    #[arg(long, value_name = "DURATION", value_parser = go_duration::parse)]
+    every: Option<Duration>,
+    /// For `email`: address of the sender.
+    #[arg(long, value_name = "ADDRESS", required_if_eq("kind", "email"))]
+    from: Option<String>,
+    /// For `email`: address of a recipient. Can be repeated.
+    #[arg(long, value_name = "ADDRESS", value_delimiter = ',', required_if_eq("kind", "email"))]
+    to: Vec<String>,
+    #[command(flatten)]
+    credentials: CredentialFlags,
     /// File with the secret of a webhook: `whsec_` and the base64 of 24 to 64 bytes. By default, the
     /// server generates it.
     #[arg(long, value_name = "FILE")]
     secret_file: Option<PathBuf>,
-    /// Replace all settings of an existing receiver except its secret.
+    /// Replace all settings of an existing receiver. Its secret and its credentials stay, unless new ones
+    /// are given.
     #[arg(long)]
     replace: bool,
     /// With `--replace`: generate a new secret, too. For 7 days, the previous one also signs.
     #[arg(long, requires = "replace", conflicts_with = "secret_file")]
     new_secret: bool,
+    /// With `--replace`: remove the stored credentials and headers that are not given again.
+    #[arg(long, requires = "replace")]
+    reset_credentials: bool,
     #[command(flatten)]
     remote: Remote,
 }
@@ -77,6 +113,16 @@ enum ReceiverKind {
     Webhook,
     /// Gets all active alerts every minute.
     Alertmanager,
+    /// An incoming webhook of Slack.
+    Slack,
+    /// A webhook of a workflow in Microsoft Teams.
+    Teams,
+    /// Triggers, acknowledges and resolves alerts with the Events API v2.
+    Pagerduty,
+    /// Sends e-mail through a mail server.
+    Email,
+    /// Gets only a sign of life, so that another system notices when Muster is down.
+    Watchdog,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -106,12 +152,31 @@ impl Add {
         Ok(text.trim().to_owned())
     }
 
+    /// The value of `--remind` or `--every`, whichever this kind has.
+    fn repeat(&self) -> Result<Option<prost_types::Duration>, Failure> {
+        let (repeat, other, problem) = if self.kind == ReceiverKind::Watchdog {
+            (self.every, self.remind, "a watchdog gets no reminders: use --every")
+        } else {
+            (self.remind, self.every, "--every is only for a watchdog: use --remind")
+        };
+        if other.is_some() {
+            return Err(Failure::new(problem));
+        }
+        Ok(repeat.and_then(|it| it.try_into().ok()))
+    }
+
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let secret = self.secret()?;
+        let repeat = self.repeat()?;
+        let (secret, credentials) = (self.secret()?, self.credentials.read()?);
         let server = self.remote.connect(invocation).await?;
         let kind = match self.kind {
             ReceiverKind::Webhook => NotificationReceiverKind::Webhook,
             ReceiverKind::Alertmanager => NotificationReceiverKind::Alertmanager,
+            ReceiverKind::Slack => NotificationReceiverKind::Slack,
+            ReceiverKind::Teams => NotificationReceiverKind::Teams,
+            ReceiverKind::Pagerduty => NotificationReceiverKind::Pagerduty,
+            ReceiverKind::Email => NotificationReceiverKind::Email,
+            ReceiverKind::Watchdog => NotificationReceiverKind::Watchdog,
         };
         let min_severity = match self.min_severity {
             Severity::Info => "info",
@@ -125,10 +190,16 @@ impl Add {
                 urls: self.urls,
                 min_severity: min_severity.to_owned(),
                 regions: self.region,
+                selector: self.selector,
+                repeat,
+                email_from: self.from.unwrap_or_default(),
+                email_to: self.to,
             }),
             secret,
             new_secret: self.new_secret,
             replace: self.replace,
+            credentials: Some(credentials),
+            reset_credentials: self.reset_credentials,
         };
         let response = server.call(server.notification().set(request)).await;
         let secret = response

@@ -73,12 +73,13 @@ pub fn masked(receiver: &ReceiverRecord, key: Option<&DataKey>) -> Vec<String> {
 
 /// Whether a URL has more than a scheme, host and port.
 pub(crate) fn has_secret_part(url: &Url) -> bool {
-    url.path() != "/" || url.query().is_some() || url.fragment().is_some()
+    !["", "/"].contains(&url.path()) || url.query().is_some() || url.fragment().is_some()
 }
 
 fn mask(text: &str) -> Option<String> {
     let url = Url::parse(text).ok()?;
-    let origin = url.origin().ascii_serialization();
+    let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
+    let origin = format!("{}://{}{port}", url.scheme(), url.host_str()?);
     Some(if has_secret_part(&url) {
         format!("{origin}/{MASK}")
     } else if text.ends_with('/') {
@@ -119,6 +120,7 @@ mod tests {
             ("http://c\\hush", "http://c/(secret)"),
             ("http://d/hush/..", "http://d"),
             ("http://[::1]:9093/", "http://[::1]:9093/"),
+            ("smtp://mail:587", "smtp://mail:587"),
             ("encrypted:!", "(secret)"),
         ]
         .into_iter()

@@ -11,7 +11,7 @@ use crate::state::command::{DONE, ReplicatedCommand};
 use crate::state::level::Feature;
 use crate::state::monitoring::attributes::invalid;
 use crate::state::monitoring::events::severity_name;
-use crate::state::notifications::{bit_of, check, urls_of};
+use crate::state::notifications::{bit_of, check, needs_incidents, urls_of};
 use crate::state::time::LogTime;
 use crate::state::{State, limits, rejection};
 
@@ -40,13 +40,23 @@ impl ReplicatedCommand for SetReceiver {
         let regions = Some(settings.regions.join(" ")).filter(|it| !it.is_empty());
         let (severity, regions) = (severity.unwrap_or("all"), regions.as_deref().unwrap_or("all"));
         let secret = if self.secret_sealed.is_empty() { "" } else { ", new secret" };
-        Some(format!("{action}, severity {severity}, regions {regions}{secret}"))
+        let credentials = match &self.credentials_sealed {
+            Some(sealed) if sealed.is_empty() => ", no credentials",
+            Some(_) => ", new credentials",
+            None => "",
+        };
+        let selector = Some(&settings.selector).filter(|it| !it.is_empty());
+        let selector = selector.map(|it| format!(", selector {it}")).unwrap_or_default();
+        Some(format!(
+            "{action}, severity {severity}, regions {regions}{secret}{credentials}{selector}"
+        ))
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let incomplete = || rejection::with_subject(RejectionKind::CommandIncomplete, "settings");
         let settings = self.settings.as_ref().ok_or_else(incomplete)?;
-        if !state.has(Feature::FleetMonitoring) {
+        let is_newer = needs_incidents(settings) || self.credentials_sealed.is_some();
+        if !state.has(if is_newer { Feature::Incidents } else { Feature::FleetMonitoring }) {
             return Err(incomplete());
         }
         check(settings, state.has(Feature::EncryptedReceiverUrls))?;
@@ -71,6 +81,9 @@ impl ReplicatedCommand for SetReceiver {
         if needs_secret || !self.secret_sealed.is_empty() {
             limits::check_encrypted("secret", &self.secret_sealed, limits::ENCRYPTED_BYTES_MAX)?;
         }
+        if let Some(sealed) = &self.credentials_sealed {
+            limits::check_size("credentials", sealed.len(), limits::ENCRYPTED_BYTES_MAX)?;
+        }
 
         let new = || ReceiverRecord {
             id: state.index,
@@ -84,6 +97,9 @@ impl ReplicatedCommand for SetReceiver {
                 if receiver.secret_sealed.is_empty() { 0 } else { until.0 };
             receiver.previous_secret_sealed =
                 std::mem::replace(&mut receiver.secret_sealed, self.secret_sealed.clone());
+        }
+        if let Some(sealed) = &self.credentials_sealed {
+            receiver.credentials_sealed = sealed.clone();
         }
         receiver.results.retain(|result| settings.urls.contains(&result.url));
         receiver.settings = Some(settings.clone());
@@ -179,7 +195,7 @@ impl ReplicatedCommand for RecordDeliveries {
         }
         match self.is_failing {
             Some(true) if receiver.failing_since_us == 0 => {
-                receiver.failing_since_us = state.time.0
+                receiver.failing_since_us = state.time.0;
             }
             Some(false) => receiver.failing_since_us = 0,
             Some(true) | None => (),
@@ -227,6 +243,19 @@ impl ReplicatedCommand for ReencryptReceiver {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let mut receiver = state.receivers.require(&self.name)?.as_ref().clone();
+        if state.has(Feature::Incidents) && !self.credentials_sealed.is_empty() {
+            let credentials_sealed = self.credentials_sealed.clone();
+            limits::check_encrypted(
+                "credentials",
+                &credentials_sealed,
+                limits::ENCRYPTED_BYTES_MAX,
+            )?;
+            if self.revision != receiver.revision {
+                return Err(invalid("credentials", "the receiver was changed"));
+            }
+            state.receivers.insert(ReceiverRecord { credentials_sealed, ..receiver });
+            return Ok(DONE);
+        }
         if state.has(Feature::EncryptedReceiverUrls) && !self.urls.is_empty() {
             state.receivers.insert(with_reencrypted_urls(receiver, self)?);
             return Ok(DONE);

@@ -26,6 +26,8 @@ pub const ENCRYPTED_URL_PREFIX: &str = "encrypted:";
 /// Bytes of that form: the prefix, and the base64 of the envelope.
 pub const ENCRYPTED_URL_BYTES_MAX: usize = ENCRYPTED_URL_PREFIX.len()
     + (limits::URL_BYTES_MAX + limits::ENCRYPTION_OVERHEAD_BYTES_MAX).div_ceil(3) * 4;
+/// The limit of SMTP.
+const EMAIL_ADDRESS_BYTES_MAX: usize = 254;
 
 #[derive(Clone, Debug, Default)]
 pub struct Receivers(OrdMap<String, Arc<ReceiverRecord>>);
@@ -127,6 +129,12 @@ fn check(settings: &ReceiverSettings, has_encrypted_urls: bool) -> Result<(), Re
         (ReceiverKind::Webhook, 2..) => {
             return Err(invalid("urls", "a webhook has one: add a receiver for each"));
         }
+        (kind, 2..) if kind != ReceiverKind::Alertmanager => {
+            return Err(invalid(
+                "urls",
+                "only an Alertmanager has several: add a receiver for each",
+            ));
+        }
         (_, count) if count > limits::RECEIVER_URLS_MAX => {
             return Err(rejection::too_many("URLs of a receiver", limits::RECEIVER_URLS_MAX));
         }
@@ -146,5 +154,49 @@ fn check(settings: &ReceiverSettings, has_encrypted_urls: bool) -> Result<(), Re
     if settings.regions.iter().any(|region| region.is_empty() || !is_label_value(region)) {
         return Err(invalid("region", "it must be like a label value in Kubernetes"));
     }
+    check_email(settings)?;
     Selector::parse(&settings.selector).map(drop)
+}
+
+fn check_email(settings: &ReceiverSettings) -> Result<(), Rejection> {
+    const FORMAT: &str = "it must be an address like ops@example.com, without a name";
+    let (from, to) = (&settings.email_from, &settings.email_to);
+    if settings.kind() != ReceiverKind::Email {
+        let has_none = from.is_empty() && to.is_empty();
+        return has_none.then_some(()).ok_or_else(|| invalid("from, to", "only e-mail has them"));
+    }
+    if from.is_empty() || to.is_empty() {
+        return Err(invalid("from, to", "e-mail needs a sender and at least one recipient"));
+    }
+    if to.len() > limits::RECEIVER_RECIPIENTS_MAX {
+        return Err(rejection::too_many("recipients", limits::RECEIVER_RECIPIENTS_MAX));
+    }
+    if !is_email_address(from) {
+        return Err(invalid("from", FORMAT));
+    }
+    if !to.iter().all(|address| is_email_address(address)) {
+        return Err(invalid("to", FORMAT));
+    }
+    Ok(())
+}
+
+/// Whether a text is an address as in RFC 5321 that needs no quotes.
+fn is_email_address(text: &str) -> bool {
+    let is_dotted = |text: &str, signs: &str| {
+        let is_allowed = |it: char| it.is_ascii_alphanumeric() || signs.contains(it);
+        text.split('.').all(|part| !part.is_empty() && part.chars().all(is_allowed))
+    };
+    text.split_once('@').is_some_and(|(user, domain)| {
+        text.len() <= EMAIL_ADDRESS_BYTES_MAX
+            && is_dotted(user, "!#$%&'*+-/=?^_`{|}~")
+            && is_dotted(domain, "-")
+    })
+}
+
+/// Whether only groups with [`Feature::Incidents`](crate::state::level::Feature::Incidents) can have
+/// these settings.
+pub fn needs_incidents(settings: &ReceiverSettings) -> bool {
+    settings.kind() > ReceiverKind::Webhook
+        || !settings.selector.is_empty()
+        || settings.repeat_ms > 0
 }

@@ -23,6 +23,7 @@ impl ScriptLine<'_> {
                     "alertmanager" => ReceiverKind::Alertmanager,
                     "slack" => ReceiverKind::Slack,
                     "pagerduty" => ReceiverKind::Pagerduty,
+                    "email" => ReceiverKind::Email,
                     "watchdog" => ReceiverKind::Watchdog,
                     _ => ReceiverKind::Webhook,
                 };
@@ -36,9 +37,15 @@ impl ScriptLine<'_> {
                         regions: list("regions"),
                         selector: self.text("selector").replace(':', "="),
                         repeat_ms: self.number("repeat").unwrap_or(0) * 1000,
+                        email_from: self.text("from"),
+                        email_to: list("to"),
                     }),
                     secret_sealed: self.text("secret").into(),
                     replace: self.words.contains(&"replace"),
+                    credentials_sealed: self
+                        .values
+                        .contains_key("credentials")
+                        .then(|| self.text("credentials").into()),
                 })
             }
             "receiver-remove" => Kind::RemoveReceiver(RemoveReceiver { name }),
@@ -49,6 +56,7 @@ impl ScriptLine<'_> {
                 previous_secret_sealed: self.text("previous").into(),
                 urls: list("urls"),
                 revision: self.number("revision").unwrap_or(0),
+                credentials_sealed: self.text("credentials").into(),
             }),
             // `failed=EVENT:SECONDS` with the time of the next attempt.
             "deliveries" => Kind::RecordDeliveries(RecordDeliveries {
@@ -186,7 +194,7 @@ fn previous_secret_is_kept_for_a_limited_time() {
 }
 
 #[test]
-fn receivers_get_the_events_after_they_were_added() {
+fn new_receivers_get_the_open_incidents_that_match() {
     let mut replica = replica_with_events();
     let events = replica.state.fleet().monitoring().events();
     let notified = events.after(0).filter(|event| event.severity() != Severity::None);
@@ -198,10 +206,12 @@ fn receivers_get_the_events_after_they_were_added() {
     ] {
         assert_eq!(replica.run_line(line), "done");
     }
-    assert_eq!(["ops", "late"].map(|name| queue(&replica, name)), [1, 0]);
+    let queues = |replica: &ScriptReplica| {
+        format!("{:?}", ["ops", "late", "urgent", "us"].map(|name| queue(replica, name)))
+    };
+    expect!["[1, 1, 0, 0]"].assert_eq(&queues(&replica));
     replica.run_line("at=12 evaluate term=1 a as=internal");
-    let queues = ["ops", "late", "urgent", "us"].map(|name| queue(&replica, name));
-    assert_eq!(queues, [2, 1, 0, 0]);
+    expect!["[2, 2, 0, 0]"].assert_eq(&queues(&replica));
 }
 
 #[test]
@@ -310,4 +320,54 @@ fn encrypted_urls_need_their_feature_level() {
     assert_eq!(replica.run_line(reencrypt), "rejected: COMMAND_INCOMPLETE secret");
     assert_eq!(replica.run_line(&format!("{reencrypt} secret=1")), "done");
     assert_eq!(urls_of(receiver(&replica, "ops")), ["http://a"]);
+}
+
+#[test]
+fn addresses_of_e_mail_are_checked() {
+    check(
+        &mut ScriptReplica::default(),
+        "
+        receiver mail kind=email urls=smtp://a from=m@x.example to=a+b@x,c@x
+        receiver none kind=email urls=smtp://a from=m@x
+        receiver name kind=email urls=smtp://a from=M<m@x> to=a@x
+        receiver user kind=email urls=smtp://a from=m@x to=a@x,b
+        receiver chat kind=slack urls=http://a to=a@x
+        receiver chat kind=slack urls=http://a,http://b
+        ",
+        &expect![[r#"
+            done
+            rejected: FIELD_INVALID from, to: e-mail needs a sender and at least one recipient
+            rejected: FIELD_INVALID from: it must be an address like ops@example.com, without a name
+            rejected: FIELD_INVALID to: it must be an address like ops@example.com, without a name
+            rejected: FIELD_INVALID from, to: only e-mail has them
+            rejected: FIELD_INVALID urls: only an Alertmanager has several: add a receiver for each
+        "#]],
+    );
+}
+
+#[test]
+fn credentials_stay_until_they_are_replaced() {
+    let mut replica = ScriptReplica::default();
+    for (line, expected) in [
+        ("receiver chat kind=slack urls=http://a credentials=one", "one"),
+        ("receiver chat kind=slack urls=http://b replace", "one"),
+        ("receiver-reencrypt chat credentials=stale revision=1 as=internal", "one"),
+        ("receiver-reencrypt chat credentials=1 revision=2 as=internal", "1"),
+        ("receiver chat kind=slack urls=http://b credentials=two replace", "two"),
+        ("receiver chat kind=slack urls=http://b credentials= replace", ""),
+    ] {
+        replica.run_line(line);
+        assert_eq!(receiver(&replica, "chat").credentials_sealed, expected, "{line}");
+    }
+}
+
+#[test]
+fn further_kinds_and_settings_need_their_feature_level() {
+    let level = Feature::Incidents.level();
+    for setting in ["kind=slack", "selector=team:data", "repeat=60", "credentials=c"] {
+        let line = format!("receiver ops urls=http://a secret=s {setting}");
+        assert_eq!(ScriptReplica::at_level(level).run_line(&line), "done");
+        let reply = ScriptReplica::at_level(level - 1).run_line(&line);
+        assert_eq!(reply, "rejected: COMMAND_INCOMPLETE settings", "{setting}");
+    }
 }

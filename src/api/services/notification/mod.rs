@@ -1,13 +1,13 @@
 //! `muster.v1.Notification`: receivers of notifications about the fleet.
 
-use muster_proto::muster::log::v1::{
-    self as log, ReceiverKind, ReceiverRecord, ReceiverSettings, Severity,
-};
+mod settings;
+
+use muster_proto::muster::log::v1::{self as log, ReceiverKind, ReceiverRecord};
 use muster_proto::muster::v1::{
     DeliveryAttempt, FailedNotification, ListReceiversRequest, ListReceiversResponse,
-    NotificationReceiver, NotificationReceiverKind, ReceiverStatus, RemoveReceiverRequest,
-    RemoveReceiverResponse, RetryDeliveriesRequest, RetryDeliveriesResponse, SetReceiverRequest,
-    SetReceiverResponse, TestReceiverRequest, TestReceiverResponse, notification_server,
+    ReceiverStatus, RemoveReceiverRequest, RemoveReceiverResponse, RetryDeliveriesRequest,
+    RetryDeliveriesResponse, SetReceiverRequest, SetReceiverResponse, TestReceiverRequest,
+    TestReceiverResponse, notification_server,
 };
 use tonic::{Request, Response, Status};
 
@@ -17,17 +17,14 @@ use crate::api::staleness::response_with_age;
 use crate::api::status::required;
 use crate::context::ServerContext;
 use crate::fleet::notifications::{
-    check_receiver_url, encrypt_webhook_secret, is_webhook_secret, receiver_url,
+    credentials, encrypt_webhook_secret, is_webhook_secret, receiver_url,
 };
 use crate::replica::{CallError, StateRead};
 use crate::secrets::data_key::DataKey;
 use crate::secrets::entropy;
 use crate::state::level::Feature;
-use crate::state::monitoring::events::severity_name;
-use crate::state::notifications::{audited_resource, queue_len, urls_of};
-use crate::state::{LogTime, State, limits};
-
-const SEVERITIES: [Severity; 3] = [Severity::Info, Severity::Warning, Severity::Critical];
+use crate::state::notifications::{audited_resource, needs_incidents, queue_len};
+use crate::state::{LogTime, State};
 
 #[derive(Clone)]
 pub(crate) struct NotificationService {
@@ -43,13 +40,13 @@ impl notification_server::Notification for NotificationService {
     ) -> Result<Response<ListReceiversResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
-        let (key, time) = (self.server.data_key(), state.time().max(self.server.now()).to_proto());
+        let (key, now) = (self.server.data_key(), state.time().max(self.server.now()));
         // The length of a queue takes a search of the events.
         let receivers = self.admission.search(&call, move |search| {
             let receivers = search.scan(state.receivers().iter());
-            receivers.filter_map(|it| status_message(&state, it, key)).collect()
+            receivers.filter_map(|it| status_message(&state, it, key, now)).collect()
         });
-        let response = ListReceiversResponse { receivers: receivers.await?, time };
+        let response = ListReceiversResponse { receivers: receivers.await?, time: now.to_proto() };
         Ok(response_with_age(response, age))
     }
 
@@ -60,10 +57,31 @@ impl notification_server::Notification for NotificationService {
         let (_permit, call) = self.admission.admit(&request)?;
         let (state, _) = self.admission.current_state(&call).await?;
         require_monitoring(&state)?;
-        let SetReceiverRequest { receiver, mut secret, new_secret, replace } = request.into_inner();
+        let SetReceiverRequest {
+            receiver,
+            mut secret,
+            new_secret,
+            replace,
+            credentials,
+            reset_credentials,
+        } = request.into_inner();
         let receiver = receiver.ok_or_else(|| required("SetReceiverRequest", "receiver"))?;
-        let mut settings = receiver_settings(receiver)?;
-        settings.urls = stored_urls(&settings, &state, self.server.data_key())?;
+        let mut settings = settings::from_message(receiver)?;
+        let given = settings::given_credentials(credentials.unwrap_or_default())?;
+        if (needs_incidents(&settings) || !given.is_empty()) && !state.has(Feature::Incidents) {
+            return Err(Status::failed_precondition(
+                "selectors, reminders, credentials and receivers other than webhooks and \
+                 Alertmanager are available when all voters run this release: retry later",
+            ));
+        }
+        let key = self.server.data_key();
+        settings.urls = settings::stored_urls(&settings, &state, key)?;
+        let credentials_sealed = settings::stored_credentials(
+            &settings,
+            (given, replace && !reset_credentials),
+            &state,
+            key,
+        )?;
         let is_webhook = settings.kind() == ReceiverKind::Webhook;
         if !is_webhook && (new_secret || !secret.is_empty()) {
             return Err(Status::invalid_argument("only webhooks have a secret"));
@@ -82,10 +100,15 @@ impl notification_server::Notification for NotificationService {
         let secret_sealed = if secret.is_empty() {
             bytes::Bytes::new()
         } else {
-            encrypt_webhook_secret(&settings.name, &secret, self.server.data_key())
+            encrypt_webhook_secret(&settings.name, &secret, key)
                 .map_err(|error| Status::failed_precondition(error.to_string()))?
         };
-        let command = log::SetReceiver { settings: Some(settings), secret_sealed, replace };
+        let command = log::SetReceiver {
+            settings: Some(settings),
+            secret_sealed,
+            replace,
+            credentials_sealed,
+        };
         self.server.notifier.send(call, command).await?;
         Ok(Response::new(SetReceiverResponse { secret: generated }))
     }
@@ -134,80 +157,19 @@ impl notification_server::Notification for NotificationService {
     }
 }
 
-fn receiver_settings(receiver: NotificationReceiver) -> Result<ReceiverSettings, Status> {
-    let kind = match receiver.kind() {
-        NotificationReceiverKind::Unspecified => {
-            return Err(required("NotificationReceiver", "kind"));
-        }
-        NotificationReceiverKind::Alertmanager => ReceiverKind::Alertmanager,
-        NotificationReceiverKind::Webhook => ReceiverKind::Webhook,
-    };
-    let name = receiver.min_severity.as_str();
-    let named = SEVERITIES.into_iter().find(|severity| severity_name(*severity) == name);
-    let severity = if name.is_empty() { Some(Severity::Info) } else { named };
-    let severity = severity.ok_or_else(|| {
-        Status::invalid_argument("min_severity must be info, warning or critical")
-    })?;
-    Ok(ReceiverSettings {
-        name: receiver.name,
-        kind: kind.into(),
-        urls: receiver.urls,
-        min_severity: severity.into(),
-        regions: receiver.regions,
-        ..ReceiverSettings::default()
-    })
-}
-
-/// Checks the URLs of a request, and encrypts them if the group can. A URL that `List` shows for this
-/// receiver means the stored one, so that clients can send back what they have read.
-fn stored_urls(
-    given: &ReceiverSettings,
-    state: &State,
-    key: Option<&DataKey>,
-) -> Result<Vec<String>, Status> {
-    let name = &given.name;
-    let current = state.receivers().get(name);
-    let masked = current.map(|it| receiver_url::masked(it, key)).unwrap_or_default();
-    let stored = current.map(|it| urls_of(it)).unwrap_or_default();
-    let stored_url = |url: &String| -> Result<String, Status> {
-        let url = if let Some((_, stored)) = masked.iter().zip(stored).find(|it| it.0 == url) {
-            let Ok(url) = receiver_url::decrypt(name, stored, key) else {
-                return Ok(stored.clone());
-            };
-            url
-        } else {
-            check_receiver_url(given.kind(), url)
-                .map_err(|reason| Status::invalid_argument(format!("invalid URL: {reason}")))?;
-            limits::check_text("url", url, limits::URL_BYTES_MAX).map_err(CallError::Rejected)?;
-            url.clone()
-        };
-        match key.filter(|_| state.has(Feature::EncryptedReceiverUrls)) {
-            Some(key) => receiver_url::encrypt(name, &url, key)
-                .map_err(|error| Status::failed_precondition(error.to_string())),
-            None => Ok(url),
-        }
-    };
-    given.urls.iter().map(stored_url).collect()
-}
-
 fn status_message(
     state: &State,
     receiver: &ReceiverRecord,
     key: Option<&DataKey>,
+    now: LogTime,
 ) -> Option<ReceiverStatus> {
     let settings = receiver.settings.as_ref()?;
     let urls = receiver_url::masked(receiver, key);
     let events = state.fleet().monitoring().events();
-    let kind = match settings.kind() {
-        ReceiverKind::Unspecified
-        | ReceiverKind::Slack
-        | ReceiverKind::Teams
-        | ReceiverKind::Pagerduty
-        | ReceiverKind::Email
-        | ReceiverKind::Watchdog => NotificationReceiverKind::Unspecified,
-        ReceiverKind::Alertmanager => NotificationReceiverKind::Alertmanager,
-        ReceiverKind::Webhook => NotificationReceiverKind::Webhook,
-    };
+    let credentials =
+        credentials::decrypt(receiver, key).map_or_else(|_| vec!["unreadable"], |it| it.names());
+    let paused_until = Some(LogTime(receiver.paused_until_us));
+    let paused_until = paused_until.filter(|until| *until > now && !receiver.disabled);
     let failed = receiver.failed.iter().map(|failed| FailedNotification {
         event: events.get(failed.event).map(|event| event_message(event)),
         attempts: failed.attempts,
@@ -220,16 +182,12 @@ fn status_message(
         Some(DeliveryAttempt { url: url.clone(), time, error: result.error.clone() })
     });
     Some(ReceiverStatus {
-        receiver: Some(NotificationReceiver {
-            name: settings.name.clone(),
-            kind: kind.into(),
-            urls: urls.clone(),
-            min_severity: severity_name(settings.min_severity()).to_owned(),
-            regions: settings.regions.clone(),
-        }),
+        receiver: Some(settings::to_message(settings, urls.clone())),
         disabled: receiver.disabled,
         queue: queue_len(receiver, state),
         failed: failed.collect(),
         attempts: attempts.collect(),
+        credentials: credentials.into_iter().map(str::to_owned).collect(),
+        next_attempt: paused_until.and_then(LogTime::to_proto),
     })
 }

@@ -1,0 +1,188 @@
+//! Converts the settings and credentials of a receiver between the API and the state.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use muster_proto::muster::log::v1::{ReceiverKind, ReceiverSettings, Severity};
+use muster_proto::muster::v1::{
+    NotificationReceiver, NotificationReceiverKind, ReceiverCredentials,
+};
+use tonic::Status;
+
+use crate::api::status::required;
+use crate::fleet::notifications::credentials::{self, Credentials};
+use crate::fleet::notifications::{check_receiver_url, receiver_url};
+use crate::replica::CallError;
+use crate::secrets::data_key::DataKey;
+use crate::state::level::Feature;
+use crate::state::monitoring::events::severity_name;
+use crate::state::notifications::urls_of;
+use crate::state::{State, limits};
+
+const SEVERITIES: [Severity; 3] = [Severity::Info, Severity::Warning, Severity::Critical];
+
+const KINDS: [(NotificationReceiverKind, ReceiverKind); 7] = [
+    (NotificationReceiverKind::Alertmanager, ReceiverKind::Alertmanager),
+    (NotificationReceiverKind::Webhook, ReceiverKind::Webhook),
+    (NotificationReceiverKind::Slack, ReceiverKind::Slack),
+    (NotificationReceiverKind::Teams, ReceiverKind::Teams),
+    (NotificationReceiverKind::Pagerduty, ReceiverKind::Pagerduty),
+    (NotificationReceiverKind::Email, ReceiverKind::Email),
+    (NotificationReceiverKind::Watchdog, ReceiverKind::Watchdog),
+];
+
+const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
+const REMINDER_INTERVAL: Duration = Duration::from_hours(1);
+const SIGN_OF_LIFE_INTERVAL: Duration = Duration::from_mins(1);
+const INTERVALS: std::ops::RangeInclusive<Duration> =
+    Duration::from_secs(1)..=Duration::from_hours(30 * 24);
+
+/// The settings of a request with their defaults. The URLs are not checked or encrypted yet.
+pub(super) fn from_message(mut receiver: NotificationReceiver) -> Result<ReceiverSettings, Status> {
+    let kind = KINDS.into_iter().find(|(kind, _)| *kind == receiver.kind());
+    let (_, kind) = kind.ok_or_else(|| required("NotificationReceiver", "kind"))?;
+    let name = receiver.min_severity.as_str();
+    let named = SEVERITIES.into_iter().find(|severity| severity_name(*severity) == name);
+    let severity = if name.is_empty() { Some(Severity::Info) } else { named };
+    let severity = severity.ok_or_else(|| {
+        Status::invalid_argument("min_severity must be info, warning or critical")
+    })?;
+    let is_filtered =
+        severity != Severity::Info || !receiver.regions.is_empty() || !receiver.selector.is_empty();
+    if kind == ReceiverKind::Watchdog && is_filtered {
+        return Err(Status::invalid_argument(
+            "a watchdog gets no incidents, so it has no severity, regions or selector",
+        ));
+    }
+    if kind == ReceiverKind::Pagerduty && receiver.urls.is_empty() {
+        receiver.urls.push(PAGERDUTY_URL.to_owned());
+    }
+    let repeat = repeat(kind, receiver.repeat).map_err(Status::invalid_argument)?;
+    Ok(ReceiverSettings {
+        name: receiver.name,
+        kind: kind.into(),
+        urls: receiver.urls,
+        min_severity: severity.into(),
+        regions: receiver.regions,
+        selector: receiver.selector,
+        repeat_ms: u64::try_from(repeat.as_millis()).unwrap_or(u64::MAX),
+        email_from: receiver.email_from,
+        email_to: receiver.email_to,
+    })
+}
+
+/// The time between two reminders or signs of life; zero = there are none.
+fn repeat(
+    kind: ReceiverKind,
+    given: Option<prost_types::Duration>,
+) -> Result<Duration, &'static str> {
+    const OUT_OF_RANGE: &str = "the time between reminders or signs of life must be 1s to 30d";
+    let given = given.map(Duration::try_from).transpose().map_err(|_| OUT_OF_RANGE)?;
+    let interval = match kind {
+        ReceiverKind::Slack | ReceiverKind::Teams | ReceiverKind::Email => {
+            given.unwrap_or(REMINDER_INTERVAL)
+        }
+        ReceiverKind::Watchdog => given.unwrap_or(SIGN_OF_LIFE_INTERVAL),
+        ReceiverKind::Alertmanager | ReceiverKind::Pagerduty
+            if given.is_some_and(|it| !it.is_zero()) =>
+        {
+            return Err(
+                "Alertmanager and PagerDuty get no reminders: they repeat alerts themselves",
+            );
+        }
+        ReceiverKind::Webhook
+        | ReceiverKind::Alertmanager
+        | ReceiverKind::Pagerduty
+        | ReceiverKind::Unspecified => given.unwrap_or_default(),
+    };
+    let is_off = interval.is_zero() && kind != ReceiverKind::Watchdog;
+    if is_off || INTERVALS.contains(&interval) { Ok(interval) } else { Err(OUT_OF_RANGE) }
+}
+
+/// The settings as users see them, with the masked `urls`.
+pub(super) fn to_message(settings: &ReceiverSettings, urls: Vec<String>) -> NotificationReceiver {
+    let kind = KINDS.into_iter().find(|(_, kind)| *kind == settings.kind());
+    NotificationReceiver {
+        name: settings.name.clone(),
+        kind: kind.map(|(kind, _)| kind).unwrap_or_default().into(),
+        urls,
+        min_severity: severity_name(settings.min_severity()).to_owned(),
+        regions: settings.regions.clone(),
+        selector: settings.selector.clone(),
+        repeat: Duration::from_millis(settings.repeat_ms).try_into().ok(),
+        email_from: settings.email_from.clone(),
+        email_to: settings.email_to.clone(),
+    }
+}
+
+/// Checks the URLs of a request, and encrypts them if the group can. A URL that `List` shows for this
+/// receiver means the stored one, so that clients can send back what they have read.
+pub(super) fn stored_urls(
+    given: &ReceiverSettings,
+    state: &State,
+    key: Option<&DataKey>,
+) -> Result<Vec<String>, Status> {
+    let name = &given.name;
+    let current = state.receivers().get(name);
+    let masked = current.map(|it| receiver_url::masked(it, key)).unwrap_or_default();
+    let stored = current.map(|it| urls_of(it)).unwrap_or_default();
+    let stored_url = |url: &String| -> Result<String, Status> {
+        let url = if let Some((_, stored)) = masked.iter().zip(stored).find(|it| it.0 == url) {
+            let Ok(url) = receiver_url::decrypt(name, stored, key) else {
+                return Ok(stored.clone());
+            };
+            url
+        } else {
+            check_receiver_url(given.kind(), url)
+                .map_err(|reason| Status::invalid_argument(format!("invalid URL: {reason}")))?;
+            limits::check_text("url", url, limits::URL_BYTES_MAX).map_err(CallError::Rejected)?;
+            url.clone()
+        };
+        match key.filter(|_| state.has(Feature::EncryptedReceiverUrls)) {
+            Some(key) => receiver_url::encrypt(name, &url, key)
+                .map_err(|error| Status::failed_precondition(error.to_string())),
+            None => Ok(url),
+        }
+    };
+    given.urls.iter().map(stored_url).collect()
+}
+
+/// The credentials of a request; only their headers are checked.
+pub(super) fn given_credentials(given: ReceiverCredentials) -> Result<Credentials, Status> {
+    let headers = (1_usize..).zip(&given.headers).map(|(number, line)| {
+        credentials::parse_header(line).map_err(|reason| {
+            Status::invalid_argument(format!("invalid header {number}: {reason}"))
+        })
+    });
+    let headers = headers.collect::<Result<_, _>>()?;
+    let ReceiverCredentials { username, password, token, routing_key, .. } = given;
+    Ok(Credentials { username, password, token, routing_key, headers })
+}
+
+/// Checks and encrypts the credentials that a receiver will have. With `keeps_stored`, they include
+/// the stored ones that are not given. None = they are unchanged.
+pub(super) fn stored_credentials(
+    settings: &ReceiverSettings,
+    (given, keeps_stored): (Credentials, bool),
+    state: &State,
+    key: Option<&DataKey>,
+) -> Result<Option<Bytes>, Status> {
+    let current = state.receivers().get(&settings.name);
+    let current = current.filter(|it| !it.credentials_sealed.is_empty());
+    let kept = current.filter(|_| keeps_stored);
+    if kept.is_some() && given.is_empty() {
+        return Ok(None);
+    }
+    let kept = kept.map(|it| credentials::decrypt(it, key)).transpose().map_err(|error| {
+        Status::failed_precondition(format!(
+            "cannot keep the stored credentials: {error}; give all of them again with \
+             --reset-credentials"
+        ))
+    })?;
+    let all = given.or(kept.unwrap_or_default());
+    all.check(settings.kind())
+        .map_err(|reason| Status::invalid_argument(format!("invalid credentials: {reason}")))?;
+    let sealed = credentials::encrypt(&settings.name, &all, key)
+        .map_err(|error| Status::failed_precondition(error.to_string()))?;
+    Ok(Some(sealed).filter(|sealed| current.is_some() || !sealed.is_empty()))
+}

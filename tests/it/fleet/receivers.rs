@@ -1,0 +1,224 @@
+//! The kinds and settings of receivers. All receivers are servers of the tests on the loopback.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use muster::state::level;
+use serde_json::{Value, json};
+
+use crate::support::authority::code;
+use crate::support::cli::Cli;
+use crate::support::replicas::{Replicas, Setup};
+use crate::support::wait;
+use crate::support::webhook_server::{ReceivedRequest, WebhookServer};
+
+const ROUTING_KEY: &str = "hush0123456789abcdef0123456789ab";
+
+/// A licensed replica that notices silent clusters after seconds, and its operator.
+struct Group {
+    replicas: Replicas,
+    cli: Cli,
+}
+
+impl Group {
+    async fn start() -> Group {
+        let replicas = Replicas::prepare(1, Setup::with_flags(&["--heartbeat-grace", "1s"]));
+        let mut group = Group { replicas, cli: Cli::new() };
+        group.launch(&["a"]);
+        let client = group.replicas.client(0);
+        client.activate(&code()).await.unwrap();
+        wait::until_ok("the newest feature level", || async {
+            let level = client.status().await.map_err(|error| error.to_string())?.feature_level;
+            if level == level::NEWEST { Ok(()) } else { Err(format!("level {level}")) }
+        })
+        .await;
+        group
+    }
+
+    /// With the current data key, and optionally a previous one.
+    fn launch(&mut self, keys: &[&str]) {
+        let mut command = self.replicas.command(0);
+        for (flag, key) in ["--data-key-file", "--previous-data-key-file"].into_iter().zip(keys) {
+            command.arg(flag).arg(self.file(key, &key.repeat(32)));
+        }
+        self.replicas.launch_command(0, &mut command);
+        self.replicas.wait_ready();
+    }
+
+    /// Writes a file and returns its path.
+    fn file(&self, name: &str, text: &str) -> String {
+        let path = self.cli.home().join(name);
+        std::fs::write(&path, text).unwrap();
+        path.to_str().unwrap().to_owned()
+    }
+
+    fn ok(&self, line: &str) -> String {
+        let line = format!("{line} --address {}", self.replicas.pachd_address(0));
+        self.cli.ok(&line.split_whitespace().collect::<Vec<_>>())
+    }
+
+    fn fails(&self, line: &str) -> String {
+        let line = format!("{line} --address {}", self.replicas.pachd_address(0));
+        self.cli.fails(&line.split_whitespace().collect::<Vec<_>>())
+    }
+
+    /// Adds a receiver with a new server.
+    fn add(&self, kind: &str, name: &str, flags: &str) -> WebhookServer {
+        let server = WebhookServer::start(|_| Some(200));
+        self.ok(&format!("notification add {kind} {name} {} {flags}", server.url));
+        server
+    }
+
+    fn listed(&self, name: &str) -> Value {
+        let list: Value = serde_json::from_str(&self.ok("notification list -o json")).unwrap();
+        list["receivers"].as_array().unwrap().iter().find(|it| it["name"] == name).unwrap().clone()
+    }
+
+    /// Sends a sample and returns its request.
+    fn sample(&self, name: &str, server: &WebhookServer) -> ReceivedRequest {
+        self.ok(&format!("notification test {name}"));
+        server.requests(Some(200)).pop().unwrap()
+    }
+
+    /// Registers a cluster of production that sends one heartbeat and no further one. Returns its
+    /// secret.
+    async fn lose(&self, id: &str, team: &str) -> String {
+        let client = self.replicas.client(0);
+        let secret = client.add(id, "grpc://cluster").await.unwrap();
+        self.ok(&format!("fleet label {id} team={team}"));
+        self.ok(&format!("fleet set {id} --tier production --interval 1s"));
+        client.heartbeat(id, &secret, "2.11.6").await.unwrap();
+        secret
+    }
+}
+
+/// The bodies of the requests that contain a text, in upper or lower case.
+fn containing(server: &WebhookServer, text: &str) -> Vec<Value> {
+    let requests = server.requests(Some(200)).into_iter();
+    requests.filter(|it| it.text.to_lowercase().contains(text)).map(|it| it.json()).collect()
+}
+
+fn wait_for(server: &WebhookServer, text: &str, count: usize) {
+    wait::until(text, || (containing(server, text).len() >= count).then_some(()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_loss_and_its_end_reach_slack_teams_and_pagerduty() {
+    let group = Group::start().await;
+    let key = group.file("routing-key", &format!("{ROUTING_KEY}\n"));
+    let slack = group.add("slack", "slack", "--min-severity critical");
+    let teams = group.add("teams", "teams", "--min-severity critical");
+    let flags = format!("--min-severity critical --routing-key-file {key}");
+    let pager = group.add("pagerduty", "pager", &flags);
+
+    let secret = group.lose("payroll", "data").await;
+    for server in [&slack, &teams, &pager] {
+        wait_for(server, "payroll", 1);
+    }
+    assert!(containing(&slack, "lost")[0]["text"].is_string());
+    assert_eq!(containing(&teams, "lost")[0]["type"], "message");
+
+    let client = group.replicas.client(0);
+    wait::until_ok("the end at all receivers", || async {
+        client.heartbeat("payroll", &secret, "2.11.6").await.unwrap();
+        let ends = [&slack, &teams, &pager].map(|it| containing(it, "resolve").len());
+        if ends.contains(&0) { Err(format!("{ends:?}")) } else { Ok(()) }
+    })
+    .await;
+    let pages = containing(&pager, "");
+    let (trigger, resolve) = (&pages[0], &pages[1]);
+    assert_eq!([&trigger["event_action"], &resolve["event_action"]], ["trigger", "resolve"]);
+    assert_eq!([&trigger["routing_key"], &resolve["routing_key"]], [ROUTING_KEY; 2]);
+    assert_eq!(trigger["dedup_key"].as_str().unwrap(), resolve["dedup_key"]);
+    assert_eq!(trigger["payload"]["severity"], "critical");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_selector_routes_and_reminders_and_signs_of_life_repeat() {
+    let group = Group::start().await;
+    let data = group.add("slack", "data", "-l team=data --min-severity critical --remind 1s");
+    let web = group.add("teams", "web", "--selector team=web --remind 0");
+    let watchdog = group.add("watchdog", "alive", "--every 1s");
+    let listed = group.listed("data");
+    assert_eq!([&listed["selector"], &listed["repeat_seconds"]], [&json!("team=data"), &json!(1)]);
+
+    group.lose("payroll", "data").await;
+    group.lose("storefront", "web").await;
+    // The loss, and two reminders.
+    wait_for(&data, "payroll", 3);
+    wait_for(&web, "storefront", 1);
+    wait::until("signs of life", || (watchdog.requests(Some(200)).len() >= 2).then_some(()));
+    assert!(containing(&data, "storefront").is_empty() && containing(&web, "payroll").is_empty());
+    assert!(watchdog.requests(Some(200)).iter().all(|it| !it.text.contains("payroll")));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn credentials_arrive_are_kept_and_are_never_shown() {
+    let mut group = Group::start().await;
+    let password = group.file("password", "\u{feff}hush word\r\n");
+    let headers = group.file("headers", "\u{feff}X-Api-Key: hush:1\r\n\r\nX-Tenant: a\r\n");
+    let flags = format!("--username ops --password-file {password} --header-file {headers}");
+    let server = group.add("alertmanager", "am", &flags);
+    let replace = format!("notification add alertmanager am {} --replace", server.url);
+    group.ok(&replace);
+    let sent = group.sample("am", &server).headers;
+    assert_eq!(sent["authorization"], format!("Basic {}", BASE64_STANDARD.encode("ops:hush word")));
+    assert_eq!([&sent["x-api-key"], &sent["x-tenant"]], ["hush:1", "a"]);
+
+    group.ok(&format!("{replace} --bearer-token-file {}", group.file("token", "hush-token\n")));
+    assert_eq!(group.listed("am")["credentials"], json!(["token", "headers"]));
+    let snapshot = group.cli.home().join("snapshot");
+    group.ok(&format!("snapshot save {}", snapshot.display()));
+    for text in [
+        String::from_utf8_lossy(&std::fs::read(snapshot).unwrap()).into_owned(),
+        group.ok("notification list"),
+        group.ok("notification list -o json"),
+        group.replicas.log_text(0),
+    ] {
+        assert!(!text.contains("hush"), "{text}");
+    }
+
+    group.replicas.terminate(0);
+    group.launch(&["b", "a"]);
+    assert!(
+        group.ok("data-key reencrypt -o json").contains("credentials of notification receiver")
+    );
+    group.replicas.terminate(0);
+    group.launch(&["b"]);
+    let sent = group.sample("am", &server).headers;
+    assert_eq!([&sent["authorization"], &sent["x-api-key"]], ["Bearer hush-token", "hush:1"]);
+
+    group.ok(&format!("{replace} --reset-credentials"));
+    let sent = group.sample("am", &server).headers;
+    assert!(!sent.contains_key("authorization") && !sent.contains_key("x-api-key"), "{sent:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unusable_settings_are_explained() {
+    let group = Group::start().await;
+    let server = WebhookServer::start(|_| Some(200));
+    let (url, smtp) = (&server.url, server.url.replace("http", "smtp"));
+    let (empty, word) = (group.file("empty", "\r\n"), group.file("word", "hush\n"));
+    for (kind, rest, problem) in [
+        ("pagerduty", url.clone(), "--routing-key-file"),
+        ("slack", format!("{url} --routing-key-file {word}"), "only PagerDuty"),
+        ("slack", format!("{url} --bearer-token-file {empty}"), "the file is empty"),
+        ("slack", format!("{url} --header-file {word}"), "header 1: it must be like Name: value"),
+        ("slack", format!("{url} --remind 10ms"), "1s to 30d"),
+        ("slack", format!("{url} --every 1m"), "only for a watchdog"),
+        ("slack", format!("{url} --selector a=("), "selector"),
+        ("slack", smtp.clone(), "https://"),
+        ("alertmanager", format!("{url} --remind 1h"), "no reminders"),
+        ("watchdog", format!("{url} --every 0"), "1s to 30d"),
+        ("watchdog", format!("{url} --region eu"), "gets no incidents"),
+        ("email", format!("{url} --from m@x.example --to a@x.example"), "smtp"),
+        ("email", format!("{smtp} --from m@x.example --to a"), "ops@example.com"),
+    ] {
+        let line = format!("notification add {kind} ops {rest}");
+        let printed = group.fails(&line);
+        assert!(printed.contains(problem) && !printed.contains("hush"), "{line}: {printed}");
+    }
+
+    group.ok(&format!("notification add email mail {smtp} --from m@x.example --to a@x --to b@x"));
+    let listed = group.listed("mail");
+    assert_eq!([&listed["urls"], &listed["email_to"]], [&json!([smtp]), &json!(["a@x", "b@x"])]);
+    assert_eq!(listed["repeat_seconds"], 3600);
+}
