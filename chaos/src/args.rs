@@ -3,6 +3,7 @@ use std::path::PathBuf;
 use clap::{Parser, Subcommand};
 use muster_hooks::Mutant;
 
+use crate::alerts::AlertsArgs;
 use crate::fleet::FleetArgs;
 use crate::real::{DelayArgs, RealArgs};
 use crate::runner::mutants;
@@ -76,6 +77,7 @@ pub(crate) enum Command {
     },
     Real(RealArgs),
     Fleet(FleetArgs),
+    Alerts(AlertsArgs),
     #[command(hide = true)]
     Delay(DelayArgs),
 }

@@ -8,6 +8,7 @@
     reason = "checks match the variants that they need and ignore the rest"
 )]
 
+mod alerts;
 mod args;
 mod checks;
 mod corpus;
@@ -51,6 +52,7 @@ fn main() -> ExitCode {
             Command::Check { file, budget } => check_history(file, *budget),
             Command::Real(args) => real::run(args),
             Command::Fleet(args) => fleet::run(args),
+            Command::Alerts(args) => alerts::run(args),
             Command::Delay(args) => real::run_packet_delay(args).into(),
         };
         return judgement.exit_code();

@@ -236,17 +236,21 @@ impl<'a> Simulation<'a> {
         let long = self.gaps.iter().filter(|gap| gap.end - gap.start >= HOUR).cloned().chain(step);
         let mut restarts = long.filter(|gap| gap.end >= cluster.last_heartbeat).peekable();
         let (mut expected, mut missed) = (cluster.last_heartbeat, 0);
+        // All elections in that time last less than an interval, so they excuse one heartbeat.
+        let mut has_excuse = true;
         while missed < 3 {
             expected += HOUR;
             if let Some(gap) = restarts.next_if(|gap| gap.start <= expected + SLACK + STEP) {
-                (expected, missed) = (gap.end, 0);
+                (expected, missed, has_excuse) = (gap.end, 0, true);
                 continue;
             }
-            let excuses = |gap: &Range<u64>| {
-                let margin = if gap.end - gap.start < 60 { 5 } else { HOUR / 50 };
-                gap.start <= expected + margin && expected <= gap.end + margin
+            let is_near = |is_short: bool, margin: u64| {
+                let mut gaps = self.gaps.iter().filter(|it| (it.end - it.start < 60) == is_short);
+                gaps.any(|gap| gap.start <= expected + margin && expected <= gap.end + margin)
             };
-            missed += u64::from(!self.gaps.iter().any(excuses));
+            let is_excused =
+                is_near(false, HOUR / 50) || (is_near(true, 5) && std::mem::take(&mut has_excuse));
+            missed += u64::from(!is_excused);
         }
         let is_slowed = self.scenario.clocks_change && expected + SLACK > back;
         let deadline = expected + SLACK + if is_slowed { HOUR } else { 0 };

@@ -37,7 +37,7 @@ pub(crate) fn run_mutation_test(from: u64, only: Option<Mutant>, effort: RunOpti
     // Panics are expected: most mutants cause one.
     std::panic::set_hook(Box::new(|_| {}));
     let wanted = |mutant: &&Mutant| only.is_none_or(|only| only == **mutant);
-    let selected: Vec<Mutant> = Mutant::ALL.iter().filter(wanted).copied().collect();
+    let selected: Vec<Mutant> = Mutant::GROUP.iter().filter(wanted).copied().collect();
     let next = AtomicUsize::new(0);
     let catches = Mutex::new(Vec::new());
     thread::scope(|scope| {
@@ -108,8 +108,8 @@ fn known_seeds(mutant: Mutant) -> impl Iterator<Item = u64> {
 }
 
 pub(crate) fn parse_mutant(name: &str) -> Result<Mutant, String> {
-    let found = Mutant::ALL.iter().find(|mutant| format!("{mutant:?}") == name);
-    found.copied().ok_or_else(|| format!("unknown mutant, expected one of {:?}", Mutant::ALL))
+    let found = Mutant::GROUP.iter().find(|mutant| format!("{mutant:?}") == name);
+    found.copied().ok_or_else(|| format!("unknown mutant, expected one of {:?}", Mutant::GROUP))
 }
 
 #[cfg(test)]
@@ -121,7 +121,7 @@ mod tests {
 
     #[test]
     fn each_mutant_has_a_known_seed_and_a_line_in_the_readme() {
-        for mutant in Mutant::ALL {
+        for mutant in Mutant::GROUP {
             let seed = known_seeds(*mutant).next().map(|seed| seed.to_string());
             let row = format!("| {mutant:?} | ");
             let line = README.lines().find(|line| line.starts_with(&row));
@@ -130,6 +130,6 @@ mod tests {
             assert!(seed.is_some(), "{mutant:?} has no seed in mutants.txt");
             assert_eq!(documented, seed, "{mutant:?}: README.md and mutants.txt");
         }
-        assert!(Mutant::ALL.len() >= 15);
+        assert!(Mutant::GROUP.len() >= 15);
     }
 }

@@ -14,18 +14,25 @@ pub(crate) fn set_active(mutant: Option<Mutant>) {
     AT_WORK.set(mutant);
 }
 
-/// Generates the enum and the list of all variants.
+/// Generates the enum and the list of each simulation.
 macro_rules! mutants {
-    ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
+    (
+        $($(#[doc = $doc:literal])+ $name:ident,)+
+        ;
+        $($(#[doc = $alert_doc:literal])+ $alert:ident,)+
+    ) => {
         /// A deliberate bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Mutant {
             $($(#[doc = $doc])+ $name,)+
+            $($(#[doc = $alert_doc])+ $alert,)+
         }
 
         impl Mutant {
-            /// All mutants.
-            pub const ALL: &[Mutant] = &[$(Mutant::$name,)+];
+            /// Those that the simulation of a group must detect.
+            pub const GROUP: &[Mutant] = &[$(Mutant::$name,)+];
+            /// Those that the simulation of alerts must detect.
+            pub const ALERTS: &[Mutant] = &[$(Mutant::$alert,)+];
         }
     };
 }
@@ -131,4 +138,12 @@ mutants! {
     FatalWhenUnsure,
     /// A leader with little free disk space accepts all commands.
     GrowWhenLow,
+    ;
+    // Alerts.
+    /// A message for people names only its first three incidents.
+    DigestTruncated,
+    /// An outage of the group excuses no heartbeat.
+    OutageUnexcused,
+    /// The end of an incident is sent to no receiver.
+    EndUnsent,
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use muster_hooks::mutant;
 use muster_proto::muster::log::v1::{Incident, IncidentChange};
 
 use super::backlog::Chain;
@@ -122,7 +123,8 @@ pub(super) fn digest(chains: &[Chain]) -> Option<Delivery> {
     let mut size = Size::default();
     let fitting = chains.iter().take_while(|it| size.try_add(&it.subject, it.notices.len()));
     let covers = covers(fitting);
-    let notices = last_updates(&covers).collect();
+    let shown = if mutant!(DigestTruncated) { 3 } else { usize::MAX };
+    let notices = last_updates(&covers).take(shown).collect();
     (!covers.is_empty()).then(|| Delivery { messages: vec![Message::Digest(notices)], covers })
 }
 

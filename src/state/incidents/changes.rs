@@ -1,5 +1,6 @@
 //! Opens, escalates, acknowledges and resolves incidents. Each change is also an event.
 
+use muster_hooks::mutant;
 use muster_proto::muster::log::v1::{
     AcknowledgeIncidents, FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind,
     IncidentUpdate, Label, Rejection, RejectionKind, SetClusterAttributes, Severity, reply,
@@ -99,6 +100,9 @@ impl Monitoring {
                 }
                 None => event_id(&event),
             };
+        }
+        if mutant!(EndUnsent) && change == IncidentChange::Resolved {
+            update.pending = 0;
         }
         update.event = Some(event);
         self.incidents.change(id, |incident| {

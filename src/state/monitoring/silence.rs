@@ -5,6 +5,8 @@
 //! retry, so such a heartbeat proves nothing. It is *excused*. Short outages, such as elections,
 //! together excuse only as many heartbeats as their duration covers.
 
+use muster_hooks::mutant;
+
 use crate::state::monitoring::outages::Outage;
 use crate::state::monitoring::status::Status;
 use crate::state::time::LogTime;
@@ -42,6 +44,7 @@ impl Silence {
         (grace, has_short_outages): (u64, bool),
         outages: Vec<Outage>,
     ) -> Silence {
+        let outages = if mutant!(OutageUnexcused) { Vec::new() } else { outages };
         let short_below = if has_short_outages { grace } else { 0 };
         let is_long = |outage: &&Outage| outage.duration() >= interval.max(short_below);
         let last_outage = outages.iter().filter(is_long).map(|outage| outage.end).max();

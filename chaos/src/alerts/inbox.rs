@@ -1,0 +1,124 @@
+//! What a receiver knows from the messages that it has accepted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use muster::fleet::notifications::message::{Message, Notice, PageAction};
+use muster::state::incidents::IncidentExt as _;
+use muster_proto::muster::log::v1::{Incident, IncidentChange, IncidentKind};
+
+#[derive(Debug, Default)]
+pub(super) struct Inbox {
+    /// By the ID of the incident, or the key of the page.
+    alerts: BTreeMap<String, Alert>,
+}
+
+#[derive(Debug, Default)]
+struct Alert {
+    /// The IDs of the events that started it.
+    starts: BTreeSet<u64>,
+    /// The clusters that they name as not heard.
+    clusters: BTreeSet<String>,
+    /// The ID of its end. All ends of a page have its key as their ID, which is 0 here.
+    end: Option<u64>,
+}
+
+/// The notices that a message shows.
+pub(super) fn notices_of(message: &Message) -> Vec<Notice> {
+    let current = |incident: &Arc<Incident>| {
+        if incident.is_open() {
+            Notice::problem_of(incident)
+        } else {
+            Notice::Update(Arc::clone(incident), incident.updates.len() - 1)
+        }
+    };
+    match message {
+        Message::Events(notices)
+        | Message::Digest(notices)
+        | Message::Reminder { notices, .. }
+        | Message::Page { notices, .. } => notices.clone(),
+        Message::Alerts(incidents) => incidents.iter().map(current).collect(),
+        _ => Vec::new(),
+    }
+}
+
+impl Inbox {
+    /// Fails if the message contradicts an earlier one.
+    pub(super) fn accept(&mut self, message: &Message, notices: &[Notice]) -> Result<(), String> {
+        if let Message::Page { action, key, .. } = message {
+            return self.accept_page(*action, key, notices);
+        }
+        // Digests and alerts show an incident that has started and ended meanwhile only once.
+        let needs_start = matches!(message, Message::Events(_));
+        notices.iter().try_for_each(|notice| self.accept_notice(notice, needs_start))
+    }
+
+    fn accept_page(
+        &mut self,
+        action: PageAction,
+        key: &str,
+        notices: &[Notice],
+    ) -> Result<(), String> {
+        if action == PageAction::Trigger {
+            // A pager opens a new alert for the key of a resolved one.
+            let alert = self.alerts.entry(key.to_owned()).or_default();
+            if alert.end.is_some() {
+                *alert = Alert::default();
+            }
+            for notice in notices {
+                alert.start(notice);
+            }
+        } else if action == PageAction::Resolve {
+            let alert = self.alerts.get_mut(key);
+            alert.ok_or_else(|| format!("page {key} ends without a start"))?.end = Some(0);
+        }
+        Ok(())
+    }
+
+    fn accept_notice(&mut self, notice: &Notice, needs_start: bool) -> Result<(), String> {
+        let Some(incident) = notice.incident() else { return Ok(()) };
+        let alert = self.alerts.entry(incident.id.to_string()).or_default();
+        let id = notice.event().sequence;
+        let problem = match notice.change() {
+            IncidentChange::Opened | IncidentChange::Escalated => {
+                let is_late = alert.end.is_some() && !alert.starts.contains(&id);
+                alert.start(notice);
+                is_late.then_some("starts after its end")
+            }
+            IncidentChange::Resolved => {
+                if *alert.end.get_or_insert(id) == id {
+                    (needs_start && alert.starts.is_empty()).then_some("ends without a start")
+                } else {
+                    Some("ends twice")
+                }
+            }
+            _ => None,
+        };
+        problem.map_or(Ok(()), |it| Err(format!("incident {} {it}", incident.id)))
+    }
+
+    /// The clusters that the open alerts name as not heard.
+    pub(super) fn named(&self) -> BTreeSet<&str> {
+        let open = self.alerts.values().filter(|it| it.end.is_none());
+        open.flat_map(|it| &it.clusters).map(String::as_str).collect()
+    }
+
+    /// The first alert that has started and not ended.
+    pub(super) fn unended(&self) -> Option<String> {
+        let mut alerts = self.alerts.iter();
+        let (key, alert) = alerts.find(|(_, it)| it.end.is_none() && !it.starts.is_empty())?;
+        Some(format!("alert {key} about {:?} has no end", alert.clusters))
+    }
+
+    pub(super) fn alerts(&self) -> usize {
+        self.alerts.len()
+    }
+}
+
+impl Alert {
+    fn start(&mut self, notice: &Notice) {
+        self.starts.insert(notice.event().sequence);
+        let unheard = notice.incident().filter(|it| it.kind() == IncidentKind::ClusterUnheard);
+        self.clusters.extend(unheard.map(|it| it.subject.clone()));
+    }
+}

@@ -1,0 +1,275 @@
+//! Runs a scenario, and compares what the receivers know with what the clusters did.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::Range;
+use std::time::Duration;
+
+use muster::fleet::notifications::message::{Message, Notice, SendError};
+use muster_proto::muster::log::v1::FleetEventKind;
+
+use super::group::{Group, INTERVAL, second_of};
+use super::inbox::{Inbox, notices_of};
+use super::scenario::{Cluster, FAULTS_END, Failure, MINUTE, Receiver, Scenario, Silence};
+use super::{AlertsArgs, Invariant};
+use crate::random::SeededRng;
+use crate::report;
+
+/// A cluster that has been stopped for this long, not counting outages of the group, must be named.
+const DETECTION_TIME: u64 = 15 * MINUTE;
+/// For that, the group and the receiver get this much time in which both work, and the cluster is
+/// neither muted nor in maintenance. Elections count as work.
+const DELIVERY_TIME: u64 = 2 * MINUTE;
+
+/// The incident of a flapping cluster ends up to an hour after its last stop.
+const END: u64 = FAULTS_END + 70 * MINUTE;
+/// Seconds between two checks of the names, and between two steps after the faults.
+const LONG_STEP: u64 = 10;
+/// The least and the most seconds after which the agent repeats a heartbeat that has failed.
+const RETRY_DELAYS: (u64, u64) = (15, 45);
+/// In an election, one of this many heartbeats fails: those sent to the former leader. The other
+/// replicas delay theirs.
+const FAILED_IN_ELECTION: u64 = 3;
+
+#[derive(Debug, Default)]
+pub(super) struct Outcome {
+    /// The first one of each invariant.
+    pub(super) violations: BTreeMap<Invariant, String>,
+    leaders: usize,
+    messages: usize,
+    alerts: usize,
+    /// The receivers and clusters for which a name was required.
+    required: BTreeSet<(&'static str, usize)>,
+}
+
+impl Outcome {
+    fn violate(&mut self, invariant: Invariant, now: u64, text: impl fmt::Display) {
+        self.violations.entry(invariant).or_insert_with(|| format!("at {now} s: {text}"));
+    }
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Outcome { leaders, messages, alerts, .. } = self;
+        write!(f, "{leaders} leader changes, {messages} messages, {alerts} alerts, ")?;
+        write!(f, "{} required names", self.required.len())
+    }
+}
+
+/// A cluster, and what it really did.
+struct Sender<'a> {
+    cluster: &'a Cluster,
+    next_heartbeat: u64,
+    /// A replica keeps its heartbeat until there is a leader.
+    is_delayed: bool,
+    /// From each heartbeat that it did not send until the next one that was recorded.
+    absences: Vec<Range<u64>>,
+    /// Seconds of the current stop, without outages of the group.
+    stopped_for: u64,
+    /// The last time at which no receiver had to know of it.
+    excused_until: u64,
+}
+
+struct Simulation<'a> {
+    scenario: &'a Scenario,
+    args: &'a AlertsArgs,
+    rng: SeededRng,
+    group: Group<'a>,
+    senders: Vec<Sender<'a>>,
+    /// With the last time at which the receiver or the group did not work.
+    inboxes: Vec<(&'a Receiver, Inbox, u64)>,
+    /// The silences of the scenario that have not started yet.
+    silences: &'a [(Range<u64>, Silence)],
+    outcome: Outcome,
+}
+
+pub(super) fn run(scenario: &Scenario, args: &AlertsArgs, seed: u64) -> Outcome {
+    let mut rng = SeededRng::stream(seed, "alerts");
+    let senders = scenario.clusters.iter().map(|cluster| Sender {
+        cluster,
+        next_heartbeat: rng.between(1, INTERVAL),
+        is_delayed: false,
+        absences: Vec::new(),
+        stopped_for: 0,
+        excused_until: 0,
+    });
+    let senders = senders.collect();
+    let mut simulation = Simulation {
+        scenario,
+        args,
+        rng,
+        group: Group::new(scenario),
+        senders,
+        inboxes: scenario.receivers.iter().map(|it| (it, Inbox::default(), 0)).collect(),
+        silences: &scenario.silences,
+        outcome: Outcome::default(),
+    };
+    let mut now = 1;
+    while now < END {
+        simulation.step(now);
+        now += if now < FAULTS_END { 1 } else { LONG_STEP };
+    }
+    simulation.finish()
+}
+
+impl Simulation<'_> {
+    fn step(&mut self, now: u64) {
+        let has_leader = self.scenario.has_leader(now);
+        if has_leader && !self.scenario.has_leader(now - 1) {
+            self.group.elect(now);
+            self.outcome.leaders += 1;
+        }
+        self.send_heartbeats(now, has_leader);
+        if has_leader {
+            self.start_silences(now);
+            self.group.evaluate(now);
+            self.deliver(now);
+        }
+        for (receiver, _, failed) in &mut self.inboxes {
+            if self.scenario.is_down(now) || receiver.failure(now).is_some() {
+                *failed = now;
+            }
+        }
+        if now.is_multiple_of(LONG_STEP) {
+            self.check_names(now);
+        }
+    }
+
+    fn send_heartbeats(&mut self, now: u64, has_leader: bool) {
+        let cut_off = self.scenario.stopped_region(now).filter(|_| self.args.no_failover);
+        let (is_down, mut recorded) = (self.scenario.is_down(now), Vec::new());
+        for sender in &mut self.senders {
+            let is_new = sender.next_heartbeat <= now;
+            if !std::mem::take(&mut sender.is_delayed) && !is_new {
+                continue;
+            }
+            sender.next_heartbeat += if is_new { INTERVAL } else { 0 };
+            let absence = sender.absences.last_mut().filter(|it| it.end == u64::MAX);
+            let is_lost = is_new && !has_leader && self.rng.below(FAILED_IN_ELECTION) == 0;
+            if sender.cluster.is_stopped(now) {
+                if absence.is_none() {
+                    sender.absences.push(now..u64::MAX);
+                }
+            } else if is_down || is_lost || cut_off == Some(sender.cluster.region) {
+                if !self.args.no_retries {
+                    sender.next_heartbeat = now + self.rng.between(RETRY_DELAYS.0, RETRY_DELAYS.1);
+                }
+            } else if has_leader {
+                if let Some(absence) = absence {
+                    absence.end = now;
+                }
+                recorded.push(sender.cluster);
+            } else {
+                sender.is_delayed = true;
+            }
+        }
+        self.group.record_heartbeats(&recorded, now);
+    }
+
+    fn start_silences(&mut self, now: u64) {
+        while let Some(((time, silence), rest)) = self.silences.split_first()
+            && time.start <= now
+        {
+            self.silences = rest;
+            if time.end <= now {
+                continue;
+            }
+            self.group.silence(*silence, time.end, now);
+            for (number, sender) in self.senders.iter_mut().enumerate() {
+                let is_covered = match *silence {
+                    Silence::Muted(it) | Silence::Maintenance(it) => it == number,
+                    Silence::RegionMaintenance(region) => region == sender.cluster.region,
+                };
+                if is_covered {
+                    sender.excused_until = sender.excused_until.max(time.end);
+                }
+            }
+        }
+    }
+
+    fn deliver(&mut self, now: u64) {
+        let is_last_step = !self.scenario.has_leader(now + 1);
+        let Simulation { args, rng, group, senders, inboxes, outcome, .. } = self;
+        for (receiver, inbox, _) in inboxes {
+            let (name, failure) = (receiver.name, receiver.failure(now));
+            group.deliver(name, now, is_last_step && rng.coin(), |message: &Message| {
+                if failure.is_none_or(|it| it == Failure::Unanswered) {
+                    outcome.messages += 1;
+                    let notices = notices_of(message);
+                    if let Err(text) = inbox.accept(message, &notices) {
+                        outcome.violate(Invariant::OneEnd, now, format_args!("{name}: {text}"));
+                    }
+                    for notice in &notices {
+                        if let Some(text) = false_alarm(senders, notice) {
+                            let text = format!("{name}: {text}");
+                            outcome.violate(Invariant::NoFalseAlarm, now, text);
+                        }
+                        if args.trace.as_ref() == Some(&notice.event().subject) {
+                            let (id, kind) = (notice.event().incident, notice.event().kind());
+                            report::print_line(format_args!("{now} s: {name}: {kind:?} of {id}"));
+                        }
+                    }
+                }
+                failure.map_or(Ok(()), |it| Err(error_of(it)))
+            });
+        }
+    }
+
+    fn check_names(&mut self, now: u64) {
+        let worked = if self.scenario.is_down(now) { 0 } else { LONG_STEP };
+        for sender in &mut self.senders {
+            let is_stopped = sender.cluster.is_stopped(now)
+                && sender.absences.last().is_some_and(|it| it.end == u64::MAX);
+            sender.stopped_for = if is_stopped { sender.stopped_for + worked } else { 0 };
+            if sender.stopped_for <= DETECTION_TIME {
+                sender.excused_until = sender.excused_until.max(now);
+            }
+        }
+        for (receiver, inbox, failed) in &self.inboxes {
+            let mut named = None;
+            for (number, Sender { cluster, excused_until, .. }) in self.senders.iter().enumerate() {
+                if now < *failed.max(excused_until) + DELIVERY_TIME || !receiver.matches(cluster) {
+                    continue;
+                }
+                self.outcome.required.insert((receiver.name, number));
+                if !named.get_or_insert_with(|| inbox.named()).contains(cluster.id.as_str()) {
+                    let text = format_args!("{} does not know of {cluster:?}", receiver.name);
+                    self.outcome.violate(Invariant::Named, now, text);
+                }
+            }
+        }
+    }
+
+    fn finish(mut self) -> Outcome {
+        for (receiver, inbox, _) in &self.inboxes {
+            self.outcome.alerts += inbox.alerts();
+            if let Some(text) = inbox.unended() {
+                let text = format!("{}: {text}", receiver.name);
+                self.outcome.violate(Invariant::OneEnd, END, text);
+            }
+        }
+        self.outcome.violations.extend(self.group.rejection.map(|it| (Invariant::Accepted, it)));
+        self.outcome
+    }
+}
+
+/// Describes the notice if it reports a cluster as missing or lost that had sent all heartbeats.
+fn false_alarm(senders: &[Sender<'_>], notice: &Notice) -> Option<String> {
+    let (kind, at) = (notice.event().kind(), second_of(notice.event().time_us));
+    if ![FleetEventKind::ClusterMissing, FleetEventKind::ClusterLost].contains(&kind) {
+        return None;
+    }
+    let sender = senders.iter().find(|it| it.cluster.id == notice.event().subject)?;
+    let was_absent = sender.absences.iter().any(|it| it.contains(&at));
+    (!was_absent).then(|| format!("{kind:?} at {at} s for {:?}", sender.cluster))
+}
+
+fn error_of(failure: Failure) -> SendError {
+    match failure {
+        Failure::Down | Failure::Unanswered => SendError::unavailable("no answer"),
+        Failure::Throttled => {
+            SendError::Unavailable("HTTP status 429".to_owned(), Some(Duration::from_secs(20)))
+        }
+        Failure::Rejecting => SendError::Rejected("HTTP status 400".to_owned()),
+    }
+}
