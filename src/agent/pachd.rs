@@ -44,6 +44,8 @@ const TOKEN_EXPIRED: &str = "token expiration is in the past";
 const HEARTBEAT_REJECTED: &str = "pachd has disabled its enterprise features, because its ID or \
                                   secret was rejected: register it again";
 
+const PAUSED: &str = "pachd is paused";
+
 /// What a registration must not replace.
 #[derive(Debug)]
 pub(super) struct PachdIdentity {
@@ -75,10 +77,11 @@ impl Pachd {
             let channel = dial::connect(&self.address, &self.roots, DIAL_TIMEOUT, |_| {})
                 .await
                 .map_err(|error| dial_problem(&error))?;
-            let version = VersionClient::new(channel.clone())
-                .get_version(())
-                .await
-                .map_err(|status| no_response(reason(&status)))?;
+            let version = match VersionClient::new(channel.clone()).get_version(()).await {
+                Ok(version) => version,
+                Err(_) if is_paused(channel.clone()).await => return Err(PAUSED.to_owned()),
+                Err(status) => return Err(no_response(reason(&status))),
+            };
             let version = limit_text(&format_version(version.get_ref()), VERSION_BYTES_MAX);
             if enterprise_state(channel.clone()).await == Some(State::HeartbeatFailed) {
                 return Err(HEARTBEAT_REJECTED.to_owned());
@@ -131,6 +134,12 @@ impl Pachd {
             })
             .ok()
     }
+}
+
+/// A paused pachd has no version service.
+async fn is_paused(channel: Channel) -> bool {
+    let info = AdminClient::new(channel).inspect_cluster(InspectClusterRequest::default()).await;
+    info.is_ok_and(|info| info.get_ref().paused)
 }
 
 /// `State::None` also for a pachd without the service, as from 2.12 on. `None` if it is unknown.

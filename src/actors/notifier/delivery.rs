@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_proto::muster::log::v1::command::Kind;
-use muster_proto::muster::log::v1::{DeliveryResult, Internal, ReceiverRecord, RecordDeliveries};
+use muster_proto::muster::log::v1::{
+    DeliveryResult, Internal, ReceiverRecord, ReceiverSettings, RecordDeliveries,
+};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -75,7 +77,9 @@ impl DeliveryTask {
             supervisor::blocking(plan).await;
         self.dispatcher = dispatcher;
         while let Some(attempt) = self.requests.try_join_next() {
-            attempt.inspect(|it| self.note(&receiver, it)).ok();
+            if let Ok(attempt) = attempt {
+                self.note(&receiver, &attempt);
+            }
         }
         if record.is_some() || !self.results.is_empty() {
             self.record(&receiver, record).await;
@@ -145,7 +149,7 @@ impl DeliveryTask {
         if let Some(at) = self.requested.iter().position(|it| it == url) {
             self.requested.swap_remove(at);
         }
-        let kind = receiver.settings.as_ref().map(|it| it.kind()).unwrap_or_default();
+        let kind = receiver.settings.as_ref().map(ReceiverSettings::kind).unwrap_or_default();
         let kind = kind.as_str_name().trim_start_matches("RECEIVER_KIND_").to_ascii_lowercase();
         let result = if sent.is_ok() { "ok" } else { "error" };
         metrics::counter!("muster_notifications_total", "receiver_kind" => kind, "result" => result)

@@ -112,7 +112,7 @@ impl NotifierActor {
 async fn deliver(server: &'static ServerContext, (name, id): Target, delay: Duration) {
     let run = async {
         tokio::time::sleep(delay).await;
-        DeliveryTask::new(server).run(&name, id).await;
+        Box::pin(DeliveryTask::new(server).run(&name, id)).await;
     };
     server.stopping.run_until_cancelled(run).await;
 }

@@ -27,7 +27,8 @@ mod simulated_clusters;
 use replicas::Replicas;
 use simulated_clusters::SimulatedClusters;
 
-const LICENSE_DAYS: i64 = 30;
+/// More than the 30 days before the expiry at which an incident opens.
+const LICENSE_DAYS: i64 = 60;
 const LICENSE_BITS: usize = 2048;
 const INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

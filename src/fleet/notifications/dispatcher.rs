@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use muster_proto::muster::log::v1::{
-    DeliveredUpdate, FailedDelivery, Incident, ReceiverKind, ReceiverRecord, RecordDeliveries,
-    Severity,
+    DeliveredUpdate, FailedDelivery, Incident, ReceiverKind, ReceiverRecord, ReceiverSettings,
+    RecordDeliveries, Severity,
 };
 
 use super::backlog::{self, Chain, Cursor};
@@ -184,7 +184,7 @@ impl Dispatcher {
         });
         new.sort_by_key(|it| (Reverse(it.severity), it.first_sequence()));
 
-        let kind = receiver.settings.as_ref().map(|it| it.kind()).unwrap_or_default();
+        let kind = receiver.settings.as_ref().map(ReceiverSettings::kind).unwrap_or_default();
         let pack = |chains: &[Chain], combines: bool| match kind {
             ReceiverKind::Webhook => packing::events(chains, combines),
             ReceiverKind::Pagerduty => packing::pages(chains, state.incidents(), bit_of(receiver)),

@@ -3,9 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_proto::muster::log::v1::{FleetEvent, Incident, IncidentChange, Severity};
+use muster_proto::muster::log::v1::{
+    FleetEvent, Incident, IncidentChange, IncidentUpdate, Severity,
+};
 
-use crate::state::incidents::{IncidentExt as _, UpdateExt as _};
+use crate::state::incidents::{IncidentExt as _, UpdateExt};
 
 /// Notices in one message.
 pub const NOTICES_MAX: usize = 1000;
@@ -45,7 +47,7 @@ impl Notice {
     pub fn change(&self) -> IncidentChange {
         match self {
             Notice::Update(incident, at) => {
-                incident.updates.get(*at).map(|it| it.change()).unwrap_or_default()
+                incident.updates.get(*at).map(IncidentUpdate::change).unwrap_or_default()
             }
             Notice::Event(_) => IncidentChange::Unspecified,
         }
@@ -58,7 +60,7 @@ impl Notice {
 
     /// The current problem of an incident.
     pub fn problem_of(incident: &Arc<Incident>) -> Notice {
-        let at = incident.updates.iter().rposition(|it| it.is_start()).unwrap_or(0);
+        let at = incident.updates.iter().rposition(UpdateExt::is_start).unwrap_or(0);
         Notice::Update(Arc::clone(incident), at)
     }
 }

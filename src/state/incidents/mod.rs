@@ -13,7 +13,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet, Vector};
 use muster_proto::muster::log::v1::{
     FleetEventKind, Incident, IncidentBurst, IncidentChange, IncidentCounters, IncidentKind,
-    IncidentRecords, Severity, record::Kind,
+    IncidentRecords, IncidentUpdate, Severity, record::Kind,
 };
 
 pub(in crate::state) use self::changes::{new_incident, resolution};
@@ -290,7 +290,7 @@ impl Incidents {
     /// Whether the updates are in a possible order, and only for the `receivers` that exist.
     pub(in crate::state) fn is_consistent(&self, receivers: u64) -> bool {
         self.iter().all(|incident| {
-            let mut changes = incident.updates.iter().map(|it| it.change());
+            let mut changes = incident.updates.iter().map(IncidentUpdate::change);
             let is_last = self.find_open(incident.kind(), &incident.subject) == Some(incident);
             changes.next() == Some(IncidentChange::Opened)
                 && changes.rev().skip(1).all(|it| it != IncidentChange::Resolved)

@@ -21,8 +21,9 @@ struct Share {
 }
 
 impl Share {
-    fn is_disrupted(self) -> bool {
-        self.clusters >= CLUSTERS_MIN && self.problems > self.clusters / 2
+    /// The maintenance of a few clusters does not end a disruption that `is_open`.
+    fn is_disrupted(self, is_open: bool) -> bool {
+        (is_open || self.clusters >= CLUSTERS_MIN) && self.problems > self.clusters / 2
     }
 }
 
@@ -38,20 +39,21 @@ impl Monitoring {
         // One large region is not the fleet, if others work.
         let worst = regions.values().max_by_key(|it| it.problems).copied().unwrap_or_default();
         let (others, problems) = (all.clusters - worst.clusters, all.problems - worst.problems);
-        let is_fleet = all.is_disrupted() && (others == 0 || problems > others / 2);
+        let is_open = self.incidents.find_open(IncidentKind::FleetDisrupted, "").is_some();
+        let is_fleet = all.is_disrupted(is_open) && (others == 0 || problems > others / 2);
         self.update_disruption(IncidentKind::FleetDisrupted, "", all.problems, is_fleet);
 
         let is_fleet = self.incidents.find_open(IncidentKind::FleetDisrupted, "").is_some();
         let kind = IncidentKind::RegionDisrupted;
         let open: Vec<String> = self.incidents.open_of(kind).map(|it| it.subject.clone()).collect();
         regions.retain(|region, it| {
-            !is_fleet && it.is_disrupted() || open.iter().any(|it| it == region)
+            (!is_fleet && it.is_disrupted(false)) || open.iter().any(|it| it == region)
         });
         for region in &open {
             regions.entry(region).or_default();
         }
         for (region, share) in regions {
-            self.update_disruption(kind, region, share.problems, share.is_disrupted());
+            self.update_disruption(kind, region, share.problems, share.is_disrupted(true));
         }
     }
 

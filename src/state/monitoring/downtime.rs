@@ -29,12 +29,15 @@ impl ClusterHealth {
         self.irregular.as_ref().map(|it| &it.downtimes).filter(|it| !it.periods.is_empty())
     }
 
+    pub(super) fn current_downtime(&self) -> Option<&Downtime> {
+        self.downtimes()?.periods.last().filter(|it| it.end_us == 0)
+    }
+
     /// Starts or ends a downtime after the state or the maintenance has changed. `due` is the time of
     /// the first missing heartbeat.
     pub(super) fn update_downtime(&mut self, due: LogTime, now: LogTime) {
         let wanted = (self.status >= Status::Missing).then_some(self.in_maintenance);
-        let last = self.downtimes().and_then(|it| it.periods.last());
-        let current = last.filter(|it| it.end_us == 0).map(|it| it.is_planned);
+        let current = self.current_downtime().map(|it| it.is_planned);
         if wanted == current {
             return;
         }

@@ -31,6 +31,8 @@ pub struct Evaluation {
     pub restarting: bool,
     pub rejected: bool,
     pub has_incidents: bool,
+    /// It has a downtime without an end.
+    pub is_down: bool,
     /// The time for which it was muted is over.
     pub ends_muting: bool,
 }
@@ -68,6 +70,7 @@ impl Monitoring {
         let mut new = Evaluation { status, in_maintenance, flapping, ..Evaluation::default() };
         let mut has_problem = false;
         if self.has_incidents {
+            new.is_down = status >= Status::Missing;
             new.overdue = status != Status::Lost
                 && (health.overdue || next.has_come(self.overdue_at(cluster), now));
             new.restarting = self.restarts_until(cluster).is_some_and(|it| !next.has_come(it, now));

@@ -145,6 +145,7 @@ impl ClusterHealth {
             restarting: self.restarting,
             rejected: self.rejected,
             has_incidents: self.has_incidents,
+            is_down: self.current_downtime().is_some(),
             ends_muting: false,
         }
     }

@@ -271,6 +271,8 @@ impl Fleet {
                 let irregular = cluster.health.irregular.get_or_insert_default();
                 (irregular.locked_out, irregular.available_until) = (now, last_seen);
             });
+            self.monitoring.report_heartbeat(&self.counts, now);
+            self.evaluate(id, now);
         } else if last == LogTime::NEVER || last.plus_seconds(REJECTION_SECONDS) <= now {
             self.modify(id, |it| it.health.irregular.get_or_insert_default().secret_rejected = now);
         }

@@ -28,7 +28,7 @@ pub fn event_sentence(event: &FleetEvent) -> String {
     let because = if reason.is_empty() { String::new() } else { format!(": {reason}") };
     let hint = match event.unreachable.as_str() {
         "" => String::new(),
-        names => format!("; it may use only the address of the unreachable replica {names}"),
+        names => format!("; it may use only the address of an unreachable replica ({names})"),
     };
     match event.kind() {
         Kind::Unspecified => "unknown event".to_owned(),

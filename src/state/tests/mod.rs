@@ -10,6 +10,7 @@ mod fleet;
 mod grants;
 mod idempotency;
 mod identity;
+mod incidents;
 mod levels;
 mod license;
 mod license_server_link;

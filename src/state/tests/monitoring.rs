@@ -98,8 +98,12 @@ fn label(text: &str) -> Label {
 }
 
 /// Runs a script, and an evaluation of all clusters every 15 seconds, until `end` in minutes.
-fn monitored(script: &str, end: u64) -> ScriptReplica {
-    let mut replica = ScriptReplica::default();
+pub(super) fn monitored(script: &str, end: u64) -> ScriptReplica {
+    monitored_at(level::NEWEST, script, end)
+}
+
+pub(super) fn monitored_at(level: u32, script: &str, end: u64) -> ScriptReplica {
+    let mut replica = ScriptReplica::at_level(level);
     replica.run_line("at=1 activate code=a expires=10000000");
     let mut lines = script.lines().map(str::trim).filter(|line| !line.is_empty()).peekable();
     for now in (60..=end * 60).step_by(15) {
@@ -121,7 +125,7 @@ fn monitored(script: &str, end: u64) -> ScriptReplica {
 }
 
 /// Evaluates the clusters whose health must change, as the monitor does.
-fn evaluate(replica: &mut ScriptReplica, term: u64) {
+pub(super) fn evaluate(replica: &mut ScriptReplica, term: u64) {
     let now = super::LogTime(replica.now * 1_000_000);
     let fleet = replica.state.fleet();
     let due = fleet.iter().filter(|(_, cluster)| {
@@ -169,7 +173,7 @@ fn a_silent_cluster_is_lost_and_recovers() {
             77   ClusterLate: cluster a is LATE: one heartbeat is missing
             137  ClusterMissing: cluster a is MISSING: two heartbeats are missing [warning]
             197  ClusterLost: cluster a is LOST: three heartbeats are missing [critical]
-            300  ClusterRecovered: cluster a sent a heartbeat: RECOVERING, was LOST [info]
+            300  ClusterRecovered: cluster a sent a heartbeat after 4h58m: RECOVERING, was LOST [info]
             300  ClusterVersionChanged: cluster a changed from version 2.11.5 to 2.11.6
             375  ClusterLate: cluster a is LATE: one heartbeat is missing
         "#]],
@@ -214,13 +218,13 @@ fn problems_in_maintenance_are_notified_at_its_end() {
             250  ClusterLost: cluster b is LOST: three heartbeats are missing [warning]
             250  MaintenanceEnded: maintenance upgrade of region=eu ended
             300  MaintenanceOverrun: cluster a had a problem at the end of the maintenance
-            300  ClusterLost: cluster a is LOST: three heartbeats are missing [warning]
+            300  ClusterLost: cluster a is LOST: 4 heartbeats are missing [warning]
         "#]],
     );
 }
 
 #[test]
-fn one_event_replaces_those_of_a_disrupted_region() {
+fn at_level_2_one_event_replaces_those_of_a_disrupted_region() {
     let mut script = String::new();
     for number in 0..100 {
         let region = if number < 60 { "eu" } else { "us" };
@@ -242,7 +246,7 @@ fn one_event_replaces_those_of_a_disrupted_region() {
     for number in 0..60 {
         let _ = write!(script, "\n600 heartbeat c{number}/s");
     }
-    let replica = monitored(&script, 650);
+    let replica = monitored_at(2, &script, 650);
     let events = replica.state.fleet().monitoring().events();
     let late = events.after(0).filter(|event| event.kind() == FleetEventKind::ClusterLate);
     assert!(late.count() <= 31, "until half of the region is LATE");
@@ -270,19 +274,20 @@ fn clusters_of_a_disconnected_region_are_excused_until_it_returns() {
     check_events(
         &replica,
         &expect![[r#"
-        0    LicenseChanged: license changed
-        1    ClusterRegistered: cluster near registered
-        1    ClusterRegistered: cluster far registered
-        2    ClusterFirstHeartbeat: cluster near sent the first heartbeat
-        2    ClusterFirstHeartbeat: cluster far sent the first heartbeat
-        30   RegionDisconnected: no replica in region us responds to the leader: heartbeats of its clusters are excused [critical]
-        77   ClusterLate: cluster near is LATE: one heartbeat is missing
-        137  ClusterMissing: cluster near is MISSING: two heartbeats are missing [warning]
-        197  ClusterLost: cluster near is LOST: three heartbeats are missing [warning]
-        400  RegionReconnected: region us is connected again after 6h10m [info]
-        400  MemberUnreachable: replica d does not respond to the leader [warning]
-        475  ClusterLate: cluster far is LATE: one heartbeat is missing
-    "#]],
+            0    LicenseChanged: license changed
+            1    ClusterRegistered: cluster near registered
+            1    ClusterRegistered: cluster far registered
+            2    ClusterFirstHeartbeat: cluster near sent the first heartbeat
+            2    ClusterFirstHeartbeat: cluster far sent the first heartbeat
+            30   RegionDisconnected: no replica in region us responds to the leader: heartbeats of its clusters are excused until one arrives [critical]
+            77   ClusterLate: cluster near is LATE: one heartbeat is missing; it may use only the address of an unreachable replica (c, d)
+            137  ClusterMissing: cluster near is MISSING: two heartbeats are missing; it may use only the address of an unreachable replica (c, d) [warning]
+            197  ClusterLost: cluster near is LOST: three heartbeats are missing; it may use only the address of an unreachable replica (c, d) [warning]
+            257  ClusterUnobserved: cluster far is unobserved: no heartbeat for 4h15m, in which it may not have reached Muster [warning]
+            400  RegionReconnected: region us is connected again after 6h10m [info]
+            400  MemberUnreachable: replica d does not respond to the leader [warning]
+            475  ClusterLate: cluster far is LATE: one heartbeat is missing; it may use only the address of an unreachable replica (d)
+        "#]],
     );
 }
 
@@ -308,7 +313,7 @@ fn the_agent_reports_problems_of_its_cluster() {
             2    ClusterFirstHeartbeat: cluster a sent the first heartbeat
             4    ClusterLate: cluster a is LATE: the agent runs, but reports: down
             6    ClusterMissing: cluster a is MISSING: the agent runs, but reports: down [warning]
-            8    ClusterRecovered: cluster a sent a heartbeat: RECOVERING, was MISSING [info]
+            8    ClusterRecovered: cluster a sent a heartbeat after 5m00s: RECOVERING, was MISSING [info]
         "#]],
     );
 }
@@ -424,10 +429,10 @@ fn changes_of_replicas_and_the_end_of_the_license_are_events() {
     expect![[r#"
         replica c joined the group
         the license ends in less than 30 days: renew it
-        replica b does not respond to the leader
         replica c votes
-        replica b responds to the leader again
+        replica b does not respond to the leader
         replica c was removed from the group
+        replica b responds to the leader again
         the license ends in less than 3 days: renew it
         the license has ended: renew it"#]]
     .assert_eq(&events_after(&replica, 0).join("\n"));
@@ -471,8 +476,6 @@ fn a_restore_and_reconnecting_clusters_cause_one_event() {
     }
     expect![[r#"
         Muster was unavailable for 24h01m: heartbeats in this time are excused
-        1433 more clusters registered
-        1408 more clusters sent the first heartbeat
         the group was restored: check muster restore status, then run muster restore confirm"#]]
     .assert_eq(&events_after(&replica, before).join("\n"));
 }
@@ -598,12 +601,13 @@ fn a_cluster_whose_own_secret_is_rejected_has_a_problem_until_it_is_repaired() {
             1    ClusterRegistered: cluster a registered
             1    ClusterFirstHeartbeat: cluster a sent the first heartbeat
             2    ClusterUpdated: cluster a updated: sets secret
-            5    ClusterSecretRejected: cluster a sent a wrong secret, and has disabled its enterprise features [warning]
+            5    ClusterSecretRejected: cluster a sent a wrong secret, and has disabled its enterprise features
             5    ClusterMissing: cluster a is MISSING: its secret was replaced and is rejected: register it again [warning]
             15   ClusterLost: cluster a is LOST: its secret was replaced and is rejected: register it again [warning]
             20   ClusterUpdated: cluster a updated: sets secret
             20   ClusterUpdated: cluster a updated: sets secret
-            21   ClusterRecovered: cluster a sent a heartbeat: RECOVERING, was LOST [info]
+            21   ClusterRecovered: cluster a sent a heartbeat after 16m00s: RECOVERING, was LOST [info]
+            30   ClusterSecretRejected: cluster a sent a wrong secret, and has disabled its enterprise features [warning]
         "#]],
     );
 }

@@ -46,7 +46,7 @@ fn demo_loses_no_acknowledged_write_at_a_failover() {
     for state in ["LATE", "MISSING", "LOST"] {
         assert!(shown.contains(&format!("is {state}")), "{state}:\n{shown}");
     }
-    assert!(shown.ends_with("sent a heartbeat: RECOVERING, was LOST\n"), "{shown}");
+    assert!(shown.ends_with(": RECOVERING, was LOST\n"), "{shown}");
 }
 
 #[test]

@@ -1,6 +1,9 @@
 //! Fleet monitoring and notifications.
 
 mod cli;
+mod incidents;
 mod notifications;
 mod queries;
+mod receivers;
+mod report;
 mod server_events;

@@ -94,14 +94,15 @@ async fn lose_clusters(replicas: &Replicas, at: usize, ids: &[&str]) {
     }
 }
 
-/// The IDs of all events with a notification, oldest first.
-async fn notified_events(replicas: &Replicas, at: usize) -> Vec<String> {
+/// The subjects and IDs of all events of clusters with a notification, oldest first.
+async fn notified_events(replicas: &Replicas, at: usize) -> Vec<(String, String)> {
     let mut client = FleetClient::new(replicas.client(at).channel);
     let mut stream = client.events(EventsRequest::default()).await.unwrap().into_inner();
     let mut ids = Vec::new();
     while let Some(message) = stream.message().await.unwrap() {
         let events = message.events.into_iter().filter(|event| !event.severity.is_empty());
-        ids.extend(events.map(|event| event.id));
+        let events = events.filter(|event| event.r#type.starts_with("Cluster"));
+        ids.extend(events.map(|event| (event.subject, event.id)));
     }
     ids
 }
@@ -126,21 +127,26 @@ fn verified(request: &ReceivedRequest, secret: &str) -> Value {
     event
 }
 
-fn ids_of(server: &WebhookServer) -> Vec<String> {
-    let requests = server.requests(Some(200)).into_iter();
-    requests.map(|request| request.headers["webhook-id"].clone()).collect()
+/// The subjects and IDs of the accepted events of clusters.
+fn ids_of(server: &WebhookServer) -> Vec<(String, String)> {
+    let events = server.requests(Some(200)).into_iter().map(|request| request.json());
+    let events = events.filter(|it| it["type"].as_str().unwrap().starts_with("muster.Cluster"));
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+    events.map(|it| (text(&it["subject"]), text(&it["id"]))).collect()
 }
 
-/// Removes repeated IDs.
-fn first_of_each(ids: Vec<String>) -> Vec<String> {
+/// Removes repeated IDs, and keeps the order only for each cluster.
+fn by_cluster(mut ids: Vec<(String, String)>) -> Vec<(String, String)> {
     let mut known = BTreeSet::new();
-    ids.into_iter().filter(|id| known.insert(id.clone())).collect()
+    ids.retain(|id| known.insert(id.clone()));
+    ids.sort_by(|a, b| a.0.cmp(&b.0));
+    ids
 }
 
 async fn wait_for_all_events(replicas: &Replicas, at: usize, server: &WebhookServer, least: usize) {
     wait::until_ok("all events at the webhook", || async {
         let (events, received) = (notified_events(replicas, at).await, ids_of(server));
-        if events.len() >= least && first_of_each(received.clone()) == events {
+        if events.len() >= least && by_cluster(received.clone()) == by_cluster(events.clone()) {
             Ok(())
         } else {
             Err(format!("{} of {events:?}", received.len()))
@@ -211,17 +217,18 @@ async fn failed_deliveries_are_listed_and_retried() {
     // Events about `b` do not wait for those about `a`.
     wait::until("a failed delivery, and the events of the other cluster", || {
         let failed = operator.receiver("ops")["failed"].as_array().unwrap().len();
-        (failed == 2 && server.requests(Some(200)).len() == 3).then_some(())
+        (failed == 1 && server.requests(Some(200)).len() == 3).then_some(())
     });
     let failed = &operator.receiver("ops")["failed"][0];
     assert_eq!((&failed["subject"], &failed["error"]), (&"a".into(), &"HTTP status 500".into()));
     let table = operator.ok(&["list"]);
     assert!(table.contains("cluster a is MISSING"), "{table}");
 
+    assert!(operator.ok(&["retry", "ops"]).contains("1 failed deliver"));
     server.set_response(|_| Some(200));
-    assert!(operator.ok(&["retry", "ops"]).contains("2 failed deliveries"));
     wait::until("the failed deliveries", || {
-        operator.receiver("ops")["failed"].as_array().unwrap().is_empty().then_some(())
+        let is_settled = operator.receiver("ops")["failed"].as_array().unwrap().is_empty();
+        (is_settled && server.requests(Some(200)).len() == 5).then_some(())
     });
     let retried: Vec<Value> =
         server.requests(Some(200))[3..].iter().map(|it| it.json()["type"].clone()).collect();
@@ -262,20 +269,20 @@ async fn alertmanager_gets_active_and_resolved_alerts() {
         });
         alerts.filter(|it| it["labels"]["alertname"] == name).collect::<Vec<_>>()
     };
-    let is_resolved = |alert: &Value| alert["annotations"].is_null();
-    let missing = wait::until("the end of the first alert", || {
-        alerts("MusterClusterMissing").into_iter().find(&is_resolved)
-    });
-    assert_eq!(missing["labels"]["cluster_id"], "a", "{missing}");
-    let lost = wait::until("the next alert", || alerts("MusterClusterLost").pop());
+    let is_resolved = |alert: &Value| alert["annotations"]["resolution"].is_string();
+    let lost = wait::until("the escalation", || alerts("MusterClusterLost").pop());
+    let missing = alerts("MusterClusterMissing");
+    assert_eq!(missing[0]["labels"]["cluster_id"], "a", "{missing:?}");
+    assert!(!missing.iter().any(&is_resolved), "getting worse ends nothing: {missing:?}");
     assert_eq!(lost["labels"]["region"], "eu", "{lost}");
-    assert!(lost["annotations"]["summary"].as_str().unwrap().starts_with("cluster a LOST"));
+    assert!(lost["annotations"]["summary"].as_str().unwrap().starts_with("cluster a is LOST"));
     assert!(lost["endsAt"].as_str() > lost["startsAt"].as_str(), "{lost}");
 
     replicas.client(0).delete("a").await.unwrap();
-    wait::until("the end of the alert", || {
-        alerts("MusterClusterLost").into_iter().find(&is_resolved)
-    });
+    for name in ["MusterClusterMissing", "MusterClusterLost"] {
+        let end = wait::until("its end", || alerts(name).into_iter().find(&is_resolved));
+        assert!(end["annotations"]["summary"].is_string(), "{end}");
+    }
     wait::until("the error of the other server", || {
         let attempts = operator.receiver("alerts")["attempts"].clone();
         let errors = attempts.as_array()?.iter().map(|it| it["error"].clone());
@@ -292,7 +299,9 @@ async fn a_real_alertmanager_accepts_the_alerts() {
     operator.ok(&["test", "alerts"]);
     lose_clusters(&replicas, 0, &["a"]).await;
     wait::until("the alert", || {
-        (alertmanager.active_alerts() == ["MusterClusterLost", "MusterTest"]).then_some(())
+        (alertmanager.active_alerts()
+            == ["MusterClusterLost", "MusterClusterMissing", "MusterTest"])
+        .then_some(())
     });
     replicas.client(0).delete("a").await.unwrap();
     wait::until("its end", || (alertmanager.active_alerts() == ["MusterTest"]).then_some(()));

@@ -560,6 +560,17 @@ async fn agents_report_a_pachd_whose_heartbeat_was_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn agents_report_a_paused_pachd() {
+    let (replicas, _) = start_with_registered_pachd().await;
+    let info = ClusterInfo { paused: true, ..ClusterInfo::default() };
+    let pachd = MockPachd::start(vec![responds("admin_v2.API/InspectCluster", &info)]).await;
+    let _agent = start_agent_beside(&replicas, &pachd);
+    let cluster =
+        wait_fleet_cluster(&replicas, "a problem", |it| !it.agent_problem.is_empty()).await;
+    assert_eq!(cluster.reason, "the agent runs, but reports: pachd is paused");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_the_rejection_of_its_own_secret_makes_a_cluster_unhealthy() {
     let (replicas, client) = start_with_registered_pachd().await;
     let cli = Cli::connected(&replicas.pachd_address(0));
