@@ -1,21 +1,25 @@
 //! `muster incident`, and the incidents in `muster status` and in the metrics.
 
 use serde_json::Value;
+use tempfile::TempDir;
 
 use crate::support::authority::code;
 use crate::support::cli::Cli;
 use crate::support::client::Client;
+use crate::support::identity_admin::setup_with_data_key;
 use crate::support::replicas::{Replicas, Setup};
 use crate::support::wait;
 use crate::support::webhook_server::WebhookServer;
 
-async fn start() -> (Replicas, Client, Cli) {
-    let replicas = Replicas::start_with(1, Setup::with_flags(&["--heartbeat-grace", "1s"]));
+async fn start() -> (Replicas, Client, Cli, TempDir) {
+    let (key, mut setup) = setup_with_data_key();
+    setup.flags.extend(Setup::with_flags(&["--heartbeat-grace", "1s"]).flags);
+    let replicas = Replicas::start_with(1, setup);
     let client = replicas.client(0);
     client.activate(&code()).await.unwrap();
     client.wait_newest_level().await;
     let cli = Cli::connected(&replicas.pachd_address(0));
-    (replicas, client, cli)
+    (replicas, client, cli, key)
 }
 
 /// Registers a cluster that sends one heartbeat and no further one. Returns its secret.
@@ -49,7 +53,7 @@ fn wait_critical_losses(replicas: &Replicas, acknowledged: bool, count: u64) {
 
 #[tokio::test]
 async fn an_incident_is_described_acknowledged_and_resolved() {
-    let (replicas, client, cli) = start().await;
+    let (replicas, client, cli, _key) = start().await;
     assert_eq!(cli.ok(&["incident", "list"]), "no incidents\n");
     WebhookServer::start(|_| Some(200)).add_to(&client, "ops", "").await;
     WebhookServer::start(|_| Some(500)).add_to(&client, "broken", "").await;
@@ -89,7 +93,7 @@ async fn an_incident_is_described_acknowledged_and_resolved() {
 
 #[tokio::test]
 async fn status_names_critical_incidents_first_and_no_muted_cluster() {
-    let (_replicas, client, cli) = start().await;
+    let (_replicas, client, cli, _key) = start().await;
     add_stopped(&client, &cli, "attic", &["--mute"]).await;
     add_stopped(&client, &cli, "bench", &[]).await;
     add_stopped(&client, &cli, "payroll", &["--tier", "production"]).await;
@@ -108,7 +112,7 @@ async fn status_names_critical_incidents_first_and_no_muted_cluster() {
 
 #[tokio::test]
 async fn status_names_a_disabled_receiver_and_a_cluster_that_was_never_heard() {
-    let (_replicas, client, cli) = start().await;
+    let (_replicas, client, cli, _key) = start().await;
     WebhookServer::start(|_| Some(410)).add_to(&client, "pager", "").await;
     client.add("payroll", "grpc://payroll:30650").await.unwrap();
     cli.ok(&["fleet", "set", "payroll", "--interval", "1s"]);
