@@ -182,6 +182,7 @@ fn only_the_listed_files_start_tasks_and_threads_themselves() {
     }
     expect![[r#"
         src/actors/heartbeat/mod.rs
+        src/actors/notifier/delivery.rs
         src/actors/notifier/mod.rs
         src/api/stream.rs
         src/audit/sink.rs
