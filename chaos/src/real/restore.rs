@@ -143,6 +143,8 @@ fn state_records(chunks: &[Bytes]) -> Result<Vec<Record>, String> {
                     | Kind::Strays(_)
                     | Kind::Monitoring(_)
                     | Kind::FleetEvents(_)
+                    | Kind::IncidentCounters(_)
+                    | Kind::Incidents(_)
             )
         )
     };
