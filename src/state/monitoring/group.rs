@@ -124,10 +124,9 @@ impl State {
     }
 
     fn failing_receivers(&self) -> Vec<FleetEvent> {
-        let patience = self.fleet.monitoring.grace().saturating_mul(RECEIVER_FAILURE_PERIODS);
+        let delay = self.fleet.monitoring.grace().saturating_mul(RECEIVER_FAILURE_PERIODS);
         let failing = self.receivers.iter().filter(|it| {
-            let is_failing =
-                (1..=self.time.0.saturating_sub(patience)).contains(&it.failing_since_us);
+            let is_failing = (1..=self.time.0.saturating_sub(delay)).contains(&it.failing_since_us);
             it.disabled || is_failing
         });
         failing
