@@ -9,7 +9,6 @@ mod version_counts;
 pub use scan::FleetScanner;
 
 use metrics::{counter, gauge};
-use muster_proto::muster::log::v1::IncidentKind;
 use parking_lot::Mutex;
 
 use self::group_labels::GroupLabels;
@@ -59,18 +58,15 @@ impl FleetGauges {
     }
 
     fn update_disruptions(&self, state: &State) {
-        let incidents = state.incidents();
         let regions = state.fleet().counts().groups().map(|(region, ..)| (region, [0]));
-        let disrupted =
-            incidents.open_of(IncidentKind::RegionDisrupted).map(|it| (it.subject.as_str(), [1]));
+        let disrupted = state.disrupted_regions().map(|region| (region, [1]));
         let regions = regions.chain(disrupted);
         let regions = regions.map(|(region, number)| (region.to_owned(), number));
         for (region, [disrupted]) in self.regions.sum_regions(regions) {
             let disrupted = f64::from(u8::from(disrupted > 0));
             gauge!("muster_region_disrupted", "region" => region).set(disrupted);
         }
-        let disrupted =
-            f64::from(u8::from(incidents.find_open(IncidentKind::FleetDisrupted, "").is_some()));
+        let disrupted = f64::from(u8::from(state.is_fleet_disrupted()));
         gauge!("muster_fleet_disrupted").set(disrupted);
     }
 

@@ -175,3 +175,19 @@ fn a_muted_cluster_that_was_lost_at_level_2_has_a_downtime() {
     let downtimes = replica.state.fleet().get("a").unwrap().health.downtimes().unwrap();
     assert_eq!(downtimes.periods[0].start_us / 60_000_000, 61);
 }
+
+#[test]
+fn disruptions_are_known_at_both_levels() {
+    for (region, regions, is_fleet) in [("us", &["eu"][..], false), ("eu", &[], true)] {
+        let mut script = format!("1 add a x secret=s\n1 heartbeat a/s every=86400 region={region}");
+        for number in 0..10 {
+            write!(script, "\n1 add c{number} x secret=s").unwrap();
+            write!(script, "\n1 heartbeat c{number}/s every=60 region=eu").unwrap();
+        }
+        for level in [2, level::NEWEST] {
+            let state = monitored_at(level, &script, 4).state;
+            assert_eq!(state.is_fleet_disrupted(), is_fleet, "{level} {region}");
+            assert!(is_fleet || state.disrupted_regions().eq(regions.iter().copied()), "{level}");
+        }
+    }
+}

@@ -19,6 +19,19 @@ impl State {
         self.incidents().open().cloned().chain(problems.into_iter().flatten().map(Arc::new))
     }
 
+    /// At any feature level.
+    pub fn disrupted_regions(&self) -> impl Iterator<Item = &str> {
+        let open = self.incidents().open_of(IncidentKind::RegionDisrupted);
+        let at_level_2 = self.fleet.monitoring.disruptions.regions().map(|(region, _)| region);
+        open.map(|it| it.subject.as_str()).chain(at_level_2)
+    }
+
+    /// At any feature level.
+    pub fn is_fleet_disrupted(&self) -> bool {
+        self.incidents().find_open(IncidentKind::FleetDisrupted, "").is_some()
+            || self.fleet.monitoring.disruptions.fleet().is_some()
+    }
+
     fn problems_at_level_2(&self) -> impl Iterator<Item = Incident> {
         use FleetEventKind as Event;
         let monitoring = &self.fleet.monitoring;
