@@ -74,8 +74,8 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         "login-listen",
         "ADDRESS",
         "",
-        "Listen address for login callbacks from identity providers. [default: the host of \
-         grpc-listen with port 31657]",
+        "Listen address of the console, the JSON API and the login callbacks of identity \
+         providers. [default: the host of grpc-listen with port 31657]",
     ),
     single(
         "identity-listen",
@@ -236,14 +236,14 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         "tls-cert",
         "FILE",
         "",
-        "Certificate chain (PEM) of the API, the login callbacks and the identity provider. \
-         Without it, they use plaintext.",
+        "Certificate chain (PEM) of the APIs, the console, the login callbacks and the identity \
+         provider. Without it, they use plaintext.",
     ),
     single("tls-key", "FILE", "", "Private key (PEM) of tls-cert."),
     switch(
         "plaintext-login",
-        "Plaintext for the login callbacks and the identity provider despite tls-cert, as in \
-         Pachyderm, for example behind a proxy that terminates TLS.",
+        "Plaintext for the console, the JSON API, the login callbacks and the identity provider \
+         despite tls-cert, as in Pachyderm, for example behind a proxy that terminates TLS.",
     ),
     single(
         "issuer-ca",
@@ -299,6 +299,15 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         "Time for which a user stays logged in. If it is not set, SESSION_DURATION_MINUTES is \
          used.",
     ),
+    switch("no-console", "Whether to disable the web console at /console of login-listen."),
+    single(
+        "console-url",
+        "URL",
+        "",
+        "Address at which browsers reach login-listen, such as `https://muster.example`. \
+         Notifications link to it, and the console accepts requests from it.",
+    ),
+    switch("no-json-api", "Whether to disable the JSON API at /api of login-listen."),
     switch("insecure", "Whether to allow plaintext connections from other hosts."),
     list(
         "own-address",

@@ -33,11 +33,12 @@ In YAML, a text field keeps its value as it is written, even without quotes: `se
 ";
 
 /// The headings, each with the first setting below it.
-const SECTIONS: [(&str, &str); 11] = [
+const SECTIONS: [(&str, &str); 12] = [
     ("data", "Replica and listeners"),
     ("initial-cluster", "Group membership"),
     ("data-key-file", "Keys and certificates"),
     ("issuer-ca", "Login"),
+    ("no-console", "Console and JSON API"),
     ("insecure", "Clients and license"),
     ("tick", "Consensus and snapshots"),
     ("audit-records", "Audit log"),

@@ -18,6 +18,7 @@ use crate::secrets::data_key::DataKey;
 
 /// The validated configuration. The settings are described in `definitions`.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent switches")]
 pub struct Config {
     /// Warnings about probable mistakes, such as a key file that all users can read.
     pub warnings: Vec<String>,
@@ -56,6 +57,10 @@ pub struct Config {
     pub localhost_issuer: Option<String>,
     pub login_lifetime: Duration,
     pub session_lifetime: Duration,
+    pub console: bool,
+    /// The origin at which browsers reach the login port, such as `https://muster.example`.
+    pub console_url: Option<String>,
+    pub json_api: bool,
     pub own_addresses: Vec<String>,
     pub license_keys: Vec<PathBuf>,
     /// Whether Pachyderm's public key is trusted.

@@ -68,6 +68,20 @@ ingress:
   tls:
     enabled: false
     secretName: ""
+  # Also route /console and /api. Both need auth, so license.key.
+  webConsole: false
+  jsonAPI: false
+
+# Muster's console, at /console of the login port.
+webConsole:
+  enabled: true
+  # The address at which browsers reach that port, for links in notifications. Default: the host of auth.redirectURI,
+  # unless it is localhost.
+  url: ""
+
+# Every RPC as JSON over HTTP, at /api of the login port.
+jsonAPI:
+  enabled: true
 
 # TLS for clients.
 tls:

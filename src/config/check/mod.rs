@@ -3,6 +3,7 @@
 mod backups;
 mod brand;
 mod clients;
+mod console;
 mod environment;
 mod group;
 mod identity;
@@ -88,6 +89,7 @@ struct Check<'a> {
 
 impl Check<'_> {
     /// Parses all values, to find all problems. `None` if a value and its default are both invalid.
+    #[expect(clippy::too_many_lines, reason = "one or two lines for each setting")]
     fn config(&mut self) -> Option<Config> {
         let initial_cluster = self.at_first_start(Self::initial_members);
         let join = self.at_first_start(Self::join);
@@ -167,6 +169,9 @@ impl Check<'_> {
             localhost_issuer: self.localhost_issuer(),
             login_lifetime: login_lifetime?,
             session_lifetime: session_lifetime?,
+            console: !self.switch("no-console"),
+            console_url: self.console_url(),
+            json_api: !self.switch("no-json-api"),
             own_addresses,
             license_keys: license_keys.collect(),
             default_license_key: !self.switch("no-default-license-key"),

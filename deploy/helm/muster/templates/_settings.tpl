@@ -14,6 +14,10 @@ zone: {{ .Values.zone | quote }}
 role: {{ .Values.role | quote }}
 deployment-id: {{ .Values.deploymentID | quote }}
 
+no-console: {{ not .Values.webConsole.enabled }}
+console-url: {{ .Values.webConsole.url | quote }}
+no-json-api: {{ not .Values.jsonAPI.enabled }}
+
 auto-join: {{ .Values.group.joinAddress | default (include "muster.address" .) | quote }}
 auto-join-token-file: /etc/muster/keys/join-token
 bootstrap-token-file: /etc/muster/keys/bootstrap-token

@@ -75,6 +75,9 @@ Converts Pachyderm's values, fills in defaults that depend on other values, and 
 {{- if and .ingress.enabled (not .ingress.host) -}}
   {{- fail "ingress.enabled needs ingress.host" -}}
 {{- end -}}
+{{- if and (or .ingress.webConsole .ingress.jsonAPI) (not (include "muster.hasAuth" (dict "Values" .))) -}}
+  {{- fail "ingress.webConsole and ingress.jsonAPI need license.key and auth.enabled: without auth, everybody is an administrator" -}}
+{{- end -}}
 {{- if and .backup.schedule (not .backup.to) -}}
   {{- fail "backup.schedule needs backup.to" -}}
 {{- end -}}

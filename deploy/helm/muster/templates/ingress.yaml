@@ -21,7 +21,10 @@ spec:
     - host: {{ quote $ingress.host }}
       http:
         paths:
-          {{- range $path, $port := dict "/dex" "identity-port" "/authorization-code/callback" "oidc-port" }}
+          {{- $ports := dict "/dex" "identity-port" "/authorization-code/callback" "oidc-port" }}
+          {{- if $ingress.webConsole }}{{ $_ := set $ports "/console" "oidc-port" }}{{ end }}
+          {{- if $ingress.jsonAPI }}{{ $_ := set $ports "/api" "oidc-port" }}{{ end }}
+          {{- range $path, $port := $ports }}
           - path: {{ $path }}
             pathType: Prefix
             backend:
