@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use muster_proto::muster::log::v1::{FleetEvent, Incident, IncidentKind, Severity};
 use serde_json::{Value, json};
 
+use super::links::{self, Links};
 use super::problem::Problem;
 use crate::runtime::clock;
 use crate::state::incidents::{IncidentExt as _, UpdateExt as _};
@@ -24,7 +25,13 @@ const SHORT_VALID_SECONDS: u64 = 4 * 60;
 type Labels = BTreeMap<String, String>;
 
 /// The alerts of an incident for the receiver with this `bit`. `now` is the time of the wall clock.
-pub(crate) fn of(incident: &Incident, bit: u64, state: &State, now: LogTime) -> Vec<Value> {
+pub(crate) fn of(
+    incident: &Incident,
+    bit: u64,
+    state: &State,
+    links: &Links,
+    now: LogTime,
+) -> Vec<Value> {
     let is_stored = incident.id != 0;
     let starts = incident.updates.iter();
     let starts = starts.filter(|it| it.is_start() && (it.addressed & bit != 0 || !is_stored));
@@ -35,24 +42,26 @@ pub(crate) fn of(incident: &Incident, bit: u64, state: &State, now: LogTime) -> 
             Some(end) => LogTime(end.time_us).clamp(start, now),
             None => now.plus_seconds(if is_stored { VALID_SECONDS } else { SHORT_VALID_SECONDS }),
         };
-        json!({
+        let alert = json!({
             "labels": incident_labels(incident, event, state),
             "annotations": annotations(incident, event, state.time().max(now)),
             "startsAt": clock::rfc3339(start.0),
             "endsAt": clock::rfc3339(end.0),
-        })
+        });
+        links::add(alert, "generatorURL", links.incident(incident))
     };
     starts.map(|it| alert(it.event())).collect()
 }
 
 /// The alert that `muster notification test` sends.
-pub(crate) fn sample(state: &State, now: LogTime) -> Value {
-    json!({
+pub(crate) fn sample(state: &State, links: &Links, now: LogTime) -> Value {
+    let alert = json!({
         "labels": labels("MusterTest", Severity::Info, state),
         "annotations": {"summary": "this is a test of the notifications of Muster"},
         "startsAt": clock::rfc3339(now.0),
         "endsAt": clock::rfc3339(now.plus_seconds(SHORT_VALID_SECONDS).0),
-    })
+    });
+    links::add(alert, "generatorURL", links.list())
 }
 
 fn labels(name: &str, severity: Severity, state: &State) -> Labels {

@@ -6,6 +6,7 @@ use muster_proto::muster::log::v1::{FleetEvent, Incident, IncidentChange};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
+use super::links::{self, Links};
 use super::message::Notice;
 use super::problem::Problem;
 use crate::runtime::clock;
@@ -18,6 +19,9 @@ const REMINDER_TYPE: &str = "muster.IncidentReminder";
 /// The type of the sample that `muster notification test` sends.
 const TEST_TYPE: &str = "muster.Test";
 
+/// The key in `data` of the link to the console.
+const LINK: &str = "console_url";
+
 /// What a webhook receives.
 pub(crate) struct CloudEvent {
     /// The same in each delivery of an event.
@@ -27,7 +31,7 @@ pub(crate) struct CloudEvent {
 
 impl CloudEvent {
     /// One event, or one with `count` and `clusters` for several of the same type.
-    pub(crate) fn of(notices: &[Notice], state: &State) -> Option<CloudEvent> {
+    pub(crate) fn of(notices: &[Notice], state: &State, links: &Links) -> Option<CloudEvent> {
         let (first, event) = notices.first().map(|first| (first, first.event()))?;
         let kind = format!("muster.{}", kind_name(event.kind()));
         if notices.len() == 1 {
@@ -36,7 +40,7 @@ impl CloudEvent {
                 &kind,
                 &event.subject,
                 event.time_us,
-                &data(first),
+                &data(first, links),
                 state,
             ));
         }
@@ -53,8 +57,9 @@ impl CloudEvent {
             "current": shared(|it| &it.current),
             "reason": shared(|it| &it.reason),
             "count": notices.len(),
-            "clusters": entries(notices),
+            "clusters": entries(notices, links),
         });
+        let data = links::add(data, LINK, links.notices(notices));
         Some(CloudEvent::new(combined_id(notices), &kind, "", event.time_us, &data, state))
     }
 
@@ -64,24 +69,26 @@ impl CloudEvent {
         omitted: usize,
         (previous, now): (LogTime, LogTime),
         state: &State,
+        links: &Links,
     ) -> CloudEvent {
         let count = notices.len() + omitted;
         let data = json!({
             "severity": "critical",
             "message": format!("critical incidents that nobody has acknowledged: {count}"),
             "count": count,
-            "incidents": entries(notices),
+            "incidents": entries(notices, links),
         });
+        let data = links::add(data, LINK, links.notices(notices));
         let id = format!("reminder-{}-{}", previous.0, combined_id(notices));
         CloudEvent::new(id, REMINDER_TYPE, "", now.0, &data, state)
     }
 
-    pub(crate) fn sample(id: String, time_us: u64, state: &State) -> CloudEvent {
+    pub(crate) fn sample(id: String, time_us: u64, state: &State, links: &Links) -> CloudEvent {
         let data = json!({
             "severity": "info",
             "message": "this is a test of the notifications of Muster",
         });
-        CloudEvent::new(id, TEST_TYPE, "", time_us, &data, state)
+        CloudEvent::new(id, TEST_TYPE, "", time_us, &links::add(data, LINK, links.list()), state)
     }
 
     fn new(
@@ -109,9 +116,9 @@ impl CloudEvent {
     }
 }
 
-fn data(notice: &Notice) -> Value {
+fn data(notice: &Notice, links: &Links) -> Value {
     let event = notice.event();
-    json!({
+    let data = json!({
         "severity": severity_name(event.severity()),
         "message": event_sentence(event),
         "region": event.region,
@@ -122,7 +129,8 @@ fn data(notice: &Notice) -> Value {
         "count": event.count,
         "duration_seconds": event.duration_us / 1_000_000,
         "incident": notice.incident().map(|it| incident(it, notice.change())),
-    })
+    });
+    links::add(data, LINK, notice.incident().and_then(|it| links.incident(it)))
 }
 
 fn incident(incident: &Incident, change: IncidentChange) -> Value {
@@ -152,8 +160,8 @@ pub(crate) fn change_name(change: IncidentChange) -> &'static str {
 }
 
 /// Each one has the ID, subject and data that the event has when it is sent alone.
-fn entries(notices: &[Notice]) -> Vec<Value> {
-    let entry = |notice: &Notice| json!({"id": event_id(notice.event()), "subject": notice.event().subject, "data": data(notice)});
+fn entries(notices: &[Notice], links: &Links) -> Vec<Value> {
+    let entry = |notice: &Notice| json!({"id": event_id(notice.event()), "subject": notice.event().subject, "data": data(notice, links)});
     notices.iter().map(entry).collect()
 }
 
@@ -182,8 +190,8 @@ mod tests {
             severity: Severity::Critical.into(),
             ..FleetEvent::default()
         };
-        let sent =
-            CloudEvent::of(&[Notice::Event(event.clone().into())], &State::default()).unwrap();
+        let (state, links) = (State::default(), Links::default());
+        let sent = CloudEvent::of(&[Notice::Event(event.clone().into())], &state, &links).unwrap();
         assert_eq!(sent.id, event_id(&event));
         let body: Value = serde_json::from_str(&sent.body).unwrap();
         for (name, value) in [
@@ -197,7 +205,7 @@ mod tests {
             assert_eq!(body[name], value, "{body}");
         }
         assert_eq!(body["data"]["severity"], "critical");
-        let sample = CloudEvent::sample("a".to_owned(), 1, &State::default());
+        let sample = CloudEvent::sample("a".to_owned(), 1, &state, &links);
         assert!(!sample.body.contains("subject"), "{}", sample.body);
     }
 }

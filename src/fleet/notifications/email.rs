@@ -4,6 +4,7 @@ use lettre::message::Mailbox;
 use lettre::message::header::{ContentType, HeaderName, HeaderValue};
 use muster_proto::muster::log::v1::ReceiverSettings;
 
+use super::links;
 use super::message::SendError;
 use super::text::Text;
 use crate::secrets::entropy;
@@ -23,7 +24,8 @@ pub(super) fn compose(
     let from: Mailbox =
         settings.email_from.parse().map_err(|_| invalid("the address of the sender"))?;
     let details = text.details.iter().map(|lines| lines.join("\n"));
-    let paragraphs: Vec<String> = details.chain(text.lists.iter().cloned()).collect();
+    let link = text.link.iter().map(|url| format!("{}: {url}", links::LABEL));
+    let paragraphs: Vec<String> = details.chain(text.lists.iter().cloned()).chain(link).collect();
     email
         .message_id(Some(format!("<{}@{}>", entropy::uuid(), from.email.domain())))
         .from(from)
@@ -38,7 +40,7 @@ pub(super) fn compose(
 mod tests {
     use super::*;
     use crate::fleet::notifications::message::Message;
-    use crate::fleet::notifications::samples::full_messages;
+    use crate::fleet::notifications::samples::{full_messages, long_links};
     use crate::fleet::notifications::text::DETAILS_MAX;
 
     #[test]
@@ -49,7 +51,7 @@ mod tests {
             ..ReceiverSettings::default()
         };
         for notices in full_messages() {
-            let text = Text::of(&Message::Digest(notices), DETAILS_MAX).unwrap();
+            let text = Text::of(&Message::Digest(notices), DETAILS_MAX, &long_links()).unwrap();
             let email = compose(&text, &settings).unwrap();
             assert_eq!(email.envelope().to().len(), 2);
             let sent = String::from_utf8(email.formatted()).unwrap();

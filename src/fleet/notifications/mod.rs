@@ -12,6 +12,7 @@ pub mod cloud_event;
 pub mod credentials;
 pub mod dispatcher;
 mod email;
+mod links;
 pub mod message;
 mod packing;
 mod pagerduty;
@@ -26,5 +27,6 @@ mod teams;
 mod text;
 pub mod webhook_secret;
 
+pub use links::ConsoleSettings;
 pub use sender::{NotificationSender, TestResult, check_receiver_url};
 pub use webhook_secret::{encrypt_webhook_secret, is_webhook_secret, reencrypt_webhook_secrets};

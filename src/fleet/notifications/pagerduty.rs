@@ -3,6 +3,7 @@
 use muster_proto::muster::log::v1::Severity;
 use serde_json::{Value, json};
 
+use super::links::{self, Links};
 use super::message::{Message, Notice, PageAction};
 use super::problem::Problem;
 use super::text::{self, DETAILS_MAX, TEST_SENTENCE};
@@ -13,16 +14,22 @@ const SUMMARY_BYTES_MAX: usize = 1024;
 const SOURCE_BYTES_MAX: usize = 255;
 
 /// The requests for a message, in order. `group` is the ID of the group of replicas.
-pub(super) fn events(message: &Message, routing_key: &str, group: &str) -> Vec<Value> {
+pub(super) fn events(
+    message: &Message,
+    routing_key: &str,
+    group: &str,
+    links: &Links,
+) -> Vec<Value> {
     let change = |action: &str, key: &str| json!({"routing_key": routing_key, "event_action": action, "dedup_key": key});
     let trigger = |key: &str, payload: Value| {
-        json!({
+        let event = json!({
             "routing_key": routing_key,
             "event_action": "trigger",
             "dedup_key": key,
             "client": "Muster",
             "payload": payload,
-        })
+        });
+        links::add(event, "client_url", links.message(message))
     };
     let muster = format!("muster/{group}");
     match message {
@@ -79,7 +86,7 @@ mod tests {
 
     fn page(action: PageAction, notices: &[Notice]) -> Value {
         let message = Message::Page { action, key: "k".to_owned(), notices: notices.to_vec() };
-        let [event] = events(&message, "r", "g").try_into().unwrap();
+        let [event] = events(&message, "r", "g", &Links::default()).try_into().unwrap();
         event
     }
 
@@ -115,7 +122,7 @@ mod tests {
             let fields = ["routing_key", "event_action", "dedup_key"].map(|it| &event[it]);
             assert_eq!(fields, ["r", name, "k"]);
         }
-        let test = events(&Message::Test("t".to_owned()), "r", "g");
+        let test = events(&Message::Test("t".to_owned()), "r", "g", &Links::default());
         assert_eq!(test[0]["event_action"], "trigger");
         assert_eq!(
             test[1],

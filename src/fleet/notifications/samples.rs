@@ -7,11 +7,17 @@ use muster_proto::muster::log::v1::{
     Severity,
 };
 
+use super::links::Links;
 use super::message::{NOTICES_MAX, Notice, SUBJECTS_BYTES_MAX, subject_bytes};
 
 /// Mentions, markup and line breaks of all formats.
 pub(super) const HOSTILE: &str =
     "<!channel> <at>all</at> [a](http://b) {{{DATE(x)}} &\"\\\r\nBcc: a@b\u{202e}";
+
+/// With an origin of maximum length.
+pub(super) fn long_links() -> Links {
+    Links(Some(format!("https://{}", "h".repeat(292))))
+}
 
 pub(super) fn lost(id: u64, subject: &str) -> Notice {
     Notice::Update(Arc::new(incident(id, subject)), 0)

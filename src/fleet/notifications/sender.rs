@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use super::alerts::{self, ALERTS_PATH};
 use super::cloud_event::CloudEvent;
 use super::credentials::{self, Credentials};
+use super::links::{ConsoleSettings, Links};
 use super::message::{Message, SendError};
 use super::smtp::{self, Recipients, SmtpClient};
 use super::text::{self, DETAILS_MAX, Text};
@@ -46,6 +47,7 @@ pub struct NotificationSender {
     http: HttpClient,
     smtp: SmtpClient,
     data_key: Option<DataKey>,
+    console: ConsoleSettings,
 }
 
 /// The result of a request to one URL of a receiver.
@@ -63,6 +65,7 @@ struct Target<'a> {
     kind: ReceiverKind,
     url: Url,
     credentials: Credentials,
+    links: Links,
 }
 
 impl NotificationSender {
@@ -72,7 +75,14 @@ impl NotificationSender {
     ) -> Result<NotificationSender, String> {
         let tls = ClientTlsOptions::with_roots(roots);
         let http = HttpClient::new(&tls)?.with_timeout(REQUEST_TIMEOUT);
-        Ok(NotificationSender { http, smtp: SmtpClient::new(&tls)?, data_key })
+        let (smtp, console) = (SmtpClient::new(&tls)?, ConsoleSettings::default());
+        Ok(NotificationSender { http, smtp, data_key, console })
+    }
+
+    /// Adds links to the console to all messages.
+    #[must_use]
+    pub fn with_console(self, console: ConsoleSettings) -> NotificationSender {
+        NotificationSender { console, ..self }
     }
 
     fn data_key(&self) -> Option<&DataKey> {
@@ -86,7 +96,7 @@ impl NotificationSender {
         url: &str,
         message: &Message,
     ) -> Result<(), SendError> {
-        let target = self.target(receiver, url).map_err(storable)?;
+        let target = self.target(state, receiver, url).map_err(storable)?;
         Box::pin(self.send_to(&target, message, state)).await.map_err(storable)
     }
 
@@ -103,7 +113,12 @@ impl NotificationSender {
         masked.into_iter().zip(errors).map(|(url, error)| TestResult { url, error }).collect()
     }
 
-    fn target<'a>(&self, receiver: &'a ReceiverRecord, url: &str) -> Result<Target<'a>, SendError> {
+    fn target<'a>(
+        &self,
+        state: &State,
+        receiver: &'a ReceiverRecord,
+        url: &str,
+    ) -> Result<Target<'a>, SendError> {
         let url = receiver_url::decrypt(name_of(receiver), url, self.data_key())
             .map_err(SendError::unavailable)?;
         Ok(Target {
@@ -112,6 +127,7 @@ impl NotificationSender {
             url: Url::parse(&url).map_err(SendError::unavailable)?,
             credentials: credentials::decrypt(receiver, self.data_key())
                 .map_err(SendError::unavailable)?,
+            links: Links::new(&self.console, state),
         })
     }
 
@@ -121,15 +137,15 @@ impl NotificationSender {
         message: &Message,
         state: &State,
     ) -> Result<(), SendError> {
-        let group = state.server().cluster_id.as_str();
+        let (group, links) = (state.server().cluster_id.as_str(), &target.links);
         let bodies = match target.kind {
             ReceiverKind::Webhook => return self.send_event(target, message, state).await,
             ReceiverKind::Alertmanager => return self.send_alerts(target, message, state).await,
             ReceiverKind::Email => return self.send_email(target, message).await,
-            ReceiverKind::Slack => Vec::from_iter(slack::body(message)),
-            ReceiverKind::Teams => Vec::from_iter(teams::body(message)),
+            ReceiverKind::Slack => Vec::from_iter(slack::body(message, links)),
+            ReceiverKind::Teams => Vec::from_iter(teams::body(message, links)),
             ReceiverKind::Pagerduty => {
-                pagerduty::events(message, &target.credentials.routing_key, group)
+                pagerduty::events(message, &target.credentials.routing_key, group, links)
             }
             ReceiverKind::Watchdog => Vec::from_iter(sign_of_life(message, group)),
             ReceiverKind::Unspecified => Vec::new(),
@@ -151,13 +167,13 @@ impl NotificationSender {
         message: &Message,
         state: &State,
     ) -> Result<(), SendError> {
-        let now = wall_clock();
+        let (now, links) = (wall_clock(), &target.links);
         let event = match message {
-            Message::Test(id) => Some(CloudEvent::sample(id.clone(), now.0, state)),
-            Message::Events(notices) => CloudEvent::of(notices, state),
+            Message::Test(id) => Some(CloudEvent::sample(id.clone(), now.0, state, links)),
+            Message::Events(notices) => CloudEvent::of(notices, state, links),
             Message::Reminder { notices, omitted, .. } => {
                 let previous = LogTime(target.receiver.repeated_us);
-                Some(CloudEvent::reminder(notices, *omitted, (previous, now), state))
+                Some(CloudEvent::reminder(notices, *omitted, (previous, now), state, links))
             }
             Message::Digest(_)
             | Message::Page { .. }
@@ -190,9 +206,9 @@ impl NotificationSender {
     ) -> Result<(), SendError> {
         let (bit, now) = (bit_of(target.receiver), wall_clock());
         let alerts: Value = if let Message::Alerts(incidents) = message {
-            incidents.iter().flat_map(|it| alerts::of(it, bit, state, now)).collect()
+            incidents.iter().flat_map(|it| alerts::of(it, bit, state, &target.links, now)).collect()
         } else if matches!(message, Message::Test(_)) {
-            json!([alerts::sample(state, now)])
+            json!([alerts::sample(state, &target.links, now)])
         } else {
             return Err(no_format());
         };
@@ -217,7 +233,7 @@ impl NotificationSender {
     }
 
     async fn send_email(&self, target: &Target<'_>, message: &Message) -> Result<(), SendError> {
-        let text = Text::of(message, DETAILS_MAX).ok_or_else(no_format)?;
+        let text = Text::of(message, DETAILS_MAX, &target.links).ok_or_else(no_format)?;
         let settings = target.receiver.settings.as_ref().ok_or_else(no_format)?;
         let email = email::compose(&text, settings)?;
         // A deleted mailbox must not silence the others, but a test must show it.

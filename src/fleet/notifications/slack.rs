@@ -1,8 +1,9 @@
-//! Messages for an incoming webhook of Slack. All blocks are plain text, so that nothing becomes
-//! markup or a mention.
+//! Messages for an incoming webhook of Slack. All blocks but the link are plain text, so that nothing
+//! becomes markup or a mention.
 
 use serde_json::{Value, json};
 
+use super::links::{self, Links};
 use super::message::Message;
 use super::text::{self, PARAGRAPH_BYTES_MAX, Text};
 
@@ -23,8 +24,8 @@ const ERRORS: [&str; 13] = [
     "team_disabled",
 ];
 
-pub(super) fn body(message: &Message) -> Option<Value> {
-    text::fit(message, blocks)
+pub(super) fn body(message: &Message, links: &Links) -> Option<Value> {
+    text::fit(message, links, blocks)
 }
 
 /// The reason of a failure in the body of its response.
@@ -32,12 +33,16 @@ pub(super) fn reason(response: &str) -> Option<&'static str> {
     ERRORS.into_iter().find(|it| *it == response.trim())
 }
 
-fn blocks(Text { title, details, lists }: &Text) -> Value {
+fn blocks(Text { title, details, lists, link }: &Text) -> Value {
     let details = details.iter().flat_map(|lines| text::join(lines, "\n", PARAGRAPH_BYTES_MAX));
     // A message has at most 50 blocks, so short lists share one.
     let sections = details.chain(text::join(lists, "\n", PARAGRAPH_BYTES_MAX));
     let mut blocks = vec![block("header", title)];
     blocks.extend(sections.map(|it| block("section", &it)));
+    blocks.extend(link.iter().map(|url| {
+        let text = format!("<{}|{}>", escape(url), links::LABEL);
+        json!({"type": "section", "text": {"type": "mrkdwn", "text": text, "verbatim": true}})
+    }));
     json!({"text": escape(title), "mrkdwn": false, "blocks": blocks})
 }
 
@@ -52,14 +57,18 @@ fn escape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::notifications::samples::{full_messages, marker};
+    use crate::fleet::notifications::samples::{full_messages, long_links, marker};
 
     #[test]
     fn full_messages_name_all_clusters_within_the_limits_and_without_markup() {
         for notices in full_messages() {
-            let body = body(&Message::Digest(notices.clone())).unwrap();
+            let mut body = body(&Message::Digest(notices.clone()), &long_links()).unwrap();
+            assert!(body.to_string().len() <= text::BODY_BYTES_MAX);
+            let link = body["blocks"].as_array_mut().unwrap().pop().unwrap();
+            let expected = format!("<{}|Open in the console>", long_links().list().unwrap());
+            assert_eq!(link["text"]["text"], expected);
             let blocks = body["blocks"].as_array().unwrap();
-            assert!(blocks.len() <= 50 && body.to_string().len() <= text::BODY_BYTES_MAX);
+            assert!(blocks.len() < 50);
             for block in blocks {
                 let limit = if block["type"] == "header" { 150 } else { 3000 };
                 let length = block["text"]["text"].as_str().unwrap().encode_utf16().count();

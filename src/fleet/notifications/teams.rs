@@ -4,11 +4,12 @@
 use reqwest::StatusCode;
 use serde_json::{Value, json};
 
+use super::links::{self, Links};
 use super::message::Message;
 use super::text::{self, Text};
 
-pub(super) fn body(message: &Message) -> Option<Value> {
-    text::fit(message, card)
+pub(super) fn body(message: &Message, links: &Links) -> Option<Value> {
+    text::fit(message, links, card)
 }
 
 /// The status of a failure that Teams reports only in the body of a response with the status 200.
@@ -31,6 +32,10 @@ fn card(text: &Text) -> Value {
         let items: Vec<Value> = lines.iter().map(String::as_str).map(line).collect();
         blocks.push(json!({"type": "Container", "separator": true, "items": items}));
     }
+    blocks.extend(text.link.iter().map(|url| {
+        let open = json!({"type": "Action.OpenUrl", "title": links::LABEL, "url": url});
+        json!({"type": "ActionSet", "actions": [open]})
+    }));
     json!({
         "type": "message",
         "attachments": [{
@@ -59,19 +64,22 @@ fn escape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::notifications::samples::{full_messages, marker};
+    use crate::fleet::notifications::samples::{full_messages, long_links, marker};
 
     #[test]
     fn full_messages_name_all_clusters_within_the_limit_and_without_markup() {
         for notices in full_messages() {
-            let few = body(&Message::Digest(notices[..2].to_vec())).unwrap().to_string();
+            let links = long_links();
+            let few = body(&Message::Digest(notices[..2].to_vec()), &links).unwrap().to_string();
             assert!(few.contains("Next step") && few.len() <= text::BODY_BYTES_MAX);
-            let body = body(&Message::Digest(notices.clone())).unwrap();
+            let body = body(&Message::Digest(notices.clone()), &links).unwrap();
             let sent = body.to_string();
             assert!(sent.len() <= text::BODY_BYTES_MAX, "{}", sent.len());
             assert!(!["<at>", "{{", "\"TextBlock\""].iter().any(|it| sent.contains(it)));
             let card = &body["attachments"][0]["content"];
             assert_eq!(card["type"], "AdaptiveCard");
+            let last = card["body"].as_array().unwrap().last().unwrap();
+            assert_eq!(last["actions"][0]["url"], links.list().unwrap());
             let blocks = json!(card["body"].as_array().unwrap()[1..]).to_string();
             assert!(notices.iter().all(|it| blocks.contains(&marker(it))));
         }

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind, IncidentChange, IncidentKind};
 use serde_json::Value;
 
+use super::links::Links;
 use super::message::{Message, Notice, SUBJECT_CHARS_MAX};
 use super::problem::Problem;
 use crate::runtime::clock;
@@ -39,13 +40,15 @@ pub(super) struct Text {
     pub(super) details: Vec<Vec<String>>,
     /// Lines that name all other notices.
     pub(super) lists: Vec<String>,
+    /// To the console.
+    pub(super) link: Option<String>,
 }
 
 impl Text {
     /// Shows the first `details` notices in full. None if the message is not for people.
-    pub(super) fn of(message: &Message, details: usize) -> Option<Text> {
-        match message {
-            Message::Digest(notices) => Some(Text::about("Muster", notices, details, None)),
+    pub(super) fn of(message: &Message, details: usize, links: &Links) -> Option<Text> {
+        let text = match message {
+            Message::Digest(notices) => Text::about("Muster", notices, details, None),
             Message::Reminder { notices, omitted, now } => {
                 let count = notices.len() + omitted;
                 let prefix = format!("Muster reminder, {count} not acknowledged");
@@ -54,18 +57,20 @@ impl Text {
                     text.lists.push(format!("And {omitted} more: muster incident list"));
                 }
                 text.lists.push("To end the reminders: muster incident ack ID".to_owned());
-                Some(text)
+                text
             }
-            Message::Test(_) => Some(Text {
+            Message::Test(_) => Text {
                 title: "Muster: test".to_owned(),
                 details: vec![vec![format!("[info] {TEST_SENTENCE}")]],
                 lists: Vec::new(),
-            }),
+                link: None,
+            },
             Message::Events(_)
             | Message::Page { .. }
             | Message::Alerts(_)
-            | Message::SignOfLife => None,
-        }
+            | Message::SignOfLife => return None,
+        };
+        Some(Text { link: links.message(message), ..text })
     }
 
     fn about(prefix: &str, notices: &[Notice], details: usize, now: Option<LogTime>) -> Text {
@@ -74,13 +79,14 @@ impl Text {
             title: clip(&format!("{prefix}: {}", overview(notices)), TITLE_BYTES_MAX),
             details: first.iter().map(|it| lines(it, now)).collect(),
             lists: lists(others),
+            link: None,
         }
     }
 }
 
 /// A message in this `format`. It shows fewer notices in full if that is needed to name all of them.
-pub(super) fn fit(message: &Message, format: fn(&Text) -> Value) -> Option<Value> {
-    let with = |details| Text::of(message, details).map(|text| format(&text));
+pub(super) fn fit(message: &Message, links: &Links, format: fn(&Text) -> Value) -> Option<Value> {
+    let with = |details| Text::of(message, details, links).map(|text| format(&text));
     let mut bodies = (1..=DETAILS_MAX).rev().filter_map(with);
     bodies.find(|it| it.to_string().len() <= BODY_BYTES_MAX).or_else(|| with(0))
 }
@@ -380,7 +386,7 @@ mod tests {
         let long = "x".repeat(200);
         let notices = vec![lost(1, "payroll"), lost(2, "a\nb"), lost(3, &long)];
         let reminder = Message::Reminder { notices, omitted: 4, now: LogTime(7_260_000_000) };
-        let text = Text::of(&reminder, 1).unwrap();
+        let text = Text::of(&reminder, 1, &Links::default()).unwrap();
         let lines = [vec![text.title], text.details.concat(), text.lists].concat().join("\n");
         expect![[r#"
             Muster reminder, 7 not acknowledged: [critical] lost (3): payroll, a b, X…
