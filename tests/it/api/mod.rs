@@ -5,6 +5,8 @@ mod admin;
 mod blocked_api;
 mod connections;
 mod invalid_input;
+mod json;
+mod json_client;
 mod metric_labels;
 mod rate_limits;
 mod receiver_credentials;
