@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// Messages with secrets. `src/masked.rs` implements `Debug` for them.
-const SECRET: [&str; 32] = [
+const SECRET: [&str; 33] = [
     ".license_v2.ActivateRequest",
     ".license_v2.GetActivationCodeResponse",
     ".license_v2.AddClusterRequest",
@@ -30,6 +30,7 @@ const SECRET: [&str; 32] = [
     ".auth_v2.GetRobotTokenResponse",
     ".auth_v2.RevokeAuthTokenRequest",
     ".muster.log.v1.License",
+    ".muster.v1.CreateConsoleLinkResponse",
     ".muster.v1.MintJoinTokenResponse",
     ".muster.v1.JoinRequest",
     ".muster.v1.ReceiverCredentials",

@@ -31,6 +31,7 @@ macro_rules! masked {
 }
 
 masked! {
+    muster::v1::CreateConsoleLinkResponse { origin, port, tls } hides { path }
     license_v2::ActivateRequest { expires } hides { activation_code }
     license_v2::GetActivationCodeResponse { state, info } hides { activation_code }
     license_v2::AddClusterRequest { id, address, user_address, cluster_deployment_id, enterprise_server } hides { secret }

@@ -2,6 +2,7 @@
 //! the state or sends a message to an actor. `status` maps errors to gRPC statuses.
 
 mod caller;
+mod local;
 mod middleware;
 mod search;
 mod server;
@@ -13,6 +14,8 @@ mod times;
 mod transport;
 mod warnings;
 
+pub use local::{LocalApi, LocalChannel};
+pub(crate) use middleware::audit::rejection;
 pub use server::serve;
 pub use services::auto_join::AutoJoinKey;
 pub use services::replica::{DiagnosticsSource, report};

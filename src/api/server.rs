@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use muster_proto::muster::v1::audit_server::AuditServer;
+use muster_proto::muster::v1::backup_server::BackupServer;
+use muster_proto::muster::v1::console_server::ConsoleServer;
 use muster_proto::muster::v1::fleet_server::FleetServer;
 use muster_proto::muster::v1::incident_server::IncidentServer;
 use muster_proto::muster::v1::membership_server::MembershipServer;
@@ -15,8 +17,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::codec::CompressionEncoding;
 use tonic::service::Routes;
 use tower::Layer as _;
+use tower::util::BoxCloneSyncService;
 
 use super::caller::RequestTimeout;
+use super::local::LocalApi;
 use super::middleware::admission::RequestAdmission;
 use super::middleware::audit::AuditLayer;
 use super::middleware::body::BodyLayer;
@@ -27,6 +31,8 @@ use super::services::admin::AdminService;
 use super::services::audit::AuditService;
 use super::services::auth::AuthService;
 use super::services::auto_join::AutoJoinKey;
+use super::services::backup::BackupService;
+use super::services::console::ConsoleService;
 use super::services::enterprise::EnterpriseService;
 use super::services::fleet::FleetService;
 use super::services::health::Health;
@@ -51,23 +57,28 @@ pub(super) const MESSAGE_BYTES_MAX: usize = 20 << 20;
 /// login.
 const LOGIN_GRACE: Duration = Duration::from_secs(5);
 
-/// Serves the API on `listener` until `stop` is cancelled and the requests in progress have
-/// finished.
-pub async fn serve(
+/// The API for this process, and a future that serves it on `listener` until `stop` is cancelled and
+/// the requests in progress have finished.
+pub fn serve(
     server: &'static ServerContext,
     listener: Listener,
     diagnostics: DiagnosticsSource,
     stop: CancellationToken,
-) {
+) -> (LocalApi, impl Future<Output = ()> + Send) {
     let health = Health::default();
     let routes = routes(server, diagnostics).add_service(health.service());
     // The outermost first. All connections share the `BodyLayer`, because it has one memory limit.
     let layers =
         (MetricsLayer::new(), AuditLayer(server), RateLimitLayer(server), BodyLayer::new(server));
-    tokio::select! {
-        () = listener.serve(layers.layer(routes), stop) => {}
-        _ = health.follow_readiness(server.replica.clone()) => {}
-    }
+    let service = layers.layer(routes);
+    let local = LocalApi(BoxCloneSyncService::new(service.clone()));
+    let served = async move {
+        tokio::select! {
+            () = listener.serve(service, stop) => {}
+            _ = health.follow_readiness(server.replica.clone()) => {}
+        }
+    };
+    (local, served)
 }
 
 fn routes(server: &'static ServerContext, diagnostics: DiagnosticsSource) -> Routes {
@@ -133,6 +144,8 @@ fn routes(server: &'static ServerContext, diagnostics: DiagnosticsSource) -> Rou
         .add_service(tuned!(RestoreServer::new(restore)))
         .add_service(tuned!(ProviderServer::new(provider)))
         .add_service(tuned!(AuditServer::new(audit)))
+        .add_service(tuned!(BackupServer::new(BackupService { server, admission: operators() })))
+        .add_service(tuned!(ConsoleServer::new(ConsoleService { server, admission: requests() })))
         .add_service(tuned!(IncidentServer::new(incident)))
         .add_service(tuned!(NotificationServer::new(notification)))
         .add_service(tuned!(FleetServer::new(fleet)));

@@ -57,6 +57,27 @@ impl StreamAdmission {
     ) -> Result<(AdmittedStream, State), Status> {
         let (permit, call) = self.admission.admit(request)?;
         let (state, principal) = self.admission.current_state(&call).await?;
+        Ok((self.count(permit, call, &principal)?, state))
+    }
+
+    /// As [`StreamAdmission::admit`], with the state that the caller requests: for a stream that
+    /// does not follow changes, and has no secrets.
+    pub(super) async fn admit_read<T>(
+        &self,
+        request: &Request<T>,
+    ) -> Result<(AdmittedStream, State), Status> {
+        let (permit, call) = self.admission.admit(request)?;
+        let state = self.admission.requested_state(&call).await?.state;
+        let principal = self.admission.authorize(&state, &call)?;
+        Ok((self.count(permit, call, &principal)?, state))
+    }
+
+    fn count(
+        &self,
+        permit: RequestPermit,
+        call: Call,
+        principal: &Principal,
+    ) -> Result<AdmittedStream, Status> {
         let principal_permit = match principal {
             // While auth is off, callers cannot be told apart.
             Principal::Unauthenticated => None,
@@ -64,10 +85,7 @@ impl StreamAdmission {
                 Some(self.principals.acquire(principal.name().to_owned())?)
             }
         };
-        Ok((
-            AdmittedStream { streams: self.clone(), call, _permit: permit, principal_permit },
-            state,
-        ))
+        Ok(AdmittedStream { streams: self.clone(), call, _permit: permit, principal_permit })
     }
 }
 

@@ -1,5 +1,6 @@
 //! The times of scheduled backups: a cron expression in UTC. Times are seconds since the Unix epoch.
 
+use std::fmt;
 use std::str::FromStr;
 
 use chrono::DateTime;
@@ -34,6 +35,12 @@ impl FromStr for Schedule {
             Some(_) => Ok(schedule),
             None => Err("names a day that does not exist".to_owned()),
         }
+    }
+}
+
+impl fmt::Display for Schedule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.0.as_str())
     }
 }
 

@@ -7,7 +7,7 @@ use clap::{Command, Subcommand as _};
 /// The headings of `muster --help`, each with its commands.
 pub const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
     ("Run Muster", &["demo", "serve", "agent"]),
-    ("Connect to a server", &["connect", "config", "version", "inspect"]),
+    ("Connect to a server", &["connect", "console", "config", "version", "inspect"]),
     ("License and fleet", &["license", "enterprise", "fleet", "incident", "notification"]),
     ("Users and access", &["auth", "idp", "audit"]),
     ("Replicas", &["status", "health", "replica", "upgrade", "tls", "data-key"]),

@@ -7,6 +7,7 @@ mod backup;
 mod bench;
 mod client;
 mod completion;
+mod console;
 mod data_key;
 mod debug;
 mod demo;
@@ -100,6 +101,7 @@ enum Command {
     #[command(subcommand)]
     Tls(tls::Tls),
     Agent(Box<agent::AgentArgs>),
+    Console(console::Console),
     Status(status::ShowStatus),
     Health(health::CheckHealth),
     #[command(subcommand)]
@@ -173,6 +175,7 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Demo(command) => demo::run(&command),
         Command::Tls(command) => tls::run(&command),
         Command::Agent(command) => block_on(agent::run(*command, &invocation.environment)),
+        Command::Console(command) => block_on(command.run(&invocation)),
         Command::Status(command) => block_on(command.run(&invocation)),
         Command::Health(command) => block_on(command.run()),
         Command::Upgrade(command) => block_on(upgrade::run(command, &invocation)),

@@ -18,6 +18,7 @@ use crate::actors::session::SessionActor;
 use crate::config::Config;
 use crate::fleet::notifications::NotificationSender;
 use crate::identity::connectors::ConnectorOptions;
+use crate::identity::login::console_sessions::LocalSessions;
 use crate::identity::oidc_client::RelyingParty;
 use crate::identity::provider::connector_states::ConnectorStates;
 use crate::net::rate_limits::RateLimits;
@@ -45,6 +46,9 @@ pub struct ServerContext {
     pub limits: RateLimits,
     pub connectors: ConnectorOptions,
     pub connector_states: ConnectorStates,
+    pub local_sessions: LocalSessions,
+    /// `None` if the login pages are not served.
+    pub login_port: Option<u16>,
     pub relying_party: RelyingParty,
     pub notifications: NotificationSender,
     pub supervisor: Supervisor,

@@ -42,6 +42,7 @@ reply_types! {
     CreateConnector, UpdateConnector, DeleteConnector, UpdateClient, DeleteClient, DeleteIdentity,
     BootstrapIdentity, PublishSigningKey, TurnSigningKeys, IssueCode, EndGrant, ForgetGrants,
     AcceptAssertion, CountWrongPassword, UnlockPassword, StartDeviceLogin, DenyDeviceLogin,
+    StartConsoleSession, EndConsoleSession,
     EvaluateFleet, ConfigureMonitoring, SetClusterAttributes, DeclareOutage, StartMaintenance,
     EndMaintenance, RecordServerEvent, AcknowledgeIncidents, SetReceiver, RemoveReceiver,
     RetryDeliveries, ReencryptReceiver => (), |kind| matches!(kind, reply::Kind::Done(_)).then_some(());

@@ -29,6 +29,11 @@ pub fn join_token() -> String {
     URL_SAFE_NO_PAD.encode(bytes::<32>())
 }
 
+/// The secret of a browser's session: 43 characters of URL-safe base64, 256 random bits.
+pub fn browser_secret() -> String {
+    URL_SAFE_NO_PAD.encode(bytes::<32>())
+}
+
 /// A PKCE code verifier: 43 characters, 256 random bits (RFC 7636, 4.1).
 pub fn pkce_verifier() -> String {
     URL_SAFE_NO_PAD.encode(bytes::<32>())

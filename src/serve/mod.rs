@@ -47,6 +47,7 @@ use crate::config::{Config, Settings};
 use crate::context::ServerContext;
 use crate::context::mailbox::Mailbox;
 use crate::fleet::gauges::{self, FleetScanner};
+use crate::identity::login::console_sessions::LocalSessions;
 use crate::identity::provider::connector_states::ConnectorStates;
 use crate::license::TrustRoots;
 use crate::net::connection_limits::{self, AddressGroup, Listeners};
@@ -179,6 +180,7 @@ async fn start(
         Replica::new(group, joined.identity, cipher, drain_delay, port, supervisor.clone());
     replica.set_status_response(api::report);
     ops.joined_group(replica.clone(), reader.clone());
+    let login_address = endpoints.login.as_ref().map(TcpListener::local_addr).transpose()?;
     let server: &'static ServerContext = Box::leak(Box::new(ServerContext {
         license: Mailbox::default(),
         session: Mailbox::default(),
@@ -194,6 +196,8 @@ async fn start(
         limits: live.limits.clone(),
         connector_states: ConnectorStates::new(resources.connectors.clone()),
         connectors: resources.connectors,
+        local_sessions: LocalSessions::default(),
+        login_port: login_address.map(|address| address.port()),
         relying_party: resources.relying_party,
         notifications: resources.notifications,
         supervisor: supervisor.clone(),
@@ -217,31 +221,21 @@ async fn start(
         listeners.identity,
     )?;
     let mut web_servers = vec![start_server(supervisor, "identity-provider", provider)];
-    if let Some(login) = endpoints.login {
-        let pages = web::serve(server, login.into_std()?, web_tls, listeners.login)?;
-        web_servers.push(start_server(supervisor, "login-pages", pages));
-    }
     let Config { grpc_listen, ops_listen, connection_age, .. } = server.config;
     tracing::info!(grpc = %grpc_listen, ops = %ops_listen, "serving");
     let listener = api::Listener { tcp, connections: listeners.api, tls: api_tls, connection_age };
     let (diagnostics, stop_api) =
         (diagnostics::source(Arc::clone(&live), ops), CancellationToken::new());
-    let api =
-        supervisor.essential("api", api::serve(server, listener, diagnostics, stop_api.clone()));
+    let (local_api, api) = api::serve(server, listener, diagnostics, stop_api.clone());
+    let api = supervisor.essential("api", api);
+    if let Some(login) = endpoints.login {
+        let pages = web::serve(server, local_api, login.into_std()?, web_tls, listeners.login)?;
+        web_servers.push(start_server(supervisor, "login-pages", pages));
+    }
 
-    let scanner = FleetScanner::new(server.reader.clone());
-    let tasks = vec![
-        supervisor.once("startup-config", startup_config::apply_startup_config(server)),
-        supervisor.essential(
-            "certificate-reload",
-            resources.certificates.run(signal(SignalKind::hangup())?),
-        ),
-        supervisor.restartable("fleet-metrics", scanner, FleetScanner::run),
-        supervisor.restartable("state-freshness", server.reader.clone(), Reader::confirm_regularly),
-        supervisor.restartable("clock-skew", server.replica.clone(), clock_skew::watch),
-        supervisor.restartable("membership-log", server, membership_log::watch),
-        supervisor.restartable("expiry", resources.expiry, move |expiry| expiry.run(server)),
-    ];
+    let certificates = resources.certificates.run(signal(SignalKind::hangup())?);
+    let mut tasks = start_tasks(server, resources.expiry);
+    tasks.push(supervisor.essential("certificate-reload", certificates));
     Ok(Running {
         server,
         live,

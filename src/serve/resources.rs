@@ -11,7 +11,7 @@ use super::expiry::ExpiryMonitor;
 use super::{ServeError, startup};
 use crate::api::ApiTls;
 use crate::config::Config;
-use crate::fleet::notifications::NotificationSender;
+use crate::fleet::notifications::{ConsoleSettings, NotificationSender};
 use crate::identity::connectors::ConnectorOptions;
 use crate::identity::oidc_client::RelyingParty;
 use crate::license::TrustRoots;
@@ -54,7 +54,10 @@ impl Resources {
         let loopback = startup::listen("identity-listen", LOOPBACK_ADDRESS)?;
         let roots = startup::issuer_roots(config)?;
         let relying_party = startup::relying_party(config, &roots, loopback.local_addr()?)?;
+        let console =
+            ConsoleSettings { is_enabled: config.console, url: config.console_url.clone() };
         let notifications = NotificationSender::new(&roots, config.data_key.clone());
+        let notifications = notifications.map(|sender| sender.with_console(console));
         let peer_tls = startup::load_peer_tls(config)?;
         let mut expiry = ExpiryMonitor::new(config);
         expiry.check_certificates();

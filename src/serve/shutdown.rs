@@ -41,7 +41,10 @@ async fn drain_in_order(running: &mut Running) {
         tokio::time::sleep(delay).await;
     }
     running.stop_api.cancel();
-    match timeout(drain_timeout, &mut running.api).await {
+    // Their requests need the group, too.
+    let pages = futures::future::join_all(running.web_servers.drain(..).map(|it| it.stop(true)));
+    let pages = timeout(web::SHUTDOWN_TIMEOUT, pages);
+    match tokio::join!(timeout(drain_timeout, &mut running.api), pages).0 {
         Ok(Ok(())) => (),
         Ok(Err(error)) => tracing::warn!(%error, "the API server failed during shutdown"),
         Err(_) => tracing::warn!("drain timeout exceeded, aborting requests in progress"),

@@ -17,6 +17,9 @@ pub enum AccessRule {
     Permission(P),
     /// This permission on the server; nothing while auth is off.
     PermissionIfAuthOn(P),
+    /// As `PermissionIfAuthOn`, but the role `fleetViewer` is sufficient, too. Pachyderm has no
+    /// permission that only allows looking at the replicas.
+    View(P),
     /// Only components of the server itself.
     Internal,
 }

@@ -224,6 +224,8 @@ commands![
     UnlockPassword,
     StartDeviceLogin,
     DenyDeviceLogin,
+    StartConsoleSession,
+    EndConsoleSession,
     EvaluateFleet,
     ConfigureMonitoring,
     SetClusterAttributes,

@@ -43,6 +43,8 @@ pub enum Feature {
     /// The identity provider has browser sessions, SAML, further kinds of clients, and a common
     /// count of wrong passwords.
     SignInRecords,
+    /// The role `fleetViewer` can be bound.
+    FleetViewer,
 }
 
 impl Feature {
@@ -61,6 +63,7 @@ impl Feature {
             | Self::EncryptedReceiverUrls
             | Self::AttributedAudit
             | Self::Incidents
+            | Self::FleetViewer
             | Self::SignInRecords => 3,
         }
     }

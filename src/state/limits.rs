@@ -71,7 +71,7 @@ pub const DELETED_PER_ENTRY_MAX: usize = 1 << 10;
 /// Resources plus their entries: the design target of 100,000, with a margin.
 pub const BINDINGS_MAX: usize = 1 << 18;
 
-/// Role names in one command: there are seventeen roles, and duplicates are removed.
+/// Role names in one command: there are eighteen roles, and duplicates are removed.
 pub const ROLES_PER_COMMAND_MAX: usize = 100;
 
 /// Principals plus group memberships: enough for a large directory.
@@ -191,6 +191,13 @@ pub const DEVICE_LOGIN_SECONDS: u64 = 10 * 60;
 pub const DEVICE_LOGINS_MAX: usize = 10_000;
 
 pub const DEVICE_LOGINS_PER_ADDRESS_MAX: usize = 100;
+
+/// A session of the console lasts for a long shift.
+pub const CONSOLE_SESSION_SECONDS: u64 = 12 * 60 * 60;
+/// Sessions and links of the console. A further one ends the one that expires first.
+pub const CONSOLE_SESSIONS_MAX: usize = 20_000;
+/// The same for one principal, which a team may share.
+pub const CONSOLE_SESSIONS_PER_PRINCIPAL_MAX: usize = 50;
 
 /// Bytes of a duration such as `24h`.
 pub const DURATION_BYTES_MAX: usize = 64;

@@ -19,7 +19,7 @@ use muster_proto::muster::log::v1::{
 use self::AuditPolicy::{Always, Deferred, Denials};
 use self::RateClass::{General, Health, Heartbeat, LoginFinish, LoginStart};
 use crate::state::access::AccessRule::{
-    self, Open, Permission, PermissionIfAuthOn, Token, TokenIfAuthOn,
+    self, Open, Permission, PermissionIfAuthOn, Token, TokenIfAuthOn, View,
 };
 use crate::state::command::ReplicatedCommand as _;
 use crate::state::limits;
@@ -62,7 +62,7 @@ pub enum RateClass {
 
 const FLEET_READ: AccessRule = PermissionIfAuthOn(P::ClusterLicenseListClusters);
 /// For reading the state of replicas.
-const OPERATOR_READ: AccessRule = PermissionIfAuthOn(P::ClusterDebugDump);
+const OPERATOR_READ: AccessRule = View(P::ClusterDebugDump);
 /// For changing the group; only administrators have this permission.
 const OPERATOR_CHANGE: AccessRule = PermissionIfAuthOn(P::ClusterEnterprisePause);
 
@@ -149,6 +149,8 @@ pub static RPCS: &[Rpc] = &[
     rpc("/license_v2.API/UpdateCluster", UpdateCluster::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Audit/Export", PermissionIfAuthOn(P::ClusterGetPachdLogs), Denials, USUAL, General),
     rpc("/muster.v1.Audit/List", PermissionIfAuthOn(P::ClusterGetPachdLogs), Denials, USUAL, General),
+    rpc("/muster.v1.Backup/List", OPERATOR_READ, Denials, USUAL, General),
+    rpc("/muster.v1.Console/CreateLink", TokenIfAuthOn, Always, SMALL, General),
     rpc("/muster.v1.Fleet/DeclareOutage", DeclareOutage::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Fleet/Describe", FLEET_READ, Denials, USUAL, General),
     rpc("/muster.v1.Fleet/EndMaintenance", EndMaintenance::ACCESS, Always, USUAL, General),
@@ -188,7 +190,7 @@ pub static RPCS: &[Rpc] = &[
     rpc("/muster.v1.Provider/RotateClientSecret", UpdateClient::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Provider/RotateSigningKey", Permission(P::ClusterIdentitySetConfig), Always, USUAL, General),
     rpc("/muster.v1.Provider/UnlockPassword", UnlockPassword::ACCESS, Always, USUAL, General),
-    rpc("/muster.v1.Replica/Diagnostics", OPERATOR_READ, Always, USUAL, General),
+    rpc("/muster.v1.Replica/Diagnostics", PermissionIfAuthOn(P::ClusterDebugDump), Always, USUAL, General),
     rpc("/muster.v1.Replica/FetchSnapshot", OPERATOR_CHANGE, Always, USUAL, General),
     rpc("/muster.v1.Replica/Group", OPERATOR_READ, Denials, USUAL, General),
     rpc("/muster.v1.Replica/SaveSnapshot", OPERATOR_CHANGE, Deferred, USUAL, General),

@@ -6,6 +6,9 @@
 //! Templates escape all values, and no page needs JavaScript.
 
 mod callback;
+mod cross_site;
+mod http_status;
+mod json_api;
 pub mod ops;
 mod page;
 pub mod provider;

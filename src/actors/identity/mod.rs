@@ -59,7 +59,7 @@ pub struct ReencryptSecrets;
 accept_commands!(IdentityActor: ConfigureIdentity, BootstrapIdentity, DeleteIdentity, CreateConnector,
     UpdateConnector, DeleteConnector, CreateClient, UpdateClient, DeleteClient, IssueCode, RedeemCode,
     RefreshGrant, EndGrant, AcceptAssertion, EndSessions, CountWrongPassword, UnlockPassword,
-    StartDeviceLogin, DenyDeviceLogin);
+    StartDeviceLogin, DenyDeviceLogin, StartConsoleSession, EndConsoleSession);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]

@@ -5,6 +5,8 @@ pub(crate) mod agent_heartbeat;
 pub(crate) mod audit;
 pub(crate) mod auth;
 pub(crate) mod auto_join;
+pub(crate) mod backup;
+pub(crate) mod console;
 pub(crate) mod enterprise;
 pub(crate) mod fleet;
 pub(crate) mod group_settings;

@@ -17,6 +17,7 @@ use muster_proto::enterprise_v2::api_client::ApiClient as EnterpriseClient;
 use muster_proto::identity_v2::api_client::ApiClient as IdentityClient;
 use muster_proto::license_v2::api_client::ApiClient as LicenseClient;
 use muster_proto::muster::v1::audit_client::AuditClient;
+use muster_proto::muster::v1::console_client::ConsoleClient;
 use muster_proto::muster::v1::fleet_client::FleetClient;
 use muster_proto::muster::v1::incident_client::IncidentClient;
 use muster_proto::muster::v1::membership_client::MembershipClient;
@@ -294,6 +295,11 @@ impl Server {
 
     pub(crate) fn audit(&self) -> AuditClient<AuthorizedChannel> {
         AuditClient::with_interceptor(self.channel.clone(), self.metadata.clone())
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    pub(crate) fn console(&self) -> ConsoleClient<AuthorizedChannel> {
+        ConsoleClient::with_interceptor(self.channel.clone(), self.metadata.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 

@@ -1,85 +1,20 @@
 //! Texts and JSON about one cluster.
 
+pub(crate) use muster::fleet::display::{
+    STATES, flags, interval_ms, interval_text, labels_text, remarks, source_name, state_name,
+};
 use muster::state::monitoring::evaluation::PRODUCTION;
-use muster_proto::muster::v1::{ClusterState, FleetCluster, IntervalSource};
-use muster_text::format_duration;
+use muster_proto::muster::v1::{ClusterState, FleetCluster};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
 use crate::format::go_format;
-
-/// The most severe one first, as the server orders clusters.
-pub(crate) const STATES: [ClusterState; 6] = [
-    ClusterState::Lost,
-    ClusterState::Missing,
-    ClusterState::Late,
-    ClusterState::Recovering,
-    ClusterState::Pending,
-    ClusterState::Healthy,
-];
 
 /// 0 if the loss of the cluster is critical, 2 if it is muted, otherwise 1; as the server orders them.
 pub(super) fn urgency_rank(cluster: &FleetCluster) -> u8 {
     let is_lost = cluster.state() == ClusterState::Lost || cluster.unobserved;
     let is_critical = is_lost && cluster.tier == PRODUCTION && cluster.maintenance_until.is_none();
     if cluster.muted { 2 } else { u8::from(!is_critical) }
-}
-
-/// Such as `LATE`; empty for an older release, which does not evaluate the health.
-pub(crate) fn state_name(state: ClusterState) -> &'static str {
-    if state == ClusterState::Unspecified {
-        return "";
-    }
-    state.as_str_name().trim_start_matches("CLUSTER_STATE_")
-}
-
-/// The reason of a problem, and why it is not notified; empty for a healthy cluster.
-pub(super) fn remarks(cluster: &FleetCluster) -> String {
-    let has_problem = cluster.state() != ClusterState::Healthy || !cluster.agent_problem.is_empty();
-    let mut remarks = vec![if has_problem { cluster.reason.as_str() } else { "" }];
-    remarks.extend(flags(cluster));
-    remarks.retain(|remark| !remark.is_empty());
-    remarks.join(", ")
-}
-
-/// What else an operator must know about the state.
-pub(super) fn flags(cluster: &FleetCluster) -> impl Iterator<Item = &str> {
-    let flags = [
-        (cluster.secret_rejected, "sends a wrong secret"),
-        (cluster.unobserved, "unobserved"),
-        (cluster.restarting, "restarting"),
-        (cluster.flapping, "flapping"),
-        (cluster.maintenance_until.is_some(), "in maintenance"),
-        (cluster.muted, "muted"),
-        (cluster.suppressed, "no incident"),
-    ];
-    flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, text)| text)
-}
-
-/// Such as `1h00m (learned)`.
-pub(super) fn interval_text(cluster: &FleetCluster) -> String {
-    let Some(milliseconds) = interval_ms(cluster) else { return String::new() };
-    format!("{} ({})", format_duration(milliseconds), source_name(cluster.interval_source()))
-}
-
-/// Such as `env=prod,team=data`.
-pub(super) fn labels_text(cluster: &FleetCluster) -> String {
-    let labels = cluster.labels.iter().map(|(key, value)| format!("{key}={value}"));
-    labels.collect::<Vec<_>>().join(",")
-}
-
-pub(super) fn interval_ms(cluster: &FleetCluster) -> Option<u64> {
-    let interval = std::time::Duration::try_from(cluster.interval?).ok()?;
-    u64::try_from(interval.as_millis()).ok()
-}
-
-pub(super) fn source_name(source: IntervalSource) -> &'static str {
-    match source {
-        IntervalSource::Default => "default",
-        IntervalSource::Learned => "learned",
-        IntervalSource::Reported => "reported",
-        IntervalSource::Configured => "configured",
-    }
 }
 
 pub(super) fn time_json(time: Option<&Timestamp>) -> Option<String> {
@@ -127,6 +62,8 @@ pub(crate) fn cluster_json(cluster: &FleetCluster) -> Value {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use muster_proto::muster::v1::IntervalSource;
+
     use super::*;
 
     pub(crate) const NOW: Timestamp = Timestamp { seconds: 1_621_626_000, nanos: 0 };

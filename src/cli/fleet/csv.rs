@@ -1,15 +1,7 @@
-//! Comma-separated values (RFC 4180) for spreadsheets.
+//! Lines of CSV from the JSON output.
 
-use muster_text::escape::escape;
+pub(super) use muster_text::csv::line;
 use serde_json::Value;
-
-/// Characters with which a spreadsheet starts a formula, which could send data to others.
-const FORMULA_STARTS: [char; 6] = ['=', '+', '-', '@', '\t', '\r'];
-
-pub(super) fn line<'a>(cells: impl IntoIterator<Item = &'a str>) -> String {
-    let cells: Vec<String> = cells.into_iter().map(cell).collect();
-    format!("{}\n", cells.join(","))
-}
 
 /// A line with these fields of an object.
 pub(super) fn fields(object: &Value, names: &[&str]) -> String {
@@ -19,29 +11,4 @@ pub(super) fn fields(object: &Value, names: &[&str]) -> String {
         Some(number) => number.to_string(),
     });
     line(cells.collect::<Vec<_>>().iter().map(String::as_str))
-}
-
-fn cell(text: &str) -> String {
-    // The output may be a terminal.
-    let text = escape(text);
-    let prefix = if text.starts_with(FORMULA_STARTS) { "'" } else { "" };
-    if text.contains([',', '"', '\n', '\r']) {
-        format!("\"{prefix}{}\"", text.replace('"', "\"\""))
-    } else {
-        format!("{prefix}{text}")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn cells_are_quoted_and_formulas_escaped() {
-        assert_eq!(line(["a", "", "b c"]), "a,,b c\n");
-        assert_eq!(line(["a,b", "say \"x\"", "1\n2"]), "\"a,b\",\"say \"\"x\"\"\",\"1\n2\"\n");
-        assert_eq!(line(["=1+1", "+1", "-1", "@a", "\ta"]), "'=1+1,'+1,'-1,'@a,'\ta\n");
-        assert_eq!(line(["\u{1b}]0;title"]), "\\u{1b}]0;title\n");
-        assert_eq!(line(["=A(1,\"x\")"]), "\"'=A(1,\"\"x\"\")\"\n");
-    }
 }

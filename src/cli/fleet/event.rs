@@ -1,32 +1,18 @@
 //! Texts and JSON about one event.
 
+pub(super) use muster::fleet::display::{
+    EVENT_CSV_COLUMNS as CSV_COLUMNS, event_csv_line as csv_line,
+};
 use muster_proto::muster::v1::FleetEvent;
 use serde_json::{Value, json};
 
 use super::cluster::time_json;
-use super::csv;
 use crate::format::relative_time::whole_seconds;
 use crate::format::table::or_dash;
 
 pub(super) const COLUMNS: [&str; 4] = ["TIME", "TYPE", "NOTIFICATION", "EVENT"];
 pub(super) const WIDE_COLUMNS: [&str; 8] =
     ["TIME", "TYPE", "NOTIFICATION", "ID", "SUBJECT", "REGION", "PRINCIPAL", "EVENT"];
-/// Fields of [`event_json`].
-pub(super) const CSV_COLUMNS: [&str; 13] = [
-    "id",
-    "time",
-    "type",
-    "subject",
-    "region",
-    "tier",
-    "previous",
-    "current",
-    "principal",
-    "severity",
-    "suppressed",
-    "count",
-    "message",
-];
 
 pub(super) fn row(event: &FleetEvent) -> [String; 4] {
     let notification = match (event.severity.as_str(), event.suppressed.as_str()) {
@@ -42,10 +28,6 @@ pub(super) fn wide_row(event: &FleetEvent) -> [String; 8] {
     let [id, subject, region, principal] =
         [&event.id, &event.subject, &event.region, &event.principal].map(|text| or_dash(text));
     [time, kind, notification, id, subject, region, principal, message]
-}
-
-pub(super) fn csv_line(event: &FleetEvent) -> String {
-    csv::fields(&event_json(event), &CSV_COLUMNS)
 }
 
 pub(crate) fn event_json(event: &FleetEvent) -> Value {

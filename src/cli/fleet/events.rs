@@ -73,6 +73,7 @@ impl Events {
 
     fn request(&self) -> EventsRequest {
         EventsRequest {
+            before_id: String::new(),
             after_id: String::new(),
             since: self.since.map(PastTime::to_timestamp),
             types: self.types.clone(),

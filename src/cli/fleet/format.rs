@@ -1,15 +1,12 @@
 //! The output formats of `muster fleet`, and clusters in each of them.
 
 use clap::ValueEnum;
+pub(super) use muster::fleet::display::{CSV_COLUMNS, format_csv};
 use muster_proto::muster::v1::{FleetCluster, ListResponse};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
-use super::cluster::{
-    cluster_json, interval_ms, interval_text, labels_text, remarks, source_name, state_name,
-    time_json,
-};
-use super::csv;
+use super::cluster::{cluster_json, interval_text, labels_text, remarks, state_name, time_json};
 use crate::format::relative_time::{ago, in_future};
 use crate::format::table::{GrowingTable, or_dash};
 use crate::output::{self, Exit, Failure};
@@ -48,27 +45,6 @@ pub(super) const WIDE_COLUMNS: [&str; 14] = [
     "AUTH",
     "ADDRESS",
     "REASON",
-];
-
-pub(super) const CSV_COLUMNS: [&str; 18] = [
-    "id",
-    "state",
-    "state_since",
-    "missed",
-    "last_heartbeat",
-    "next_state",
-    "next_state_at",
-    "region",
-    "tier",
-    "labels",
-    "version",
-    "auth_enabled",
-    "address",
-    "interval_ms",
-    "interval_source",
-    "maintenance_until",
-    "muted",
-    "reason",
 ];
 
 /// Formats a list page by page, so that a large fleet is never in memory as a whole.
@@ -203,36 +179,6 @@ pub(super) fn wide_row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [Stri
         cluster.address.clone(),
         reason,
     ]
-}
-
-/// Times are in RFC 3339.
-pub(super) fn format_csv(clusters: &[FleetCluster], with_header: bool) -> String {
-    let mut text = if with_header { csv::line(CSV_COLUMNS) } else { String::new() };
-    for cluster in clusters {
-        let time = |time: &Option<Timestamp>| time_json(time.as_ref()).unwrap_or_default();
-        let cells = [
-            &cluster.id,
-            state_name(cluster.state()),
-            &time(&cluster.state_since),
-            &cluster.missed.to_string(),
-            &time(&cluster.last_heartbeat),
-            state_name(cluster.next_state()),
-            &time(&cluster.next_state_at),
-            &cluster.region,
-            &cluster.tier,
-            &labels_text(cluster),
-            &cluster.version,
-            &cluster.auth_enabled.to_string(),
-            &cluster.address,
-            &interval_ms(cluster).map(|it| it.to_string()).unwrap_or_default(),
-            source_name(cluster.interval_source()),
-            &time(&cluster.maintenance_until),
-            &cluster.muted.to_string(),
-            &remarks(cluster),
-        ];
-        text.push_str(&csv::line(cells));
-    }
-    text
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@
 //! Logins are records in the replicated state, so each step of a login may reach another replica.
 
 pub mod bench_client;
+pub mod console_sessions;
 pub mod device_client;
 mod error;
 mod flow;

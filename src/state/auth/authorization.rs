@@ -48,17 +48,24 @@ impl State {
         let permission = match need {
             AccessRule::Open => return Ok(Principal::Unauthenticated),
             AccessRule::Internal => return Err(rejection::new(RejectionKind::InternalOnly)),
-            AccessRule::TokenIfAuthOn | AccessRule::PermissionIfAuthOn(_) if !self.auth.is_on() => {
+            AccessRule::TokenIfAuthOn | AccessRule::PermissionIfAuthOn(_) | AccessRule::View(_)
+                if !self.auth.is_on() =>
+            {
                 return Ok(Principal::Unauthenticated);
             }
             AccessRule::Token | AccessRule::TokenIfAuthOn => None,
-            AccessRule::Permission(permission) | AccessRule::PermissionIfAuthOn(permission) => {
-                Some(permission)
-            }
+            AccessRule::Permission(permission)
+            | AccessRule::PermissionIfAuthOn(permission)
+            | AccessRule::View(permission) => Some(permission),
         };
         let token = self.find_valid_token(who, now)?;
         let principal = Principal::TokenOwner(Arc::clone(&token.subject));
-        if let Some(permission) = permission {
+        let is_viewer = matches!(need, AccessRule::View(_))
+            && self
+                .auth
+                .roles_on(&Resource::Cluster, &token.subject)
+                .contains(&&roles::FLEET_VIEWER);
+        if let Some(permission) = permission.filter(|_| !is_viewer) {
             self.auth.require_permissions(&principal, &[permission], &Resource::Cluster)?;
         }
         Ok(principal)

@@ -137,13 +137,15 @@ impl Bindings {
 
 /// Finds roles by name. Rejects unknown ones and those that do not apply to this resource type
 /// (D-31).
-pub(super) fn find_roles(
+pub(in crate::state) fn find_roles(
     names: &[String],
     kind: ResourceType,
+    has_viewer: bool,
 ) -> Result<Vec<&'static Role>, Rejection> {
     let mut roles = Vec::new();
     for name in names {
-        let Some(role) = roles::role(name) else {
+        let Some(role) = roles::role(name).filter(|it| has_viewer || **it != roles::FLEET_VIEWER)
+        else {
             limits::check_text("role", name, limits::PRINCIPAL_BYTES_MAX)?;
             return Err(rejection::with_subject(RejectionKind::RoleUnknown, name));
         };

@@ -503,6 +503,7 @@ impl ReplicatedCommand for ModifyRoleBinding {
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+        let has_viewer = state.has(Feature::FleetViewer);
         let auth = &mut state.auth;
         auth.require_on()?;
         let resource = self
@@ -522,7 +523,7 @@ impl ReplicatedCommand for ModifyRoleBinding {
         if self.roles.len() > limits::ROLES_PER_COMMAND_MAX {
             return Err(rejection::too_many("roles", limits::ROLES_PER_COMMAND_MAX));
         }
-        let roles = bindings::find_roles(&self.roles, resource.kind())?;
+        let roles = bindings::find_roles(&self.roles, resource.kind(), has_viewer)?;
         if auth.bindings.get(&resource).is_none() {
             return Err(resource.rejection(RejectionKind::RoleBindingAbsent));
         }

@@ -108,7 +108,7 @@ impl AuthState {
                 self.bindings.create(resource);
                 continue;
             }
-            let roles = bindings::find_roles(&record.roles, resource.kind())
+            let roles = bindings::find_roles(&record.roles, resource.kind(), true)
                 .map_err(|_| StateLoadError::FieldDamaged("roles"))?;
             self.bindings.set(&resource, &record.principal, roles);
         }

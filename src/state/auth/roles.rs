@@ -1,4 +1,4 @@
-//! The seventeen roles and their permissions.
+//! Pachyderm's seventeen roles, Muster's `fleetViewer`, and their permissions.
 
 use std::fmt;
 
@@ -17,9 +17,10 @@ pub struct Role {
 }
 
 /// All roles, ordered by name.
-pub static ROLES: [&Role; 17] = [
+pub static ROLES: [&Role; 18] = [
     &CLUSTER_ADMIN,
     &DEBUGGER,
+    &FLEET_VIEWER,
     &IDENTITY_ADMIN,
     &IDP_ADMIN,
     &LICENSE_ADMIN,
@@ -78,6 +79,15 @@ static DEBUGGER: Role = Role {
     name: "debugger",
     includes: &[],
     adds: &[P::ClusterDebugDump, P::ClusterGetPachdLogs, P::ClusterGetLokiLogs],
+    bindable: &[Cluster],
+    returned_for: &[Cluster],
+};
+
+/// Can look at the fleet and the group, but neither change anything nor read a secret.
+pub(super) static FLEET_VIEWER: Role = Role {
+    name: "fleetViewer",
+    includes: &[],
+    adds: &[P::ClusterLicenseListClusters],
     bindable: &[Cluster],
     returned_for: &[Cluster],
 };
@@ -334,8 +344,8 @@ mod tests {
             ROLES.iter().map(|role| format!("{role:?} {}", role.permissions().len())).collect();
         assert_eq!(
             counts.join(", "),
-            "clusterAdmin 71, debugger 3, identityAdmin 2, idpAdmin 5, licenseAdmin 6, \
-             lokiLogReader 1, oidcAppAdmin 5, pachdLogReader 1, projectCreator 1, \
+            "clusterAdmin 71, debugger 3, fleetViewer 1, identityAdmin 2, idpAdmin 5, \
+             licenseAdmin 6, lokiLogReader 1, oidcAppAdmin 5, pachdLogReader 1, projectCreator 1, \
              projectOwner 21, projectViewer 1, projectWriter 2, repoOwner 16, repoReader 9, \
              repoWriter 14, robotUser 1, secretAdmin 4"
         );

@@ -10,6 +10,7 @@ pub mod clients;
 pub mod codes;
 mod config;
 pub mod connectors;
+mod console_sessions;
 mod device_logins;
 pub mod grants;
 pub mod keys;

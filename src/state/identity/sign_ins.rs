@@ -1,8 +1,8 @@
 //! The short-lived records of logins, which are stored and deleted together.
 
 use muster_proto::muster::log::v1::{
-    AssertionRecord, BrowserSession, DeviceLogin, LogoutNotice, Rejection, RejectionKind,
-    SignInRecords, WrongPasswords,
+    AssertionRecord, BrowserSession, ConsoleSession, DeviceLogin, LogoutNotice, Rejection,
+    RejectionKind, SignInRecords, WrongPasswords,
 };
 use prost::Message;
 
@@ -19,6 +19,7 @@ pub struct SignIns {
     pub logout_notices: Table<LogoutNotice>,
     pub wrong_passwords: Table<WrongPasswords>,
     pub device_logins: Table<DeviceLogin>,
+    pub console_sessions: Table<ConsoleSession>,
 }
 
 /// Defines what is done for each table.
@@ -52,7 +53,7 @@ macro_rules! tables {
     };
 }
 
-tables!(sessions, assertions, logout_notices, wrong_passwords, device_logins);
+tables!(sessions, assertions, logout_notices, wrong_passwords, device_logins, console_sessions);
 
 fn chunks<R: Row + Message>(table: &Table<R>) -> impl Iterator<Item = Vec<R>> {
     RecordChunks::of(table.iter().cloned())

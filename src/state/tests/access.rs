@@ -66,7 +66,7 @@ fn rpcs_accept_only_callers_with_access() {
         let holders: Vec<&str> =
             tokens.filter(|token| check_access(&on, Some(token), *need).is_ok()).collect();
         match holders.len() {
-            19 => admitted.push("every token"),
+            20 => admitted.push("every token"),
             _ => admitted.extend(holders),
         }
         let _ = writeln!(table, "{path}: {}", admitted.join(" "));
@@ -202,6 +202,7 @@ fn invalid_tokens_are_rejected_with_their_reason() {
             AccessRule::Open
             | AccessRule::TokenIfAuthOn
             | AccessRule::PermissionIfAuthOn(_)
+            | AccessRule::View(_)
             | AccessRule::Internal => Ok(()),
         };
         assert_eq!(check_access(&off, None, *need), while_off, "{path}");

@@ -14,8 +14,10 @@ use serde::Deserialize;
 use tokio::sync::Semaphore;
 
 use self::pages::Page;
+use super::json_api;
 use super::page::security_headers;
 use super::server::{self, PAGES, WebTls, client_addresses, get_or_head};
+use crate::api::LocalApi;
 use crate::context::ServerContext;
 use crate::identity::login::{AuthorizationResponse, LoginFlow, LoginFlowError, LoginOutcome};
 use crate::net::connection_limits::Connections;
@@ -34,9 +36,11 @@ struct CallbackState {
     permits: Semaphore,
 }
 
-/// Serves `/authorization-code/callback` on `listener`, while the result is polled.
+/// Serves `/authorization-code/callback`, the console and the JSON API on `listener`, while the
+/// result is polled.
 pub fn serve(
     context: &'static ServerContext,
+    api: LocalApi,
     listener: TcpListener,
     tls: Option<WebTls>,
     connections: Connections,
@@ -52,6 +56,7 @@ pub fn serve(
             // Link checkers send HEAD requests, which must not use the authorization code.
             .route(PATH, web::head().to(ok))
             .default_service(web::to(not_found));
+        json_api::configure(app, context, api.clone());
         app.app_data(state.clone()).service(routes.wrap(security_headers()));
     };
     server::run(&PAGES, vec![(listener, tls)], connections, Arc::new(app))

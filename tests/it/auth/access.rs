@@ -130,6 +130,9 @@ async fn rpcs_apply_their_access_rules_on_all_replicas() {
                 AccessRule::Permission(permission) | AccessRule::PermissionIfAuthOn(permission) => {
                     role.is_some_and(|role| role.permits(permission))
                 }
+                AccessRule::View(permission) => {
+                    name == "fleetViewer" || role.is_some_and(|role| role.permits(permission))
+                }
                 _ => true,
             };
             if allowed && DESTRUCTIVE.contains(&path) {

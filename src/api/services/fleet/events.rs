@@ -49,6 +49,8 @@ pub(super) struct EventFilter {
     since: LogTime,
     /// The time in milliseconds and the number of the last event that the client has.
     after: Option<(u64, u64)>,
+    /// The number of the first event that is not wanted any more.
+    before: u64,
     /// Only this number of the newest events; 0 = all.
     last: usize,
     follow: bool,
@@ -58,12 +60,15 @@ impl EventFilter {
     pub(super) fn new(request: EventsRequest) -> Result<EventFilter, Status> {
         let names: BTreeSet<String> = request.types.iter().map(|it| it.to_lowercase()).collect();
         let kinds = all_kinds().filter(|kind| names.contains(&kind_name(*kind).to_lowercase()));
-        let invalid = || Status::invalid_argument("after_id is not the ID of an event");
-        let after = Some(&request.after_id).filter(|id| !id.is_empty());
+        let event = |name: &str, id: &str| {
+            let invalid = || Status::invalid_argument(format!("{name} is not the ID of an event"));
+            (!id.is_empty()).then(|| parse_event_id(id).ok_or_else(invalid)).transpose()
+        };
         Ok(EventFilter {
             kinds: (!names.is_empty()).then(|| kinds.map(i32::from).collect()),
             since: log_time("since", request.since.as_ref())?.unwrap_or(LogTime::NEVER),
-            after: after.map(|id| parse_event_id(id).ok_or_else(invalid)).transpose()?,
+            after: event("after_id", &request.after_id)?,
+            before: event("before_id", &request.before_id)?.map_or(u64::MAX, |(_, number)| number),
             cluster: request.cluster,
             last: usize::try_from(request.last).unwrap_or(usize::MAX),
             follow: request.follow,
@@ -72,6 +77,7 @@ impl EventFilter {
 
     fn matches(&self, event: &log::FleetEvent) -> bool {
         self.kinds.as_ref().is_none_or(|kinds| kinds.contains(&event.kind))
+            && event.sequence < self.before
             && (self.cluster.is_empty() || event.subject == self.cluster)
     }
 }

@@ -106,7 +106,11 @@ impl fleet_server::Fleet for FleetService {
         &self,
         request: Request<EventsRequest>,
     ) -> Result<Response<Self::EventsStream>, Status> {
-        let (stream, state) = self.watchers.admit(&request).await?;
+        let (stream, state) = if request.get_ref().follow {
+            self.watchers.admit(&request).await?
+        } else {
+            self.watchers.admit_read(&request).await?
+        };
         let filter = EventFilter::new(request.into_inner())?;
         Ok(stream.respond(|sender| events::send(sender, state, filter)))
     }

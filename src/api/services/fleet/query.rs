@@ -104,13 +104,19 @@ impl Query {
 
     fn matches_text(&self, id: &str, cluster: &Cluster) -> bool {
         let texts = [id, &cluster.address, &cluster.user_address, &cluster.deployment_id];
-        texts.iter().any(|text| text.to_lowercase().contains(&self.text))
+        texts.iter().any(|text| contains_lowercase(text, &self.text))
     }
 
     fn is_silent(&self, cluster: &Cluster, now: LogTime) -> bool {
         let since = cluster.last_heartbeat.max(cluster.created_at);
         self.silent_for_us == 0 || now.0.saturating_sub(since.0) >= self.silent_for_us
     }
+}
+
+/// Most texts are in lower case already, and a search reads millions of them.
+fn contains_lowercase(text: &str, part: &str) -> bool {
+    let is_lowercase = text.is_ascii() && !text.bytes().any(|it| it.is_ascii_uppercase());
+    if is_lowercase { text.contains(part) } else { text.to_lowercase().contains(part) }
 }
 
 pub(super) fn page_size(requested: u32) -> usize {

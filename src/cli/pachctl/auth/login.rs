@@ -132,7 +132,7 @@ async fn authenticate(server: &Server, id_token: String) -> Result<String, Failu
 }
 
 /// Opens a browser and returns whether that succeeded. Its output is discarded.
-async fn open_browser(url: &str) -> bool {
+pub(crate) async fn open_browser(url: &str) -> bool {
     // The URL is the server's: other schemes could start other programs on this machine.
     if !url.starts_with("https://") && !url.starts_with("http://") {
         return false;

@@ -19,6 +19,7 @@ use muster_text::TextError;
 use muster_text::escape::escape;
 use tonic::{Code, Status};
 
+pub(crate) use self::login::open_browser;
 use super::config::{ConfigFile, ContextKind};
 use super::contexts::IgnoredArgs;
 use crate::client::connect::{Invocation, Server};

@@ -158,6 +158,9 @@ fn access(rule: AccessRule) -> String {
         AccessRule::Token => "token".to_owned(),
         AccessRule::TokenIfAuthOn => "token, if auth is active".to_owned(),
         AccessRule::Permission(it) => format!("`{}`", it.as_str_name()),
+        AccessRule::View(it) => {
+            format!("`{}` or the role `fleetViewer`, if auth is active", it.as_str_name())
+        }
         AccessRule::PermissionIfAuthOn(it) => format!("`{}`, if auth is active", it.as_str_name()),
         AccessRule::Internal => panic!("no caller may use this RPC"),
     }

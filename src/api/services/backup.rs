@@ -1,0 +1,73 @@
+//! `muster.v1.Backup`: the schedule of the backups, and those that exist.
+
+use std::time::Duration;
+
+use muster_proto::muster::v1::{
+    BackupFile, ListBackupsRequest, ListBackupsResponse, backup_server,
+};
+use prost_types::Timestamp;
+use tonic::{Request, Response, Status};
+
+use crate::api::middleware::admission::RequestAdmission;
+use crate::backup::{
+    BackupError, BackupKind, BackupOptions, BackupStore, StoredBackup, whole_seconds,
+};
+use crate::context::ServerContext;
+use crate::runtime::supervisor;
+
+const LISTED_MAX: usize = 100;
+/// A destination that does not respond is a result, too.
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Clone)]
+pub(crate) struct BackupService {
+    pub(crate) server: &'static ServerContext,
+    pub(crate) admission: RequestAdmission,
+}
+
+#[tonic::async_trait]
+impl backup_server::Backup for BackupService {
+    async fn list(
+        &self,
+        request: Request<ListBackupsRequest>,
+    ) -> Result<Response<ListBackupsResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        self.admission.authorize(&self.server.reader.local(), &call)?;
+        let Some(options) = &self.server.config.backups else {
+            return Ok(Response::new(ListBackupsResponse::default()));
+        };
+        let (mut backups, error) = match tokio::time::timeout(STORE_TIMEOUT, stored(options)).await
+        {
+            Ok(Ok(backups)) => (backups, String::new()),
+            Ok(Err(error)) => (Vec::new(), error.to_string()),
+            Err(_) => (Vec::new(), "the destination does not respond".to_owned()),
+        };
+        backups.retain(|it| it.name.belongs_to(self.server.replica.group_id()));
+        let due = match backups.iter().rfind(|it| it.name.kind == BackupKind::Scheduled) {
+            Some(newest) => options.schedule.after(newest.name.seconds),
+            None => options.schedule.up_to(whole_seconds(self.server.replica.time())),
+        };
+        let time = |seconds| Timestamp { seconds, nanos: 0 };
+        let files = backups.iter().rev().take(LISTED_MAX).map(|it| BackupFile {
+            name: it.name.to_string(),
+            time: Some(time(it.name.seconds)),
+            bytes: it.bytes,
+            manual: it.name.kind != BackupKind::Scheduled,
+        });
+        let max_age = Some(options.retention.max_age).filter(|age| !age.is_zero());
+        Ok(Response::new(ListBackupsResponse {
+            schedule: options.schedule.to_string(),
+            destination: options.destination.to_string(),
+            keep: u64::try_from(options.retention.keep).unwrap_or(u64::MAX),
+            max_age: max_age.and_then(|age| age.try_into().ok()),
+            due: due.filter(|_| error.is_empty()).map(time),
+            backups: files.collect(),
+            total: u64::try_from(backups.len()).unwrap_or(u64::MAX),
+            error,
+        }))
+    }
+}
+
+async fn stored(options: &'static BackupOptions) -> Result<Vec<StoredBackup>, BackupError> {
+    supervisor::blocking(|| BackupStore::open(&options.destination)).await?.list().await
+}

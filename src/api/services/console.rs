@@ -1,0 +1,63 @@
+//! `muster.v1.Console`: links that open the console.
+
+use std::time::Duration;
+
+use muster_proto::muster::v1::{
+    CreateConsoleLinkRequest, CreateConsoleLinkResponse, console_server,
+};
+use tonic::{Request, Response, Status};
+
+use crate::api::caller::TOKEN;
+use crate::api::middleware::admission::RequestAdmission;
+use crate::context::ServerContext;
+use crate::identity::login::console_sessions::{ConsoleSessions, SessionKind};
+use crate::state::level::Feature;
+use crate::state::limits;
+
+const LINK_LIFETIME: Duration = Duration::from_mins(5);
+
+#[derive(Clone)]
+pub(crate) struct ConsoleService {
+    pub(crate) server: &'static ServerContext,
+    pub(crate) admission: RequestAdmission,
+}
+
+#[tonic::async_trait]
+impl console_server::Console for ConsoleService {
+    async fn create_link(
+        &self,
+        request: Request<CreateConsoleLinkRequest>,
+    ) -> Result<Response<CreateConsoleLinkResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let (state, _) = self.admission.current_state(&call).await?;
+        let lifetime = request.get_ref().lifetime.map_or(Ok(LINK_LIFETIME), Duration::try_from);
+        let seconds = lifetime.map_or(0, |it| it.as_secs());
+        if !(1..=limits::CONSOLE_SESSION_SECONDS).contains(&seconds) {
+            return Err(Status::invalid_argument("lifetime must be between a second and 12 hours"));
+        }
+        let config = &self.server.config;
+        let port = self.server.login_port.filter(|_| config.console).ok_or_else(|| {
+            Status::failed_precondition(
+                "this replica does not serve the console: see its settings console and login-listen",
+            )
+        })?;
+        let token = request.metadata().get(TOKEN).and_then(|it| it.to_str().ok());
+        let path = match token {
+            Some(token) if state.auth().is_on() && state.has(Feature::SignInRecords) => {
+                let kind = SessionKind::Link { seconds };
+                let code = ConsoleSessions(self.server).start(call, token, kind).await?;
+                format!("/console/sign-in/link?code={code}")
+            }
+            _ => {
+                call.origin.set_plain_read();
+                "/console".to_owned()
+            }
+        };
+        Ok(Response::new(CreateConsoleLinkResponse {
+            path,
+            origin: config.console_url.clone().unwrap_or_default(),
+            port: port.into(),
+            tls: config.api_tls.is_some() && !config.plaintext_login,
+        }))
+    }
+}

@@ -1,0 +1,48 @@
+//! `muster console`.
+
+use clap::Args;
+use muster::net::address::Address;
+use muster_proto::muster::v1::{CreateConsoleLinkRequest, CreateConsoleLinkResponse};
+
+use crate::client::connect::Invocation;
+use crate::client::remote::{Connection, request_failure};
+use crate::output::{self, Failure};
+use crate::pachctl::auth::open_browser;
+
+/// Open the web console in a browser, signed in as you. The link works once, for five minutes.
+#[derive(Debug, Args)]
+pub(crate) struct Console {
+    #[command(flatten)]
+    connection: Connection,
+    /// Print the link without opening a browser.
+    #[arg(short = 'b', long)]
+    no_browser: bool,
+}
+
+impl Console {
+    pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.connection.connect(invocation).await?;
+        let link =
+            server.call(server.console().create_link(CreateConsoleLinkRequest::default())).await;
+        let link = link.map_err(|status| {
+            request_failure(&server, "cannot get a link to the console from", &status)
+        })?;
+        let url = url(&server.address, &link);
+        output::data(&format!("{url}\n"))?;
+        if !self.no_browser && !open_browser(&url).await {
+            output::write_stderr_line("No browser could be started: open this link yourself.");
+        }
+        Ok(())
+    }
+}
+
+/// Unless the server knows better, the console is on the host of its API.
+pub(crate) fn url(api: &Address, link: &CreateConsoleLinkResponse) -> String {
+    let host = match api {
+        Address::Tcp { host, .. } => host,
+        Address::Unix { .. } => "localhost",
+    };
+    let own = u16::try_from(link.port).ok().filter(|_| link.origin.is_empty());
+    let own = own.map(|port| Address::Tcp { host: host.to_owned(), port, secured: link.tls }.uri());
+    format!("{}{}", own.as_ref().unwrap_or(&link.origin), link.path)
+}

@@ -1,0 +1,87 @@
+//! Sessions of the web console. A session only holds a token for a browser, so it has the roles of
+//! that token, and ends when the token is revoked.
+
+use muster_proto::muster::log::v1::{
+    ConsoleSession, EndConsoleSession, Rejection, RejectionKind, StartConsoleSession, reply,
+};
+use prost::Message as _;
+
+use super::sign_ins::require_feature;
+use super::table::Row;
+use crate::state::access::AccessRule;
+use crate::state::auth::principal::Principal;
+use crate::state::command::{DONE, ReplicatedCommand};
+use crate::state::time::LogTime;
+use crate::state::{State, limits, rejection};
+
+impl Row for ConsoleSession {
+    const MAX: usize = limits::CONSOLE_SESSIONS_MAX;
+    const PER_OWNER_MAX: usize = limits::CONSOLE_SESSIONS_PER_PRINCIPAL_MAX;
+
+    fn id(&self) -> &str {
+        &self.id
+    }
+
+    fn ends(&self) -> LogTime {
+        LogTime(self.ends_us)
+    }
+
+    fn owner(&self) -> Option<String> {
+        Some(self.principal.clone())
+    }
+}
+
+impl ReplicatedCommand for StartConsoleSession {
+    const ACCESS: AccessRule = AccessRule::Token;
+    const NEEDS_ROLE: bool = false;
+    /// Operators need the console when a disk is nearly full, and the table has a limit.
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        let is_link = self.session.as_ref().is_some_and(|it| it.is_link);
+        Some(if is_link { "console link" } else { "console session" }.to_owned())
+    }
+
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+        require_feature(state)?;
+        let session = self.session.clone().unwrap_or_default();
+        limits::check_size("token", session.encoded_len(), limits::TEXT_BYTES_MAX)?;
+        let sessions = &mut state.identity.sign_ins.console_sessions;
+        if sessions.get(&session.id, state.time).is_some() {
+            return Ok(DONE);
+        }
+        let link = sessions.get(&self.link_id, state.time);
+        let is_own_link = link.is_some_and(|it| it.is_link && it.principal == caller.name());
+        if !self.link_id.is_empty() && !is_own_link {
+            return Err(rejection::new(RejectionKind::LoginUnknown));
+        }
+
+        sessions.remove(&self.link_id);
+        sessions.set(ConsoleSession {
+            principal: caller.name().to_owned(),
+            ends_us: state.time.plus_seconds(self.seconds.min(limits::CONSOLE_SESSION_SECONDS)).0,
+            ..session
+        });
+        Ok(DONE)
+    }
+}
+
+impl ReplicatedCommand for EndConsoleSession {
+    const ACCESS: AccessRule = AccessRule::Internal;
+    const GROWS_STATE: bool = false;
+    const NEEDS_ROLE: bool = false;
+
+    fn audited_resource(&self, state: &State) -> Option<String> {
+        self.audited_user(state).map(|_| "console session".to_owned())
+    }
+
+    fn audited_user(&self, state: &State) -> Option<String> {
+        let session = state.identity.sign_ins.console_sessions.get(&self.id, state.time);
+        session.map(|it| it.principal.clone())
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.identity.sign_ins.console_sessions.remove(&self.id);
+        Ok(DONE)
+    }
+}
