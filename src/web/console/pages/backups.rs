@@ -1,0 +1,108 @@
+//! The scheduled backups, the quarantine after a restore, and how to restore.
+
+use askama::Template;
+use muster_proto::muster::v1::backup_client::BackupClient;
+use muster_proto::muster::v1::restore_client::RestoreClient;
+use muster_proto::muster::v1::{ListBackupsRequest, ListBackupsResponse, RestoreStatusRequest};
+
+use super::verdict::Verdict;
+use crate::web::console::Outcome;
+use crate::web::console::command::{Command, muster};
+use crate::web::console::frame::Frame;
+use crate::web::console::text::{Time, count, number, sentence, span};
+use crate::web::console::visit::Visit;
+
+/// A backup that is due may take this long before it counts as overdue.
+const WRITING_SECONDS: i64 = 5 * 60;
+
+#[derive(Template)]
+#[template(path = "console/backups.html")]
+struct Backups<'a> {
+    frame: Frame<'a>,
+    verdict: Verdict,
+    /// Empty without a quarantine.
+    quarantine: String,
+    rows: Vec<Row>,
+    summary: String,
+    /// Empty without a schedule.
+    facts: Vec<(&'static str, String)>,
+    run: Command,
+    verify: Command,
+    restore: Command,
+}
+
+struct Row {
+    name: String,
+    time: Time,
+    size: String,
+    origin: &'static str,
+}
+
+pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+    let list = BackupClient::new(visit.channel()).list(ListBackupsRequest {}).await?.into_inner();
+    let destination = if list.destination.is_empty() { "DESTINATION" } else { &list.destination };
+    let command = |words: &str| muster(words).flag("--from", destination);
+    let rows = list.backups.iter().map(|it| Row {
+        name: it.name.clone(),
+        time: visit.relative(it.time),
+        size: format!("{} KiB", number(it.bytes.div_ceil(1024))),
+        origin: if it.manual { "Manual" } else { "Scheduled" },
+    });
+    let quarantine = quarantine(visit).await.unwrap_or_default();
+    Ok(visit.show(&Backups {
+        frame: visit.frame("Backups", command("backup list")).without_updates(),
+        verdict: verdict(visit, &list),
+        quarantine,
+        rows: rows.collect(),
+        summary: format!("{} of {}", list.backups.len(), count(list.total, "backup")),
+        facts: if list.schedule.is_empty() { Vec::new() } else { facts(&list) },
+        run: muster("backup run").flag("--to", destination),
+        verify: command("backup verify"),
+        restore: command("backup restore").flag("--data", "DIR").argument("latest"),
+    }))
+}
+
+fn verdict(visit: &Visit, list: &ListBackupsResponse) -> Verdict {
+    let due = visit.relative(list.due);
+    let next = format!("The next one is due {}.", due.text());
+    let (tone, headline, detail) = match list.backups.first() {
+        _ if list.schedule.is_empty() => {
+            ("warn", "No scheduled backups".to_owned(), "This replica has no schedule.".to_owned())
+        }
+        _ if !list.error.is_empty() => {
+            ("bad", "The destination cannot be read".to_owned(), sentence(&list.error))
+        }
+        _ if list.due.is_some_and(|due| visit.seconds_until(due) < -WRITING_SECONDS) => (
+            "warn",
+            "A backup is overdue".to_owned(),
+            format!("It was due {}. Check the log of the leader.", due.text()),
+        ),
+        None => ("idle", "No backup yet".to_owned(), next),
+        Some(last) => ("good", format!("Last backup {}", visit.relative(last.time).text()), next),
+    };
+    Verdict { subject: "Backups", url: "", tone, headline, detail }
+}
+
+fn facts(list: &ListBackupsResponse) -> Vec<(&'static str, String)> {
+    let keep = (list.keep > 0).then(|| count(list.keep, "backup"));
+    let age = list.max_age.map(|it| span(it.seconds.unsigned_abs()));
+    vec![
+        ("Schedule", list.schedule.clone()),
+        ("Destination", list.destination.clone()),
+        ("Kept", keep.unwrap_or_else(|| "No limit".to_owned())),
+        ("Maximum age", age.unwrap_or_else(|| "No limit".to_owned())),
+    ]
+}
+
+async fn quarantine(visit: &Visit) -> Option<String> {
+    if !visit.has_quorum || !visit.may("/muster.v1.Restore/Status") {
+        return None;
+    }
+    let response = RestoreClient::new(visit.channel()).status(RestoreStatusRequest {}).await;
+    let status = response.ok()?.into_inner();
+    let strays = count(u64::try_from(status.strays.len()).unwrap_or_default(), "unknown cluster");
+    let since = visit.relative(status.since);
+    status.quarantined.then(|| {
+        format!("The group was restored {}, and {strays} sent heartbeats since.", since.text())
+    })
+}

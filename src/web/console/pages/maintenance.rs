@@ -1,0 +1,239 @@
+//! Running and planned maintenance, with its start and its end.
+
+use askama::Template;
+use muster_proto::muster::v1::{
+    ClusterFilter, EndMaintenanceRequest, MaintenanceWindow, SetAttributesRequest,
+    StartMaintenanceRequest, SummaryRequest,
+};
+use prost_types::Timestamp;
+use tonic::Status;
+
+use crate::web::console::Outcome;
+use crate::web::console::command::muster;
+use crate::web::console::form::{Field, Form};
+use crate::web::console::frame::Frame;
+use crate::web::console::text::{Badge, Time, cluster_url, count, number, or_dash};
+use crate::web::console::visit::{Visit, url};
+
+const PATH: &str = "/console/maintenance";
+/// The API returns no more than this of single clusters.
+const ROWS_MAX: usize = 100;
+/// IDs that a row names.
+const IDS_MAX: usize = 3;
+const DURATIONS: [(&str, &str); 6] = [
+    ("1800", "30 minutes"),
+    ("3600", "1 hour"),
+    ("7200", "2 hours"),
+    ("28800", "8 hours"),
+    ("86400", "1 day"),
+    ("604800", "7 days"),
+];
+const SCOPES: [(&str, &str); 2] =
+    [("selector", "Those that match the selector"), ("all", "All clusters")];
+const START_EFFECT: &str =
+    "States still change, but receivers only hear of problems that remain after the end.";
+const END_EFFECT: &str = "Receivers hear of problems again, including those that exist now.";
+
+#[derive(Template)]
+#[template(path = "console/maintenance.html")]
+struct Maintenance<'a> {
+    frame: Frame<'a>,
+    rows: Vec<Row>,
+    summary: String,
+}
+
+struct Row {
+    name: String,
+    state: Badge,
+    clusters: String,
+    schedule: String,
+    reason: String,
+    start: Time,
+    end: Time,
+    /// The text and the URL of each button.
+    actions: Vec<(&'static str, String)>,
+}
+
+pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+    let mut fleet = visit.fleet().summary(SummaryRequest {}).await?.into_inner();
+    fleet.maintenance.sort_by_key(|it| it.waiting);
+    let windows = fleet.maintenance.iter().map(|it| Row::new(visit, it, window_actions(visit, it)));
+    let may_change = visit.may("/muster.v1.Fleet/SetAttributes");
+    let single = fleet.cluster_maintenance.iter().map(|it| {
+        let id = it.clusters.first().filter(|_| may_change);
+        let end = id.map(|id| ("End", url("/console/maintenance/end", &[("cluster", id)])));
+        Row::new(visit, it, end.into_iter().collect())
+    });
+    let is_cut = fleet.maintenance.len() + fleet.cluster_maintenance.len() >= ROWS_MAX;
+    let cut =
+        if is_cut { format!(". The first {ROWS_MAX} entries are shown.") } else { String::new() };
+    Ok(visit.show(&Maintenance {
+        frame: visit.frame("Maintenance", muster("fleet maintenance list")),
+        rows: windows.chain(single).take(ROWS_MAX).collect(),
+        summary: format!(
+            "{} of {} in maintenance{cut}",
+            number(fleet.in_maintenance),
+            count(fleet.total, "cluster")
+        ),
+    }))
+}
+
+fn window_actions(visit: &Visit, window: &MaintenanceWindow) -> Vec<(&'static str, String)> {
+    let recurs = !window.schedule.is_empty();
+    let actions = [
+        ("End", "", !window.waiting),
+        ("Cancel", "", window.waiting && !recurs),
+        ("Delete", "1", recurs),
+    ];
+    let may = visit.may("/muster.v1.Fleet/EndMaintenance");
+    let link = |delete: &str| {
+        url("/console/maintenance/end", &[("name", &window.name), ("delete", delete)])
+    };
+    actions.into_iter().filter(|it| may && it.2).map(|it| (it.0, link(it.1))).collect()
+}
+
+impl Row {
+    fn new(visit: &Visit, window: &MaintenanceWindow, actions: Vec<(&'static str, String)>) -> Row {
+        let zone = if window.time_zone.is_empty() { "UTC" } else { &window.time_zone };
+        Row {
+            name: or_dash(&window.name),
+            state: if window.waiting {
+                Badge::new("idle", "Planned")
+            } else {
+                Badge::new("info", "Running")
+            },
+            clusters: match window.clusters.split_at_checked(IDS_MAX) {
+                Some((first, rest)) if !rest.is_empty() => {
+                    format!("{} and {} more", first.join(", "), rest.len())
+                }
+                _ if !window.clusters.is_empty() => window.clusters.join(", "),
+                _ if window.selector.is_empty() => "All clusters".to_owned(),
+                _ => window.selector.clone(),
+            },
+            schedule: if window.schedule.is_empty() {
+                String::new()
+            } else {
+                format!("{} {zone}", window.schedule)
+            },
+            reason: or_dash(&window.reason),
+            start: visit.relative(window.start),
+            end: visit.relative(window.end),
+            actions,
+        }
+    }
+}
+
+pub(in crate::web::console) async fn start(visit: &Visit) -> Outcome {
+    let (cluster, selector) = (visit.get("cluster"), visit.get("selector").trim());
+    let (name, reason) = (visit.get("name").trim(), visit.get("reason").trim());
+    let command = muster("fleet maintenance start --for 1h").argument("NAME");
+    let name_field = Field::new("name", "Name", "").required();
+    let form = if cluster.is_empty() {
+        let command =
+            command.flag("--selector", if selector.is_empty() { "SELECTOR" } else { selector });
+        Form::new(visit, "Start maintenance", command, PATH)
+            .field(
+                name_field
+                    .hint("Such as upgrade-eu. A maintenance with the same name is replaced."),
+            )
+            .field(Field::new("scope", "Clusters", "selector").options(&SCOPES))
+            .field(
+                Field::new("selector", "Selector", selector).hint("Such as region=eu,team=data."),
+            )
+    } else {
+        let title = format!("Start maintenance of {cluster}");
+        Form::new(visit, &title, command.argument(cluster), &cluster_url(cluster))
+            .field(name_field.hint("Such as upgrade."))
+    };
+    form.effect(START_EFFECT)
+        .field(Field::new("seconds", "Duration", "3600").options(&DURATIONS).required())
+        .field(Field::new("reason", "Reason", "").hint("For other operators; optional."))
+        .run("Start maintenance", async {
+            let seconds = visit.get("seconds").parse().ok().filter(|it| *it > 0);
+            let end = seconds.and_then(|it| visit.server.now().plus_seconds(it).to_proto());
+            let end = end.ok_or_else(|| Status::invalid_argument("choose a duration"))?;
+            let clusters = if cluster.is_empty() {
+                start_window(visit, end).await?
+            } else {
+                set_cluster(visit, end, name, reason).await.map(|()| 1)?
+            };
+            let until = Time::exact(Some(end));
+            Ok(format!(
+                "The maintenance {name} covers {} until {}.",
+                count(clusters, "cluster"),
+                until.text()
+            ))
+        })
+        .await
+}
+
+/// Returns the number of clusters that match.
+async fn start_window(visit: &Visit, end: Timestamp) -> Result<u64, Status> {
+    let selector = visit.get("selector").trim();
+    if selector.is_empty() != (visit.get("scope") == "all") {
+        return Err(Status::invalid_argument("either enter a selector, or choose all clusters"));
+    }
+    let window = MaintenanceWindow {
+        name: visit.get("name").trim().to_owned(),
+        selector: selector.to_owned(),
+        end: Some(end),
+        reason: visit.get("reason").trim().to_owned(),
+        ..MaintenanceWindow::default()
+    };
+    let request = StartMaintenanceRequest { window: Some(window), dry_run: false, start_at: None };
+    Ok(visit.fleet().start_maintenance(request).await?.into_inner().clusters)
+}
+
+/// Sets the maintenance of the cluster in the query. The default time ends it.
+async fn set_cluster(
+    visit: &Visit,
+    until: Timestamp,
+    name: &str,
+    reason: &str,
+) -> Result<(), Status> {
+    let filter =
+        ClusterFilter { ids: vec![visit.get("cluster").to_owned()], ..ClusterFilter::default() };
+    let request = SetAttributesRequest {
+        filter: Some(filter),
+        maintenance_until: Some(until),
+        maintenance_name: name.to_owned(),
+        maintenance_reason: reason.to_owned(),
+        ..SetAttributesRequest::default()
+    };
+    match visit.fleet().set_attributes(request).await?.into_inner().changed {
+        0 => Err(Status::not_found("nothing was changed: check the cluster and its maintenance")),
+        _ => Ok(()),
+    }
+}
+
+pub(in crate::web::console) async fn end(visit: &Visit) -> Outcome {
+    let (name, cluster) = (visit.get("name"), visit.get("cluster"));
+    if !cluster.is_empty() {
+        let command = muster("fleet maintenance end").flag("--cluster", cluster);
+        return Form::new(visit, &format!("End the maintenance of {cluster}"), command, PATH)
+            .effect(END_EFFECT)
+            .run("End maintenance", async {
+                let ended = set_cluster(visit, Timestamp::default(), "", "").await;
+                ended.map(|()| format!("The maintenance of {cluster} has ended."))
+            })
+            .await;
+    }
+    let delete_schedule = !visit.get("delete").is_empty();
+    let (words, schedule) = if delete_schedule {
+        ("fleet maintenance end --delete", "Its schedule is deleted, so it does not start again.")
+    } else {
+        ("fleet maintenance end", "If it has a schedule, it starts again at the next time.")
+    };
+    Form::new(visit, &format!("End the maintenance {name}"), muster(words).argument(name), PATH)
+        .effect(END_EFFECT)
+        .effect(schedule)
+        .run("End maintenance", async {
+            let request = EndMaintenanceRequest { name: name.to_owned(), delete_schedule };
+            let recurs = visit.fleet().end_maintenance(request).await?.into_inner().recurs;
+            Ok(format!(
+                "The maintenance {name} has ended{}.",
+                if recurs { " until its next start" } else { "" }
+            ))
+        })
+        .await
+}

@@ -1,0 +1,176 @@
+//! The receivers of notifications, with the state of their deliveries.
+
+use askama::Template;
+use muster_proto::muster::v1::notification_client::NotificationClient;
+use muster_proto::muster::v1::{
+    ListReceiversRequest, NotificationReceiver, NotificationReceiverKind as Kind, ReceiverStatus,
+    RemoveReceiverRequest, RetryDeliveriesRequest, TestReceiverRequest,
+};
+use tonic::Status;
+
+use crate::web::console::Outcome;
+use crate::web::console::command::muster;
+use crate::web::console::form::Form;
+use crate::web::console::frame::Frame;
+use crate::web::console::text::{Badge, Time, count, number, sentence};
+use crate::web::console::visit::{Visit, url};
+
+const PATH: &str = "/console/notifications";
+const ROWS_MAX: usize = 200;
+
+#[derive(Template)]
+#[template(path = "console/notifications.html")]
+struct Notifications<'a> {
+    frame: Frame<'a>,
+    rows: Vec<Row>,
+    summary: String,
+}
+
+struct Row {
+    name: String,
+    kind: &'static str,
+    state: Badge,
+    error: String,
+    scope: String,
+    waiting: String,
+    last_attempt: Time,
+    /// The text and the URL of each button.
+    actions: Vec<(&'static str, String)>,
+}
+
+pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+    let response = NotificationClient::new(visit.channel()).list(ListReceiversRequest {}).await?;
+    let receivers = response.into_inner().receivers;
+    let total = count(u64::try_from(receivers.len()).unwrap_or_default(), "receiver");
+    let mut rows: Vec<Row> = receivers.iter().map(|it| Row::new(visit, it)).collect();
+    rows.sort_by_key(|row| row.error.is_empty());
+    rows.truncate(ROWS_MAX);
+    Ok(visit.show(&Notifications {
+        frame: visit.frame("Notifications", muster("notification list")),
+        summary: if rows.len() < receivers.len() {
+            format!("{ROWS_MAX} of {total}")
+        } else {
+            total
+        },
+        rows,
+    }))
+}
+
+impl Row {
+    fn new(visit: &Visit, status: &ReceiverStatus) -> Row {
+        let receiver = status.receiver.clone().unwrap_or_default();
+        let errors = status.attempts.iter().map(|it| &it.error);
+        let error =
+            errors.chain(status.failed.iter().map(|it| &it.error)).find(|it| !it.is_empty());
+        let (state, error) = match error {
+            _ if status.disabled => {
+                (Badge::new("bad", "Disabled"), "It responded with status 410.")
+            }
+            _ if status.credentials.iter().any(|it| it == "unreadable") => {
+                (Badge::new("bad", "Failing"), "This replica cannot decrypt its credentials.")
+            }
+            Some(error) => (Badge::new("bad", "Failing"), error.as_str()),
+            None if status.attempts.is_empty() => (Badge::new("idle", "Nothing sent"), ""),
+            None => (Badge::new("good", "Working"), ""),
+        };
+        let actions = [
+            ("Test", "test", "/muster.v1.Notification/Test", true),
+            (
+                "Retry",
+                "retry",
+                "/muster.v1.Notification/Retry",
+                status.disabled || !status.failed.is_empty(),
+            ),
+            ("Remove", "remove", "/muster.v1.Notification/Remove", true),
+        ];
+        let actions = actions.into_iter().filter(|it| it.3 && visit.may(it.2));
+        let actions =
+            actions.map(|it| (it.0, url(&format!("{PATH}/{}", it.1), &[("name", &receiver.name)])));
+        let last = status.attempts.iter().filter_map(|it| it.time).max_by_key(|it| it.seconds);
+        Row {
+            name: receiver.name.clone(),
+            kind: kind_name(receiver.kind()),
+            state,
+            error: sentence(error),
+            scope: scope(&receiver),
+            waiting: number(
+                status.queue.saturating_add(u64::try_from(status.failed.len()).unwrap_or_default()),
+            ),
+            last_attempt: visit.relative(last),
+            actions: actions.collect(),
+        }
+    }
+}
+
+fn kind_name(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Alertmanager => "Alertmanager",
+        Kind::Webhook => "Webhook",
+        Kind::Slack => "Slack",
+        Kind::Teams => "Teams",
+        Kind::Pagerduty => "PagerDuty",
+        Kind::Email => "E-mail",
+        Kind::Watchdog => "Watchdog",
+        Kind::Unspecified => "Unknown",
+    }
+}
+
+/// What the receiver gets.
+fn scope(receiver: &NotificationReceiver) -> String {
+    let mut parts = vec![match receiver.min_severity.as_str() {
+        _ if receiver.kind() == Kind::Watchdog => "Signs of life",
+        "critical" => "Critical incidents",
+        "warning" => "Warnings and critical incidents",
+        _ => "All incidents",
+    }];
+    let regions = receiver.regions.join(", ");
+    for (word, value) in [("in", regions.as_str()), ("with", receiver.selector.as_str())] {
+        if !value.is_empty() {
+            parts.extend([word, value]);
+        }
+    }
+    parts.join(" ")
+}
+
+pub(in crate::web::console) async fn test(visit: &Visit) -> Outcome {
+    let name = visit.get("name");
+    Form::new(visit, &format!("Test {name}"), muster("notification test").argument(name), PATH)
+        .effect("This replica sends a sample to the receiver now. The people behind it may be notified.")
+        .run("Send a sample", async {
+            let request = TestReceiverRequest { name: name.to_owned() };
+            let response = NotificationClient::new(visit.channel()).test(request).await?.into_inner();
+            match response.attempts.iter().find(|it| !it.error.is_empty()) {
+                None => Ok(format!("{name} has accepted the sample.")),
+                Some(it) => Err(Status::failed_precondition(format!("the test of {} failed: {}", it.url, it.error))),
+            }
+        })
+        .await
+}
+
+pub(in crate::web::console) async fn retry(visit: &Visit) -> Outcome {
+    let name = visit.get("name");
+    Form::new(visit, &format!("Retry {name}"), muster("notification retry").argument(name), PATH)
+        .effect("All failed notifications are sent again, and the receiver is enabled if it was disabled.")
+        .run("Retry", async {
+            let request = RetryDeliveriesRequest { name: name.to_owned() };
+            let response = NotificationClient::new(visit.channel()).retry(request).await?.into_inner();
+            Ok(format!("Muster sends {} to {name} again.", count(response.deliveries, "notification")))
+        })
+        .await
+}
+
+pub(in crate::web::console) async fn remove(visit: &Visit) -> Outcome {
+    let name = visit.get("name");
+    Form::new(visit, &format!("Remove {name}"), muster("notification remove").argument(name), PATH)
+        .effect("The receiver gets no further notifications, not even the end of open incidents. Its settings and credentials are deleted.")
+        .confirm_name(name)
+        .run("Remove the receiver", async {
+            let request = RemoveReceiverRequest { name: name.to_owned() };
+            let response = NotificationClient::new(visit.channel()).remove(request).await?.into_inner();
+            Ok(match response.open_incidents {
+                0 => format!("{name} is removed."),
+                open => format!("{name} is removed. It will not get the end of {}.", count(open, "open incident")),
+            })
+        })
+        .await
+}

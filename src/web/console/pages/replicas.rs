@@ -1,0 +1,242 @@
+//! The replicas, the failures that their layout survives, and changes of the group.
+
+use askama::Template;
+use muster_proto::muster::v1::membership_client::MembershipClient;
+use muster_proto::muster::v1::{
+    Expiry, FailureDomain, GroupHealth, GroupStatus, GroupStatusRequest, PromoteRequest,
+    RemoveRequest, ReplicaStatus, Report, Role, TransferLeaderRequest,
+};
+use tonic::Status;
+
+use super::verdict::Verdict;
+use crate::web::console::Outcome;
+use crate::web::console::command::muster;
+use crate::web::console::form::Form;
+use crate::web::console::frame::Frame;
+use crate::web::console::text::{Badge, count, number, or_dash, sentence, span};
+use crate::web::console::visit::{Visit, url};
+
+const PATH: &str = "/console/replicas";
+const DAY_SECONDS: u64 = 24 * 60 * 60;
+
+#[derive(Template)]
+#[template(path = "console/replicas.html")]
+struct Replicas<'a> {
+    frame: Frame<'a>,
+    verdict: Verdict,
+    /// Each with its tone.
+    remarks: Vec<(&'static str, String)>,
+    rows: Vec<Row>,
+    failures: Vec<Failure>,
+    has_domains: bool,
+    /// The name of a replica, and what expires there.
+    expiries: Vec<(String, String)>,
+}
+
+struct Row {
+    name: String,
+    address: String,
+    role: &'static str,
+    place: String,
+    state: Badge,
+    reason: String,
+    lag: String,
+    version: String,
+    /// The text and the URL of each button.
+    actions: Vec<(&'static str, String)>,
+}
+
+/// Something that may fail, and whether the quorum survives it.
+struct Failure {
+    name: String,
+    detail: String,
+    outcome: Badge,
+}
+
+pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+    let group = fetch(visit).await?;
+    let health = group.health.clone().unwrap_or_default();
+    let leader = group.replicas.iter().find(|it| Some(&it.id) == health.leader.as_ref());
+    let leader = leader.and_then(|it| it.status.as_ref());
+    let problems = health.problems.iter().map(|it| ("warn", sentence(it)));
+    let notices = health.notices.iter().map(|it| ("info", sentence(it)));
+    let change =
+        (!group.change.is_empty()).then(|| ("info", format!("In progress: {}.", group.change)));
+    let expiries = group.replicas.iter().filter_map(|report| {
+        let texts: Vec<String> = report.status.as_ref()?.expiries.iter().map(expiry_text).collect();
+        (!texts.is_empty()).then(|| (report.name.clone(), texts.join(" ")))
+    });
+    let domains = health.failure_domains.iter().map(Failure::of_domain);
+    Ok(visit.show(&Replicas {
+        frame: visit.frame("Replicas", muster("replica list")),
+        verdict: Verdict::of_group(visit, group.health.as_ref()),
+        remarks: problems.chain(notices).chain(change).collect(),
+        rows: group.replicas.iter().map(|it| Row::new(visit, &health, leader, it)).collect(),
+        failures: std::iter::once(Failure::of_voter(&health)).chain(domains).collect(),
+        has_domains: !health.failure_domains.is_empty(),
+        expiries: expiries.collect(),
+    }))
+}
+
+impl Row {
+    fn new(
+        visit: &Visit,
+        health: &GroupHealth,
+        leader: Option<&ReplicaStatus>,
+        report: &Report,
+    ) -> Row {
+        let status = report.status.as_ref();
+        let member = leader.and_then(|leader| leader.members.iter().find(|it| it.id == report.id));
+        let lag = leader.zip(member.and_then(|it| it.matched_index));
+        let lag = lag.map(|(leader, matched)| number(leader.last_index.saturating_sub(matched)));
+        let is_learner = !report.voter && !report.observer_only;
+        let waits = member.map(|it| &it.waits).filter(|_| is_learner);
+        let reason = status.map_or(Some(&report.silence), |it| it.problems.first().or(waits));
+        let is_follower = report.voter && status.is_some_and(|it| it.role() == Role::Follower);
+        let is_removable = !report.voter || health.voters > 1;
+        let actions = [
+            ("Make leader", "transfer", "/muster.v1.Replica/TransferLeader", is_follower),
+            ("Promote", "promote", "/muster.v1.Membership/Promote", is_learner),
+            ("Remove", "remove", "/muster.v1.Membership/Remove", is_removable),
+        ];
+        let actions = actions.into_iter().filter(|it| it.3 && visit.has_quorum && visit.may(it.2));
+        let actions =
+            actions.map(|it| (it.0, url(&format!("{PATH}/{}", it.1), &[("id", &report.id)])));
+        let place = [report.region.as_str(), report.zone.as_str()];
+        let place: Vec<&str> = place.into_iter().filter(|it| !it.is_empty()).collect();
+        Row {
+            name: report.name.clone(),
+            address: report.peer_address.clone(),
+            role: match status.map(ReplicaStatus::role) {
+                _ if is_learner => "Learner",
+                _ if !report.voter => "Observer",
+                Some(Role::Leader) => "Leader",
+                Some(Role::Follower) => "Follower",
+                Some(Role::Candidate) => "Candidate",
+                Some(Role::Observer | Role::Unspecified) | None => "Voter",
+            },
+            place: or_dash(&place.join(" / ")),
+            state: match status {
+                None => Badge::new("bad", "Unreachable"),
+                Some(it) if it.draining => Badge::new("idle", "Stopping"),
+                Some(it) if it.unready => Badge::new("warn", "Not ready"),
+                Some(it) if !it.problems.is_empty() => Badge::new("warn", "Degraded"),
+                Some(_) => Badge::new("good", "Healthy"),
+            },
+            reason: reason.map(|it| sentence(it)).unwrap_or_default(),
+            lag: or_dash(&lag.unwrap_or_default()),
+            version: or_dash(status.map_or("", |it| it.version.as_str())),
+            actions: actions.collect(),
+        }
+    }
+}
+
+impl Failure {
+    fn of_voter(health: &GroupHealth) -> Failure {
+        let tolerated = health.tolerated_failures();
+        let further = if health.available < health.voters { "further " } else { "" };
+        Failure {
+            name: format!("Any {}", count(tolerated.max(1).into(), &format!("{further}voter"))),
+            detail: format!(
+                "The quorum is {} of {}.",
+                health.quorum,
+                count(health.voters.into(), "voter")
+            ),
+            outcome: outcome(tolerated > 0),
+        }
+    }
+
+    fn of_domain(domain: &FailureDomain) -> Failure {
+        Failure {
+            name: format!("The {} {}", domain.kind, domain.name),
+            detail: format!(
+                "{} of {} available.",
+                domain.available,
+                count(domain.voters.into(), "voter")
+            ),
+            outcome: outcome(domain.survivable),
+        }
+    }
+}
+
+fn outcome(survives: bool) -> Badge {
+    if survives { Badge::new("good", "Survives") } else { Badge::new("warn", "No quorum") }
+}
+
+fn expiry_text(expiry: &Expiry) -> String {
+    let end = match u64::try_from(expiry.seconds_left).unwrap_or_default() {
+        0 => "has expired".to_owned(),
+        left @ 1..DAY_SECONDS => format!("expires in {}", span(left)),
+        left => format!("expires in {}", count(left / DAY_SECONDS, "day")),
+    };
+    sentence(&format!("{} {end}", expiry.what))
+}
+
+pub(in crate::web::console) async fn transfer(visit: &Visit) -> Outcome {
+    let (Report { id, name, .. }, _) = find(visit).await?;
+    let command = muster("replica transfer-leader").flag("--to", &id);
+    Form::new(visit, &format!("Make {name} the leader"), command, PATH)
+        .effect("Changes wait for a moment during the transfer. If the group prefers other regions, leadership moves back later.")
+        .run("Transfer leadership", async {
+            let request = TransferLeaderRequest { to: id.clone() };
+            visit.replica().transfer_leader(request).await.map(|_| format!("{name} is the leader."))
+        })
+        .await
+}
+
+pub(in crate::web::console) async fn promote(visit: &Visit) -> Outcome {
+    let (Report { id, name, .. }, health) = find(visit).await?;
+    Form::new(visit, &format!("Promote {name}"), muster("replica promote").argument(&id), PATH)
+        .effect(format!("{name} becomes a voter. {}", quorum_text(health.voters.saturating_add(1))))
+        .run("Promote", async {
+            let request = PromoteRequest { ids: vec![id.clone()], force: false };
+            let promoted = MembershipClient::new(visit.channel()).promote(request).await;
+            promoted.map(|_| format!("{name} is a voter."))
+        })
+        .await
+}
+
+pub(in crate::web::console) async fn remove(visit: &Visit) -> Outcome {
+    let (Report { id, name, voter, .. }, health) = find(visit).await?;
+    let quorum = if voter {
+        quorum_text(health.voters.saturating_sub(1))
+    } else {
+        "It does not vote, so the quorum stays the same.".to_owned()
+    };
+    Form::new(visit, &format!("Remove {name}"), muster("replica remove").argument(&id), PATH)
+        .effect(format!("{name} leaves the group permanently. It can only join again with an empty data directory."))
+        .effect(quorum)
+        .effect("If it serves this page, open the console of another replica afterwards.")
+        .confirm_name(&name)
+        .run("Remove the replica", async {
+            let request = RemoveRequest { ids: vec![id.clone()], force: false };
+            let removed = MembershipClient::new(visit.channel()).remove(request).await;
+            removed.map(|_| format!("{name} is removed."))
+        })
+        .await
+}
+
+/// What a change to this number of voters means.
+fn quorum_text(voters: u32) -> String {
+    let quorum = voters / 2 + 1;
+    let even = " An even number of voters can require --force, which only the command has.";
+    format!(
+        "Afterwards the group has {}: the quorum is {quorum}, and {} may fail.{}",
+        count(voters.into(), "voter"),
+        voters.saturating_sub(quorum),
+        if voters.is_multiple_of(2) { even } else { "" }
+    )
+}
+
+async fn fetch(visit: &Visit) -> Result<GroupStatus, Status> {
+    Ok(visit.replica().group(GroupStatusRequest {}).await?.into_inner())
+}
+
+/// The replica with the ID in the query. A name exists twice while a replica replaces itself.
+async fn find(visit: &Visit) -> Result<(Report, GroupHealth), Status> {
+    let group = fetch(visit).await?;
+    let report = group.replicas.into_iter().find(|it| it.id == visit.get("id"));
+    let report =
+        report.ok_or_else(|| Status::not_found("the group has no replica with this ID"))?;
+    Ok((report, group.health.unwrap_or_default()))
+}
