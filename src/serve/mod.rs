@@ -249,6 +249,21 @@ async fn start(
     })
 }
 
+fn start_tasks(
+    server: &'static ServerContext,
+    expiry: expiry::ExpiryMonitor,
+) -> Vec<JoinHandle<()>> {
+    let (supervisor, scanner) = (&server.supervisor, FleetScanner::new(server.reader.clone()));
+    vec![
+        supervisor.once("startup-config", startup_config::apply_startup_config(server)),
+        supervisor.restartable("fleet-metrics", scanner, FleetScanner::run),
+        supervisor.restartable("state-freshness", server.reader.clone(), Reader::confirm_regularly),
+        supervisor.restartable("clock-skew", server.replica.clone(), clock_skew::watch),
+        supervisor.restartable("membership-log", server, membership_log::watch),
+        supervisor.restartable("expiry", expiry, move |expiry| expiry.run(server)),
+    ]
+}
+
 /// The heartbeat and audit actors share a queue with their callers, which a panic could leave
 /// inconsistent. The other actors can rebuild their state.
 async fn start_actors(

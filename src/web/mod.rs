@@ -3,9 +3,11 @@
 //! pending logins are replicated or stored in a cookie.
 //!
 //! A page is a route, a handler and a template in `templates/` that extends `layout.html`.
-//! Templates escape all values, and no page needs JavaScript.
+//! Templates escape all values, and no page needs JavaScript. The port of the redirect URI also serves
+//! the console and the JSON API.
 
 mod callback;
+mod console;
 mod cross_site;
 mod http_status;
 mod json_api;

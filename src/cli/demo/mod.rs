@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use clap::Args;
 use muster::license;
+use muster::net::address::Address;
 use muster::runtime::clock::{self, Clock, SystemClock};
 use muster::secrets::entropy;
+use muster_proto::muster::v1::CreateConsoleLinkRequest;
 use serde_json::json;
 use time::format_description::well_known::Iso8601;
 use time::{Duration as Days, OffsetDateTime};
@@ -18,6 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use super::output::{self, Exit, Failure};
 
+mod example_fleet;
 mod failover_test;
 mod inbox;
 mod incident;
@@ -26,6 +29,7 @@ mod replicas;
 mod setup;
 mod simulated_clusters;
 
+use example_fleet::ExampleFleet;
 use incident::Clients;
 use receivers::NotifyFlags;
 use replicas::Replicas;
@@ -36,17 +40,18 @@ const LICENSE_DAYS: i64 = 60;
 const LICENSE_BITS: usize = 2048;
 const INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const LINK_LIFETIME: Duration = Duration::from_hours(12);
 const ONCE_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Start three local replicas and a simulated fleet. The replicas get a self-issued license, and
 /// the clusters send heartbeats. One cluster stops for a while, to show an incident with its
-/// notifications.
+/// notifications. A link opens the web console.
 #[derive(Debug, Args)]
 pub(super) struct Demo {
     /// Directory for the data, which the next run reuses. Default: a temporary directory.
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Number of simulated clusters.
+    /// Number of simulated clusters, in addition to the example fleet, which `--once` does not have.
     #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=1000))]
     members: u16,
     /// Kill the leader under load, check that no acknowledged write was lost, print a summary and
@@ -100,20 +105,25 @@ impl Demo {
         fleet.start_heartbeats(INTERVAL);
         let config =
             write_config(folder, &replicas).map_err(|error| storage_failure(folder, &error))?;
-        let demonstrate = async {
-            self.print_instructions(folder, &config, &replicas, &until)?;
+        let demonstrate = Box::pin(async {
+            let examples = ExampleFleet::register(&replicas, fleet.secret()).await?;
+            let link = console_link(&replicas).await?;
+            self.print_instructions(folder, &config, &replicas, &until, &link)?;
             let clients = Clients::of(&replicas);
             let show_incident = async {
-                if let Err(failure) = incident::run(&clients, &fleet, &self.notify).await {
-                    output::write_stderr_line(&failure.summary());
-                }
+                let incident = async {
+                    if let Err(failure) = incident::run(&clients, &fleet, &self.notify).await {
+                        output::write_stderr_line(&failure.summary());
+                    }
+                };
+                tokio::join!(incident, examples.send_heartbeats());
                 std::future::pending().await
             };
             tokio::select! {
                 failure = restart_killed(&mut replicas) => Err(failure),
                 never = show_incident => never,
             }
-        };
+        });
         // Ctrl-C also stops the replicas, which is no failure.
         let result = tokio::select! {
             biased;
@@ -147,6 +157,7 @@ impl Demo {
         config: &Path,
         replicas: &Replicas,
         until: &str,
+        link: &str,
     ) -> Result<(), Failure> {
         let apis = replicas.names().zip(replicas.addresses()).zip(replicas.ops_addresses());
         let replica = |((name, api), ops)| {
@@ -154,9 +165,12 @@ impl Demo {
         };
         let text = format!(
             "Three replicas are running. {members} clusters send a heartbeat every {interval} s.\n\
+             An example fleet has {examples} more in three regions, and some of them get into trouble.\n\
              The license expires on {until}.\n\
              \n{apis}\
              \nAuth is active. The root token is in {folder}/root-token\n\
+             \nOpen the console, signed in as root (the link works once; `muster console` makes another):\n\
+             \n  {link}\n\
              \nTry in another terminal (the first line connects it to the demo, as root):\n\
              \n  export PACH_CONFIG={config}\
              \n  muster replica list\
@@ -169,6 +183,7 @@ impl Demo {
              \nData and logs are in {folder}{kept}.\n\
              Killed replicas are restarted. Ctrl-C stops the demo.\n",
             members = self.members,
+            examples = example_fleet::CLUSTERS,
             interval = INTERVAL.as_secs(),
             apis = apis.map(replica).collect::<String>(),
             config = shell_word(&config.to_string_lossy()),
@@ -177,6 +192,18 @@ impl Demo {
         );
         output::data(&text)
     }
+}
+
+async fn console_link(replicas: &Replicas) -> Result<String, Failure> {
+    let what = "get a link to the console";
+    let link = setup::retry_on_replicas(what, None, replicas.consoles(), async |mut api| {
+        let request = CreateConsoleLinkRequest { lifetime: LINK_LIFETIME.try_into().ok() };
+        Ok(api.create_link(request).await?.into_inner())
+    })
+    .await?;
+    // The link has its own port.
+    let host = Address::Tcp { host: "127.0.0.1".to_owned(), port: 0, secured: false };
+    Ok(crate::console::url(&host, &link))
 }
 
 /// Writes a config file whose active contexts are the demo with its root token, and returns the

@@ -9,6 +9,7 @@ use muster_proto::muster::v1::{
 };
 use tonic::Code;
 
+use super::example_fleet::TEAM;
 use super::replicas::RootChannel;
 use super::setup::retry_on_replicas;
 use crate::output::{Exit, Failure};
@@ -81,7 +82,8 @@ pub(super) async fn add(
             kind: kind.into(),
             urls: vec![url.to_owned()],
             min_severity: "critical".to_owned(),
-            selector: format!("tier={TIER}"),
+            // Not the example fleet, whose incidents never end.
+            selector: format!("tier={TIER},!{TEAM}"),
             ..NotificationReceiver::default()
         });
         // An attempt whose response was lost may have added it.

@@ -12,6 +12,7 @@ use muster::net::metadata::TOKEN;
 use muster_proto::auth_v2::api_client::ApiClient as AuthClient;
 use muster_proto::enterprise_v2::api_client::ApiClient as EnterpriseClient;
 use muster_proto::license_v2::api_client::ApiClient as LicenseClient;
+use muster_proto::muster::v1::console_client::ConsoleClient;
 use muster_proto::muster::v1::fleet_client::FleetClient;
 use muster_proto::muster::v1::incident_client::IncidentClient;
 use muster_proto::muster::v1::notification_client::NotificationClient;
@@ -28,11 +29,14 @@ use tonic::{Request, Status};
 use crate::output::{self, Failure};
 
 const NAMES: [&str; 3] = ["muster-0", "muster-1", "muster-2"];
+/// One for each replica.
+pub(super) const REGIONS: [&str; 3] = ["eu", "us", "ap"];
 /// The distance between the ports of two replicas.
 const PORT_DISTANCE: u16 = 10;
 const GRPC_PORT: u16 = 31650;
 /// Offsets from the gRPC port.
 const OPS_PORT_OFFSET: u16 = 6;
+const LOGIN_PORT_OFFSET: u16 = 7;
 const PEER_PORT_OFFSET: u16 = 9;
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(20);
@@ -60,6 +64,7 @@ pub(super) type RootChannel = InterceptedService<Channel, RootToken>;
 
 struct Replica {
     name: &'static str,
+    region: &'static str,
     grpc_port: u16,
     channel: Channel,
     process: Option<Child>,
@@ -69,13 +74,13 @@ impl Replicas {
     /// Starts the replicas with the secrets and their data in `folder`, and waits for a leader.
     pub(super) async fn start(folder: &Path, root_token: &str) -> Result<Replicas, Failure> {
         let mut replicas = Vec::new();
-        for (name, grpc_port) in NAMES.into_iter().zip(free_ports()?) {
+        for ((name, region), grpc_port) in NAMES.into_iter().zip(REGIONS).zip(free_ports()?) {
             let channel = Endpoint::from_shared(format!("http://127.0.0.1:{grpc_port}"))
                 .map_err(|error| Failure::new("cannot connect to this machine").caused_by(&error))?
                 .connect_timeout(CALL_TIMEOUT)
                 .tcp_nodelay(true)
                 .connect_lazy();
-            replicas.push(Replica { name, grpc_port, channel, process: None });
+            replicas.push(Replica { name, region, grpc_port, channel, process: None });
         }
         let root = root_token.parse().map(RootToken);
         let root = root
@@ -122,6 +127,10 @@ impl Replicas {
         self.channels().map(ReplicaClient::new).collect()
     }
 
+    pub(super) fn consoles(&self) -> Vec<ConsoleClient<RootChannel>> {
+        self.channels().map(ConsoleClient::new).collect()
+    }
+
     pub(super) fn fleets(&self) -> Vec<FleetClient<RootChannel>> {
         self.channels().map(FleetClient::new).collect()
     }
@@ -163,8 +172,9 @@ impl Replicas {
             .args(["--name", replica.name, "--drain-delay", "0s", "--heartbeat-grace", "1s"])
             .args(["--grpc-listen", &format!("127.0.0.1:{port}")])
             .args(["--ops-listen", &format!("127.0.0.1:{}", port + OPS_PORT_OFFSET)])
+            .args(["--login-listen", &format!("127.0.0.1:{}", port + LOGIN_PORT_OFFSET)])
             .args(["--peer-listen", &format!("127.0.0.1:{}", port + PEER_PORT_OFFSET)])
-            .args(["--initial-cluster", &list])
+            .args(["--initial-cluster", &list, "--region", replica.region])
             .arg("--bootstrap-token-file")
             .arg(self.folder.join("bootstrap-token"))
             .arg("--data-key-file")
@@ -316,10 +326,12 @@ fn free_ports() -> Result<[u16; 3], Failure> {
         let first = GRPC_PORT - shift * 3 * PORT_DISTANCE;
         let ports = [first, first + PORT_DISTANCE, first + 2 * PORT_DISTANCE];
         if ports.iter().all(|port| {
-            [0, OPS_PORT_OFFSET, PEER_PORT_OFFSET].iter().all(|offset| free(port + offset))
+            [0, OPS_PORT_OFFSET, LOGIN_PORT_OFFSET, PEER_PORT_OFFSET]
+                .iter()
+                .all(|offset| free(port + offset))
         }) {
             return Ok(ports);
         }
     }
-    Err(Failure::new("no nine free ports on 127.0.0.1"))
+    Err(Failure::new("no twelve free ports on 127.0.0.1"))
 }

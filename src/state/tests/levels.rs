@@ -360,3 +360,10 @@ fn existing_names_with_invisible_characters_stay_valid() {
         assert!(!replica.run_line(line).starts_with("rejected"), "{line}");
     }
 }
+
+#[test]
+fn the_role_for_viewers_needs_level_3() {
+    let bind = |level| replica_after(level, SECURED).run_line("bind robot:r fleetViewer as=root");
+    assert!(bind(2).starts_with("rejected: ROLE_UNKNOWN"), "{}", bind(2));
+    assert_eq!(bind(3), "done");
+}

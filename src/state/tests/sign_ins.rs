@@ -1,8 +1,9 @@
 //! Sessions, assertions, wrong passwords and devices.
 
 use muster_proto::muster::log::v1::{
-    AcceptAssertion, AssertionRecord, CountWrongPassword, DenyDeviceLogin, DeviceLogin,
-    EndSessions, Person, StartDeviceLogin, UnlockPassword, command::Kind,
+    AcceptAssertion, AssertionRecord, ConsoleSession, CountWrongPassword, DenyDeviceLogin,
+    DeviceLogin, EndConsoleSession, EndSessions, Person, StartConsoleSession, StartDeviceLogin,
+    UnlockPassword, command::Kind,
 };
 
 use expect_test::expect;
@@ -35,6 +36,16 @@ impl ScriptLine<'_> {
                 }),
             }),
             "device-deny" => Kind::DenyDeviceLogin(DenyDeviceLogin { user_code: id }),
+            "console-start" | "console-link" => Kind::StartConsoleSession(StartConsoleSession {
+                session: Some(ConsoleSession {
+                    id,
+                    is_link: verb == "console-link",
+                    ..<_>::default()
+                }),
+                seconds: 60,
+                link_id: self.text("link"),
+            }),
+            "console-end" => Kind::EndConsoleSession(EndConsoleSession { id }),
             _ => return None,
         })
     }
@@ -126,6 +137,7 @@ fn older_replicas_in_the_group_prevent_these_records() {
          wrong-password ann
          unlock ann as=root
          device-start A code=a
+         console-start s as=root
          device-deny A",
         &expect![[r#"
             rejected: COMMAND_INCOMPLETE feature level 3
@@ -134,7 +146,36 @@ fn older_replicas_in_the_group_prevent_these_records() {
             rejected: COMMAND_INCOMPLETE feature level 3
             rejected: COMMAND_INCOMPLETE feature level 3
             rejected: COMMAND_INCOMPLETE feature level 3
+            rejected: COMMAND_INCOMPLETE feature level 3
             rejected: GRANT_INVALID user_code
+        "#]],
+    );
+}
+
+#[test]
+fn a_link_to_the_console_works_once_and_only_for_a_while() {
+    check(
+        "at=10 console-link a as=root
+         console-start s link=a as=nobody
+         console-start s link=a as=root
+         console-start s link=a as=root
+         console-start t link=a as=root
+         console-start t link=s as=root
+         console-end s as=root
+         console-end s
+         console-link b as=root
+         at=71 console-start t link=b as=root",
+        &expect![[r#"
+            done
+            rejected: TOKEN_UNKNOWN
+            done
+            done
+            rejected: LOGIN_UNKNOWN
+            rejected: LOGIN_UNKNOWN
+            rejected: INTERNAL_ONLY
+            done
+            done
+            rejected: LOGIN_UNKNOWN
         "#]],
     );
 }

@@ -14,9 +14,9 @@ use serde::Deserialize;
 use tokio::sync::Semaphore;
 
 use self::pages::Page;
-use super::json_api;
 use super::page::security_headers;
 use super::server::{self, PAGES, WebTls, client_addresses, get_or_head};
+use super::{console, json_api};
 use crate::api::LocalApi;
 use crate::context::ServerContext;
 use crate::identity::login::{AuthorizationResponse, LoginFlow, LoginFlowError, LoginOutcome};
@@ -56,6 +56,7 @@ pub fn serve(
             // Link checkers send HEAD requests, which must not use the authorization code.
             .route(PATH, web::head().to(ok))
             .default_service(web::to(not_found));
+        console::configure(app, context, &api);
         json_api::configure(app, context, api.clone());
         app.app_data(state.clone()).service(routes.wrap(security_headers()));
     };
@@ -78,11 +79,13 @@ async fn handle_callback(
 ) -> HttpResponse {
     let (peer, forwarded) = client_addresses(&request);
     let allowed = callbacks.context.limits.check_page(Limit::Callback, peer, &forwarded);
+    let mut to_console = None;
     let page = match allowed.map(|()| parse_query(request.query_string())) {
         Err(_) => Page::TooMany,
         Ok(None) => Page::Invalid,
         Ok(Some(callback)) => {
             let login = redacted_state(&callback.state);
+            to_console = console::continue_login(callbacks.context, &request, &callback.state);
             let page = finish_login(&callbacks, callback).await;
             tracing::info!(login, outcome = ?page, "login callback handled");
             page
@@ -90,7 +93,8 @@ async fn handle_callback(
     };
     metrics::counter!("muster_login_callbacks_total", "outcome" => page.metric_label())
         .increment(1);
-    let mut response = page.response(&request);
+    let to_console = to_console.filter(|_| page == Page::SignedIn);
+    let mut response = to_console.unwrap_or_else(|| page.response(&request));
     if let Err(seconds) = allowed {
         response.headers_mut().insert(RETRY_AFTER, seconds.into());
     }

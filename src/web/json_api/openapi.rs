@@ -145,7 +145,10 @@ mod tests {
     fn all_references_resolve_and_all_types_have_their_mapping() {
         let document = document();
         for reference in references(&document) {
-            assert!(document.pointer(&reference[1..]).is_some_and(Value::is_object), "{reference}");
+            assert!(
+                document.pointer(reference.trim_start_matches('#')).is_some_and(Value::is_object),
+                "{reference}"
+            );
             // Any other of these types needs a case in `schemas::well_known`.
             assert!(!reference.contains("google.protobuf.") || reference.ends_with(".Empty"));
         }

@@ -134,12 +134,22 @@ fn demo_suggests_working_commands_and_continues_after_a_failed_delivery() {
     }
     assert!(run("muster auth whoami --enterprise").contains("pach:root"));
 
+    let link = lines().find(|line| line.starts_with("http://127.0.0.1:")).unwrap();
+    assert!(link.contains("/console/sign-in/link?code="), "{link}");
+    assert!(run("muster fleet list --state pending").contains("sandbox-ap"));
+    wait::until("a lost cluster of the example fleet", || {
+        run("muster fleet list --state lost -l region=eu,team=finance")
+            .contains("payroll-eu")
+            .then_some(())
+    });
+
     let shown = wait::until("the failed delivery", || {
         let failure = "the receiver of --notify did not accept a notification: HTTP status 403";
         fs::read_to_string(&log).ok().filter(|text| text.contains(failure))
     });
     assert!(shown.contains("[resolved] lost: demo-0"), "{shown}");
     assert!(receiver.requests(Some(403))[0].text.contains("AdaptiveCard"));
+    assert!(!receiver.requests(Some(403)).iter().any(|it| it.text.contains("payroll")));
     assert!(!run("muster notification list").contains("demo"));
 
     let config = fs::metadata(user.home().join(data).join("demo-config.json")).unwrap();

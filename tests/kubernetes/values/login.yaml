@@ -1,5 +1,8 @@
 # Logins through an Ingress, with secrets in the values that need quotes.
+webConsole: {url: "https://login.example"}
 ingress:
+  webConsole: true
+  jsonAPI: true
   enabled: true
   className: nginx
   host: login.example

@@ -10,3 +10,5 @@ identity: {mockConnector: true}
 service:
   type: NodePort
   ports: {api: 30650, metrics: 30656, login: 30657, identity: 30658}
+webConsole: {enabled: false}
+jsonAPI: {enabled: false}

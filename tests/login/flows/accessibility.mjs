@@ -83,7 +83,7 @@ async function tour(site, member, visitor, check) {
 }
 
 /// Violations and undecided results of axe-core, with its rules for WCAG 2.2.
-function findings(page) {
+export function findings(page) {
   return page.evaluate(async () => {
     const { violations, incomplete } = await window.axe.run({ rules: { 'target-size': { enabled: true } }, preload: false });
     return [...violations, ...incomplete].flatMap(({ id, nodes }) => nodes.map((it) => `${id}: ${it.html}: ${it.failureSummary}`));
@@ -127,7 +127,8 @@ export function accessibilityScenarios(site, visit, { templates, pictures }) {
     });
     site.front.only = null;
     assert.deepEqual(found, []);
-    assert.deepEqual([...checked].sort(), fs.readdirSync(templates).sort(), 'the tour lacks a template');
+    const expected = fs.readdirSync(templates).filter((it) => it !== 'console');
+    assert.deepEqual([...checked].sort(), expected.sort(), 'the tour lacks a template');
   });
   return Object.fromEntries(BRANDS.map((brand, at) => [`axe-core finds nothing: ${brand.id}`, () => scenario(brand, site.group.members[at])]));
 }

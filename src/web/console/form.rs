@@ -1,0 +1,153 @@
+//! The page of every action. It states the effect, asks for input and confirmation, and shows an
+//! error beside what was entered.
+
+use actix_web::http::StatusCode;
+use askama::Template;
+use futures::future::LocalBoxFuture;
+use tonic::Status;
+
+use super::Outcome;
+use super::command::Command;
+use super::frame::Frame;
+use super::problem;
+use super::visit::Visit;
+use crate::web::http_status;
+
+#[derive(Template)]
+#[template(path = "console/form.html")]
+pub(super) struct Form<'a> {
+    frame: Frame<'a>,
+    effects: Vec<String>,
+    fields: Vec<Field>,
+    button: &'static str,
+    is_destructive: bool,
+    /// What the user must type to confirm.
+    name: Option<String>,
+    /// The page to return to.
+    back: String,
+    error: String,
+}
+
+#[derive(Default)]
+pub(super) struct Field {
+    name: &'static str,
+    label: String,
+    hint: &'static str,
+    value: String,
+    /// Values and texts of a selection.
+    options: Vec<(String, String)>,
+    is_multiline: bool,
+    is_required: bool,
+}
+
+impl Field {
+    /// A line of text, which is [`Visit::get`] of `name` after the form was sent.
+    pub(super) fn new(name: &'static str, label: &str, value: &str) -> Field {
+        Field { name, label: label.to_owned(), value: value.to_owned(), ..Field::default() }
+    }
+
+    pub(super) fn hint(self, hint: &'static str) -> Field {
+        Field { hint, ..self }
+    }
+
+    pub(super) fn required(self) -> Field {
+        Field { is_required: true, ..self }
+    }
+
+    pub(super) fn multiline(self) -> Field {
+        Field { is_multiline: true, ..self }
+    }
+
+    /// A selection of these values, each with its text.
+    pub(super) fn options(self, options: &[(&str, &str)]) -> Field {
+        let options = options.iter().map(|it| (it.0.to_owned(), it.1.to_owned())).collect();
+        Field { options, ..self }
+    }
+
+    fn is(&self, value: &str) -> bool {
+        self.value == value
+    }
+}
+
+impl<'a> Form<'a> {
+    pub(super) fn new(visit: &'a Visit, title: &str, command: Command, back: &str) -> Form<'a> {
+        Form {
+            frame: visit.frame(title, command).without_updates(),
+            effects: Vec::new(),
+            fields: Vec::new(),
+            button: "",
+            is_destructive: false,
+            name: None,
+            back: back.to_owned(),
+            error: String::new(),
+        }
+    }
+
+    /// Adds a paragraph about what the action does.
+    pub(super) fn effect(mut self, text: impl Into<String>) -> Form<'a> {
+        self.effects.push(text.into());
+        self
+    }
+
+    pub(super) fn field(mut self, field: Field) -> Form<'a> {
+        self.fields.push(field);
+        self
+    }
+
+    pub(super) fn destructive(self) -> Form<'a> {
+        Form { is_destructive: true, ..self }
+    }
+
+    /// For what cannot be undone: the user must type this name.
+    pub(super) fn confirm_name(self, name: &str) -> Form<'a> {
+        let field = Field::new("confirmation", &format!("Type {name} to confirm"), "").required();
+        Form { name: Some(name.trim().to_owned()), ..self.destructive().field(field) }
+    }
+
+    /// Shows the form, or awaits `action` if it was sent. Its result is the notice of the next page.
+    pub(super) async fn run(
+        self,
+        button: &'static str,
+        action: impl Future<Output = Result<String, Status>>,
+    ) -> Outcome {
+        let next = self.back.clone();
+        Form { button, ..self }.run_boxed(&next, Box::pin(action)).await
+    }
+
+    /// As [`Form::run`], if the previous page does not exist afterwards.
+    pub(super) async fn run_then(
+        self,
+        button: &'static str,
+        next: &str,
+        action: impl Future<Output = Result<String, Status>>,
+    ) -> Outcome {
+        Form { button, ..self }.run_boxed(next, Box::pin(action)).await
+    }
+
+    async fn run_boxed(
+        mut self,
+        next: &str,
+        action: LocalBoxFuture<'_, Result<String, Status>>,
+    ) -> Outcome {
+        let visit = self.frame.visit;
+        if !visit.is_post() {
+            return Ok(visit.show(&self));
+        }
+        let is_missing = |it: &&Field| it.is_required && visit.get(it.name).trim().is_empty();
+        let (status, error) = if let Some(field) = self.fields.iter().find(is_missing) {
+            (StatusCode::BAD_REQUEST, format!("Fill in the field “{}”.", field.label))
+        } else if self.name.as_ref().is_some_and(|name| name != visit.get("confirmation").trim()) {
+            (StatusCode::BAD_REQUEST, "That is not the name. Nothing was changed.".to_owned())
+        } else {
+            match action.await {
+                Ok(notice) => return Ok(visit.done(next, &notice)),
+                Err(status) => (http_status::of(&status), problem::explain(visit, &status)),
+            }
+        };
+        self.error = error;
+        for field in &mut self.fields {
+            visit.get(field.name).clone_into(&mut field.value);
+        }
+        Ok(visit.respond(status, self.render()))
+    }
+}

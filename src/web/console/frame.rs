@@ -1,0 +1,111 @@
+//! What `layout.html` shows around every page.
+
+use super::Outcome;
+use super::command::Command;
+use super::cookies::Cookie;
+use super::text::span;
+use super::visit::{Visit, own_page, redirect};
+
+/// An entry of the navigation.
+pub(super) struct Entry {
+    pub(super) path: &'static str,
+    pub(super) name: &'static str,
+    /// An SVG path in a square of 24.
+    pub(super) icon: &'static str,
+}
+
+const fn entry(path: &'static str, name: &'static str, icon: &'static str) -> Entry {
+    Entry { path, name, icon }
+}
+
+#[rustfmt::skip]
+pub(super) static NAVIGATION: [(&str, &[Entry]); 3] = [
+    ("Fleet", &[
+        entry("/console", "Overview", "M4 4h7v9H4zM15 4h5v5h-5zM15 13h5v7h-5zM4 17h7v3H4z"),
+        entry("/console/clusters", "Clusters", "M12 3l8 4.5v9L12 21l-8-4.5v-9zM4 7.5l8 4.5 8-4.5M12 12v9"),
+        entry("/console/incidents", "Incidents", "M12 4l9 16H3zM12 10v4M12 17v.1"),
+        entry("/console/events", "Events", "M3 12h4l3-7 4 14 3-7h4"),
+        entry("/console/maintenance", "Maintenance", "M4 6h16v14H4zM4 11h16M8 3v5M16 3v5"),
+        entry("/console/notifications", "Notifications", "M4 17h16l-2-3v-4a6 6 0 0 0-12 0v4zM10 21h4"),
+    ]),
+    ("Access", &[
+        entry("/console/identity", "Identity", "M12 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8M4 21c1-7 15-7 16 0"),
+        entry("/console/access", "Roles and tokens", "M8 12a4 4 0 1 0 0 8 4 4 0 0 0 0-8M11 13l9-9M17 7l3 3"),
+        entry("/console/audit", "Audit log", "M6 3h9l4 4v14H6zM10 12h5M10 16h5"),
+    ]),
+    ("Server", &[
+        entry("/console/replicas", "Replicas", "M4 4h16v6H4zM4 14h16v6H4zM8 7h.1M8 17h.1"),
+        entry("/console/license", "License", "M12 3l8 3v6c0 5-4 8-8 9-4-1-8-4-8-9V6zM9 12l2 2 4-4"),
+        entry("/console/backups", "Backups", "M3 4h18v5H3zM5 9v11h14V9M10 13h4"),
+    ]),
+];
+
+pub(super) struct Frame<'a> {
+    pub(super) visit: &'a Visit,
+    pub(super) title: String,
+    pub(super) command: Command,
+    /// Whether the page loads itself again after changes.
+    pub(super) is_live: bool,
+    pub(super) notice: String,
+}
+
+impl Visit {
+    /// The frame of a live page. `command` shows or does the same.
+    pub(super) fn frame(&self, title: &str, command: Command) -> Frame<'_> {
+        Frame {
+            visit: self,
+            title: title.to_owned(),
+            command,
+            is_live: true,
+            notice: self.take_notice(),
+        }
+    }
+}
+
+impl Frame<'_> {
+    /// For a page with a form, or one whose reads are audited.
+    pub(super) fn without_updates(self) -> Self {
+        Frame { is_live: false, ..self }
+    }
+
+    /// The entry of the navigation that the page belongs to.
+    pub(super) fn section(&self) -> Option<&'static Entry> {
+        let path = self.visit.request.path().trim_end_matches('/');
+        let name = path.split(['/', '.']).nth(2).unwrap_or_default();
+        let name = if name == "cluster" { "clusters" } else { name };
+        let mut entries = NAVIGATION.iter().flat_map(|group| group.1);
+        entries.find(|entry| entry.path.split('/').nth(2).unwrap_or_default() == name)
+    }
+
+    /// The section, unless this is its first page.
+    pub(super) fn parent(&self) -> Option<&'static Entry> {
+        self.section().filter(|it| it.path != self.visit.request.path().trim_end_matches('/'))
+    }
+
+    pub(super) fn is_in(&self, entry: &Entry) -> bool {
+        self.section().is_some_and(|section| section.path == entry.path)
+    }
+
+    /// `light`, `dark`, or `system` for the setting of the browser.
+    pub(super) fn theme(&self) -> &'static str {
+        let chosen = self.visit.cookies().get(Cookie::Theme);
+        ["light", "dark"].into_iter().find(|it| *it == chosen).unwrap_or("system")
+    }
+
+    /// How old the data is at most, if there is no quorum.
+    pub(super) fn age(&self) -> String {
+        let age = self.visit.server.reader.max_age();
+        age.map_or_else(
+            || "of unknown age".to_owned(),
+            |age| format!("{} old", span(age.as_secs())),
+        )
+    }
+}
+
+pub(super) async fn set_theme(visit: &Visit) -> Outcome {
+    let mut response = redirect(own_page(visit.get("next")));
+    if visit.is_post() {
+        visit.cookies().set(&mut response, Cookie::Theme, visit.get("theme"));
+    }
+    Ok(response)
+}

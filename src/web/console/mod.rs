@@ -1,0 +1,168 @@
+//! The web console. A page is a route in [`ROUTES`], a handler in `pages/` and a template in
+//! `templates/console/`. Handlers call the API as the visitor, so they check no permission themselves.
+//!
+//! Pages need no JavaScript. With it, a page loads itself again whenever `live` reports a change.
+
+mod assets;
+mod command;
+mod cookies;
+mod download;
+mod form;
+mod frame;
+mod live;
+mod pages;
+mod problem;
+mod sign_in;
+mod text;
+mod visit;
+
+use actix_web::http::{Method, StatusCode, header};
+use actix_web::middleware::DefaultHeaders;
+use actix_web::web::{self, ServiceConfig};
+use actix_web::{HttpRequest, HttpResponse, guard};
+use futures::future::LocalBoxFuture;
+use tokio::sync::Semaphore;
+use tonic::Status;
+
+use self::pages::{
+    access, audit, backups, cluster, cluster_actions, clusters, events, identity, incidents,
+    license, maintenance, notifications, overview, replicas,
+};
+pub(super) use self::sign_in::continue_login;
+use self::visit::Visit;
+use super::cross_site;
+use super::page::Message;
+use super::server::get_or_head;
+use crate::api::LocalApi;
+use crate::context::ServerContext;
+
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
+    img-src 'self' data:; form-action 'self'; frame-ancestors 'none'; base-uri 'none'";
+
+/// Fits an activation code.
+const FORM_BYTES_MAX: usize = 64 << 10;
+
+/// Requests that are handled at once; further ones wait. All open pages load themselves after a
+/// change, and must not use up the API's limit for operators.
+static HANDLED: Semaphore = Semaphore::const_new(10);
+
+/// An error becomes a page that says what to do.
+type Outcome = Result<HttpResponse, Status>;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Page,
+    /// Also accepts POST.
+    Form,
+    /// A form that needs no session.
+    Public,
+}
+
+struct Route {
+    path: &'static str,
+    kind: Kind,
+    handler: for<'a> fn(&'a Visit) -> LocalBoxFuture<'a, Outcome>,
+}
+
+macro_rules! routes {
+    ($($kind:ident $path:literal => $handler:path,)+) => {
+        &[$(Route { path: $path, kind: Kind::$kind, handler: |visit| Box::pin($handler(visit)) }),+]
+    };
+}
+
+/// Names are in the query, not in the path: they may contain slashes, or be `..`.
+static ROUTES: &[Route] = routes! {
+    Page "" => overview::page,
+    Page "/" => overview::page,
+    Page "/clusters" => clusters::page,
+    Page "/clusters.csv" => clusters::export,
+    Page "/cluster" => cluster::page,
+    Form "/cluster/edit" => cluster_actions::edit,
+    Form "/cluster/mute" => cluster_actions::mute,
+    Form "/cluster/unmute" => cluster_actions::unmute,
+    Form "/cluster/delete" => cluster_actions::delete,
+    Page "/incidents" => incidents::page,
+    Form "/incidents/acknowledge" => incidents::acknowledge,
+    Page "/incidents/{id}" => incidents::describe,
+    Page "/events" => events::page,
+    Page "/events.csv" => events::export,
+    Page "/maintenance" => maintenance::page,
+    Form "/maintenance/start" => maintenance::start,
+    Form "/maintenance/end" => maintenance::end,
+    Page "/notifications" => notifications::page,
+    Form "/notifications/test" => notifications::test,
+    Form "/notifications/retry" => notifications::retry,
+    Form "/notifications/remove" => notifications::remove,
+    Page "/identity" => identity::page,
+    Form "/identity/end-sessions" => identity::end_sessions,
+    Page "/access" => access::page,
+    Form "/access/roles" => access::set_roles,
+    Form "/access/revoke" => access::revoke,
+    Page "/replicas" => replicas::page,
+    Form "/replicas/transfer" => replicas::transfer,
+    Form "/replicas/promote" => replicas::promote,
+    Form "/replicas/remove" => replicas::remove,
+    Page "/license" => license::page,
+    Form "/license/activate" => license::activate,
+    Page "/backups" => backups::page,
+    Page "/audit" => audit::page,
+    Page "/audit.csv" => audit::export,
+    Page "/live" => live::stream,
+    Public "/sign-in" => sign_in::page,
+    Public "/sign-in/link" => sign_in::with_link,
+    Public "/sign-in/provider" => sign_in::start_login,
+    Public "/sign-in/finish" => sign_in::finish_login,
+    Public "/sign-out" => sign_in::sign_out,
+    Public "/theme" => frame::set_theme,
+};
+
+static NOT_FOUND: &[Route] = routes! { Page "/{rest:.*}" => problem::not_found, };
+
+/// Adds the routes below `/console`, unless the console is disabled.
+pub(super) fn configure(app: &mut ServiceConfig, server: &'static ServerContext, api: &LocalApi) {
+    if !server.config.console {
+        return;
+    }
+    let mut scope = web::scope("/console").route("/assets/{name}", get_or_head().to(assets::serve));
+    for route in ROUTES.iter().chain(NOT_FOUND) {
+        let methods = guard::Any(guard::Get()).or(guard::Head());
+        let methods = if route.kind == Kind::Page { methods } else { methods.or(guard::Post()) };
+        let api = api.clone();
+        let handler = move |request: HttpRequest, body: web::Bytes| {
+            Box::pin(handle(server, api.clone(), route, request, body))
+        };
+        scope = scope.route(route.path, web::route().guard(methods).to(handler));
+    }
+    let headers = DefaultHeaders::new()
+        .add((header::CONTENT_SECURITY_POLICY, POLICY))
+        .add((header::X_CONTENT_TYPE_OPTIONS, "nosniff"))
+        .add((header::X_FRAME_OPTIONS, "DENY"))
+        // With `no-referrer`, forms would send `Origin: null`.
+        .add((header::REFERRER_POLICY, "same-origin"))
+        .add((header::CACHE_CONTROL, "no-store"));
+    app.service(scope.app_data(web::PayloadConfig::new(FORM_BYTES_MAX)).wrap(headers));
+}
+
+async fn handle(
+    server: &'static ServerContext,
+    api: LocalApi,
+    route: &'static Route,
+    request: HttpRequest,
+    body: web::Bytes,
+) -> HttpResponse {
+    if let Err(text) = cross_site::check(server, &request) {
+        return problem::bare(&Message::new(StatusCode::FORBIDDEN, "Not allowed", text, ""));
+    }
+    let visit = Visit::new(server, &api, request, &body).await;
+    let outcome = if route.kind != Kind::Public && visit.needs_sign_in() {
+        Ok(sign_in::demand(&visit))
+    } else if visit.request.method() == Method::POST && !visit.has_form_token() {
+        Ok(problem::outdated_form(&visit))
+    } else if route.kind == Kind::Public {
+        (route.handler)(&visit).await
+    } else {
+        let _permit = HANDLED.acquire().await;
+        (route.handler)(&visit).await
+    };
+    visit.finish(outcome.unwrap_or_else(|status| problem::page(&visit, &status)))
+}

@@ -1,0 +1,178 @@
+//! One cluster: why it has its state, what happens next, and its past.
+
+use askama::Template;
+use muster_proto::muster::v1::{
+    Availability, ClusterState, DescribeRequest, DescribeResponse, FleetCluster, HeartbeatRecord,
+    HeartbeatResult, ListIncidentsRequest, ReportRequest,
+};
+use tonic::Status;
+
+use super::events::EventList;
+use super::incidents::IncidentList;
+use super::verdict::Verdict;
+use crate::fleet::display::{flags, interval_text};
+use crate::web::console::Outcome;
+use crate::web::console::command::muster;
+use crate::web::console::frame::Frame;
+use crate::web::console::text::{Badge, Time, count, or_dash, sentence, span};
+use crate::web::console::visit::{Visit, url};
+
+const INCIDENTS: u32 = 10;
+
+#[derive(Template)]
+#[template(path = "console/cluster.html")]
+struct Cluster<'a> {
+    frame: Frame<'a>,
+    /// `?id=…`
+    query: String,
+    /// `?cluster=…`
+    filter: String,
+    is_muted: bool,
+    verdicts: Vec<Verdict>,
+    remarks: Vec<String>,
+    /// Oldest first, each with its time.
+    heartbeats: Vec<(Badge, String)>,
+    legend: Vec<(Badge, usize)>,
+    last_heartbeat: Time,
+    registered: Time,
+    facts: Vec<(&'static str, String)>,
+    labels: Vec<String>,
+    incidents: IncidentList,
+    events: EventList,
+}
+
+pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+    let id = visit.get("id");
+    let incidents = ListIncidentsRequest {
+        all: true,
+        cluster: id.to_owned(),
+        limit: INCIDENTS,
+        ..Default::default()
+    };
+    let report =
+        ReportRequest { id_prefix: id.to_owned(), page_size: 1, ..ReportRequest::default() };
+    let (described, incidents, report) =
+        futures::join!(describe(visit), async { visit.incident().list(incidents).await }, async {
+            visit.fleet().report(report).await
+        },);
+    let described = described?;
+    let cluster = described.cluster.unwrap_or_default();
+    let report = report.ok().and_then(|report| report.into_inner().clusters.pop());
+    let availability = report.filter(|it| it.id == id).and_then(|it| it.availability);
+    let results = RESULTS.map(|(result, badge)| {
+        (badge, described.heartbeats.iter().filter(|it| it.result() == result).count())
+    });
+    Ok(visit.show(&Cluster {
+        frame: visit.frame(id, muster("fleet describe").argument(id)),
+        query: url("", &[("id", id)]),
+        filter: url("", &[("cluster", id)]),
+        is_muted: cluster.muted,
+        verdicts: vec![
+            state(visit, &cluster),
+            next(visit, &cluster),
+            available(availability.as_ref()),
+        ],
+        remarks: remarks(visit, &cluster),
+        heartbeats: described.heartbeats.iter().rev().filter_map(heartbeat).collect(),
+        legend: results.into_iter().filter(|it| it.1 > 0).collect(),
+        last_heartbeat: Time::exact(cluster.last_heartbeat),
+        registered: Time::exact(cluster.created_at),
+        facts: facts(&cluster),
+        labels: cluster.labels.iter().map(|(key, value)| format!("{key}={value}")).collect(),
+        incidents: IncidentList::new(visit, &incidents?.get_ref().incidents),
+        events: EventList::new(visit, &described.events).without_links(),
+    }))
+}
+
+pub(super) async fn describe(visit: &Visit) -> Result<DescribeResponse, Status> {
+    let request = DescribeRequest { id: visit.get("id").to_owned() };
+    Ok(visit.fleet().describe(request).await?.into_inner())
+}
+
+const RESULTS: [(HeartbeatResult, Badge); 4] = [
+    (HeartbeatResult::Received, Badge::new("good", "in time")),
+    (HeartbeatResult::Late, Badge::new("late", "late")),
+    (HeartbeatResult::Missed, Badge::new("bad", "missed")),
+    (HeartbeatResult::Excused, Badge::new("idle", "excused")),
+];
+
+fn heartbeat(record: &HeartbeatRecord) -> Option<(Badge, String)> {
+    let (_, badge) = RESULTS.into_iter().find(|it| it.0 == record.result())?;
+    Some((badge, Time::exact(record.time).text().to_owned()))
+}
+
+fn state(visit: &Visit, cluster: &FleetCluster) -> Verdict {
+    let Badge { tone, text } = Badge::of_state(cluster.state());
+    let since = cluster.state_since.map_or(0, |time| visit.seconds_until(time).unsigned_abs());
+    let headline = format!("{text} for {}", span(since));
+    Verdict { subject: "State", url: "", tone, headline, detail: sentence(&cluster.reason) }
+}
+
+fn next(visit: &Visit, cluster: &FleetCluster) -> Verdict {
+    let (subject, url) = ("Next deadline", "");
+    if cluster.next_state() == ClusterState::Unspecified {
+        let detail = "The state changes when a heartbeat arrives.".to_owned();
+        return Verdict { subject, url, tone: "idle", headline: "None".to_owned(), detail };
+    }
+    let state = Badge::of_state(cluster.next_state()).text;
+    let (when, exact) = (visit.relative(cluster.next_state_at), Time::exact(cluster.next_state_at));
+    let headline = format!("{state} {}", when.text());
+    let detail = format!("If no heartbeat arrives by {}.", exact.text());
+    Verdict { subject, url, tone: "idle", headline, detail }
+}
+
+fn available(availability: Option<&Availability>) -> Verdict {
+    let (subject, url) = ("Availability in 30 days", "");
+    let Some((availability, ppm)) = availability.and_then(|it| Some((it, it.up_ppm?))) else {
+        let detail = "It is measured from the first heartbeat on.".to_owned();
+        return Verdict { subject, url, tone: "idle", headline: "Unknown".to_owned(), detail };
+    };
+    let down = span(availability.downtime.map_or(0, |it| it.seconds.unsigned_abs()));
+    let since = Time::exact(availability.since);
+    let since = since.text().split(' ').next().unwrap_or_default();
+    let (tone, detail) = match availability.downtimes {
+        0 => ("good", format!("No downtime since {since}.")),
+        times => {
+            ("late", format!("Down for {down} in {} since {since}.", count(times.into(), "outage")))
+        }
+    };
+    let headline = format!("{}.{:02} %", ppm / 10_000, ppm % 10_000 / 100);
+    Verdict { subject, url, tone, headline, detail }
+}
+
+/// What else an operator must know about the state.
+fn remarks(visit: &Visit, cluster: &FleetCluster) -> Vec<String> {
+    let remark = |flag: &str| {
+        let (until, reason) = match flag {
+            "in maintenance" => (cluster.maintenance_until, &cluster.maintenance_reason),
+            "muted" => (cluster.muted_until, &cluster.mute_reason),
+            "no incident" => return None,
+            _ => return Some(sentence(flag)),
+        };
+        let end = until.map(|_| format!(" That ends {}.", visit.relative(until).text()));
+        let end = end.unwrap_or_default();
+        Some(format!(
+            "The cluster is {flag}, so its problems open no incident.{end} {}",
+            sentence(reason)
+        ))
+    };
+    flags(cluster).filter_map(remark).collect()
+}
+
+fn facts(cluster: &FleetCluster) -> Vec<(&'static str, String)> {
+    let auth =
+        cluster.last_heartbeat.map_or("", |_| if cluster.auth_enabled { "On" } else { "Off" });
+    let interval = interval_text(cluster);
+    let facts = [
+        ("Region", cluster.region.as_str()),
+        ("Tier", &cluster.tier),
+        ("Version", &cluster.version),
+        ("Address", &cluster.address),
+        ("User address", &cluster.user_address),
+        ("Deployment ID", &cluster.cluster_deployment_id),
+        ("Auth", auth),
+        ("OIDC client", &cluster.client_id),
+        ("Interval", &interval),
+    ];
+    facts.into_iter().map(|(name, value)| (name, or_dash(value))).collect()
+}

@@ -1,0 +1,138 @@
+//! Changes of one cluster.
+
+use std::collections::BTreeMap;
+
+use muster_proto::license_v2::DeleteClusterRequest;
+use muster_proto::license_v2::api_client::ApiClient as LicenseClient;
+use muster_proto::muster::v1::{ClusterFilter, SetAttributesRequest};
+use tonic::Status;
+
+use super::cluster::describe;
+use crate::web::console::Outcome;
+use crate::web::console::command::muster;
+use crate::web::console::form::{Field, Form};
+use crate::web::console::text::cluster_url;
+use crate::web::console::visit::Visit;
+
+const MUTE_DURATIONS: [(&str, &str); 5] = [
+    ("3600", "1 hour"),
+    ("86400", "1 day"),
+    ("604800", "7 days"),
+    ("2592000", "30 days"),
+    ("never", "Until it is unmuted"),
+];
+
+pub(in crate::web::console) async fn edit(visit: &Visit) -> Outcome {
+    let cluster = describe(visit).await?.cluster.unwrap_or_default();
+    let id = &cluster.id;
+    let lines: Vec<String> =
+        cluster.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+    let command =
+        muster("fleet set").flag("--region", &cluster.region).flag("--tier", &cluster.tier);
+    let tier_hint = "The loss of a cluster of the tier production is critical.";
+    let labels =
+        Field::new("labels", "Labels", &lines.join("\n")).hint("One key=value in each line.");
+    Form::new(visit, &format!("Edit {id}"), command.argument(id), &cluster_url(id))
+        .effect("Filters, maintenance and receivers select clusters by these attributes.")
+        .field(Field::new("region", "Region", &cluster.region))
+        .field(Field::new("tier", "Tier", &cluster.tier).hint(tier_hint))
+        .field(labels.multiline())
+        .run("Save", async {
+            // What is unchanged stays as the agent reports it.
+            let changed = |name: &str, old: &str| {
+                Some(visit.get(name).trim()).filter(|new| *new != old).map(str::to_owned)
+            };
+            let mut labels = parse_labels(visit.get("labels"))?;
+            let removed = cluster.labels.keys().filter(|key| !labels.contains_key(*key));
+            let remove_labels = removed.cloned().collect();
+            labels.retain(|key, value| cluster.labels.get(key) != Some(&*value));
+            let request = SetAttributesRequest {
+                region: changed("region", &cluster.region),
+                tier: changed("tier", &cluster.tier),
+                set_labels: labels,
+                remove_labels,
+                ..SetAttributesRequest::default()
+            };
+            if request == SetAttributesRequest::default() {
+                return Ok("Nothing was changed.".to_owned());
+            }
+            change(visit, request).await.map(|()| "The attributes are saved.".to_owned())
+        })
+        .await
+}
+
+pub(in crate::web::console) async fn mute(visit: &Visit) -> Outcome {
+    let id = describe(visit).await?.cluster.unwrap_or_default().id;
+    Form::new(visit, &format!("Mute {id}"), muster("fleet set --mute --for 1d").argument(&id), &cluster_url(&id))
+        .effect("Problems of a muted cluster open no incident, so no receiver hears of its loss. Its events are still recorded.")
+        .field(Field::new("seconds", "Duration", "86400").options(&MUTE_DURATIONS))
+        .field(Field::new("reason", "Reason", "").hint("For other operators."))
+        .run("Mute", async {
+            let until = visit.get("seconds").parse().ok().map(|it| visit.server.now().plus_seconds(it));
+            let request = SetAttributesRequest {
+                muted: Some(true),
+                muted_until: until.and_then(crate::state::LogTime::to_proto),
+                mute_reason: visit.get("reason").trim().to_owned(),
+                ..SetAttributesRequest::default()
+            };
+            change(visit, request).await.map(|()| format!("{id} is muted."))
+        })
+        .await
+}
+
+pub(in crate::web::console) async fn unmute(visit: &Visit) -> Outcome {
+    let id = describe(visit).await?.cluster.unwrap_or_default().id;
+    Form::new(
+        visit,
+        &format!("Unmute {id}"),
+        muster("fleet set --unmute").argument(&id),
+        &cluster_url(&id),
+    )
+    .effect("Problems of the cluster open incidents again, including one that it has now.")
+    .run("Unmute", async {
+        let request = SetAttributesRequest { muted: Some(false), ..Default::default() };
+        change(visit, request).await.map(|()| format!("{id} is no longer muted."))
+    })
+    .await
+}
+
+pub(in crate::web::console) async fn delete(visit: &Visit) -> Outcome {
+    let cluster = describe(visit).await?.cluster.unwrap_or_default();
+    let id = &cluster.id;
+    let last = match cluster.last_heartbeat {
+        None => "It has never sent a heartbeat.".to_owned(),
+        time => format!("Its last heartbeat arrived {}.", visit.relative(time).text()),
+    };
+    let command = muster("license delete-cluster").flag("--id", id);
+    Form::new(visit, &format!("Delete {id}"), command, &cluster_url(id))
+        .effect(format!(
+            "If the cluster still runs, it disables its enterprise features at its next heartbeat, and \
+             locks out all users except its administrators, until it is registered again. {last}"
+        ))
+        .effect("Its attributes and its availability are deleted. Its OIDC client and its data remain.")
+        .confirm_name(id)
+        .run_then("Delete the cluster", "/console/clusters", async {
+            let request = DeleteClusterRequest { id: id.clone() };
+            let deleted = LicenseClient::new(visit.channel()).delete_cluster(request).await;
+            deleted.map(|_| format!("{id} is deleted."))
+        })
+        .await
+}
+
+async fn change(visit: &Visit, request: SetAttributesRequest) -> Result<(), Status> {
+    let filter =
+        ClusterFilter { ids: vec![visit.get("id").to_owned()], ..ClusterFilter::default() };
+    let request = SetAttributesRequest { filter: Some(filter), ..request };
+    visit.fleet().set_attributes(request).await.map(drop)
+}
+
+fn parse_labels(text: &str) -> Result<BTreeMap<String, String>, Status> {
+    let lines = text.split(['\n', ',']).map(str::trim).filter(|line| !line.is_empty());
+    let labels = lines.map(|line| match line.split_once('=') {
+        Some((key, value)) => Ok((key.trim().to_owned(), value.trim().to_owned())),
+        None => {
+            Err(Status::invalid_argument(format!("the label {line} is not of the form key=value")))
+        }
+    });
+    labels.collect()
+}

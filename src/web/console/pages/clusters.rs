@@ -1,0 +1,172 @@
+//! The list of clusters, the most severe first. Its filter is in the URL.
+
+use askama::Template;
+use futures::{StreamExt as _, stream};
+use muster_proto::muster::v1::{
+    ClusterFilter, ClusterState, FleetCluster, ListOrder, ListRequest, ListResponse,
+};
+use tonic::{Code, Status};
+
+use super::{Choice, PAGE_SIZE, Tab, choices};
+use crate::fleet::display::{STATES, flags, format_csv, state_name};
+use crate::web::console::command::{Command, muster};
+use crate::web::console::frame::Frame;
+use crate::web::console::text::{Badge, Time, cluster_url, count, number, or_dash, sentence};
+use crate::web::console::visit::Visit;
+use crate::web::console::{Outcome, download};
+
+const PATH: &str = "/console/clusters";
+
+#[derive(Template)]
+#[template(path = "console/clusters.html")]
+struct Clusters<'a> {
+    frame: Frame<'a>,
+    tabs: Vec<Tab>,
+    regions: Vec<Choice>,
+    tiers: Vec<Choice>,
+    rows: Vec<Row>,
+    is_fleet_empty: bool,
+    is_filtered: bool,
+    /// Why the filter is invalid.
+    error: String,
+    summary: String,
+    first_url: Option<String>,
+    next_url: Option<String>,
+    export_url: String,
+}
+
+struct Row {
+    id: String,
+    url: String,
+    state: Badge,
+    reason: String,
+    flags: Vec<String>,
+    region: String,
+    tier: String,
+    version: String,
+    last_heartbeat: Time,
+}
+
+pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+    let filter = filter(visit)?;
+    let request = ListRequest {
+        page_size: PAGE_SIZE,
+        page_token: visit.get("after").to_owned(),
+        ..request(filter.clone())
+    };
+    let (list, error) = match visit.fleet().list(request).await {
+        Ok(list) => (list.into_inner(), String::new()),
+        Err(status) if status.code() == Code::InvalidArgument => {
+            (ListResponse::default(), sentence(status.message()))
+        }
+        Err(status) => return Err(status),
+    };
+    let tabs = tabs(visit, &filter, &list);
+    let matching = tabs.iter().find(|tab| tab.is_current && !tab.count.is_empty());
+    let shown = count(u64::try_from(list.clusters.len()).unwrap_or_default(), "cluster");
+    let page_url = |token: &str| visit.url_with(PATH, &[("after", token)]);
+    Ok(visit.show(&Clusters {
+        frame: visit.frame("Clusters", command(visit)),
+        summary: matching.map_or(shown.clone(), |tab| format!("{shown} of {}", tab.count)),
+        tabs,
+        regions: choices(list.counts.iter().map(|it| it.region.clone()), visit.get("region")),
+        tiers: choices(list.counts.iter().map(|it| it.tier.clone()), visit.get("tier")),
+        rows: list.clusters.iter().map(|cluster| Row::new(visit, cluster)).collect(),
+        is_fleet_empty: list.total == 0 && error.is_empty(),
+        is_filtered: filter != ClusterFilter::default(),
+        error,
+        first_url: (!visit.get("after").is_empty()).then(|| page_url("")),
+        next_url: (!list.next_page_token.is_empty()).then(|| page_url(&list.next_page_token)),
+        export_url: visit.url_with("/console/clusters.csv", &[("after", "")]),
+    }))
+}
+
+/// Ordered by ID, so that a cluster whose state changes meanwhile is listed once.
+pub(in crate::web::console) async fn export(visit: &Visit) -> Outcome {
+    let first = ListRequest { filter: Some(filter(visit)?), page_size: 1000, ..Default::default() };
+    let pages =
+        stream::try_unfold((visit.fleet(), Some(first)), |(mut fleet, request)| async move {
+            let Some(request) = request else { return Ok::<_, Status>(None) };
+            let list = fleet.list(request.clone()).await?.into_inner();
+            let token = Some(list.next_page_token).filter(|token| !token.is_empty());
+            let next = token.map(|page_token| ListRequest { page_token, ..request });
+            Ok(Some((format_csv(&list.clusters, false), (fleet, next))))
+        });
+    download::csv("clusters.csv", format_csv(&[], true), pages.fuse().boxed_local()).await
+}
+
+fn request(filter: ClusterFilter) -> ListRequest {
+    ListRequest { filter: Some(filter), order: ListOrder::Severity.into(), ..Default::default() }
+}
+
+fn filter(visit: &Visit) -> Result<ClusterFilter, Status> {
+    let states = visit.get("state").split(',').filter(|name| !name.is_empty()).map(|name| {
+        let state = STATES.into_iter().find(|it| state_name(*it).eq_ignore_ascii_case(name));
+        state
+            .map(i32::from)
+            .ok_or_else(|| Status::invalid_argument("the address names an unknown state"))
+    });
+    Ok(ClusterFilter {
+        states: states.collect::<Result<_, _>>()?,
+        regions: visit.all("region"),
+        tiers: visit.all("tier"),
+        selector: visit.get("selector").trim().to_owned(),
+        version: visit.get("version").trim().to_owned(),
+        text: visit.get("text").trim().to_owned(),
+        ..ClusterFilter::default()
+    })
+}
+
+fn command(visit: &Visit) -> Command {
+    muster("fleet list")
+        .flag("--state", &visit.get("state").to_lowercase())
+        .flag("--region", &visit.all("region").join(","))
+        .flag("--tier", &visit.all("tier").join(","))
+        .flag("--selector", visit.get("selector").trim())
+        .flag("--cluster-version", visit.get("version").trim())
+        .flag("--text", visit.get("text").trim())
+}
+
+/// The server counts clusters only by state, region and tier.
+fn tabs(visit: &Visit, filter: &ClusterFilter, list: &ListResponse) -> Vec<Tab> {
+    let is_counted =
+        [&filter.selector, &filter.version, &filter.text].iter().all(|it| it.is_empty());
+    let is_in = |wanted: &[String], value: &String| wanted.is_empty() || wanted.contains(value);
+    let tab = |state: Option<ClusterState>| {
+        let counts = list.counts.iter().filter(|it| {
+            state.is_none_or(|state| state == it.state())
+                && is_in(&filter.regions, &it.region)
+                && is_in(&filter.tiers, &it.tier)
+        });
+        let value = state.map(state_name).unwrap_or_default().to_lowercase();
+        Tab {
+            name: state.map_or("All", |state| Badge::of_state(state).text),
+            url: visit.url_with(PATH, &[("state", &value), ("after", "")]),
+            count: if is_counted {
+                number(counts.map(|it| it.clusters).sum())
+            } else {
+                String::new()
+            },
+            is_current: visit.get("state").eq_ignore_ascii_case(&value),
+        }
+    };
+    [None].into_iter().chain(STATES.map(Some)).map(tab).collect()
+}
+
+impl Row {
+    fn new(visit: &Visit, cluster: &FleetCluster) -> Row {
+        let has_problem =
+            cluster.state() != ClusterState::Healthy || !cluster.agent_problem.is_empty();
+        Row {
+            id: cluster.id.clone(),
+            url: cluster_url(&cluster.id),
+            state: Badge::of_state(cluster.state()),
+            reason: if has_problem { cluster.reason.clone() } else { String::new() },
+            flags: flags(cluster).map(str::to_owned).collect(),
+            region: or_dash(&cluster.region),
+            tier: or_dash(&cluster.tier),
+            version: or_dash(&cluster.version),
+            last_heartbeat: visit.relative(cluster.last_heartbeat),
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! The events of the fleet, newest first.
+
+use askama::Template;
+use futures::StreamExt as _;
+use muster_proto::muster::v1::{EventsRequest, FleetEvent};
+use muster_text::csv;
+use tonic::Status;
+
+use super::{Choice, PAGE_SIZE, choices};
+use crate::fleet::display::{EVENT_CSV_COLUMNS, event_csv_line};
+use crate::state::monitoring::events::{all_kinds, kind_name};
+use crate::web::console::command::muster;
+use crate::web::console::frame::Frame;
+use crate::web::console::text::{Time, cluster_url, sentence};
+use crate::web::console::visit::Visit;
+use crate::web::console::{Outcome, download};
+
+const PATH: &str = "/console/events";
+
+#[derive(Template)]
+#[template(path = "console/event_list.html")]
+pub(super) struct EventList {
+    rows: Vec<Row>,
+}
+
+struct Row {
+    tone: &'static str,
+    message: String,
+    /// Who caused it, and why it was not notified.
+    detail: String,
+    url: Option<String>,
+    time: Time,
+}
+
+impl EventList {
+    pub(super) fn new(visit: &Visit, events: &[FleetEvent]) -> EventList {
+        EventList { rows: events.iter().map(|event| Row::new(visit, event)).collect() }
+    }
+
+    pub(super) fn without_links(mut self) -> EventList {
+        self.rows.iter_mut().for_each(|row| row.url = None);
+        self
+    }
+}
+
+impl Row {
+    fn new(visit: &Visit, event: &FleetEvent) -> Row {
+        let kind = event.r#type.as_str();
+        let is_good =
+            ["Recovered", "Reconnected", "Reachable", "Resolved", "Succeeded", "FirstHeartbeat"];
+        let tone = match (kind, event.severity.as_str()) {
+            _ if is_good.iter().any(|end| kind.ends_with(end)) => "good",
+            ("IncidentAcknowledged", _) => "idle",
+            ("ClusterLost", _) | (_, "critical") => "bad",
+            ("ClusterMissing", _) | (_, "warning") => "warn",
+            ("ClusterLate", _) => "late",
+            _ => "idle",
+        };
+        let is_cluster =
+            kind.starts_with("Cluster") && kind != "ClusterDeleted" && event.count == 0;
+        let url = match event.incident {
+            _ if is_cluster => Some(cluster_url(&event.subject)),
+            0 => None,
+            id => Some(format!("/console/incidents/{id}")),
+        };
+        let details = [("By ", &event.principal), ("Not notified: ", &event.suppressed)];
+        let details =
+            details.iter().filter(|it| !it.1.is_empty()).map(|it| format!("{}{}", it.0, it.1));
+        let detail = details.collect::<Vec<_>>().join(" · ");
+        Row {
+            tone,
+            message: sentence(&event.message),
+            detail,
+            url,
+            time: visit.relative(event.time),
+        }
+    }
+}
+
+#[derive(Template)]
+#[template(path = "console/events.html")]
+struct Events<'a> {
+    frame: Frame<'a>,
+    types: Vec<Choice>,
+    list: EventList,
+    first_url: Option<String>,
+    next_url: Option<String>,
+    export_url: String,
+}
+
+pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+    let before_id = visit.get("before").to_owned();
+    let mut events =
+        newest(visit, EventsRequest { last: PAGE_SIZE + 1, before_id, ..filter(visit) }).await?;
+    let has_more =
+        u32::try_from(events.len()).is_ok_and(|len| len > PAGE_SIZE) && events.pop().is_some();
+    let command = muster("fleet events").flag("--type", visit.get("type"));
+    let page_url = |id: &str| visit.url_with(PATH, &[("before", id)]);
+    Ok(visit.show(&Events {
+        frame: visit.frame("Events", command.flag("--cluster", visit.get("cluster"))),
+        types: choices(all_kinds().map(kind_name), visit.get("type")),
+        list: EventList::new(visit, &events),
+        first_url: (!visit.get("before").is_empty()).then(|| page_url("")),
+        next_url: events.last().filter(|_| has_more).map(|event| page_url(&event.id)),
+        export_url: visit.url_with("/console/events.csv", &[("before", "")]),
+    }))
+}
+
+pub(in crate::web::console) async fn export(visit: &Visit) -> Outcome {
+    let messages = visit.fleet().events(filter(visit)).await?.into_inner();
+    let parts =
+        messages.map(|message| message.map(|it| it.events.iter().map(event_csv_line).collect()));
+    download::csv("events.csv", csv::line(EVENT_CSV_COLUMNS), parts.boxed_local()).await
+}
+
+fn filter(visit: &Visit) -> EventsRequest {
+    let cluster = visit.get("cluster").to_owned();
+    EventsRequest { types: visit.all("type"), cluster, ..EventsRequest::default() }
+}
+
+/// The events of a request with `last`, newest first.
+pub(super) async fn newest(
+    visit: &Visit,
+    request: EventsRequest,
+) -> Result<Vec<FleetEvent>, Status> {
+    let (mut messages, mut events) =
+        (visit.fleet().events(request).await?.into_inner(), Vec::new());
+    while let Some(message) = messages.message().await? {
+        events.extend(message.events);
+    }
+    events.reverse();
+    Ok(events)
+}

@@ -1,0 +1,195 @@
+//! The identity provider: its issuer, connectors, clients and browser sessions.
+
+use muster_proto::identity_v2::api_client::ApiClient as IdentityClient;
+use muster_proto::identity_v2::{
+    GetIdentityServerConfigRequest, ListIdpConnectorsRequest, ListOidcClientsRequest,
+};
+use muster_proto::muster::v1::provider_client::ProviderClient;
+use muster_proto::muster::v1::{
+    ListConnectorStatesRequest, ListSessionsRequest, RevokeSessionsRequest,
+};
+use tonic::Status;
+
+use super::section::{Cell, Filter, Row, Section, Sections, column, optional, page_size};
+use crate::web::console::Outcome;
+use crate::web::console::command::muster;
+use crate::web::console::form::Form;
+use crate::web::console::text::{Badge, count, sentence};
+use crate::web::console::visit::{Visit, url};
+
+const PATH: &str = "/console/identity";
+const FILTERS: &[Filter] = &[
+    Filter { name: "text", label: "Connector or client", example: "Part of the ID" },
+    Filter { name: "user", label: "Sessions of", example: "Whole e-mail address" },
+];
+
+pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+    // Its reads are audited.
+    let frame = visit.frame("Identity", muster("idp list-connector")).without_updates();
+    if !visit.state.auth().is_on() {
+        return Ok(visit.show(&Sections::while_auth_is_off(frame)));
+    }
+    let sections = vec![
+        issuer(visit).await?,
+        connectors(visit).await?,
+        clients(visit).await?,
+        sessions(visit).await?,
+    ];
+    Ok(visit.show(&Sections { frame, action: None, filters: FILTERS, sections }))
+}
+
+async fn issuer(visit: &Visit) -> Result<Section, Status> {
+    let title = "Provider";
+    if !visit.may("/identity_v2.API/GetIdentityServerConfig") {
+        return Ok(Section::needs_role(title, "identityAdmin"));
+    }
+    let mut identity = IdentityClient::new(visit.channel());
+    let response = identity.get_identity_server_config(GetIdentityServerConfigRequest {}).await?;
+    let config = response.into_inner().config.filter(|it| !it.issuer.is_empty());
+    let row = config.map(|it| {
+        let lifetime = if it.id_token_expiry.is_empty() { "Default" } else { &it.id_token_expiry };
+        Row { cells: vec![Cell::text(lifetime)], name: it.issuer }
+    });
+    Ok(Section {
+        title,
+        columns: vec![column("Issuer"), optional("Lifetime of ID tokens")],
+        rows: row.into_iter().collect(),
+        empty: "No issuer is set, so users cannot sign in. Set one:".to_owned(),
+        first_step: "muster idp set-config",
+        summary: "Browsers and clusters must reach Muster at this URL.".to_owned(),
+        ..Section::default()
+    })
+}
+
+async fn connectors(visit: &Visit) -> Result<Section, Status> {
+    let title = "Connectors";
+    if !visit.may("/identity_v2.API/ListIDPConnectors") {
+        return Ok(Section::needs_role(title, "idpAdmin"));
+    }
+    let mut identity = IdentityClient::new(visit.channel()).max_decoding_message_size(usize::MAX);
+    let listed = identity.list_idp_connectors(ListIdpConnectorsRequest {}).await?.into_inner();
+    let mut provider = ProviderClient::new(visit.channel());
+    let checked = provider.list_connector_states(ListConnectorStatesRequest {}).await?.into_inner();
+    let section = Section {
+        title,
+        columns: vec![
+            column("Connector"),
+            column("State"),
+            optional("Name"),
+            optional("Type"),
+            optional("Checked"),
+            optional("Certificate ends"),
+        ],
+        empty: "Users sign in through a connector to your identity provider. Create one:"
+            .to_owned(),
+        first_step: "muster idp create-connector",
+        ..Section::default()
+    };
+    let connectors = listed.connectors.into_iter().map(|it| (it.id, (it.name, it.r#type)));
+    Ok(section.paged(visit, "after-connector", connectors, |id, (name, kind)| {
+        let state = checked.states.iter().find(|it| it.id == id);
+        let badge = match state {
+            None => Badge::new("idle", "Not checked"),
+            Some(it) if it.error.is_empty() => Badge::new("good", "Working"),
+            Some(_) => Badge::new("bad", "Failing"),
+        };
+        vec![
+            Cell::State(badge, state.map(|it| sentence(&it.error)).unwrap_or_default()),
+            Cell::text(&name),
+            Cell::text(&kind),
+            Cell::Time(visit.relative(state.and_then(|it| it.checked_at))),
+            Cell::Time(visit.relative(state.and_then(|it| it.certificate_expires_at))),
+        ]
+    }))
+}
+
+async fn clients(visit: &Visit) -> Result<Section, Status> {
+    let title = "Clients";
+    if !visit.may("/identity_v2.API/ListOIDCClients") {
+        return Ok(Section::needs_role(title, "oidcAppAdmin"));
+    }
+    let mut identity = IdentityClient::new(visit.channel()).max_decoding_message_size(usize::MAX);
+    let listed = identity.list_oidc_clients(ListOidcClientsRequest {}).await?.into_inner();
+    let section = Section {
+        title,
+        columns: vec![column("Client"), optional("Name"), column("Redirect URIs")],
+        empty: "Each application that users sign in to needs a client. Create one:".to_owned(),
+        first_step: "muster idp create-client",
+        ..Section::default()
+    };
+    let clients = listed.clients.into_iter().map(|it| (it.id, (it.name, it.redirect_uris)));
+    Ok(section.paged(visit, "after-client", clients, |_, (name, uris)| {
+        vec![Cell::text(&name), Cell::text(&uris.join(", "))]
+    }))
+}
+
+async fn sessions(visit: &Visit) -> Result<Section, Status> {
+    let title = "Browser sessions";
+    if !visit.may("/muster.v1.Provider/ListSessions") {
+        return Ok(Section::needs_role(title, "clusterAdmin"));
+    }
+    let after = visit.get("after-session");
+    let request = ListSessionsRequest { user: user(visit), after_id: after.to_owned() };
+    let mut listed =
+        ProviderClient::new(visit.channel()).list_sessions(request).await?.into_inner();
+    let has_more = listed.more || listed.sessions.len() > page_size();
+    listed.sessions.truncate(page_size());
+    let rows = listed.sessions.iter().map(|it| Row {
+        name: it.user.clone(),
+        cells: vec![
+            Cell::text(&it.connector),
+            Cell::text(&it.address),
+            Cell::Time(visit.relative(it.created_at)),
+            Cell::Time(visit.relative(it.expires_at)),
+            Cell::Action(
+                "End sessions",
+                url("/console/identity/end-sessions", &[("user", &it.user)]),
+            ),
+        ],
+    });
+    let page_url = |id: &str| visit.url_with(PATH, &[("after-session", id)]);
+    Ok(Section {
+        title,
+        columns: vec![
+            column("User"),
+            optional("Connector"),
+            optional("Address"),
+            optional("Started"),
+            optional("Ends"),
+            column("Action"),
+        ],
+        rows: rows.collect(),
+        empty: "No session was found. One starts when a user signs in through a connector."
+            .to_owned(),
+        first_step: "",
+        summary: count(u64::try_from(listed.sessions.len()).unwrap_or_default(), "session"),
+        first_url: (!after.is_empty()).then(|| page_url("")),
+        next_url: listed.sessions.last().filter(|_| has_more).map(|it| page_url(&it.id)),
+    })
+}
+
+/// The parameter `user` as a principal; empty if there is none.
+fn user(visit: &Visit) -> String {
+    match visit.get("user").trim().trim_start_matches("user:") {
+        "" => String::new(),
+        email => format!("user:{email}"),
+    }
+}
+
+pub(in crate::web::console) async fn end_sessions(visit: &Visit) -> Outcome {
+    let user = user(visit);
+    let email = user
+        .strip_prefix("user:")
+        .ok_or_else(|| Status::invalid_argument("the address names no user"))?;
+    let command = muster("auth session revoke").flag("--user", email);
+    Form::new(visit, &format!("End the sessions of {email}"), command, PATH)
+        .effect("All browser sessions of this user and the refresh tokens of their logins end, and their applications are told. The user can sign in again.")
+        .effect("Tokens of muster auth login and of clusters stay valid until you revoke them.")
+        .destructive()
+        .run("End the sessions", async {
+            let request = RevokeSessionsRequest { ids: Vec::new(), user: user.clone() };
+            let ended = ProviderClient::new(visit.channel()).revoke_sessions(request).await;
+            ended.map(|it| format!("You have ended {}.", count(it.into_inner().number, "session")))
+        })
+        .await
+}

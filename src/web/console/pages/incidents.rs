@@ -1,0 +1,218 @@
+//! The list of incidents, one incident with its timeline, and acknowledgements.
+
+use askama::Template;
+use muster_proto::muster::v1::{
+    AcknowledgeIncidentsRequest, DescribeIncidentRequest, DescribeIncidentResponse, FleetIncident,
+    IncidentDelivery, ListIncidentsRequest,
+};
+use tonic::Status;
+
+use super::{PAGE_SIZE, Tab};
+use crate::web::console::Outcome;
+use crate::web::console::command::muster;
+use crate::web::console::form::{Field, Form};
+use crate::web::console::frame::Frame;
+use crate::web::console::text::{Badge, Time, cluster_url, count, number, or_dash, sentence};
+use crate::web::console::visit::{Visit, own_page, url};
+
+const PATH: &str = "/console/incidents";
+const ACKNOWLEDGE: &str = "/muster.v1.Incident/Acknowledge";
+/// Incidents that the form of an acknowledgement describes.
+const DESCRIBED_MAX: usize = 5;
+
+#[derive(Template)]
+#[template(path = "console/incident_list.html")]
+pub(super) struct IncidentList {
+    rows: Vec<Row>,
+}
+
+struct Row {
+    id: u64,
+    badge: Badge,
+    title: String,
+    message: String,
+    /// Who has acknowledged it, with their note; empty if no one has.
+    acknowledged: String,
+    opened: Time,
+    acknowledge_url: Option<String>,
+}
+
+impl IncidentList {
+    pub(super) fn new(visit: &Visit, incidents: &[FleetIncident]) -> IncidentList {
+        let may = visit.may(ACKNOWLEDGE);
+        IncidentList { rows: incidents.iter().map(|it| Row::new(visit, it, may)).collect() }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.rows.is_empty()
+    }
+}
+
+impl Row {
+    fn new(visit: &Visit, incident: &FleetIncident, may_acknowledge: bool) -> Row {
+        let acknowledged = incident.acknowledgement.as_ref().map(|it| {
+            let by = if it.principal.is_empty() { "" } else { " by " };
+            let colon = if it.note.is_empty() { "" } else { ": " };
+            format!("Acknowledged{by}{}{colon}{}", it.principal, it.note)
+        });
+        let is_waiting =
+            incident.id != 0 && incident.resolved_at.is_none() && acknowledged.is_none();
+        let id = incident.id.to_string();
+        let form = url("/console/incidents/acknowledge", &[("id", &id), ("next", visit.url())]);
+        Row {
+            id: incident.id,
+            badge: match incident.resolved_at {
+                None => Badge::of_severity(&incident.severity),
+                Some(_) => Badge::new("good", "Resolved"),
+            },
+            title: title(incident),
+            message: sentence(&incident.message),
+            acknowledged: acknowledged.unwrap_or_default(),
+            opened: visit.relative(incident.opened_at),
+            acknowledge_url: (may_acknowledge && is_waiting).then_some(form),
+        }
+    }
+}
+
+fn title(incident: &FleetIncident) -> String {
+    if incident.subject.is_empty() {
+        return sentence(&incident.problem).trim_end_matches('.').to_owned();
+    }
+    format!("{}: {}", incident.subject, incident.problem)
+}
+
+#[derive(Template)]
+#[template(path = "console/incidents.html")]
+struct Incidents<'a> {
+    frame: Frame<'a>,
+    tabs: Vec<Tab>,
+    list: IncidentList,
+    summary: String,
+    is_filtered: bool,
+    /// For those of this page, if several wait.
+    acknowledge_url: Option<String>,
+    first_url: Option<String>,
+    next_url: Option<String>,
+}
+
+pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+    let (severity, cluster, all) = (visit.get("severity"), visit.get("cluster"), visit.get("all"));
+    let request = ListIncidentsRequest {
+        all: !all.is_empty(),
+        min_severity: severity.to_owned(),
+        cluster: cluster.to_owned(),
+        limit: PAGE_SIZE,
+        page_token: visit.get("after").to_owned(),
+        ..ListIncidentsRequest::default()
+    };
+    let response = visit.incident().list(request).await?.into_inner();
+    let list = IncidentList::new(visit, &response.incidents);
+    let waiting = list.rows.iter().filter(|row| row.acknowledge_url.is_some());
+    let waiting: Vec<String> = waiting.map(|row| row.id.to_string()).collect();
+    let ids = waiting.iter().map(|id| ("id", id.as_str()));
+    let parameters: Vec<_> = ids.chain([("next", visit.url())]).collect();
+    let tabs = [("Open", "", ""), ("Critical", "critical", ""), ("Open and resolved", "", "1")];
+    let tabs = tabs.map(|(name, own_severity, own_all)| Tab {
+        name,
+        url: visit.url_with(PATH, &[("severity", own_severity), ("all", own_all), ("after", "")]),
+        count: String::new(),
+        is_current: (own_severity, own_all) == (severity, all),
+    });
+    let command = muster(if all.is_empty() { "incident list" } else { "incident list --all" });
+    let shown = count(u64::try_from(list.rows.len()).unwrap_or_default(), "incident");
+    let page_url = |token: &str| visit.url_with(PATH, &[("after", token)]);
+    let title =
+        if cluster.is_empty() { "Incidents".to_owned() } else { format!("Incidents of {cluster}") };
+    Ok(visit.show(&Incidents {
+        frame: visit.frame(&title, command.flag("--severity", severity).flag("--cluster", cluster)),
+        tabs: tabs.into(),
+        summary: match response.omitted {
+            0 => shown,
+            more => format!("{shown}, and {} more", number(more)),
+        },
+        list,
+        is_filtered: !severity.is_empty() || !cluster.is_empty(),
+        acknowledge_url: (waiting.len() > 1)
+            .then(|| url("/console/incidents/acknowledge", &parameters)),
+        first_url: (!visit.get("after").is_empty()).then(|| page_url("")),
+        next_url: Some(&response.next_page_token)
+            .filter(|it| !it.is_empty())
+            .map(|it| page_url(it)),
+    }))
+}
+
+#[derive(Template)]
+#[template(path = "console/incident.html")]
+struct Incident<'a> {
+    frame: Frame<'a>,
+    row: Row,
+    /// Empty if it is resolved.
+    next_step: String,
+    cluster_url: Option<String>,
+    facts: Vec<(&'static str, String)>,
+    timeline: Vec<(String, Time)>,
+    deliveries: Vec<IncidentDelivery>,
+}
+
+pub(in crate::web::console) async fn describe(visit: &Visit) -> Outcome {
+    let id = visit.request.match_info().query("id");
+    let response = find(visit, id).await?;
+    let incident = response.incident.unwrap_or_default();
+    let events = response.timeline.into_iter().filter_map(|entry| entry.event);
+    let next_step = incident.next_step.split(" Details: ").next().unwrap_or_default();
+    let time = |time| or_dash(Time::exact(time).text());
+    Ok(visit.show(&Incident {
+        frame: visit.frame(&title(&incident), muster("incident describe").argument(id)),
+        row: Row::new(visit, &incident, visit.may(ACKNOWLEDGE)),
+        next_step: if incident.resolved_at.is_none() { next_step } else { "" }.to_owned(),
+        cluster_url: incident
+            .alert
+            .starts_with("MusterCluster")
+            .then(|| cluster_url(&incident.subject)),
+        facts: vec![
+            ("Incident", incident.id.to_string()),
+            ("Alert", incident.alert.clone()),
+            ("Severity", incident.severity.clone()),
+            ("Opened", time(incident.opened_at)),
+            ("Resolved", time(incident.resolved_at)),
+            ("Last seen", time(incident.last_seen)),
+            ("Region", or_dash(&incident.region)),
+            ("Tier", or_dash(&incident.tier)),
+            ("Address", or_dash(&incident.address)),
+        ],
+        timeline: events
+            .map(|event| (sentence(&event.message), visit.relative(event.time)))
+            .collect(),
+        deliveries: response.deliveries,
+    }))
+}
+
+async fn find(visit: &Visit, id: &str) -> Result<DescribeIncidentResponse, Status> {
+    Ok(visit.incident().describe(DescribeIncidentRequest { id: parse_id(id)? }).await?.into_inner())
+}
+
+fn parse_id(id: &str) -> Result<u64, Status> {
+    id.parse().map_err(|_| Status::not_found("the ID of an incident is a number"))
+}
+
+pub(in crate::web::console) async fn acknowledge(visit: &Visit) -> Outcome {
+    let ids = visit.all("id");
+    let command = ids.iter().fold(muster("incident ack"), |command, id| command.argument(id));
+    let incidents = count(u64::try_from(ids.len()).unwrap_or_default(), "incident");
+    let mut form =
+        Form::new(visit, &format!("Acknowledge {incidents}"), command, own_page(visit.get("next")));
+    for id in ids.iter().take(DESCRIBED_MAX) {
+        form = form.effect(sentence(&find(visit, id).await?.incident.unwrap_or_default().message));
+    }
+    if ids.len() > DESCRIBED_MAX {
+        form = form.effect(format!("And {} more.", ids.len() - DESCRIBED_MAX));
+    }
+    form.effect("The receivers are told that you work on it, and get no reminders unless the severity increases.")
+        .field(Field::new("note", "Note", "").hint("For other operators; optional."))
+        .run("Acknowledge", async {
+            let ids = ids.iter().map(|id| parse_id(id)).collect::<Result<_, _>>()?;
+            let request = AcknowledgeIncidentsRequest { ids, note: visit.get("note").trim().to_owned() };
+            visit.incident().acknowledge(request).await.map(|_| format!("You have acknowledged {incidents}."))
+        })
+        .await
+}

@@ -1,0 +1,101 @@
+//! The license, its use, and its activation.
+
+use askama::Template;
+use muster_proto::admin_v2::InspectClusterRequest;
+use muster_proto::admin_v2::api_client::ApiClient as AdminClient;
+use muster_proto::enterprise_v2::api_client::ApiClient as EnterpriseClient;
+use muster_proto::enterprise_v2::{self, GetStateRequest, State};
+use muster_proto::license_v2::api_client::ApiClient as LicenseClient;
+use muster_proto::license_v2::{ActivateRequest, AddClusterRequest};
+use muster_proto::muster::v1::ReportRequest;
+use tonic::Status;
+
+use super::verdict::Verdict;
+use crate::web::console::command::muster;
+use crate::web::console::form::{Field, Form};
+use crate::web::console::frame::Frame;
+use crate::web::console::text::{Time, number, or_dash};
+use crate::web::console::visit::Visit;
+use crate::web::console::{Outcome, problem};
+
+/// With these, `muster license activate` registers the server itself.
+const SELF_ID: &str = "localhost";
+const SELF_ADDRESS: &str = "grpc://localhost:1653";
+
+#[derive(Template)]
+#[template(path = "console/license.html")]
+struct License<'a> {
+    frame: Frame<'a>,
+    verdict: Verdict,
+    has_license: bool,
+    facts: Vec<(&'static str, String)>,
+}
+
+pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+    let request = ReportRequest { page_size: 1, ..ReportRequest::default() };
+    let license = visit.fleet().report(request).await?.into_inner().license.unwrap_or_default();
+    Ok(visit.show(&License {
+        frame: visit.frame("License", muster("license get-state")),
+        verdict: Verdict::of_license(visit, &license),
+        has_license: license.state != "NONE",
+        facts: vec![
+            ("State", license.state.to_lowercase()),
+            ("End", or_dash(Time::exact(license.expires).text())),
+            ("Clusters", number(license.clusters)),
+            ("Limit of clusters", license.max_clusters.map_or_else(|| "None".to_owned(), number)),
+        ],
+    }))
+}
+
+pub(in crate::web::console) async fn activate(visit: &Visit) -> Outcome {
+    let own = EnterpriseClient::new(visit.channel()).get_state(GetStateRequest {}).await?;
+    let is_first = own.into_inner().state() == State::None;
+    let (command, effect) = if is_first {
+        (
+            "license activate",
+            "Muster stores the license and registers itself as the cluster localhost, so that the license applies to it.",
+        )
+    } else {
+        (
+            "license activate --no-register",
+            "The code replaces the stored license. Each cluster gets it with its next heartbeat.",
+        )
+    };
+    Form::new(visit, "Activate a license", muster(command), "/console/license")
+        .effect(effect)
+        .field(Field::new("code", "Activation code", "").multiline().required())
+        .run("Activate", async {
+            let activation_code = visit.get("code").split_whitespace().collect();
+            let request = ActivateRequest { activation_code, expires: None };
+            LicenseClient::new(visit.channel()).activate(request).await?;
+            if is_first && let Err(status) = register_server(visit).await {
+                let reason = problem::explain(visit, &status);
+                let text = format!(
+                    "the license is stored, but Muster could not register itself. {reason}"
+                );
+                return Err(Status::failed_precondition(text));
+            }
+            Ok("The license is activated.".to_owned())
+        })
+        .await
+}
+
+async fn register_server(visit: &Visit) -> Result<(), Status> {
+    let info =
+        AdminClient::new(visit.channel()).inspect_cluster(InspectClusterRequest::default()).await?;
+    let request = AddClusterRequest {
+        id: SELF_ID.to_owned(),
+        address: SELF_ADDRESS.to_owned(),
+        secret: String::new(),
+        user_address: SELF_ADDRESS.to_owned(),
+        cluster_deployment_id: info.into_inner().deployment_id,
+        enterprise_server: true,
+    };
+    let added = LicenseClient::new(visit.channel()).add_cluster(request).await?;
+    let request = enterprise_v2::ActivateRequest {
+        id: SELF_ID.to_owned(),
+        secret: added.into_inner().secret,
+        license_server: SELF_ADDRESS.to_owned(),
+    };
+    EnterpriseClient::new(visit.channel()).activate(request).await.map(drop)
+}

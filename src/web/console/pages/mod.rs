@@ -1,0 +1,44 @@
+//! The pages, each with its actions, and the parts that several of them show.
+
+pub(super) mod access;
+pub(super) mod audit;
+pub(super) mod backups;
+pub(super) mod cluster;
+pub(super) mod cluster_actions;
+pub(super) mod clusters;
+pub(super) mod events;
+mod fleet_map;
+pub(super) mod identity;
+pub(super) mod incidents;
+pub(super) mod license;
+pub(super) mod maintenance;
+pub(super) mod notifications;
+pub(super) mod overview;
+pub(super) mod replicas;
+mod section;
+mod verdict;
+
+/// Rows of a table on one page.
+const PAGE_SIZE: u32 = 50;
+
+/// A link that selects a part of a list.
+struct Tab {
+    name: &'static str,
+    url: String,
+    /// Empty if it is not known.
+    count: String,
+    is_current: bool,
+}
+
+/// An option of a filter.
+struct Choice {
+    value: String,
+    is_chosen: bool,
+}
+
+/// `values` and the chosen one, in order and without duplicates.
+fn choices(values: impl Iterator<Item = String>, chosen: &str) -> Vec<Choice> {
+    let values: std::collections::BTreeSet<String> = values.chain([chosen.to_owned()]).collect();
+    let values = values.into_iter().filter(|value| !value.is_empty());
+    values.map(|value| Choice { is_chosen: value == chosen, value }).collect()
+}

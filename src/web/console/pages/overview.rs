@@ -1,0 +1,87 @@
+//! Whether Muster and all clusters are healthy, what has changed, and what to do.
+
+use askama::Template;
+use muster_proto::muster::v1::{
+    EventsRequest, FleetCluster, GroupStatusRequest, ListIncidentsRequest, ListOrder, ListRequest,
+    ReportRequest, SummaryRequest, SummaryResponse,
+};
+use tonic::{Response, Status};
+
+use super::events::{self, EventList};
+use super::fleet_map::{FleetMap, SQUARES_MAX};
+use super::incidents::IncidentList;
+use super::verdict::Verdict;
+use crate::web::console::Outcome;
+use crate::web::console::command::muster;
+use crate::web::console::frame::Frame;
+use crate::web::console::text::{Time, count, number};
+use crate::web::console::visit::Visit;
+
+const INCIDENTS: u32 = 5;
+const EVENTS: u32 = 8;
+const WINDOWS: usize = 5;
+
+#[derive(Template)]
+#[template(path = "console/overview.html")]
+struct Overview<'a> {
+    frame: Frame<'a>,
+    verdicts: Vec<Verdict>,
+    incidents: IncidentList,
+    open_incidents: String,
+    map: Option<FleetMap>,
+    events: EventList,
+    in_maintenance: String,
+    /// Name and end of the running ones.
+    windows: Vec<(String, Time)>,
+}
+
+pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+    let summary = visit.fleet().summary(SummaryRequest {}).await?.into_inner();
+    let incidents = ListIncidentsRequest { limit: INCIDENTS, ..Default::default() };
+    let group = async {
+        let may = visit.may("/muster.v1.Replica/Group");
+        if may { visit.replica().group(GroupStatusRequest {}).await.ok() } else { None }
+    };
+    let (group, report, incidents, clusters, events) = futures::join!(
+        group,
+        async { visit.fleet().report(ReportRequest { page_size: 1, ..Default::default() }).await },
+        async { visit.incident().list(incidents).await },
+        all_clusters(visit, &summary),
+        events::newest(visit, EventsRequest { last: EVENTS, ..Default::default() }),
+    );
+    let (incidents, clusters) = (incidents?.into_inner(), clusters?);
+    let health = group.and_then(|group| group.into_inner().health);
+    // There is no report while the group is upgraded.
+    let license = report.ok().map(Response::into_inner).and_then(|report| report.license);
+    let verdicts = [Verdict::of_group(visit, health.as_ref()), Verdict::of_fleet(&summary.counts)];
+    let license = license.map(|license| Verdict::of_license(visit, &license));
+    let running =
+        summary.maintenance.iter().chain(&summary.cluster_maintenance).filter(|it| !it.waiting);
+    let windows = running.take(WINDOWS).map(|it| {
+        let name = if it.name.is_empty() { it.clusters.join(", ") } else { it.name.clone() };
+        (name, visit.relative(it.end))
+    });
+    Ok(visit.show(&Overview {
+        frame: visit.frame("Overview", muster("status")),
+        verdicts: verdicts.into_iter().chain(license).collect(),
+        open_incidents: number(incidents.counts.iter().map(|it| it.incidents).sum()),
+        incidents: IncidentList::new(visit, &incidents.incidents),
+        map: (summary.total > 0).then(|| FleetMap::new(visit, &summary.counts, &clusters)),
+        events: EventList::new(visit, &events?),
+        in_maintenance: count(summary.in_maintenance, "cluster"),
+        windows: windows.collect(),
+    }))
+}
+
+/// None if the map does not show single clusters.
+async fn all_clusters(
+    visit: &Visit,
+    summary: &SummaryResponse,
+) -> Result<Vec<FleetCluster>, Status> {
+    if summary.total > u64::from(SQUARES_MAX) {
+        return Ok(Vec::new());
+    }
+    let order = ListOrder::Severity.into();
+    let request = ListRequest { page_size: SQUARES_MAX, order, ..ListRequest::default() };
+    Ok(visit.fleet().list(request).await?.into_inner().clusters)
+}

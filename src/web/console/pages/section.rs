@@ -1,0 +1,134 @@
+//! A card with a table, and a page that consists of such cards.
+
+use askama::Template;
+
+use super::PAGE_SIZE;
+use crate::web::console::frame::Frame;
+use crate::web::console::text::{Badge, Time, count, or_dash};
+use crate::web::console::visit::Visit;
+
+#[derive(Template)]
+#[template(path = "console/sections.html")]
+pub(super) struct Sections<'a> {
+    pub(super) frame: Frame<'a>,
+    /// Text and URL of a button.
+    pub(super) action: Option<(&'static str, &'static str)>,
+    pub(super) filters: &'static [Filter],
+    pub(super) sections: Vec<Section>,
+}
+
+pub(super) struct Filter {
+    pub(super) name: &'static str,
+    pub(super) label: &'static str,
+    pub(super) example: &'static str,
+}
+
+#[derive(Default, Template)]
+#[template(path = "console/section.html")]
+pub(super) struct Section {
+    pub(super) title: &'static str,
+    pub(super) columns: Vec<Column>,
+    pub(super) rows: Vec<Row>,
+    /// Shown if there are no rows.
+    pub(super) empty: String,
+    /// The command that follows `empty`, if any.
+    pub(super) first_step: &'static str,
+    pub(super) summary: String,
+    pub(super) first_url: Option<String>,
+    pub(super) next_url: Option<String>,
+}
+
+pub(super) struct Column {
+    name: &'static str,
+    is_optional: bool,
+}
+
+pub(super) fn column(name: &'static str) -> Column {
+    Column { name, is_optional: false }
+}
+
+/// A column that narrow screens omit.
+pub(super) fn optional(name: &'static str) -> Column {
+    Column { name, is_optional: true }
+}
+
+pub(super) struct Row {
+    /// The first column.
+    pub(super) name: String,
+    pub(super) cells: Vec<Cell>,
+}
+
+pub(super) enum Cell {
+    Text(String),
+    Time(Time),
+    /// With its reason.
+    State(Badge, String),
+    /// Text and URL.
+    Action(&'static str, String),
+}
+
+impl Cell {
+    pub(super) fn text(text: &str) -> Cell {
+        Cell::Text(or_dash(text))
+    }
+
+    fn is_long(&self) -> bool {
+        matches!(self, Cell::Text(text) | Cell::State(_, text) if text.len() > 12)
+    }
+}
+
+impl Sections<'_> {
+    pub(super) fn while_auth_is_off(frame: Frame<'_>) -> Sections<'_> {
+        let section = Section {
+            title: "Auth is off",
+            empty: "Anyone who reaches Muster can see and change everything, and there are no \
+                    users, roles or tokens. Activate a license first, and then auth:"
+                .to_owned(),
+            first_step: "muster auth activate --enterprise",
+            ..Section::default()
+        };
+        Sections { frame, action: None, filters: &[], sections: vec![section] }
+    }
+}
+
+impl Section {
+    pub(super) fn needs_role(title: &'static str, role: &str) -> Section {
+        Section {
+            title,
+            empty: format!("You need the role {role} to see this."),
+            ..Section::default()
+        }
+    }
+
+    /// Shows one page of those `items` whose name contains the parameter `text`. The parameter
+    /// `after` is the last name of the previous page.
+    pub(super) fn paged<T>(
+        mut self,
+        visit: &Visit,
+        after: &str,
+        items: impl IntoIterator<Item = (String, T)>,
+        cells: impl Fn(&str, T) -> Vec<Cell>,
+    ) -> Section {
+        let (text, last) = (visit.get("text").trim().to_lowercase(), visit.get(after));
+        let items = items.into_iter().filter(|it| it.0.to_lowercase().contains(&text));
+        let mut items: Vec<(String, T)> = items.collect();
+        items.sort_by(|a, b| a.0.cmp(&b.0));
+        let total = u64::try_from(items.len()).unwrap_or_default();
+        let mut rest = items.into_iter().skip_while(|it| it.0.as_str() <= last);
+        let shown = rest.by_ref().take(page_size());
+        self.rows = shown.map(|(name, item)| Row { cells: cells(&name, item), name }).collect();
+        let page_url = |name: &str| visit.url_with(visit.request.path(), &[(after, name)]);
+        self.next_url = rest.next().and(self.rows.last()).map(|row| page_url(&row.name));
+        self.first_url = (!last.is_empty()).then(|| page_url(""));
+        self.summary = count(total, "result");
+        if !text.is_empty() || !last.is_empty() {
+            "Nothing matches.".clone_into(&mut self.empty);
+            self.first_step = "";
+        }
+        self
+    }
+}
+
+pub(super) fn page_size() -> usize {
+    usize::try_from(PAGE_SIZE).unwrap_or_default()
+}

@@ -1,0 +1,89 @@
+//! Pages for errors, which say what to do.
+
+use actix_web::HttpResponse;
+use actix_web::http::StatusCode;
+use askama::Template;
+use muster_proto::auth_v2::Permission;
+use muster_proto::muster::log::v1::RejectionKind;
+use tonic::{Code, Status};
+
+use super::Outcome;
+use super::command::{Command, muster};
+use super::frame::Frame;
+use super::text::sentence;
+use super::visit::Visit;
+use crate::api;
+use crate::state::auth::roles::ROLES;
+use crate::web::http_status;
+use crate::web::page::{Message, form_policy};
+
+#[derive(Template)]
+#[template(path = "console/problem.html")]
+struct Problem<'a> {
+    frame: Frame<'a>,
+    text: String,
+}
+
+pub(super) fn page(visit: &Visit, status: &Status) -> HttpResponse {
+    let code = http_status::of(status);
+    let title = match code {
+        StatusCode::FORBIDDEN => "Not allowed",
+        StatusCode::NOT_FOUND => "Not found",
+        StatusCode::BAD_REQUEST => "Invalid request",
+        _ => "Not available",
+    };
+    // It recovers by itself.
+    let is_live = code.is_server_error() && !visit.is_post();
+    let frame = Frame { is_live, ..visit.frame(title, Command::default()) };
+    visit.respond(code, Problem { frame, text: explain(visit, status) }.render())
+}
+
+/// What an error of the API means for the visitor.
+pub(super) fn explain(visit: &Visit, status: &Status) -> String {
+    let is_unanswered = [Code::Unavailable, Code::DeadlineExceeded].contains(&status.code());
+    if is_unanswered && !visit.has_quorum {
+        let change = " Check whether the change was made before you repeat it.";
+        return format!(
+            "This needs a quorum, which the replica does not have. The page Replicas shows why.{}",
+            if visit.is_post() { change } else { "" }
+        );
+    }
+    match api::rejection(status) {
+        Some(it) if it.kind() == RejectionKind::NotAuthorized => {
+            let needed = it.permissions.iter().filter_map(|it| Permission::try_from(*it).ok());
+            let roles = ROLES.into_iter().filter(|role| needed.clone().all(|it| role.permits(it)));
+            let role =
+                roles.min_by_key(|it| it.permissions().len()).map_or("clusterAdmin", |it| it.name);
+            let grant = muster("auth set enterprise").argument(role).argument(&it.subject);
+            format!(
+                "You need the role {role}. An administrator can give it to you on the page Roles and \
+                 tokens, or with: {grant}"
+            )
+        }
+        Some(it) if it.kind() == RejectionKind::GateClosed => {
+            "Muster has no active license. Until it has one, only root and users who have the role \
+             clusterAdmin themselves can use it."
+                .to_owned()
+        }
+        _ => sentence(status.message()),
+    }
+}
+
+pub(super) async fn not_found(_: &Visit) -> Outcome {
+    Err(Status::not_found("the console has no page at this address"))
+}
+
+pub(super) fn outdated_form(visit: &Visit) -> HttpResponse {
+    let frame = visit.frame("The form is outdated", Command::default()).without_updates();
+    let text =
+        "Nothing was changed. Go back, reload the page and try again. The console needs cookies.";
+    visit.respond(StatusCode::FORBIDDEN, Problem { frame, text: text.to_owned() }.render())
+}
+
+/// A page that shows nothing of the console.
+pub(super) fn bare(message: &Message<'_>) -> HttpResponse {
+    crate::web::page::render(
+        HttpResponse::build(message.status).insert_header(form_policy()),
+        message,
+    )
+}

@@ -1,0 +1,156 @@
+//! Times, numbers and states as pages show them.
+
+use std::fmt;
+
+use askama::filters::HtmlSafe;
+use muster_proto::muster::v1::ClusterState;
+use muster_text::format_duration;
+use prost_types::Timestamp;
+
+use super::visit::{Visit, url};
+use crate::fleet::display::rfc3339;
+
+/// A `<time>` element with the exact time as its title; a dash if there is no time.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Time {
+    exact: String,
+    text: String,
+}
+
+impl HtmlSafe for Time {}
+
+impl fmt::Display for Time {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Time { exact, text } = self;
+        if exact.is_empty() {
+            return f.write_str("–");
+        }
+        write!(f, "<time datetime=\"{exact}\" title=\"{}\">{text}</time>", readable(exact))
+    }
+}
+
+impl Time {
+    /// Such as `2030-01-31 14:05:00 UTC`.
+    pub(super) fn exact(time: Option<Timestamp>) -> Time {
+        let exact = rfc3339(time.map(|time| Timestamp { nanos: 0, ..time }));
+        Time { text: readable(&exact), exact }
+    }
+
+    /// Without the element.
+    pub(super) fn text(&self) -> &str {
+        &self.text
+    }
+}
+
+impl Visit {
+    /// Such as `5m ago` or `in 3h12m`, by the time of the group.
+    pub(super) fn relative(&self, time: Option<Timestamp>) -> Time {
+        let ahead = time.map_or(0, |time| self.seconds_until(time));
+        let text = match ahead {
+            0 => "just now".to_owned(),
+            ..0 => format!("{} ago", span(ahead.unsigned_abs())),
+            1.. => format!("in {}", span(ahead.unsigned_abs())),
+        };
+        Time { text, ..Time::exact(time) }
+    }
+
+    pub(super) fn seconds_until(&self, time: Timestamp) -> i64 {
+        let now = self.server.now().to_proto().unwrap_or_default();
+        time.seconds.saturating_sub(now.seconds)
+    }
+}
+
+fn readable(rfc3339: &str) -> String {
+    rfc3339.replace('T', " ").replace('Z', " UTC")
+}
+
+/// Such as `5s`, `12m` or `3h12m`.
+pub(super) fn span(seconds: u64) -> String {
+    match seconds {
+        0..60 => format!("{seconds}s"),
+        60..3600 => format!("{}m", seconds / 60),
+        _ => format_duration(seconds.saturating_mul(1000)),
+    }
+}
+
+/// Such as `10,000`.
+pub(super) fn number(value: u64) -> String {
+    match value {
+        0..1000 => value.to_string(),
+        _ => format!("{},{:03}", number(value / 1000), value % 1000),
+    }
+}
+
+/// Such as `1 cluster` or `2,000 clusters`.
+pub(super) fn count(value: u64, noun: &str) -> String {
+    format!("{} {noun}{}", number(value), if value == 1 { "" } else { "s" })
+}
+
+/// A message of the API as a sentence.
+pub(super) fn sentence(text: &str) -> String {
+    let mut letters = text.chars();
+    let start = letters.next().into_iter().flat_map(char::to_uppercase);
+    let end = if text.is_empty() || text.ends_with('.') { "" } else { "." };
+    start.chain(letters).chain(end.chars()).collect()
+}
+
+pub(super) fn or_dash(text: &str) -> String {
+    if text.is_empty() { "–" } else { text }.to_owned()
+}
+
+pub(super) fn cluster_url(id: &str) -> String {
+    url("/console/cluster", &[("id", id)])
+}
+
+/// A state as a word with a colour and a symbol.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Badge {
+    /// The class for colour and symbol: `good`, `info`, `idle`, `late`, `warn` or `bad`.
+    pub(super) tone: &'static str,
+    pub(super) text: &'static str,
+}
+
+impl HtmlSafe for Badge {}
+
+impl fmt::Display for Badge {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "<span class=\"badge {}\">{}</span>", self.tone, self.text)
+    }
+}
+
+impl Badge {
+    pub(super) const fn new(tone: &'static str, text: &'static str) -> Badge {
+        Badge { tone, text }
+    }
+
+    pub(super) fn of_state(state: ClusterState) -> Badge {
+        match state {
+            ClusterState::Lost => Badge::new("bad", "Lost"),
+            ClusterState::Missing => Badge::new("warn", "Missing"),
+            ClusterState::Late => Badge::new("late", "Late"),
+            ClusterState::Recovering => Badge::new("info", "Recovering"),
+            ClusterState::Pending => Badge::new("idle", "Pending"),
+            ClusterState::Healthy => Badge::new("good", "Healthy"),
+            ClusterState::Unspecified => Badge::new("idle", "Unknown"),
+        }
+    }
+
+    pub(super) fn of_severity(severity: &str) -> Badge {
+        match severity {
+            "critical" => Badge::new("bad", "Critical"),
+            "warning" => Badge::new("warn", "Warning"),
+            _ => Badge::new("idle", "Info"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_are_grouped() {
+        assert_eq!([0, 999, 1000, 1_002_030].map(number), ["0", "999", "1,000", "1,002,030"]);
+        assert_eq!([1, 2].map(|it| count(it, "cluster")), ["1 cluster", "2 clusters"]);
+    }
+}

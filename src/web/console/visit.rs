@@ -1,0 +1,274 @@
+//! One request to the console: who sent it, its parameters, and the API on their behalf.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use actix_web::http::header::{ContentType, LOCATION, SET_COOKIE};
+use actix_web::http::{Method, StatusCode};
+use actix_web::{HttpRequest, HttpResponse};
+use askama::Template;
+use muster_proto::muster::log::v1::caller::Who;
+use muster_proto::muster::log::v1::{Caller, RejectionKind};
+use muster_proto::muster::v1::fleet_client::FleetClient;
+use muster_proto::muster::v1::incident_client::IncidentClient;
+use muster_proto::muster::v1::replica_client::ReplicaClient;
+use openidconnect::url::form_urlencoded;
+use tokio::time::Instant;
+use tonic::codegen::http::HeaderValue;
+
+use super::cookies::{Cookie, Cookies};
+use super::download::compressed;
+use crate::api::{LocalApi, LocalChannel};
+use crate::context::ServerContext;
+use crate::identity::login::console_sessions::{ConsoleSessions, OpenSession};
+use crate::net::metadata::TOKEN;
+use crate::secrets::entropy;
+use crate::state::{State, rpcs, secret};
+use crate::web::cross_site;
+
+/// A page waits this long for a quorum, so that an election goes unnoticed.
+pub(super) const QUORUM_TIMEOUT: Duration = Duration::from_secs(4);
+/// Characters of a notice, which must fit into a cookie.
+const NOTICE_CHARS_MAX: usize = 500;
+
+pub(super) struct Visit {
+    pub(super) server: &'static ServerContext,
+    pub(super) request: HttpRequest,
+    /// Current if there is a quorum. Only for sessions and permissions: data comes from the API.
+    pub(super) state: State,
+    pub(super) has_quorum: bool,
+    pub(super) session: Option<OpenSession>,
+    /// `None` without a valid session, and while auth is off.
+    pub(super) principal: Option<String>,
+    api: LocalApi,
+    /// The value of [`Cookie::Session`], or a new one.
+    secret: String,
+    /// Those of the form, then those of the query.
+    parameters: Vec<(String, String)>,
+    is_notice_shown: Cell<bool>,
+}
+
+impl Visit {
+    pub(super) async fn new(
+        server: &'static ServerContext,
+        api: &LocalApi,
+        request: HttpRequest,
+        form: &[u8],
+    ) -> Visit {
+        let current = current_state(server).await;
+        let has_quorum = current.is_some();
+        let state = current.unwrap_or_else(|| server.reader.local());
+        let secret = Cookies { server, request: &request }.get(Cookie::Session);
+        let session = ConsoleSessions(server).find(&state, &secret).filter(|it| !it.record.is_link);
+        let principal = session.as_ref().and_then(|session| {
+            match state.authenticate(Some(&caller(&session.token)), server.now()) {
+                Ok(token) => Some(token.subject.to_string()),
+                // The pages say that the license has expired.
+                Err(rejection) if rejection.kind() == RejectionKind::GateClosed => {
+                    Some(rejection.subject)
+                }
+                Err(_) => None,
+            }
+        });
+        let pairs = form_urlencoded::parse(form)
+            .chain(form_urlencoded::parse(request.query_string().as_bytes()));
+        let parameters = pairs.map(|(name, value)| (name.into(), value.into())).collect();
+        Visit {
+            server,
+            request,
+            state,
+            has_quorum,
+            session,
+            principal,
+            api: api.clone(),
+            secret: if secret.is_empty() { entropy::browser_secret() } else { secret },
+            parameters,
+            is_notice_shown: Cell::new(false),
+        }
+    }
+
+    pub(super) fn needs_sign_in(&self) -> bool {
+        self.state.auth().is_on() && self.principal.is_none()
+    }
+
+    pub(super) fn is_post(&self) -> bool {
+        self.request.method() == Method::POST
+    }
+
+    /// Whether the page asks for itself, and not the user.
+    pub(super) fn is_update(&self) -> bool {
+        self.request.headers().contains_key("hx-request")
+    }
+
+    /// A parameter of the form or the query; empty if there is none.
+    pub(super) fn get(&self, name: &str) -> &str {
+        self.parameters.iter().find(|it| it.0 == name).map_or("", |it| it.1.as_str())
+    }
+
+    /// All values of a parameter that are not empty.
+    pub(super) fn all(&self, name: &str) -> Vec<String> {
+        let pairs = self.parameters.iter().filter(|it| it.0 == name && !it.1.is_empty());
+        pairs.map(|it| it.1.clone()).collect()
+    }
+
+    /// Path and query of the request.
+    pub(super) fn url(&self) -> &str {
+        self.request.uri().path_and_query().map_or("/console", |it| it.as_str())
+    }
+
+    /// `path` with the query of this request, in which these parameters are replaced, or removed by
+    /// an empty value.
+    pub(super) fn url_with(&self, path: &str, changes: &[(&str, &str)]) -> String {
+        let kept = self.parameters.iter().filter(|it| changes.iter().all(|new| new.0 != it.0));
+        let mut pairs: Vec<(&str, &str)> = kept.map(|it| (it.0.as_str(), it.1.as_str())).collect();
+        pairs.extend(changes);
+        url(path, &pairs)
+    }
+
+    /// Whether the visitor may call an RPC, such as `/muster.v1.Incident/Acknowledge`. Pages omit
+    /// what would fail, which would also be a denial in the audit log.
+    pub(super) fn may(&self, rpc: &str) -> bool {
+        let caller = self.session.as_ref().map(|session| caller(&session.token));
+        rpcs::find(rpc).is_some_and(|rpc| {
+            self.state.check_access(caller.as_ref(), rpc.access, self.server.now()).is_ok()
+        })
+    }
+
+    /// The API as the visitor. Without a quorum, reads accept the local state, and others fail soon.
+    pub(super) fn channel(&self) -> LocalChannel {
+        self.channel_as(self.session.as_ref().map(|session| session.token.as_str()))
+    }
+
+    pub(super) fn channel_as(&self, token: Option<&str>) -> LocalChannel {
+        let mut metadata = cross_site::forwarded(&self.request);
+        if let Some(token) = token.and_then(|token| HeaderValue::from_str(token).ok()) {
+            metadata.insert(TOKEN, token);
+        }
+        if !self.has_quorum {
+            // The setting `max-staleness` still applies.
+            metadata.insert("staleness", HeaderValue::from_static("365d"));
+            metadata.insert("grpc-timeout", HeaderValue::from_static("1S"));
+        }
+        self.api.channel(self.request.peer_addr(), metadata)
+    }
+
+    pub(super) fn fleet(&self) -> FleetClient<LocalChannel> {
+        FleetClient::new(self.channel())
+    }
+
+    pub(super) fn incident(&self) -> IncidentClient<LocalChannel> {
+        IncidentClient::new(self.channel())
+    }
+
+    pub(super) fn replica(&self) -> ReplicaClient<LocalChannel> {
+        ReplicaClient::new(self.channel())
+    }
+
+    pub(super) fn cookies(&self) -> Cookies<'_> {
+        Cookies { server: self.server, request: &self.request }
+    }
+
+    /// Every form contains it. Other websites cannot know it.
+    pub(super) fn form_token(&self) -> String {
+        hex::encode(secret::token_digest(format!("form {}", self.secret)))
+    }
+
+    pub(super) fn has_form_token(&self) -> bool {
+        let (sent, own) = (self.get("form-token"), self.form_token());
+        secret::is_same(&secret::token_digest(sent), &secret::token_digest(own))
+    }
+
+    /// The result of the last form, which is shown once.
+    pub(super) fn take_notice(&self) -> String {
+        let notice =
+            if self.is_update() { String::new() } else { self.cookies().get(Cookie::Notice) };
+        self.is_notice_shown.set(!notice.is_empty());
+        notice
+    }
+
+    pub(super) fn show(&self, page: &impl Template) -> HttpResponse {
+        self.respond(StatusCode::OK, page.render())
+    }
+
+    pub(super) fn respond(&self, status: StatusCode, html: askama::Result<String>) -> HttpResponse {
+        match html {
+            Ok(html) => {
+                let mut response = HttpResponse::build(status);
+                compressed(&self.request, response.content_type(ContentType::html()), html)
+            }
+            Err(error) => {
+                tracing::error!(%error, "cannot render a page");
+                HttpResponse::InternalServerError().finish()
+            }
+        }
+    }
+
+    /// Continues with another page, which shows `notice`.
+    pub(super) fn done(&self, location: &str, notice: &str) -> HttpResponse {
+        let mut response = redirect(location);
+        let notice: String = notice.chars().take(NOTICE_CHARS_MAX).collect();
+        self.cookies().set(&mut response, Cookie::Notice, &notice);
+        response
+    }
+
+    pub(super) fn finish(&self, mut response: HttpResponse) -> HttpResponse {
+        let is_page =
+            !response.headers().contains_key(SET_COOKIE) && !response.status().is_redirection();
+        if is_page && self.cookies().get(Cookie::Session).is_empty() {
+            self.cookies().set(&mut response, Cookie::Session, &self.secret);
+        }
+        if self.is_notice_shown.get() {
+            self.cookies().set(&mut response, Cookie::Notice, "");
+        }
+        response
+    }
+}
+
+/// Whether a quorum has confirmed the local state recently.
+pub(super) fn is_confirmed(server: &ServerContext) -> bool {
+    server.reader.max_age().is_some_and(|age| age <= QUORUM_TIMEOUT)
+}
+
+async fn current_state(server: &ServerContext) -> Option<State> {
+    // A replica that has just started has no confirmation yet.
+    let age = server.reader.max_age().unwrap_or_default();
+    let deadline = Instant::now() + QUORUM_TIMEOUT.saturating_sub(age).max(QUORUM_TIMEOUT / 10);
+    server.replica.retry(deadline, |attempt| server.reader.read_linearizable(attempt)).await.ok()
+}
+
+pub(super) fn caller(token: &str) -> Caller {
+    Caller { who: Some(Who::TokenDigest(secret::token_digest(token).to_vec().into())) }
+}
+
+pub(super) fn redirect(location: &str) -> HttpResponse {
+    HttpResponse::SeeOther().insert_header((LOCATION, location)).finish()
+}
+
+/// A path with those parameters that are not empty.
+pub(super) fn url(path: &str, parameters: &[(&str, &str)]) -> String {
+    let pairs = parameters.iter().filter(|it| !it.1.is_empty());
+    let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish();
+    if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }
+}
+
+/// `text` if it is a page of the console, else the overview: a link must not lead elsewhere.
+pub(super) fn own_page(text: &str) -> &str {
+    let rest =
+        text.strip_prefix("/console").filter(|it| it.is_empty() || it.starts_with(['/', '?']));
+    let is_own = rest.is_some() && text.bytes().all(|byte| byte.is_ascii_graphic());
+    if is_own { text } else { "/console" }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_pages_of_the_console_follow_a_sign_in() {
+        assert_eq!(own_page("/console/cluster?id=a%20b"), "/console/cluster?id=a%20b");
+        for other in ["", "//a.example", "https://a.example/console", "/consoles", "/console/\r\n"]
+        {
+            assert_eq!(own_page(other), "/console");
+        }
+    }
+}

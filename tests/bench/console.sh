@@ -1,0 +1,87 @@
+#!/usr/bin/env bash
+# Prints the compressed size and the response times of the console's main pages, for fleets of several sizes
+# in which about one cluster in a hundred is lost. One replica without auth answers one request at a time.
+#
+# Usage: tests/bench/console.sh [REQUESTS [CLUSTERS …]]
+# Needs curl; builds the release binary (or uses MUSTER=path).
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+
+requests=${1:-200} sizes=("${@:2}")
+((${#sizes[@]})) || sizes=(10 1000 100000)
+muster=${MUSTER:-target/release/muster}
+[[ ${MUSTER:-} ]] || cargo build --release --bin muster
+
+# Data on a real disk: on tmpfs a sync costs nothing.
+work=$(mktemp -d "${BENCH_DIR:-$PWD/target}/console-bench.XXXXXX")
+pid=
+stop() {
+  [[ -z $pid ]] || kill -9 "$pid" || true
+  wait || true
+  pid=
+}
+trap 'stop 2>/dev/null; rm -rf "$work"' EXIT
+
+# Ports below the ephemeral range.
+port=$((20000 + RANDOM % 8000))
+console=http://127.0.0.1:$((port + 1))/console
+
+start() {
+  "$muster" serve --data "$work/data-$1" --grpc-listen "127.0.0.1:$port" --login-listen "127.0.0.1:$((port + 1))" \
+    --identity-listen "127.0.0.1:$((port + 2))" --ops-listen "127.0.0.1:$((port + 3))" \
+    --peer-listen "127.0.0.1:$((port + 4))" --license-public-key "$work/license.pub" \
+    --heartbeat-grace 1s --log-level warn >"$work/log" 2>&1 &
+  pid=$!
+  until curl -sf -o /dev/null "http://127.0.0.1:$((port + 3))/readyz"; do
+    kill -0 "$pid" || { cat "$work/log" >&2; exit 1; }
+    sleep 0.05
+  done
+  "$muster" license issue --key "$work/license.key" --expires "$(date -d '+60 days' +%F)" |
+    "$muster" license activate --no-register >/dev/null
+}
+
+# Registers clusters, and sets $lost to the ID of one that is lost.
+register() {
+  "$muster" bench heartbeat --seconds $((1 + $1 / 4000)) --warm-up 0 --clusters "$1" --target "127.0.0.1:$port" >/dev/null
+  "$muster" fleet set --text bench- --region eu --interval 1h --yes >/dev/null
+  # IDs end with a number, and this is the start of one in a hundred.
+  local prefix
+  prefix=$(curl -sf "$console/clusters" | grep -oE 'bench-[[:alnum:]-]+-' | sed -n 1p)$(($1 > 100 ? 42 : 4))
+  "$muster" fleet set --text "$prefix" --tier production --interval 1s --yes >/dev/null
+  lost=$prefix
+  for _ in {1..120}; do
+    [[ $(curl -sf "$console/clusters?state=lost") != *"$lost"* ]] || return 0
+    sleep 0.5
+  done
+  echo "$lost did not become lost" >&2
+  exit 1
+}
+
+# The time until the first byte is that of the server, which sends a page only when it is complete.
+measure() {
+  for ((n = 0; n < requests; n++)); do
+    curl -sSf -o /dev/null -H 'Accept-Encoding: gzip' -w '%{time_starttransfer} %{size_download}\n' "$console$3"
+  done | sort -n | awk -v clusters="$1" -v page="$2" '
+    { ms[NR] = $1 * 1000; if ($2 > bytes) bytes = $2 }
+    END { printf "%8d  %-9s  %6.1f  %7.1f  %7.1f\n", clusters, page, bytes / 1000, ms[int((NR + 1) / 2)], ms[int((NR * 99 + 99) / 100)] }'
+}
+
+"$muster" license keygen --out "$work/license" --bits 2048 >/dev/null 2>&1
+export PACH_CONFIG=$work/pachctl.json
+"$muster" config set context bench >/dev/null 2>&1 <<<"{\"pachd_address\": \"grpc://127.0.0.1:$port\"}"
+"$muster" config set active-context bench >/dev/null 2>&1
+"$muster" config set active-enterprise-context bench >/dev/null 2>&1
+
+printf '%8s  %-9s  %6s  %7s  %7s\n' clusters page KB 'p50 ms' 'p99 ms'
+for clusters in "${sizes[@]}"; do
+  start "$clusters"
+  register "$clusters"
+  measure "$clusters" overview ""
+  measure "$clusters" clusters /clusters
+  # Nothing matches, so all clusters are searched.
+  measure "$clusters" search "/clusters?text=nowhere"
+  measure "$clusters" cluster "/cluster?id=$lost"
+  measure "$clusters" incidents /incidents
+  measure "$clusters" events /events
+  stop 2>/dev/null
+done

@@ -1,0 +1,80 @@
+// Follows the console's links, and checks the accessibility of each kind of page.
+
+import assert from 'node:assert/strict';
+
+import axe from 'axe-core';
+
+import { findings } from '../flows/accessibility.mjs';
+import { MARKUP, button, enterToken } from './site.mjs';
+
+const LAPTOP = { width: 1280, height: 720 };
+const NARROW = { '200 % zoom': { width: 640, height: 360 }, '320 px': { width: 320, height: 720 } };
+/// The crawl must find at least these.
+const EXPECTED = ['/cluster', '/cluster/delete', '/cluster/unmute', '/incidents/N', '/incidents/acknowledge', '/maintenance/start', '/audit'];
+
+/// Pages that differ only in their query or in a number are of one kind.
+const kindOf = (url) => new URL(url).pathname.replace(/^\/console/, '').replace(/\d+/g, 'N');
+
+/// Creates what pages need to show their rows and actions.
+async function populate(site) {
+  const admin = (line) => site.group.admin(line.split(' '));
+  for (const id of [MARKUP, 'muted', 'serviced']) await site.addCluster(id);
+  await admin('fleet set muted --mute --region eu --tier production');
+  await admin('fleet maintenance start upgrade serviced --for 2h');
+  await admin(`notification add webhook ops ${site.otherUrl}/hook`);
+  await site.addRobot('backup', 'fleetViewer');
+  await site.addIncident('failing');
+}
+
+async function check(page, name, pictures) {
+  const found = [];
+  const picture = (variant) => pictures
+    && page.screenshot({ path: `${pictures}/${`console${name} ${variant}`.replace(/\W+/g, '-')}.png`, fullPage: true, caret: 'initial' });
+  await page.waitForLoadState();
+  await page.evaluate(axe.source);
+  for (const colorScheme of ['dark', 'light']) {
+    await page.emulateMedia({ colorScheme });
+    found.push(...(await findings(page)).map((it) => `${name}, ${colorScheme}: ${it}`));
+    await picture(colorScheme);
+  }
+  for (const [variant, size] of Object.entries(NARROW)) {
+    await page.setViewportSize(size);
+    const excess = await page.evaluate(() => document.documentElement.scrollWidth - document.documentElement.clientWidth);
+    if (excess > 0) found.push(`${name}, ${variant}: ${excess} px too wide`);
+    await picture(variant);
+  }
+  await page.setViewportSize(LAPTOP);
+  return found;
+}
+
+export function crawlScenarios(site, pictures) {
+  return {
+    'console: axe-core finds nothing, and no page scrolls sideways': () => site.visit({}, async (page) => {
+      await populate(site);
+      await page.goto(site.url);
+      await enterToken(page, 'wrong');
+      await page.getByRole('alert').waitFor();
+      const found = await check(page, '/sign-in', pictures);
+      await enterToken(page, site.root);
+      await button(page, 'Sign out').waitFor();
+
+      // The iteration includes what is added meanwhile.
+      const cluster = (id) => `${site.url}/cluster?${new URLSearchParams({ id })}`;
+      const queue = new Map([['', site.url], ['/cluster', cluster(MARKUP)], ['/cluster, muted', cluster('muted')]]);
+      for (const [kind, url] of queue) {
+        const status = (await page.goto(url)).status();
+        if (status !== 200) found.push(`${url}: status ${status}`);
+        found.push(...await check(page, kind || '/overview', pictures));
+        for (const next of await page.locator('a[href]').evaluateAll((links) => links.map((it) => it.href))) {
+          const isPage = next.startsWith(site.url) && !kindOf(next).includes('.');
+          if (isPage && !queue.has(kindOf(next))) queue.set(kindOf(next), next);
+        }
+      }
+
+      assert.equal((await page.goto(`${site.url}/unknown`)).status(), 404);
+      found.push(...await check(page, '/unknown', pictures));
+      assert.deepEqual(found, []);
+      assert.deepEqual(EXPECTED.filter((it) => !queue.has(it)), []);
+    }),
+  };
+}

@@ -1,0 +1,76 @@
+// What the console refuses.
+
+import assert from 'node:assert/strict';
+
+import { button, link, sees } from './site.mjs';
+
+const formToken = (page) => page.locator('[name=form-token]').first().inputValue();
+
+export function guardScenarios(site) {
+  const deletion = (id) => `${site.url}/cluster/delete?id=${id}`;
+
+  async function assertRefused(response, text, id) {
+    assert.equal(response.status(), 403);
+    assert.match(await response.text(), text);
+    assert.ok(await site.hasCluster(id));
+  }
+
+  /// Only the console's own form deletes the cluster.
+  async function assertOnlyOwnForm(page, id) {
+    await site.addCluster(id);
+    await page.goto(deletion(id));
+    const token = await formToken(page);
+    const headers = { origin: site.front.url };
+    for (const wrong of [{}, { 'form-token': '0'.repeat(token.length) }]) {
+      await assertRefused(await page.request.post(deletion(id), { headers, form: { confirmation: id, ...wrong } }), /form is outdated/, id);
+    }
+
+    site.otherPage = `<form method="post" action="${deletion(id)}">
+      <input name="form-token" value="${token}"><input name="confirmation" value="${id}"><button>Send</button></form>`;
+    await page.goto(site.otherUrl);
+    const [response] = await Promise.all([page.waitForResponse(deletion(id)), button(page, 'Send').click()]);
+    await sees(page, 'Not allowed');
+    await assertRefused(response, /another website/, id);
+
+    await page.goto(deletion(id));
+    await page.getByLabel(`Type ${id} to confirm`).fill(id);
+    await button(page, 'Delete the cluster').click();
+    await sees(page, 'Clusters');
+    assert.ok(!await site.hasCluster(id));
+  }
+
+  return {
+    async 'console: a fleetViewer sees pages but no actions'() {
+      const incident = await site.addIncident('watched');
+      const actions = /^(Acknowledge|Delete|Edit|Mute|Start maintenance)/;
+      const paths = ['', '/cluster?id=watched', '/incidents', `/incidents/${incident.id}`];
+      const withActions = async (page) => {
+        const found = [];
+        for (const path of paths) {
+          assert.equal((await page.goto(site.url + path)).status(), 200, path);
+          assert.match(await page.locator('main').innerText(), /watched/);
+          if (await page.getByRole('link', { name: actions }).count()) found.push(path);
+        }
+        return found;
+      };
+      await site.visit({ scripts: false, token: site.root }, async (page) => assert.deepEqual(await withActions(page), paths));
+      await site.visit({ scripts: false, token: await site.addRobot('viewer', 'fleetViewer') }, async (page) => {
+        assert.deepEqual(await withActions(page), []);
+        const form = { 'form-token': await formToken(page), confirmation: 'watched' };
+        for (const url of [deletion('watched'), `${site.url}/incidents/acknowledge?id=${incident.id}`]) {
+          await assertRefused(await page.request.post(url, { form }), /You need the role/, 'watched');
+        }
+        assert.equal((await site.incident('watched')).acknowledgement, undefined);
+      });
+    },
+
+    'console: a form needs its token and its origin': () => site.visit({ token: site.root }, (page) => assertOnlyOwnForm(page, 'guarded')),
+
+    'console: a form needs its token and its origin while auth is off': () => site.visit({}, async (page) => {
+      await site.call('auth_v2.API/Deactivate');
+      await page.goto(site.url);
+      await link(page, 'Auth is off').waitFor();
+      await assertOnlyOwnForm(page, 'open');
+    }),
+  };
+}

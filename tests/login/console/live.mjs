@@ -1,0 +1,58 @@
+// Open pages follow the fleet, also when replicas fail.
+
+import assert from 'node:assert/strict';
+
+import { until } from '../replicas.mjs';
+import { link } from './site.mjs';
+
+export function liveScenarios(site) {
+  const { group, front } = site;
+  return {
+    'console: live updates keep typed text and continue after the leader is killed': () => site.visit({ token: site.root }, async (page) => {
+      const leader = await group.leader();
+      front.only = leader;
+      await page.goto(`${site.url}/clusters`);
+      let loads = 0;
+      page.on('load', () => { loads += 1; });
+      await page.keyboard.type('/half a na');
+      await site.addCluster('before-the-failure');
+      await link(page, 'before-the-failure').waitFor();
+
+      // Until the load balancer notices, it responds with 502.
+      await group.kill(leader);
+      const offline = page.getByText('No connection to Muster');
+      await offline.waitFor();
+      front.only = null;
+      await group.leader();
+      await site.addCluster('after-the-failure');
+      await link(page, 'after-the-failure').waitFor();
+      await offline.waitFor({ state: 'hidden' });
+
+      await page.keyboard.type('me');
+      assert.equal(await page.getByLabel('Search').inputValue(), 'half a name');
+      assert.equal(loads, 0);
+      await group.restart(leader);
+    }),
+
+    'console: without a quorum it shows the age, and a token signs in': () => site.visit({ token: site.root }, async (page) => {
+      await site.addCluster('remembered');
+      const [survivor, ...others] = group.members;
+      front.only = survivor;
+      await page.goto(`${site.url}/clusters`);
+      const banner = page.locator('#no-quorum');
+      assert.equal(await banner.count(), 0);
+      await Promise.all(others.map((it) => group.kill(it)));
+      assert.match(await banner.innerText(), /no quorum\. It shows what it still knows, which is \d+ ?s\w* old/);
+      assert.ok(await link(page, 'remembered').isVisible());
+
+      await site.visit({ scripts: false, token: site.root }, async (second) => {
+        assert.ok(await second.locator('#no-quorum').isVisible());
+        assert.ok(await second.locator('#map').getByText('remembered').isVisible());
+      });
+
+      await Promise.all(others.map((it) => group.restart(it)));
+      await until('the end of the warning', async () => await banner.count() === 0);
+      front.only = null;
+    }),
+  };
+}
