@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use muster::license::{self, Claims};
+use muster::license::{SELF_ADDRESS, SELF_ID};
 use muster_proto::auth_v2::ActivateRequest as ActivateAuthRequest;
 use muster_proto::enterprise_v2::ActivateRequest as ActivateEnterpriseRequest;
 use muster_proto::license_v2::{ActivateRequest, AddClusterRequest};
@@ -17,9 +18,6 @@ use crate::output::Failure;
 
 const SETUP_TIMEOUT: Duration = Duration::from_secs(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// The ID and the address with which `license activate` registers the server itself.
-const SELF_ID: &str = "localhost";
-const SELF_ADDRESS: &str = "grpc://localhost:1653";
 /// Part of the error if auth is active already.
 const AUTH_ACTIVATED: &str = "already activated";
 
