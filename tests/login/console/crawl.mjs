@@ -73,7 +73,7 @@ export function crawlScenarios(site, pictures) {
 
       assert.equal((await page.goto(`${site.url}/unknown`)).status(), 404);
       found.push(...await check(page, '/unknown', pictures));
-      assert.deepEqual(found, []);
+      assert.ok(!found.length, found.join('\n'));
       assert.deepEqual(EXPECTED.filter((it) => !queue.has(it)), []);
     }),
   };

@@ -58,6 +58,18 @@ export function taskScenarios(site) {
       assert.ok(!await site.hasCluster('retired'));
     }),
 
+    'console: a phone has a menu, and the chosen theme stays': () => visit(false, async (page) => {
+      assert.ok(!await button(page, 'Menu').isVisible());
+      await page.setViewportSize({ width: 320, height: 720 });
+      await button(page, 'Menu').click();
+      await Promise.all([page.waitForEvent('load'), button(page, 'Dark').click()]);
+      await button(page, 'Menu').click();
+      await link(page, 'Events').click();
+      await sees(page, 'Events');
+      await page.waitForLoadState();
+      assert.equal(await page.evaluate(() => getComputedStyle(document.body).colorScheme), 'dark');
+    }),
+
     'console: markup in a cluster ID stays text in pages and CSV': () => visit(true, async (page) => {
       const incident = await site.addIncident(MARKUP);
       const assertText = async () => {

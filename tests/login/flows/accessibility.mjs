@@ -85,7 +85,8 @@ async function tour(site, member, visitor, check) {
 /// Violations and undecided results of axe-core, with its rules for WCAG 2.2.
 export function findings(page) {
   return page.evaluate(async () => {
-    const { violations, incomplete } = await window.axe.run({ rules: { 'target-size': { enabled: true } }, preload: false });
+    const resultTypes = ['violations', 'incomplete'];
+    const { violations, incomplete } = await window.axe.run({ rules: { 'target-size': { enabled: true } }, preload: false, resultTypes });
     return [...violations, ...incomplete].flatMap(({ id, nodes }) => nodes.map((it) => `${id}: ${it.html}: ${it.failureSummary}`));
   });
 }
