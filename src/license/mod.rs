@@ -16,6 +16,11 @@ pub use self::issue::{ISSUED_BITS, KeyPairPem, issue, keygen};
 pub use self::key::KeyError;
 pub use self::trust_roots::{Activation, Inspection, TrustRoot, TrustRoots};
 
+/// The ID and the address with which an enterprise server registers itself. They are Pachyderm's;
+/// Muster never connects to the address.
+pub const SELF_ID: &str = "localhost";
+pub const SELF_ADDRESS: &str = "grpc://localhost:1653";
+
 /// Why a code is rejected. The texts are Pachyderm's own and matched by clients.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodeError {

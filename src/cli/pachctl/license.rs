@@ -5,6 +5,7 @@ use std::io::{self, BufRead, IsTerminal};
 
 use clap::{Args, Subcommand};
 use muster::license::{CODE_BYTES_MAX, TrustRoots};
+use muster::license::{SELF_ADDRESS, SELF_ID};
 use muster_proto::enterprise_v2::{
     ActivateRequest as EnterpriseActivateRequest, GetStateRequest, State,
 };
@@ -79,11 +80,6 @@ pub(crate) struct UpdateCluster {
     #[arg(long, default_value = "", hide_default_value = true)]
     cluster_deployment_id: String,
 }
-
-/// The ID and the address with which an enterprise server registers itself. They are Pachyderm's;
-/// Muster never connects to the address.
-const SELF_ID: &str = "localhost";
-const SELF_ADDRESS: &str = "grpc://localhost:1653";
 
 pub(crate) async fn run(command: License, invocation: &Invocation) -> Result<(), Failure> {
     match command {

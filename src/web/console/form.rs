@@ -36,6 +36,7 @@ pub(super) struct Field {
     value: String,
     /// Values and texts of a selection.
     options: Vec<(String, String)>,
+    is_hidden: bool,
     is_multiline: bool,
     is_required: bool,
 }
@@ -52,6 +53,10 @@ impl Field {
 
     pub(super) fn required(self) -> Field {
         Field { is_required: true, ..self }
+    }
+
+    pub(super) fn hidden(name: &'static str, value: &str) -> Field {
+        Field { is_hidden: true, ..Field::new(name, "", value) }
     }
 
     pub(super) fn multiline(self) -> Field {

@@ -8,12 +8,14 @@ use muster_proto::muster::log::v1::RejectionKind;
 use tonic::{Code, Status};
 
 use super::Outcome;
-use super::command::{Command, muster};
+use super::command::Command;
 use super::frame::Frame;
 use super::text::sentence;
 use super::visit::Visit;
 use crate::api;
+use crate::state::access::AccessRule;
 use crate::state::auth::roles::ROLES;
+use crate::state::rpcs::{RPCS, Rpc};
 use crate::web::http_status;
 use crate::web::page::{Message, form_policy};
 
@@ -54,10 +56,10 @@ pub(super) fn explain(visit: &Visit, status: &Status) -> String {
             let roles = ROLES.into_iter().filter(|role| needed.clone().all(|it| role.permits(it)));
             let role =
                 roles.min_by_key(|it| it.permissions().len()).map_or("clusterAdmin", |it| it.name);
-            let grant = muster("auth set enterprise").argument(role).argument(&it.subject);
+            let is_view = |rpc: &Rpc| matches!(rpc.access, AccessRule::View(p) if it.permissions == [i32::from(p)]);
+            let role = if RPCS.iter().any(is_view) { "fleetViewer" } else { role };
             format!(
-                "You need the role {role}. An administrator can give it to you on the page Roles and \
-                 tokens, or with: {grant}"
+                "You need the role {role}. An administrator can add it on the page Roles and tokens."
             )
         }
         Some(it) if it.kind() == RejectionKind::GateClosed => {

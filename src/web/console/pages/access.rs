@@ -44,7 +44,7 @@ pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
     roles.columns.extend(is_admin.then(|| column("Action")));
     let roles =
         roles.paged(visit, "after-principal", bindings(visit).await?, |principal, names| {
-            let action = if principal.starts_with("pach:") {
+            let action = if ["pach:", "internal:"].iter().any(|it| principal.starts_with(it)) {
                 Cell::text("")
             } else {
                 Cell::Action("Edit roles", url(ROLES_PATH, &[("principal", principal)]))
@@ -113,7 +113,7 @@ pub(in crate::web::console) async fn set_roles(visit: &Visit) -> Outcome {
         .run("Set the roles", async {
             let roles: Vec<String> = match visit.get("roles").trim() {
                 "none" => Vec::new(),
-                list => list.split(',').map(|it| it.trim().to_owned()).collect(),
+                list => list.split([',', ' ']).filter(|it| !it.is_empty()).map(str::to_owned).collect(),
             };
             let now = if roles.is_empty() { "no role".to_owned() } else { roles.join(", ") };
             let request =

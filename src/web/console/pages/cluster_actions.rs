@@ -27,8 +27,12 @@ pub(in crate::web::console) async fn edit(visit: &Visit) -> Outcome {
     let id = &cluster.id;
     let lines: Vec<String> =
         cluster.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-    let command =
-        muster("fleet set").flag("--region", &cluster.region).flag("--tier", &cluster.tier);
+    let or = |value: &str, placeholder: &str| {
+        if value.is_empty() { placeholder } else { value }.to_owned()
+    };
+    let command = muster("fleet set")
+        .flag("--region", &or(&cluster.region, "REGION"))
+        .flag("--tier", &or(&cluster.tier, "TIER"));
     let tier_hint = "The loss of a cluster of the tier production is critical.";
     let labels =
         Field::new("labels", "Labels", &lines.join("\n")).hint("One key=value in each line.");
@@ -37,18 +41,23 @@ pub(in crate::web::console) async fn edit(visit: &Visit) -> Outcome {
         .field(Field::new("region", "Region", &cluster.region))
         .field(Field::new("tier", "Tier", &cluster.tier).hint(tier_hint))
         .field(labels.multiline())
+        .field(Field::hidden("shown-region", &cluster.region))
+        .field(Field::hidden("shown-tier", &cluster.tier))
+        .field(Field::hidden("shown-labels", &lines.join(",")))
         .run("Save", async {
-            // What is unchanged stays as the agent reports it.
-            let changed = |name: &str, old: &str| {
-                Some(visit.get(name).trim()).filter(|new| *new != old).map(str::to_owned)
+            // What the user has not changed stays as it is now: the agent or another user may set it.
+            let changed = |name: &str| {
+                let shown = visit.get(&format!("shown-{name}"));
+                Some(visit.get(name).trim()).filter(|new| *new != shown).map(str::to_owned)
             };
+            let shown = parse_labels(visit.get("shown-labels"))?;
             let mut labels = parse_labels(visit.get("labels"))?;
-            let removed = cluster.labels.keys().filter(|key| !labels.contains_key(*key));
-            let remove_labels = removed.cloned().collect();
-            labels.retain(|key, value| cluster.labels.get(key) != Some(&*value));
+            let remove_labels =
+                shown.keys().filter(|key| !labels.contains_key(*key)).cloned().collect();
+            labels.retain(|key, value| shown.get(key) != Some(&*value));
             let request = SetAttributesRequest {
-                region: changed("region", &cluster.region),
-                tier: changed("tier", &cluster.tier),
+                region: changed("region"),
+                tier: changed("tier"),
                 set_labels: labels,
                 remove_labels,
                 ..SetAttributesRequest::default()
@@ -68,7 +77,9 @@ pub(in crate::web::console) async fn mute(visit: &Visit) -> Outcome {
         .field(Field::new("seconds", "Duration", "86400").options(&MUTE_DURATIONS))
         .field(Field::new("reason", "Reason", "").hint("For other operators."))
         .run("Mute", async {
-            let until = visit.get("seconds").parse().ok().map(|it| visit.server.now().plus_seconds(it));
+            let chosen = MUTE_DURATIONS.into_iter().find(|it| it.0 == visit.get("seconds"));
+            let (seconds, _) = chosen.ok_or_else(|| Status::invalid_argument("choose a duration"))?;
+            let until = seconds.parse().ok().map(|it| visit.server.now().plus_seconds(it));
             let request = SetAttributesRequest {
                 muted: Some(true),
                 muted_until: until.and_then(crate::state::LogTime::to_proto),

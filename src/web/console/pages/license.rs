@@ -11,16 +11,13 @@ use muster_proto::muster::v1::ReportRequest;
 use tonic::Status;
 
 use super::verdict::Verdict;
+use crate::license::{SELF_ADDRESS, SELF_ID};
 use crate::web::console::command::muster;
 use crate::web::console::form::{Field, Form};
 use crate::web::console::frame::Frame;
 use crate::web::console::text::{Time, number, or_dash};
 use crate::web::console::visit::Visit;
 use crate::web::console::{Outcome, problem};
-
-/// With these, `muster license activate` registers the server itself.
-const SELF_ID: &str = "localhost";
-const SELF_ADDRESS: &str = "grpc://localhost:1653";
 
 #[derive(Template)]
 #[template(path = "console/license.html")]

@@ -96,7 +96,7 @@ impl Row {
     fn new(visit: &Visit, window: &MaintenanceWindow, actions: Vec<(&'static str, String)>) -> Row {
         let zone = if window.time_zone.is_empty() { "UTC" } else { &window.time_zone };
         Row {
-            name: or_dash(&window.name),
+            name: if window.name.is_empty() { "Unnamed" } else { &window.name }.to_owned(),
             state: if window.waiting {
                 Badge::new("idle", "Planned")
             } else {
@@ -170,7 +170,8 @@ pub(in crate::web::console) async fn start(visit: &Visit) -> Outcome {
 /// Returns the number of clusters that match.
 async fn start_window(visit: &Visit, end: Timestamp) -> Result<u64, Status> {
     let selector = visit.get("selector").trim();
-    if selector.is_empty() != (visit.get("scope") == "all") {
+    let is_empty = selector.split(',').all(|term| term.trim().is_empty());
+    if is_empty != (visit.get("scope") == "all") {
         return Err(Status::invalid_argument("either enter a selector, or choose all clusters"));
     }
     let window = MaintenanceWindow {
