@@ -127,24 +127,26 @@ fn rpcs_accept_only_callers_with_access() {
         /license_v2.API/DeleteCluster: (off) clusterAdmin licenseAdmin root
         /license_v2.API/GetActivationCode: (off) clusterAdmin licenseAdmin root
         /license_v2.API/Heartbeat: anonymous every token
-        /license_v2.API/ListClusters: (off) clusterAdmin licenseAdmin root
+        /license_v2.API/ListClusters: (off) clusterAdmin fleetViewer licenseAdmin root
         /license_v2.API/ListUserClusters: (off) every token
         /license_v2.API/UpdateCluster: (off) clusterAdmin licenseAdmin root
         /muster.v1.Audit/Export: (off) clusterAdmin debugger pachdLogReader root
         /muster.v1.Audit/List: (off) clusterAdmin debugger pachdLogReader root
+        /muster.v1.Backup/List: (off) clusterAdmin debugger fleetViewer root
+        /muster.v1.Console/CreateLink: (off) every token
         /muster.v1.Fleet/DeclareOutage: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Fleet/Describe: (off) clusterAdmin licenseAdmin root
+        /muster.v1.Fleet/Describe: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Fleet/EndMaintenance: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Fleet/Events: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Fleet/List: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Fleet/Report: (off) clusterAdmin licenseAdmin root
+        /muster.v1.Fleet/Events: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Fleet/List: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Fleet/Report: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Fleet/SetAttributes: (off) clusterAdmin licenseAdmin root
         /muster.v1.Fleet/StartMaintenance: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Fleet/Summary: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Fleet/Watch: (off) clusterAdmin licenseAdmin root
+        /muster.v1.Fleet/Summary: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Fleet/Watch: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Incident/Acknowledge: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Incident/Describe: (off) clusterAdmin licenseAdmin root
-        /muster.v1.Incident/List: (off) clusterAdmin licenseAdmin root
+        /muster.v1.Incident/Describe: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Incident/List: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Membership/Abandon: (off) clusterAdmin root
         /muster.v1.Membership/AcceptClock: (off) clusterAdmin root
         /muster.v1.Membership/Configure: (off) clusterAdmin root
@@ -156,7 +158,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Membership/Replace: (off) clusterAdmin root
         /muster.v1.Membership/SetLeaderPreference: (off) clusterAdmin root
         /muster.v1.Membership/SetTimeouts: (off) clusterAdmin root
-        /muster.v1.Notification/List: (off) clusterAdmin licenseAdmin root
+        /muster.v1.Notification/List: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Notification/Remove: (off) clusterAdmin root
         /muster.v1.Notification/Retry: (off) clusterAdmin root
         /muster.v1.Notification/Set: (off) clusterAdmin root
@@ -173,12 +175,12 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Provider/UnlockPassword: clusterAdmin idpAdmin root
         /muster.v1.Replica/Diagnostics: (off) clusterAdmin debugger root
         /muster.v1.Replica/FetchSnapshot: (off) clusterAdmin root
-        /muster.v1.Replica/Group: (off) clusterAdmin debugger root
+        /muster.v1.Replica/Group: (off) clusterAdmin debugger fleetViewer root
         /muster.v1.Replica/SaveSnapshot: (off) clusterAdmin root
-        /muster.v1.Replica/Status: (off) clusterAdmin debugger root
+        /muster.v1.Replica/Status: (off) clusterAdmin debugger fleetViewer root
         /muster.v1.Replica/TransferLeader: (off) clusterAdmin root
         /muster.v1.Restore/Confirm: (off) clusterAdmin root
-        /muster.v1.Restore/Status: (off) clusterAdmin licenseAdmin root
+        /muster.v1.Restore/Status: (off) clusterAdmin fleetViewer licenseAdmin root
         /versionpb_v2.API/GetVersion: anonymous every token
     "#]]
     .assert_eq(&table);

@@ -15,6 +15,8 @@ use super::error::ApiError;
 const INLINE_BYTES_MAX: usize = 16 << 10;
 /// Such translations at the same time. Each needs many times the size of its input.
 static LARGE_TRANSLATIONS: Semaphore = Semaphore::const_new(2);
+/// Services decode 100 levels of protobuf, and a level of a connector's config takes three of them.
+const DEPTH_MAX: usize = 32;
 /// Characters of an error of the parser, which may repeat a whole value.
 const ERROR_CHARS_MAX: usize = 300;
 
@@ -67,12 +69,26 @@ fn parse(descriptor: &MessageDescriptor, json: &[u8]) -> Result<Vec<u8>, String>
         let error: String = error.to_string().chars().take(ERROR_CHARS_MAX).collect();
         format!("invalid JSON for {}{place}: {error}", descriptor.full_name())
     })?;
-    let encoded = message.encode_to_vec();
-    // Protobuf allows fewer levels of nesting than JSON, and a service would report an internal error.
-    match DynamicMessage::decode(descriptor.clone(), encoded.as_slice()) {
-        Ok(_) => Ok(encoded),
-        Err(_) => Err(format!("the JSON for {} is nested too deeply", descriptor.full_name())),
+    if depth(json) > DEPTH_MAX {
+        return Err(format!("the JSON has more than {DEPTH_MAX} levels of nesting"));
     }
+    Ok(message.encode_to_vec())
+}
+
+/// Levels of objects and arrays in valid JSON.
+fn depth(json: &[u8]) -> usize {
+    let (mut bytes, mut is_text, mut depth, mut deepest) = (json.iter(), false, 0_usize, 0);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_text = !is_text,
+            b'{' | b'[' if !is_text => depth += 1,
+            b'}' | b']' if !is_text => depth = depth.saturating_sub(1),
+            _ => (),
+        }
+        deepest = deepest.max(depth);
+    }
+    deepest
 }
 
 /// The path of a known field with an invalid value, such as `filter.states`.

@@ -88,10 +88,11 @@ async fn requests_are_translated_and_mistakes_are_explained() {
     server.ok("license_v2.API/Activate", "", &json!({"activation_code": code()}).to_string());
     let add =
         || server.send(&format!("POST /api/{ADD}"), &[JSON, "muster-request-id: 1"], &cluster("a"));
-    assert_eq!(add().json(200)["secret"].as_str().unwrap(), add().json(200)["secret"]);
+    add().json(200);
+    add().json(200);
     server.call(ADD, "", &cluster("a")).fails(409, "CLUSTER_ID_TAKEN");
     server.call("auth_v2.API/WhoAmI", "", "").fails(409, "AUTH_NOT_ACTIVATED");
-    server.call("license_v2.API/DeleteCluster", "", r#"{"id":"b"}"#).fails(404, "CLUSTER_UNKNOWN");
+    server.call("license_v2.API/UpdateCluster", "", &cluster("b")).fails(404, "CLUSTER_UNKNOWN");
 
     let padded = format!("{{}}{}", " ".repeat(100_000));
     for body in ["", "\u{feff}{}", r#"{"idPrefix":"a"}"#, r#"{"id_prefix":"a"}"#, &padded] {

@@ -89,7 +89,12 @@ impl Response {
             if event.ends_with("\n\n") {
                 event.clear();
             }
-            assert_ne!(self.body.read_line(&mut event).unwrap(), 0, "no event with {text}");
+            let mut line = String::new();
+            assert_ne!(self.body.read_line(&mut line).unwrap(), 0, "no event with {text}");
+            // Only the framing of the chunks has a carriage return.
+            if !line.ends_with("\r\n") {
+                event.push_str(&line);
+            }
         }
         event
     }

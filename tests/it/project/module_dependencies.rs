@@ -79,8 +79,8 @@ fn modules_depend_only_on_the_listed_modules() {
         actors: backup context fleet identity license net replica
             runtime secrets state
         agent: fleet license net runtime secrets
-        api: actors config context fleet identity license net
-            replica runtime secrets state
+        api: actors backup config context fleet identity license
+            net replica runtime secrets state
         audit: actors context runtime state
         backup: net replica runtime secrets state
         cli: agent audit backup config fleet identity license
@@ -98,8 +98,8 @@ fn modules_depend_only_on_the_listed_modules() {
         serve: actors api audit config context fleet identity
             license net replica runtime secrets state web
         state:
-        web: actors config context fleet identity net replica
-            runtime secrets state
+        web: actors api config context fleet identity license
+            net replica runtime secrets state
     "#]]
     .assert_eq(&list);
 }
