@@ -24,7 +24,7 @@ use crate::web::console::{Outcome, problem};
 struct License<'a> {
     frame: Frame<'a>,
     verdict: Verdict,
-    has_license: bool,
+    is_stored: bool,
     facts: Vec<(&'static str, String)>,
 }
 
@@ -34,7 +34,7 @@ pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
     Ok(visit.show(&License {
         frame: visit.frame("License", muster("license get-state")),
         verdict: Verdict::of_license(visit, &license),
-        has_license: license.state != "NONE",
+        is_stored: license.state != "NONE",
         facts: vec![
             ("State", license.state.to_lowercase()),
             ("End", or_dash(Time::exact(license.expires).text())),

@@ -9,6 +9,7 @@ use crate::web::console::visit::Visit;
 
 #[derive(Template)]
 #[template(path = "console/sections.html")]
+#[expect(clippy::struct_field_names, reason = "the page consists of them")]
 pub(super) struct Sections<'a> {
     pub(super) frame: Frame<'a>,
     /// Text and URL of a button.
