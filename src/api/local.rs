@@ -42,7 +42,7 @@ impl std::fmt::Debug for LocalChannel {
 
 impl Service<Request<Body>> for LocalChannel {
     type Response = Response<Body>;
-    /// The status as the service has returned it, so that [`super::rejection`] finds its cause.
+    /// The status as the service has returned it, so that `api::rejection` finds its cause.
     type Error = Status;
     type Future = BoxFuture<'static, Result<Response<Body>, Status>>;
 
