@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 /// Messages with secrets. `src/masked.rs` implements `Debug` for them.
-const SECRET: [&str; 33] = [
+const SECRET: [&str; 38] = [
     ".license_v2.ActivateRequest",
     ".license_v2.GetActivationCodeResponse",
     ".license_v2.AddClusterRequest",
@@ -33,6 +33,11 @@ const SECRET: [&str; 33] = [
     ".muster.v1.CreateConsoleLinkResponse",
     ".muster.v1.MintJoinTokenResponse",
     ".muster.v1.JoinRequest",
+    ".muster.v1.EnrollRequest",
+    ".muster.v1.EnrollClient",
+    ".muster.v1.CreateEnrollmentTokenResponse",
+    ".muster.v1.SyncRequest",
+    ".muster.v1.SubmitSecretsRequest",
     ".muster.v1.ReceiverCredentials",
     ".muster.v1.RotateClientSecretRequest",
     ".muster.v1.SetReceiverRequest",

@@ -60,6 +60,11 @@ masked! {
     muster::log::v1::License { expires, customer, max_clusters, grace_days } hides { activation_code, activation_code_sealed }
     muster::v1::MintJoinTokenResponse { expires } hides { token }
     muster::v1::JoinRequest { name, peer_address, zone } hides { token, nonce }
+    muster::v1::EnrollRequest { id, address, user_address, cluster_deployment_id, region, tier, labels, clients, dry_run } hides { agent_secret, cluster_secret, enrollment_token }
+    muster::v1::EnrollClient { id, name, redirect_uris, trusted_peers } hides { secret }
+    muster::v1::CreateEnrollmentTokenResponse { token } hides { secret }
+    muster::v1::SyncRequest { id, received, report, wait } hides { secret }
+    muster::v1::SubmitSecretsRequest { id, rotation, client_id } hides { secret, cluster_secret, client_secret }
     muster::v1::ReceiverCredentials {  } hides { username, password, token, routing_key, headers }
     muster::v1::RotateClientSecretRequest { id, keep_seconds } hides { secret }
     muster::v1::SetReceiverRequest { new_secret, replace, reset_credentials } hides { receiver, secret, credentials }

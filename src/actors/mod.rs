@@ -3,11 +3,12 @@
 //! | actor | owns |
 //! | --- | --- |
 //! | [`license`] | the activation code and its expiry, registered clusters, the link to a license server |
-//! | [`session`] | tokens, logins, roles and groups, and the deletion of expired ones |
+//! | [`session`] | tokens, logins, locks of users, roles and groups, and the deletion of expired ones |
 //! | [`heartbeat`] | the batches in which heartbeats are written |
 //! | [`identity`] | connectors, clients, grants and signing keys of the identity provider; the re-encryption of all secrets |
 //! | [`audit`] | audit records of requests without a log entry of their own |
 //! | [`monitor`] | the health of the clusters, their attributes and maintenance, and events |
+//! | [`management`] | enrollments, access policies, rotations, and the reports of agents |
 //! | [`notifier`] | receivers of notifications, and the deliveries to them |
 //! | [`backup`] | scheduled backups |
 //!
@@ -43,6 +44,7 @@ pub mod backup;
 pub mod heartbeat;
 pub mod identity;
 pub mod license;
+pub mod management;
 pub mod monitor;
 pub mod notifier;
 pub mod session;

@@ -1,8 +1,8 @@
-//! The session actor owns tokens, logins, role bindings and groups.
+//! The session actor owns tokens, logins, locks of users, role bindings and groups.
 //!
 //! Messages: [`ActivateWithRootToken`], [`ReplaceRootToken`], [`CreateRobotToken`],
 //! [`RevokePrincipal`], [`DeleteExpired`], and the commands that configure auth, start and finish
-//! logins, issue, restore and revoke a token, and change roles and groups.
+//! logins, issue, restore and revoke a token, lock a user, and change roles and groups.
 //! Timers: on the leader, sweeps that delete expired logins, and expired and revoked tokens.
 //!
 //! Tokens are not cached: every request is authorized by the state at its own log index or by a
@@ -63,7 +63,7 @@ pub struct RevokePrincipal(pub String);
 pub struct DeleteExpired;
 
 accept_commands!(SessionActor: DeactivateAuth, ConfigureAuth, StartLogin, FinishLogin, IssueUserToken,
-    RevokeToken, RestoreToken, ModifyRoleBinding, SetGroups, ModifyMembers);
+    RevokeToken, RestoreToken, ModifyRoleBinding, SetGroups, ModifyMembers, LockUser, UnlockUser);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]

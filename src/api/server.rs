@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use muster_proto::muster::v1::agent_server::AgentServer;
 use muster_proto::muster::v1::audit_server::AuditServer;
 use muster_proto::muster::v1::backup_server::BackupServer;
 use muster_proto::muster::v1::console_server::ConsoleServer;
 use muster_proto::muster::v1::fleet_server::FleetServer;
 use muster_proto::muster::v1::incident_server::IncidentServer;
+use muster_proto::muster::v1::management_server::ManagementServer;
 use muster_proto::muster::v1::membership_server::MembershipServer;
 use muster_proto::muster::v1::notification_server::NotificationServer;
 use muster_proto::muster::v1::provider_server::ProviderServer;
@@ -39,6 +41,7 @@ use super::services::health::Health;
 use super::services::identity::IdentityService;
 use super::services::incident::IncidentService;
 use super::services::license::LicenseService;
+use super::services::management::{AgentService, ManagementService};
 use super::services::membership::MembershipService;
 use super::services::notification::NotificationService;
 use super::services::own_addresses::OwnAddresses;
@@ -124,6 +127,8 @@ fn routes(server: &'static ServerContext, diagnostics: DiagnosticsSource) -> Rou
     let notification = NotificationService { server, admission: operators() };
     let fleet =
         FleetService { server, admission: operators(), watchers: streams(&limits.watchers) };
+    let management = ManagementService { server, admission: requests() };
+    let agent = AgentService::new(admit(&limits.agents), limits.cluster_agents.clone());
     /// Sets the message size limits and the compression of a service.
     macro_rules! tuned {
         ($service:expr) => {
@@ -146,6 +151,8 @@ fn routes(server: &'static ServerContext, diagnostics: DiagnosticsSource) -> Rou
         .add_service(tuned!(AuditServer::new(audit)))
         .add_service(tuned!(BackupServer::new(BackupService { server, admission: operators() })))
         .add_service(tuned!(ConsoleServer::new(ConsoleService { server, admission: requests() })))
+        .add_service(tuned!(ManagementServer::new(management)))
+        .add_service(tuned!(AgentServer::new(agent)))
         .add_service(tuned!(IncidentServer::new(incident)))
         .add_service(tuned!(NotificationServer::new(notification)))
         .add_service(tuned!(FleetServer::new(fleet)));

@@ -140,6 +140,47 @@ fn rejection_status(rejection: &Rejection) -> Status {
                 go_quoted(name_without_spaces(subject))
             ),
         ),
+        RejectionKind::UserLocked => {
+            (Code::PermissionDenied, "this user is locked: contact an administrator".to_owned())
+        }
+        RejectionKind::PolicyUnknown => (
+            Code::NotFound,
+            format!("there is no policy {}", go_quoted(name_without_spaces(subject))),
+        ),
+        RejectionKind::EnrollmentTokenUnknown => {
+            (Code::NotFound, "no enrollment token has this ID".to_owned())
+        }
+        RejectionKind::EnrollmentTokenInvalid => (
+            Code::Unauthenticated,
+            "the enrollment token is unknown, expired or used up: ask for a new one".to_owned(),
+        ),
+        RejectionKind::EnrollmentIdDenied => (
+            Code::PermissionDenied,
+            "the enrollment token is for another cluster, or this ID is registered already: use \
+             another ID, or ask for a token for this one"
+                .to_owned(),
+        ),
+        RejectionKind::EnrollmentAttributesDenied => (
+            Code::PermissionDenied,
+            "this region, tier or label differs from that of the enrollment token, or changes which \
+             policies apply: leave it out, or ask for a token that has it"
+                .to_owned(),
+        ),
+        RejectionKind::ClientTaken => (
+            Code::AlreadyExists,
+            format!(
+                "the OIDC client ID {} belongs to another cluster or application: choose another one",
+                go_quoted(name_without_spaces(subject))
+            ),
+        ),
+        RejectionKind::AgentUnknown => (
+            Code::Unauthenticated,
+            "no cluster has the ID and the secret of this agent: enroll the cluster again".to_owned(),
+        ),
+        RejectionKind::RotationNotRequested => (
+            Code::FailedPrecondition,
+            "this rotation of secrets was not requested, or is finished".to_owned(),
+        ),
         RejectionKind::InternalOnly => {
             (Code::PermissionDenied, "only the server itself may send this command".to_owned())
         }

@@ -4,6 +4,7 @@ pub mod mailbox;
 
 use std::fmt;
 
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use self::mailbox::Mailbox;
@@ -12,6 +13,7 @@ use crate::actors::backup::BackupActor;
 use crate::actors::heartbeat::Heartbeats;
 use crate::actors::identity::IdentityActor;
 use crate::actors::license::LicenseActor;
+use crate::actors::management::ManagementActor;
 use crate::actors::monitor::MonitorActor;
 use crate::actors::notifier::NotifierActor;
 use crate::actors::session::SessionActor;
@@ -36,6 +38,7 @@ pub struct ServerContext {
     pub identity: Mailbox<IdentityActor>,
     pub auditor: Auditor,
     pub monitor: Mailbox<MonitorActor>,
+    pub management: Mailbox<ManagementActor>,
     pub notifier: Mailbox<NotifierActor>,
     pub backup: Mailbox<BackupActor>,
 
@@ -51,6 +54,8 @@ pub struct ServerContext {
     pub login_port: Option<u16>,
     pub relying_party: RelyingParty,
     pub notifications: NotificationSender,
+    /// The revision of the management, for which agents wait; `None` without a quorum.
+    pub management_revision: watch::Sender<Option<u64>>,
     pub supervisor: Supervisor,
     /// Cancelled when the shutdown begins: timers stop, while requests are still served.
     pub stopping: CancellationToken,

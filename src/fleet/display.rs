@@ -1,6 +1,8 @@
 //! Clusters and events as text and as CSV, the same in the command line and in the console.
 
-use muster_proto::muster::v1::{ClusterState, FleetCluster, FleetEvent, IntervalSource};
+use muster_proto::muster::v1::{
+    ClusterManagement, ClusterState, FleetCluster, FleetEvent, IntervalSource,
+};
 use muster_text::{csv, format_duration};
 use prost_types::Timestamp;
 use time::OffsetDateTime;
@@ -35,6 +37,7 @@ pub fn remarks(cluster: &FleetCluster) -> String {
 
 /// What else an operator must know about the state.
 pub fn flags(cluster: &FleetCluster) -> impl Iterator<Item = &str> {
+    let has = |test: fn(&ClusterManagement) -> bool| cluster.management.as_ref().is_some_and(test);
     let flags = [
         (cluster.secret_rejected, "sends a wrong secret"),
         (cluster.unobserved, "unobserved"),
@@ -43,8 +46,18 @@ pub fn flags(cluster: &FleetCluster) -> impl Iterator<Item = &str> {
         (cluster.maintenance_until.is_some(), "in maintenance"),
         (cluster.muted, "muted"),
         (cluster.suppressed, "no incident"),
+        (cluster.license_pending, "old license"),
+        (has(|it| !it.managed), "agent not installed"),
+        (has(|it| !it.problem.is_empty()), "agent cannot apply changes"),
+        (has(|it| !it.drift.is_empty()), "policy drift"),
+        (has(|it| it.has_newer_state), "newer policies than Muster"),
     ];
     flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, text)| text)
+}
+
+/// Whether an agent applies policies and locks there.
+pub fn is_managed(cluster: &FleetCluster) -> bool {
+    cluster.management.as_ref().is_some_and(|it| it.managed)
 }
 
 /// Such as `1h00m (learned)`.
@@ -73,7 +86,7 @@ pub fn source_name(source: IntervalSource) -> &'static str {
     }
 }
 
-pub const CSV_COLUMNS: [&str; 18] = [
+pub const CSV_COLUMNS: [&str; 19] = [
     "id",
     "state",
     "state_since",
@@ -92,6 +105,7 @@ pub const CSV_COLUMNS: [&str; 18] = [
     "maintenance_until",
     "muted",
     "reason",
+    "managed",
 ];
 
 /// Times are in RFC 3339.
@@ -117,6 +131,7 @@ pub fn format_csv(clusters: &[FleetCluster], with_header: bool) -> String {
             &rfc3339(cluster.maintenance_until),
             &cluster.muted.to_string(),
             &remarks(cluster),
+            &is_managed(cluster).to_string(),
         ];
         text.push_str(&csv::line(cells));
     }

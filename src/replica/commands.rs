@@ -45,6 +45,8 @@ reply_types! {
     StartConsoleSession, EndConsoleSession,
     EvaluateFleet, ConfigureMonitoring, SetClusterAttributes, DeclareOutage, StartMaintenance,
     EndMaintenance, RecordServerEvent, AcknowledgeIncidents, SetReceiver, RemoveReceiver,
+    EnrollCluster, CreateEnrollmentToken, RevokeEnrollmentToken, SetAccessPolicy, RemoveAccessPolicy,
+    ConfirmPolicies, UnlockUser, RecordSyncs, RequestRotation, SubmitSecrets,
     RetryDeliveries, ReencryptReceiver => (), |kind| matches!(kind, reply::Kind::Done(_)).then_some(());
     ActivateLicense => log::LicenseActivated, only!(LicenseActivated);
     HeartbeatEnterprise, TakeLicenseServerAnswer => log::EnterpriseState, only!(EnterpriseState);
@@ -53,6 +55,7 @@ reply_types! {
     RevokeToken, RevokeTokensOf, DeleteExpiredTokens => log::TokensRemoved, only!(TokensRemoved);
     CreateClient => log::ClientCreated, only!(ClientCreated);
     EndSessions => log::SessionsEnded, only!(SessionsEnded);
+    LockUser => log::LockApplied, only!(LockApplied);
     RedeemCode, RefreshGrant => Option<log::Granted>, granted;
 }
 

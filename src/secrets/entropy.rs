@@ -34,6 +34,11 @@ pub fn browser_secret() -> String {
     URL_SAFE_NO_PAD.encode(bytes::<32>())
 }
 
+/// An enrollment token: a prefix by which it is recognized, and 256 random bits.
+pub fn enrollment_token() -> String {
+    format!("enroll_{}", URL_SAFE_NO_PAD.encode(bytes::<32>()))
+}
+
 /// A PKCE code verifier: 43 characters, 256 random bits (RFC 7636, 4.1).
 pub fn pkce_verifier() -> String {
     URL_SAFE_NO_PAD.encode(bytes::<32>())

@@ -39,6 +39,7 @@ use crate::actors::backup::BackupActor;
 use crate::actors::heartbeat::{HeartbeatActor, Heartbeats};
 use crate::actors::identity::IdentityActor;
 use crate::actors::license::LicenseActor;
+use crate::actors::management::ManagementActor;
 use crate::actors::monitor::{MonitorActor, ServerEvent};
 use crate::actors::notifier::NotifierActor;
 use crate::actors::session::SessionActor;
@@ -188,6 +189,7 @@ async fn start(
         identity: Mailbox::default(),
         auditor: Auditor::new(reader.clone()),
         monitor: Mailbox::default(),
+        management: Mailbox::default(),
         notifier: Mailbox::default(),
         backup: Mailbox::default(),
         config,
@@ -201,6 +203,7 @@ async fn start(
         relying_party: resources.relying_party,
         notifications: resources.notifications,
         supervisor: supervisor.clone(),
+        management_revision: tokio::sync::watch::Sender::default(),
         stopping: CancellationToken::new(),
     }));
     start_actors(server, resources.trust_roots, &live).await?;
@@ -285,6 +288,7 @@ async fn start_actors(
         .monitor
         .start(supervisor, Restartable, move || MonitorActor::new(server, grace.clone()))
         .await?;
+    server.management.start(supervisor, Restartable, || ManagementActor::new(server)).await?;
     server.notifier.start(supervisor, Restartable, || NotifierActor::new(server)).await?;
     if let Some(options) = &server.config.backups {
         server.backup.start(supervisor, Restartable, || BackupActor::new(server, options)).await?;

@@ -2,7 +2,7 @@
 //! whose time a wrong clock has moved far ahead.
 
 use muster_proto::muster::log::v1::{
-    ClusterHealth, Downtime, Incident, MaintenanceWindow, Record, record::Kind,
+    ClusterHealth, Downtime, Incident, MaintenanceWindow, ManagementRecords, Record, record::Kind,
 };
 
 use crate::state::snapshot::StateLoadError;
@@ -69,6 +69,37 @@ impl ClockReset {
         self.adjust_past(&mut incident.calm_since_us);
         let events = incident.updates.iter_mut().filter_map(|it| it.event.as_mut());
         events.for_each(|event| self.adjust_past(&mut event.time_us));
+    }
+
+    /// Revisions stay: agents have them, and further ones are greater anyway.
+    fn management(self, records: &mut ManagementRecords) {
+        if let Some(counters) = &mut records.counters {
+            self.adjust_past(&mut counters.license_changed_us);
+            self.adjust_expiry(&mut counters.id_tokens_until_us);
+        }
+        for cluster in &mut records.clusters {
+            let requested = cluster.rotation.as_mut().map(|it| &mut it.requested_us);
+            let times =
+                [&mut cluster.enrolled_us, &mut cluster.reported_us, &mut cluster.rotated_us];
+            times.into_iter().chain(requested).for_each(|time| self.adjust_past(time));
+        }
+        for policy in &mut records.policies {
+            self.adjust_past(&mut policy.updated_us);
+        }
+        for token in &mut records.enrollment_tokens {
+            self.adjust_past(&mut token.created_us);
+            // One that has expired stays so.
+            token.expires_us = token.expires_us.checked_sub(self.old).map_or(0, |it| self.now + it);
+        }
+        for lock in &mut records.locks {
+            self.adjust_past(&mut lock.locked_us);
+            self.adjust_past(&mut lock.unlocked_us);
+            self.adjust_expiry(&mut lock.id_tokens_until_us);
+        }
+        for user in &mut records.users {
+            self.adjust_past(&mut user.seen_us);
+            self.adjust_past(&mut user.groups_seen_us);
+        }
     }
 
     fn record(self, mut record: Record) -> Record {
@@ -142,6 +173,7 @@ impl ClockReset {
                 let owners = it.clients.iter_mut().filter_map(|client| client.owner.as_mut());
                 owners.for_each(|owner| (owner.named_us, owner.unused_until_us) = (0, 0));
             }
+            Some(Kind::Management(it)) => self.management(it),
             Some(Kind::UnusedRootToken(it)) => self.adjust_expiry(&mut it.until_us),
             // Records without times, or whose times must not change: licenses expire at an absolute
             // time, and the hashes of the audit log include its times.

@@ -35,6 +35,11 @@ use crate::state::{State, limits};
 ///   within their limits, and signing keys have unique IDs.
 /// - `NOTIFY-1`: receivers of notifications are complete and within their limits, and none is ahead
 ///   of the events.
+/// - `MANAGEMENT-1`: managed clusters and their linked clients exist, and no client is linked to two
+///   clusters.
+/// - `MANAGEMENT-2`: revisions of locks and of groups are unique, and none is in the future; the
+///   numbers of locks, policies and enrollment tokens are within their limits.
+/// - `MANAGEMENT-3`: no locked user has a valid token.
 /// - `AUDIT-1`: audit records are numbered without gaps, and the hash chain of the newest is valid.
 /// - `AUDIT-2`: the numbers of audit records and of aggregated calls are within their limits.
 pub fn first_broken(state: &State) -> Option<&'static str> {
@@ -95,6 +100,7 @@ pub fn first_broken(state: &State) -> Option<&'static str> {
     }
     first_broken_of_auth(state)
         .or_else(|| first_broken_of_identity(state.identity()))
+        .or_else(|| state.management.first_broken(state))
         .or_else(|| first_broken_of_audit(state.audit()))
 }
 

@@ -43,6 +43,8 @@ pub enum Feature {
     /// The identity provider has browser sessions, SAML, further kinds of clients, and a common
     /// count of wrong passwords.
     SignInRecords,
+    /// Clusters can be enrolled, and their agents apply policies, locks of users and rotations.
+    CentralManagement,
     /// The role `fleetViewer` can be bound.
     FleetViewer,
 }
@@ -63,6 +65,7 @@ impl Feature {
             | Self::EncryptedReceiverUrls
             | Self::AttributedAudit
             | Self::Incidents
+            | Self::CentralManagement
             | Self::FleetViewer
             | Self::SignInRecords => 3,
         }

@@ -123,6 +123,7 @@ pub const KEY_PREPUBLISH_SECONDS: u64 = 24 * 60 * 60;
 
 /// Maximum lifetime of an ID token: 30 days.
 pub const ID_TOKEN_SECONDS_MAX: u64 = 30 * 24 * 60 * 60;
+pub const ID_TOKEN_SECONDS_DEFAULT: u64 = 24 * 60 * 60;
 
 /// Seconds that a retired key stays published: a day longer than the lifetime of ID tokens.
 pub const KEY_RETIRED_SECONDS: u64 = ID_TOKEN_SECONDS_MAX + 24 * 60 * 60;
@@ -336,6 +337,38 @@ pub const FAILED_DELIVERIES_MAX: usize = 100;
 
 /// Bytes of the reason of a failed delivery.
 pub const DELIVERY_ERROR_BYTES_MAX: usize = 256;
+
+/// Access policies. All of them fit into one response to an agent.
+pub const POLICIES_MAX: usize = 256;
+/// One policy; room for 200 users. More of them belong in a group.
+pub const POLICY_BYTES_MAX: usize = 8 << 10;
+
+/// Enrollment tokens that have not expired. Their list fits into one response.
+pub const ENROLLMENT_TOKENS_MAX: usize = 250;
+pub const ENROLLMENT_TOKEN_USES_MAX: u32 = 1000;
+pub const ENROLLMENT_TOKEN_SECONDS_MAX: u64 = 7 * 24 * 60 * 60;
+
+/// OIDC clients of one cluster, such as those of pachd and of Console.
+pub const LINKED_CLIENTS_MAX: usize = 8;
+
+/// Locks of users. Those that have ended make room for further ones.
+pub const LOCKS_MAX: usize = 100_000;
+/// Spellings of a locked user that agents get. They find further ones in their cluster.
+pub const LOCK_SPELLINGS_MAX: usize = 16;
+
+/// Users whose groups are remembered. A further one displaces the user with the oldest login.
+pub const KNOWN_USERS_MAX: usize = 100_000;
+/// The same for their size, as a user can have a thousand groups.
+pub const KNOWN_USERS_BYTES_MAX: usize = 32 << 20;
+
+/// Differences in the report of an agent, and the size of each of their texts.
+pub const DRIFT_MAX: usize = 20;
+pub const DRIFT_TEXT_BYTES_MAX: usize = 256;
+/// Fits a report with the maximum of drift.
+pub const SYNC_REPORT_BYTES_MAX: usize = 32 << 10;
+
+/// Restores without a change of the policies in between that are told apart.
+pub const LOST_TIMES_MAX: usize = 16;
 
 /// Checks the length of a caller's text in bytes, and that it has no control characters, which
 /// could forge lines in logs and terminals. An empty text is valid.

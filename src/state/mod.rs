@@ -19,6 +19,7 @@ pub mod level;
 pub mod license;
 mod license_server_link;
 pub mod limits;
+pub mod management;
 pub mod monitoring;
 mod names;
 pub mod notifications;
@@ -51,6 +52,7 @@ use self::identity::IdentityState;
 use self::incidents::Incidents;
 use self::level::Feature;
 use self::license::StoredLicense;
+use self::management::Management;
 use self::notifications::Receivers;
 use self::quarantine::Quarantine;
 use self::server_info::ServerInfo;
@@ -71,6 +73,7 @@ pub struct State {
     quarantine: Quarantine,
     audit: AuditLog,
     receivers: Receivers,
+    management: Management,
 }
 
 impl Default for State {
@@ -89,6 +92,7 @@ impl Default for State {
             quarantine: Quarantine::default(),
             audit: AuditLog::default(),
             receivers: Receivers::default(),
+            management: Management::default(),
         }
     }
 }
@@ -111,7 +115,9 @@ impl State {
         let event = audit::command_records::record_of(self, command);
         let counts = event.is_some() && self.has(Feature::AggregatedRepetitions);
         let before = counts.then(|| self.clone());
+        let settings = self.watched_settings();
         let outcome = self.handle(command);
+        self.note_changed_settings(&settings);
         self.route_incidents();
         if let Some(event) = event {
             let policy = match (&before, &outcome, &command.kind) {

@@ -169,7 +169,9 @@ impl ReplicatedCommand for ConfirmRestore {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        state.quarantine.active = None;
+        if state.quarantine.active.take().is_some() {
+            state.repeat_locks();
+        }
         Ok(DONE)
     }
 

@@ -29,13 +29,15 @@ impl State {
     /// Makes this the first state of a new group and starts the quarantine. Time only moves
     /// forward, so expired tokens and licenses stay expired.
     pub fn restore(&mut self, options: RestoreOptions) {
-        let later = self.time.max(options.now);
+        let (backup, later) = (self.time, self.time.max(options.now));
         self.index = self.index.max(options.index);
         self.time = later.plus_seconds(TIME_MARGIN_SECONDS);
         if options.drop_tokens {
             self.auth.delete_sessions();
             self.identity.delete_sessions();
+            self.management.enrollment_tokens.retain(|_| false);
         }
+        self.record_lost_time(backup);
         self.quarantine.start(options.cause, self.time);
     }
 }

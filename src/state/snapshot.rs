@@ -75,6 +75,7 @@ impl State {
             fleet_events: count(self.fleet.monitoring().events().len()),
             incidents: count(self.incidents().len()),
             receivers: count(self.receivers.len()),
+            management: count(self.management.items()),
         };
         let license = self.licensing.record().map(|license| license.as_ref().clone());
         let server = ServerRecord {
@@ -98,6 +99,7 @@ impl State {
             .chain(responses)
             .chain(self.auth.records())
             .chain(self.identity.records())
+            .chain(self.management.records())
             .chain(self.quarantine.records())
             .chain(self.audit.records())
             .map(|kind| Record { kind: Some(kind) })
@@ -152,6 +154,7 @@ impl State {
         check_count("fleet events", summary.fleet_events, fleet.monitoring().events().len())?;
         check_count("incidents", summary.incidents, state.incidents().len())?;
         check_count("receivers", summary.receivers, state.receivers.len())?;
+        check_count("records of the management", summary.management, state.management.items())?;
         check_count("strays", summary.strays, state.quarantine.len())?;
         check_count("audit records", summary.audit_records, state.audit.len())?;
         Ok(state)
@@ -177,6 +180,7 @@ impl State {
             Kind::Incidents(records) => self.fleet.monitoring.incidents.load(records)?,
             Kind::DeletedAttributes(records) => self.fleet.load_deleted_attributes(records),
             Kind::Receivers(records) => self.receivers.load(records)?,
+            Kind::Management(records) => self.management.load(records)?,
             Kind::Answers(records) => {
                 load_cached_responses(&mut self.idempotency_cache, records.answers)?;
             }
@@ -215,6 +219,9 @@ impl State {
             }
             if let Some(Kind::Receivers(records)) = &mut record.kind {
                 records.receivers.iter_mut().for_each(notifications::clear_deliveries);
+            }
+            if matches!(&record.kind, Some(Kind::Management(it)) if !it.lost.is_empty()) {
+                return None;
             }
             let is_content = !matches!(
                 record.kind,

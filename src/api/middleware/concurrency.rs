@@ -17,6 +17,10 @@ use crate::net::rate_limits::retry;
 pub(crate) struct ConcurrencyLimits {
     /// For heartbeats of registered clusters.
     pub(crate) heartbeats: ConcurrencyLimit,
+    /// For the calls of agents, which wait for changes.
+    pub(crate) agents: ConcurrencyLimit,
+    /// Limits `agents` per cluster. An agent has one call, but an abandoned one may still be waiting.
+    pub(crate) cluster_agents: CallerLimits<String>,
     /// For all other requests of administrators and users.
     pub(crate) requests: ConcurrencyLimit,
     /// For operator requests, which must work when the other limits are reached.
@@ -52,6 +56,8 @@ impl Default for ConcurrencyLimits {
     fn default() -> ConcurrencyLimits {
         ConcurrencyLimits {
             heartbeats: ConcurrencyLimit::new("heartbeats", 32_768),
+            agents: ConcurrencyLimit::new("agents", 32_768),
+            cluster_agents: CallerLimits::new("agents-cluster", 16),
             requests: ConcurrencyLimit::new("requests", 2048),
             operators: ConcurrencyLimit::new("operators", 64),
             watchers: ConcurrencyLimit::new("watchers", 256),

@@ -30,6 +30,8 @@ const LISTS: &[(&str, usize, &str)] = &[
     (".google.protobuf.Struct.fields", 16_384, "keys in a configuration"),
     (".identity_v2.OIDCClient.redirect_uris", 16_384, "redirect URIs"),
     (".identity_v2.OIDCClient.trusted_peers", 16_384, "trusted peers"),
+    (".muster.v1.AccessPolicy.principals", 1024, "principals"),
+    (".muster.v1.AccessPolicy.roles", limits::ROLES_PER_COMMAND_MAX, "roles"),
     (".muster.v1.AcknowledgeIncidentsRequest.ids", limits::INCIDENTS_PER_COMMAND_MAX, "incidents"),
     (".muster.v1.ClientSettings.post_logout_redirect_uris", 1024, "redirect URIs"),
     (".muster.v1.ClusterFilter.ids", 65_536, "IDs in a filter"),
@@ -37,6 +39,11 @@ const LISTS: &[(&str, usize, &str)] = &[
     (".muster.v1.ClusterFilter.states", FILTER_ITEMS_MAX, "states in a filter"),
     (".muster.v1.ClusterFilter.tiers", FILTER_ITEMS_MAX, "tiers in a filter"),
     (".muster.v1.ConfigureClientRequest.fields", 16, "fields"),
+    (".muster.v1.EnrollClient.redirect_uris", 256, "redirect URIs"),
+    (".muster.v1.EnrollClient.trusted_peers", 256, "trusted peers"),
+    (".muster.v1.EnrollRequest.clients", limits::LINKED_CLIENTS_MAX, "clients of a cluster"),
+    (".muster.v1.EnrollRequest.labels", limits::LABELS_MAX, "labels"),
+    (".muster.v1.EnrollmentToken.labels", limits::LABELS_MAX, "labels"),
     (".muster.v1.EventsRequest.types", FILTER_ITEMS_MAX, "event types in a filter"),
     (".muster.v1.LeaderPreference.regions", 1024, "preferred regions"),
     (".muster.v1.MaintenanceWindow.clusters", FILTER_ITEMS_MAX, "IDs of a maintenance"),
@@ -49,6 +56,7 @@ const LISTS: &[(&str, usize, &str)] = &[
     (".muster.v1.RevokeSessionsRequest.ids", limits::SESSIONS_ENDED_AT_ONCE_MAX, "sessions"),
     (".muster.v1.SetAttributesRequest.remove_labels", 1024, "labels to remove"),
     (".muster.v1.SetAttributesRequest.set_labels", limits::LABELS_MAX, "labels"),
+    (".muster.v1.SyncReport.drift", 1024, "differences in a report"),
 ];
 
 /// Bytes of each text that has no row in [`TEXTS`]. Replicated rules have lower limits for the

@@ -4,6 +4,9 @@
 //! those that exist. The rejected attempt is the only sign before another cluster is locked out. The
 //! replacement is not refused: a cluster that is installed again sends the same requests, and does
 //! not start after an error.
+//!
+//! The chart generates a new deployment ID and new secrets at each upgrade, unless they are set. That
+//! is no conflict if the address is the same, and one that only one cluster can have.
 
 use muster_proto::identity_v2::OidcClient;
 use muster_proto::muster::log::v1::RejectionKind;
@@ -20,11 +23,11 @@ use crate::state::level::Feature;
 use crate::state::secret::cluster_secret_digest;
 
 const CLUSTER_CONFLICT: &str = "cluster ID belongs to another cluster, which loses its license if \
-                                the registration is replaced: give each cluster its own ID";
+                                the registration is replaced: give each cluster its own ID, and a fixed deploymentID in its Helm values";
 const CLUSTER_TAKEN_OVER: &str =
     "cluster registration taken over by another deployment: give each cluster its own ID";
 const CLIENT_CONFLICT: &str = "OIDC client ID belongs to another application, whose logins fail if \
-                               the client is replaced: give each cluster its own client IDs";
+                               the client is replaced: give each cluster its own client IDs, and fixed client secrets in its Helm values";
 
 /// The status of a failed registration, with a warning if another cluster has the ID. It tells an
 /// agent whether it can have a secret of its own.
@@ -96,7 +99,8 @@ pub(crate) fn client_error(
 /// Whether the logins of the known client would fail. With the defaults of the chart or of
 /// `auth activate`, only the secrets differ.
 fn is_other_application(known: &OidcClient, new: &OidcClient) -> bool {
-    new.secret != known.secret
+    let is_upgrade = !new.secret.is_empty() && known.redirect_uris.iter().any(|uri| is_unique(uri));
+    (new.secret != known.secret && !is_upgrade)
         || !known.redirect_uris.iter().all(|uri| new.redirect_uris.contains(uri))
 }
 
@@ -112,8 +116,23 @@ fn has_other_deployment(known: &Cluster, new: &ClusterRegistration) -> Option<bo
     if new.by_agent && known.accepts_secret(&secret, known.last_heartbeat) {
         return Some(false);
     }
+    if !new.by_agent && *known.address == *new.address && is_unique(&new.address) {
+        return Some(false);
+    }
     let (known, new) = (known.deployment_id.as_ref(), new.deployment_id.as_str());
     (!known.is_empty() && !new.is_empty()).then_some(known != new)
+}
+
+/// Whether an address means the same everywhere, unlike `localhost` and the names of Kubernetes
+/// services, such as `pachd`, `pachd.default` and `pachd.default.svc.cluster.local`.
+fn is_unique(address: &str) -> bool {
+    let rest = address.split_once("://").map_or(address, |(_, rest)| rest);
+    let host = rest.split([':', '/']).next().unwrap_or_default();
+    let names: Vec<&str> = host.split('.').collect();
+    match names.as_slice() {
+        [_] | ["127" | "0", ..] | ["pachd" | "pachd-peer" | "pachyderm-proxy", _] => false,
+        names => !names.iter().any(|name| ["svc", "localhost"].contains(name)),
+    }
 }
 
 fn is(error: &CallError, kind: RejectionKind) -> bool {
@@ -122,4 +141,24 @@ fn is(error: &CallError, kind: RejectionKind) -> bool {
 
 fn add_warning(metadata: &mut MetadataMap, warning: &str) {
     metadata.append_bin(WARNINGS, MetadataValue::from_bytes(warning.as_bytes()));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_addresses_outside_of_a_cluster_identify_it() {
+        for unique in
+            ["grpc://emea.example:30650", "https://pachd.emea.example/cb", "10.1.2.3:30650"]
+        {
+            assert!(is_unique(unique), "{unique}");
+        }
+        let service = "grpc://pachd.default.svc.cluster.local:30650";
+        let local = ["http://localhost:30657/a.b", "127.0.0.1:1650", "grpc://[::1]:1650"];
+        for common in local.into_iter().chain(["", "grpc://pachd:30650", "pachd.ns:1650", service])
+        {
+            assert!(!is_unique(common), "{common}");
+        }
+    }
 }

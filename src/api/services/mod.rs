@@ -15,6 +15,7 @@ pub(crate) mod id_conflicts;
 pub(crate) mod identity;
 pub(crate) mod incident;
 pub(crate) mod license;
+pub(crate) mod management;
 pub(crate) mod membership;
 pub(crate) mod notification;
 pub(crate) mod own_addresses;

@@ -185,7 +185,7 @@ impl LoginFlow {
                 if rejection.kind() != RejectionKind::LoginUnknown =>
             {
                 let rejection = rejection.kind();
-                tracing::warn!(?rejection, "login failed: invalid user data from the provider");
+                tracing::warn!(?rejection, "login failed: the user is locked or has invalid data");
                 self.store_result(failed_login(&digest), deadline).await?;
                 Ok(LoginOutcome::Rejected)
             }

@@ -42,6 +42,9 @@ impl Provider {
             self.0.server.data_key()?.decrypt(PRINCIPAL_PURPOSE, &encrypted).ok()
         });
         let issued = LogTime(claims.iat.saturating_mul(SECOND_US));
-        user.is_some_and(|user| view.state.identity().revoked_grants().covers(&user, issued))
+        user.is_some_and(|user| {
+            view.state.identity().revoked_grants().covers(&user, issued)
+                || view.state.management().locks().covers(&user, issued)
+        })
     }
 }

@@ -27,8 +27,6 @@ use crate::state::identity::clients::is_public;
 use crate::state::limits;
 use crate::state::secret::token_digest;
 
-/// Default lifetime of ID tokens.
-const ID_LIFETIME: Duration = Duration::from_hours(24);
 /// Default lifetime of the refresh tokens of one login, including rotated ones.
 const REFRESH_LIFETIME: Duration = Duration::from_hours(48);
 /// Random ID of a code exchange, by which its retries are recognized.
@@ -469,9 +467,7 @@ fn refresh_error(error: &ConnectorError) -> TokenError {
 }
 
 pub(super) fn id_lifetime(view: &ProviderView) -> Duration {
-    let configured = view.state.identity().config().map(|it| it.id_token_expiry.as_str());
-    let longest = Duration::from_secs(limits::ID_TOKEN_SECONDS_MAX);
-    duration_or(configured.unwrap_or_default(), ID_LIFETIME).min(longest)
+    Duration::from_secs(view.state.identity().id_token_seconds())
 }
 
 pub(super) fn refresh_lifetime(view: &ProviderView) -> Duration {

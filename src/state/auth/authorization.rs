@@ -127,7 +127,7 @@ impl AuthState {
         })
     }
 
-    pub(super) fn require_permissions(
+    pub(in crate::state) fn require_permissions(
         &self,
         principal: &Principal,
         requested: &[Permission],

@@ -249,6 +249,7 @@ impl ReplicatedCommand for FinishLogin {
             LoginProgress::Failed
         } else {
             principal::check(&self.subject)?;
+            state.management.locks().require_unlocked(&self.subject)?;
             if let Some(claim) = &self.groups {
                 groups::check_claim(&groups::GroupMemberships::default(), claim)?;
             }

@@ -258,7 +258,11 @@ impl ReplicatedCommand for IssueUserToken {
             ));
         }
         let issued = LogTime(self.id_token_issued_us);
-        if issued.0 > 0 && state.identity.revoked_grants().covers(&self.subject, issued) {
+        let locks = state.management.locks();
+        locks.require_unlocked(&self.subject)?;
+        let is_revoked = state.identity.revoked_grants().covers(&self.subject, issued)
+            || locks.covers(&self.subject, issued);
+        if issued.0 > 0 && is_revoked {
             return Err(rejection::new(RejectionKind::TokenRevoked));
         }
         let login = match self.login_digest.as_ref() {
@@ -447,6 +451,7 @@ impl ReplicatedCommand for RestoreToken {
         principal::check(&self.subject)?;
         let digest = secret::read("token_digest", &self.token_digest)?;
         auth.tokens.check_restored(&digest)?;
+        state.management.locks().require_unlocked(&self.subject)?;
 
         auth.tokens.insert(digest, &self.subject, expires, at.index);
         Ok(DONE)

@@ -84,6 +84,11 @@ impl AuthTokens {
         self.by_digest.keys().filter_map(|digest| Some((digest, self.get(digest)?)))
     }
 
+    /// The principals that have unrevoked tokens.
+    pub(in crate::state) fn subjects(&self) -> impl Iterator<Item = &str> {
+        self.unrevoked_counts.keys().map(AsRef::as_ref)
+    }
+
     pub(in crate::state) fn subject_revocations_len(&self) -> usize {
         self.subject_revocations.len()
     }

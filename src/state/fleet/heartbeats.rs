@@ -38,7 +38,7 @@ impl ReplicatedCommand for RecordHeartbeats {
 
         let resolves = state.has(Feature::ResolvedUnknownClusters);
         let has_owners = state.has(Feature::CompletedActivations);
-        let State { fleet, licensing, quarantine, identity, time, .. } = state;
+        let State { fleet, licensing, quarantine, identity, management, time, .. } = state;
         let mut record = |heartbeat: &Beat| {
             let outcome = record_heartbeat(fleet, licensing, *time, heartbeat);
             if outcome == BeatOutcome::IdOrSecretInvalid {
@@ -61,6 +61,7 @@ impl ReplicatedCommand for RecordHeartbeats {
             }
             if outcome == BeatOutcome::Recorded && has_owners {
                 identity.clients.record_heartbeat(&heartbeat.client_id, &heartbeat.id, *time);
+                management.record_heartbeat(heartbeat);
             }
             outcome
         };

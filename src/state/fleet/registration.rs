@@ -15,6 +15,7 @@ use crate::state::auth::principal::Principal;
 use crate::state::command::{DONE, ReplicatedCommand, changed_fields};
 use crate::state::enterprise::Enterprise;
 use crate::state::level::Feature;
+use crate::state::management::clusters::ManagedClusters;
 use crate::state::names::check_visible;
 use crate::state::secret::{self, Digest};
 use crate::state::time::LogTime;
@@ -278,6 +279,7 @@ impl ReplicatedCommand for DeleteCluster {
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         state.fleet.delete(&self.id, state.time, caller);
+        state.management.clusters.remove(&self.id);
         Ok(DONE)
     }
 
@@ -297,6 +299,7 @@ impl ReplicatedCommand for RemoveLicenseAndClusters {
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         state.licensing.remove();
         state.fleet.delete_all(state.time, caller);
+        state.management.clusters = ManagedClusters::default();
         Ok(DONE)
     }
 

@@ -82,7 +82,11 @@ impl Cluster {
         });
     }
 
-    pub(super) fn set_agent_secret(&mut self, secret: Digest) {
+    pub(in crate::state) fn is_agent_secret(&self, secret: &Digest) -> bool {
+        self.other_secrets.as_deref().is_some_and(|other| is(other.agent, secret))
+    }
+
+    pub(in crate::state) fn set_agent_secret(&mut self, secret: Digest) {
         self.change_other_secrets(|other| other.agent = Some(secret));
     }
 

@@ -266,6 +266,7 @@ impl ReplicatedCommand for DeleteClient {
 
         clients.by_id.remove(self.id.as_str());
         clients.public.remove(self.id.as_str());
+        state.management.clusters.unlink(&self.id);
         if state.has(Feature::SignInRecords) {
             state.identity.delete_orphans(state.time);
         }

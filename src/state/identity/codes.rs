@@ -134,6 +134,7 @@ impl ReplicatedCommand for IssueCode {
         let grant = grant
             .ok_or_else(|| rejection::with_subject(RejectionKind::CommandIncomplete, "grant"))?;
         check(grant)?;
+        state.management.locks().require_unlocked(&user_of(grant))?;
         let invalid = || rejection::with_subject(RejectionKind::GrantInvalid, "login");
         if !identity.has_client_and_connector(grant) {
             return Err(invalid());
@@ -175,6 +176,7 @@ impl ReplicatedCommand for IssueCode {
         }
         identity.sign_ins.device_logins.remove(&self.user_code);
         identity.clients.record_login(&grant.client_id);
+        state.record_user(grant, grant.session_id.is_empty() || self.session.is_some());
         Ok(DONE)
     }
 }

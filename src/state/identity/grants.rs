@@ -66,11 +66,9 @@ impl ReplicatedCommand for RedeemCode {
             identity.codes.get(&digest).filter(|code| belongs_to_client(code, &self.client_id));
         let code = code.ok_or_else(|| grant_invalid("code"))?.clone();
         let issued = LogTime(code.issued_us);
-        if code
-            .grant
-            .as_ref()
-            .is_some_and(|it| identity.revoked_grants.covers(&user_of(it), issued))
-        {
+        let locks = state.management.locks();
+        let user = code.grant.as_ref().map(user_of).unwrap_or_default();
+        if identity.revoked_grants.covers(&user, issued) || locks.covers(&user, issued) {
             return Err(grant_invalid("code"));
         }
         if !code.attempt.is_empty() {
@@ -165,7 +163,10 @@ impl ReplicatedCommand for RefreshGrant {
             codes::check(&grant)?;
         }
         // The user may have been revoked under an address that the grant gets only now.
-        if identity.revoked_grants.covers(&user_of(&grant), LogTime(family.created_us)) {
+        let (user, created) = (user_of(&grant), LogTime(family.created_us));
+        if identity.revoked_grants.covers(&user, created)
+            || state.management.locks().covers(&user, created)
+        {
             return Err(grant_invalid("refresh_token"));
         }
         let is_one_behind = self.generation.checked_add(1) == Some(family.generation);
@@ -181,12 +182,12 @@ impl ReplicatedCommand for RefreshGrant {
             family.rotated_us = now.0;
         }
         family.grant = Some(grant.clone());
-        let reply = Granted {
-            grant: Some(grant),
-            grant_id: self.grant_id.clone(),
-            generation: family.generation,
-        };
+        let generation = family.generation;
         identity.refresh_tokens.set(family);
+        if self.person.is_some() {
+            state.record_user(&grant, false);
+        }
+        let reply = Granted { grant: Some(grant), grant_id: self.grant_id.clone(), generation };
         Ok(reply::Kind::Granted(reply))
     }
 }

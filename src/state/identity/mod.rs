@@ -28,6 +28,7 @@ use muster_proto::auth_v2::Permission;
 use muster_proto::muster::log::v1::{
     BootstrapIdentity, DeleteIdentity, Grant, IdentityConfig, Rejection, TokensRemoved, reply,
 };
+use muster_text::go_duration;
 
 use self::clients::OidcClients;
 use self::codes::AuthorizationCodes;
@@ -57,6 +58,13 @@ pub struct IdentityState {
 impl IdentityState {
     pub fn config(&self) -> Option<&IdentityConfig> {
         self.config.as_deref()
+    }
+
+    /// The lifetime of ID tokens.
+    pub fn id_token_seconds(&self) -> u64 {
+        let configured = self.config().and_then(|it| go_duration::parse(&it.id_token_expiry).ok());
+        let seconds = configured.map(|it| it.as_secs()).filter(|seconds| *seconds > 0);
+        seconds.unwrap_or(limits::ID_TOKEN_SECONDS_DEFAULT).min(limits::ID_TOKEN_SECONDS_MAX)
     }
 
     pub fn connectors(&self) -> &ConnectorConfigs {
@@ -164,6 +172,7 @@ impl ReplicatedCommand for DeleteIdentity {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.identity = IdentityState::default();
+        state.management.clusters.unlink_all();
         Ok(DONE)
     }
 }

@@ -162,7 +162,7 @@ fn describe_maintenance(until: LogTime, name: &str, reason: &str, now: LogTime) 
 }
 
 /// What a command changes, such as `muted, label team=data`.
-fn describe_change(change: &SetClusterAttributes, now: LogTime) -> String {
+pub(in crate::state) fn describe_change(change: &SetClusterAttributes, now: LogTime) -> String {
     let named = |name: &str, value: &Option<String>| {
         value
             .as_ref()
@@ -314,9 +314,11 @@ impl ReplicatedCommand for SetClusterAttributes {
         }
         let change = AttributeChange::new(self)?;
         let mut changed: Vec<(&str, Arc<Attributes>)> = Vec::new();
+        let mut changes_policies = false;
         for id in &self.clusters {
             let cluster = state.fleet.get(id).ok_or_else(|| cluster_unknown(id))?;
             let attributes = change.apply_to(cluster, &state.fleet)?;
+            changes_policies |= state.check_policy_selection(caller, cluster, &attributes)?;
             let last = changed.last().filter(|(_, last)| **last == attributes);
             let attributes =
                 last.map_or_else(|| Arc::new(attributes), |(_, last)| Arc::clone(last));
@@ -330,6 +332,9 @@ impl ReplicatedCommand for SetClusterAttributes {
         };
         for (id, attributes) in changed {
             state.fleet.set_attributes(id, attributes, caller.name(), &description);
+        }
+        if changes_policies {
+            state.management.next_revision(state.time);
         }
         Ok(DONE)
     }

@@ -2,6 +2,7 @@
 //! notifications, see `actors::notifier`.
 
 mod commands;
+mod preview;
 mod routing;
 
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use muster_proto::muster::log::v1::{
 };
 
 pub use self::commands::{has_new_destination, resource as audited_resource};
+pub use self::preview::preview;
 pub use self::routing::{Route, bit_of, plain_events, queue_len};
 
 use crate::state::monitoring::attributes::invalid;

@@ -14,6 +14,7 @@ mod incidents;
 mod levels;
 mod license;
 mod license_server_link;
+mod management;
 mod monitoring;
 mod notifications;
 mod quarantine;
@@ -210,6 +211,7 @@ impl<'a> ScriptLine<'a> {
                 .or_else(|| self.identity_command(verb))
                 .or_else(|| self.grants_command(verb))
                 .or_else(|| self.sign_in_command(verb))
+                .or_else(|| self.management_command(verb))
                 .unwrap_or_else(|| self.auth_command(verb)),
         };
         Command {
@@ -334,6 +336,10 @@ fn format_reply(reply: &Reply) -> String {
         }
         reply::Kind::GrantEnded(_) => "ended".to_owned(),
         reply::Kind::SessionsEnded(it) => format!("{} ended", it.number),
+        reply::Kind::LockApplied(it) => format!(
+            "locked again={} tokens={} refreshes={} sessions={} known={}",
+            it.was_locked, it.tokens, it.refresh_tokens, it.sessions, it.is_known
+        ),
     }
 }
 

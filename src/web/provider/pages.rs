@@ -220,6 +220,14 @@ pub(super) fn error_message(error: &LoginError) -> Message<'static> {
         LoginError::Call(CallError::Rejected(no)) if no.kind() == RejectionKind::GrantInvalid => {
             LOGIN_INVALID
         }
+        LoginError::Call(CallError::Rejected(no)) if no.kind() == RejectionKind::UserLocked => {
+            Message::new(
+                StatusCode::FORBIDDEN,
+                "Your account is locked",
+                "An administrator has locked it on this server.",
+                ADMIN,
+            )
+        }
         LoginError::Call(CallError::Rejected(_)) => Message::new(
             StatusCode::INTERNAL_SERVER_ERROR,
             "This server cannot sign you in",

@@ -48,12 +48,21 @@ async fn a_warning_precedes_the_replacement_of_another_cluster() {
     assert_eq!(conflicts(), (Some(1), Some(1)));
     replicas.wait_log_line(0, &["cluster ID belongs to another cluster", "emea", "apac"]);
     replicas.wait_log_line(0, &["OIDC client ID belongs to", "emea.example", "apac.example"]);
-    assert_eq!(
-        start_member("us", "emea.example").await,
-        2,
-        "only the secrets of the clients differ"
-    );
+    assert_eq!(start_member("us", "emea.example").await, 1, "the client is that of an upgrade");
+    assert_eq!(conflicts(), (Some(2), Some(1)));
     assert!(!replicas.log_text(0).contains("secret-of-"));
+
+    for deployment in ["installed", "upgraded"] {
+        let registration = AddClusterRequest {
+            id: "own".to_owned(),
+            address: "grpc://own.example:30650".to_owned(),
+            cluster_deployment_id: deployment.to_owned(),
+            ..AddClusterRequest::default()
+        };
+        let added = client.license.clone().add_cluster(with_token(registration, ROOT_TOKEN)).await;
+        assert_eq!(added.is_ok(), deployment == "installed");
+    }
+    assert_eq!(conflicts(), (Some(2), Some(1)), "an upgrade at its own address is no conflict");
 
     let cli = root_cli(&replicas, 0);
     let ran = cli.run(&["license", "update-cluster", "--id=pachd", "--cluster-deployment-id=apac"]);

@@ -7,6 +7,7 @@ use tonic::Status;
 
 use super::events::event_message;
 use crate::api::search::Search;
+use crate::api::services::management::management_message;
 use crate::state::fleet::Cluster;
 use crate::state::monitoring::status::Status as Health;
 use crate::state::monitoring::{health, history, sentences};
@@ -40,6 +41,7 @@ pub(super) fn fleet_cluster(
     let by_id = monitoring.maintenance().naming(cluster).filter(|it| !it.is_waiting);
     let by_id = by_id.map(|it| (LogTime(it.end_us), &it.name, &it.reason));
     let maintained = by_id.chain(own).max().filter(|(end, ..)| *end > now);
+    let reported_labels = cluster.report.iter().flat_map(|it| it.labels.keys());
     FleetCluster {
         id: id.to_owned(),
         address: cluster.address.to_string(),
@@ -74,6 +76,14 @@ pub(super) fn fleet_cluster(
         secret_rejected: monitoring.is_secret_rejected(cluster, now),
         suppressed: cluster.health.status >= Health::Missing && !cluster.health.alerted,
         agent_problem: cluster.report.as_ref().map(|it| it.problem.clone()).unwrap_or_default(),
+        management: management_message(state, id, cluster),
+        license_pending: state.management().is_license_pending(id, cluster),
+        region_reported: !cluster.region().is_empty()
+            && attributes.is_none_or(|it| it.region.is_empty()),
+        reported_labels: reported_labels
+            .filter(|key| attributes.is_none_or(|it| !it.labels.contains_key(*key)))
+            .cloned()
+            .collect(),
     }
 }
 

@@ -22,7 +22,7 @@ use tonic::{Request, Response, Status};
 
 use self::events::EventFilter;
 pub(crate) use self::events::event_message;
-use self::query::Query;
+pub(crate) use self::query::Query;
 use crate::api::middleware::admission::RequestAdmission;
 use crate::api::staleness::response_with_age;
 use crate::api::status::required;

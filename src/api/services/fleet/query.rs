@@ -31,7 +31,7 @@ const SUMMARY_MAX: usize = 10;
 
 /// A checked filter.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Query {
+pub(crate) struct Query {
     id_prefix: String,
     ids: BTreeSet<String>,
     /// Empty = all.
@@ -46,7 +46,7 @@ pub(super) struct Query {
 }
 
 impl Query {
-    pub(super) fn new(filter: Option<&ClusterFilter>, id_prefix: &str) -> Result<Query, Status> {
+    pub(crate) fn new(filter: Option<&ClusterFilter>, id_prefix: &str) -> Result<Query, Status> {
         let Some(filter) = filter else {
             return Ok(Query { id_prefix: id_prefix.to_owned(), ..Query::default() });
         };
@@ -71,7 +71,7 @@ impl Query {
     }
 
     /// Whether it matches all clusters.
-    pub(super) fn is_unrestricted(&self) -> bool {
+    pub(crate) fn is_unrestricted(&self) -> bool {
         let lists = [&self.regions, &self.tiers];
         let texts = [&self.id_prefix, &self.version, &self.text];
         self.ids.is_empty()
@@ -82,7 +82,7 @@ impl Query {
             && self.silent_for_us == 0
     }
 
-    pub(super) fn matches(&self, id: &str, cluster: &Cluster, now: LogTime) -> bool {
+    pub(crate) fn matches(&self, id: &str, cluster: &Cluster, now: LogTime) -> bool {
         let is_in = |set: &BTreeSet<String>, value: &str| set.is_empty() || set.contains(value);
         id.starts_with(&self.id_prefix)
             && is_in(&self.ids, id)
@@ -306,6 +306,10 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
         problems: problems
             .filter_map(|(_, id)| Some(fleet_cluster(state, id, fleet.get(id)?, now)))
             .collect(),
+        managed: search
+            .scan(state.management().clusters().iter())
+            .map(|it| u64::from(it.report.is_some()))
+            .sum(),
         in_maintenance: count(&|it| monitoring.maintenance_end(it, now).is_some()),
         suppressed: count(&|it| it.health.status >= Health::Missing && !it.health.alerted),
         disruptions: disruptions

@@ -4,10 +4,10 @@ mod settings;
 
 use muster_proto::muster::log::v1::{self as log, ReceiverKind, ReceiverRecord};
 use muster_proto::muster::v1::{
-    DeliveryAttempt, FailedNotification, ListReceiversRequest, ListReceiversResponse,
-    ReceiverStatus, RemoveReceiverRequest, RemoveReceiverResponse, RetryDeliveriesRequest,
-    RetryDeliveriesResponse, SetReceiverRequest, SetReceiverResponse, TestReceiverRequest,
-    TestReceiverResponse, notification_server,
+    CheckReceiverResponse, DeliveryAttempt, FailedNotification, ListReceiversRequest,
+    ListReceiversResponse, ReceiverStatus, RemoveReceiverRequest, RemoveReceiverResponse,
+    RetryDeliveriesRequest, RetryDeliveriesResponse, SetReceiverRequest, SetReceiverResponse,
+    TestReceiverRequest, TestReceiverResponse, notification_server,
 };
 use tonic::{Request, Response, Status};
 
@@ -24,7 +24,7 @@ use crate::secrets::data_key::DataKey;
 use crate::secrets::entropy;
 use crate::state::level::Feature;
 use crate::state::notifications::{
-    audited_resource, bit_of, has_new_destination, needs_incidents, queue_len,
+    audited_resource, bit_of, has_new_destination, needs_incidents, preview, queue_len, urls_of,
 };
 use crate::state::{LogTime, State};
 
@@ -58,64 +58,38 @@ impl notification_server::Notification for NotificationService {
     ) -> Result<Response<SetReceiverResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let (state, _) = self.admission.current_state(&call).await?;
-        require_monitoring(&state)?;
-        let SetReceiverRequest {
-            receiver,
-            mut secret,
-            new_secret,
-            replace,
-            credentials,
-            reset_credentials,
-        } = request.into_inner();
-        let receiver = receiver.ok_or_else(|| required("SetReceiverRequest", "receiver"))?;
-        let mut settings = settings::from_message(receiver)?;
-        let given = settings::given_credentials(credentials.unwrap_or_default())?;
-        if (needs_incidents(&settings) || !given.is_empty()) && !state.has(Feature::Incidents) {
-            return Err(Status::failed_precondition(
-                "selectors, reminders, credentials and receivers other than webhooks and \
-                 Alertmanager are available when all voters run this release: retry later",
-            ));
-        }
-        let key = self.server.data_key();
-        settings.urls = settings::stored_urls(&settings, &state, key)?;
-        let credentials_sealed = settings::stored_credentials(
-            &settings,
-            (given, replace && !reset_credentials),
-            &state,
-            key,
-        )?;
-        let is_webhook = settings.kind() == ReceiverKind::Webhook;
-        if !is_webhook && (new_secret || !secret.is_empty()) {
-            return Err(Status::invalid_argument("only webhooks have a secret"));
-        }
-        if !secret.is_empty() && !is_webhook_secret(&secret) {
-            return Err(Status::invalid_argument(
-                "invalid secret: it must be whsec_ and the base64 of 24 to 64 bytes",
-            ));
-        }
-        let is_new = state.receivers().get(&settings.name).is_none();
-        let mut generated = String::new();
-        if is_webhook && secret.is_empty() && (is_new || new_secret) {
-            generated = entropy::webhook_secret();
-            secret.clone_from(&generated);
-        }
-        let secret_sealed = if secret.is_empty() {
-            bytes::Bytes::new()
-        } else {
-            encrypt_webhook_secret(&settings.name, &secret, key)
-                .map_err(|error| Status::failed_precondition(error.to_string()))?
-        };
-        let command = log::SetReceiver {
-            settings: Some(settings),
-            secret_sealed,
-            replace,
-            credentials_sealed,
-        };
+        let (command, generated) = command(request.into_inner(), &state, self.server.data_key())?;
         let current = command.settings.as_ref().and_then(|it| state.receivers().get(&it.name));
         let moved = current.filter(|it| has_new_destination(&command, it));
         let open_incidents = moved.map_or(0, |it| state.incidents().unfinished(bit_of(it)));
         self.server.notifier.send(call, command).await?;
         Ok(Response::new(SetReceiverResponse { secret: generated, open_incidents }))
+    }
+
+    async fn check(
+        &self,
+        request: Request<SetReceiverRequest>,
+    ) -> Result<Response<CheckReceiverResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let (state, _) = self.admission.current_state(&call).await?;
+        let key = self.server.data_key();
+        let (command, _) = command(request.into_inner(), &state, key)?;
+        let name = command.settings.as_ref().map_or("", |it| it.name.as_str());
+        // The response confirms a guessed secret, so the audit log has every call.
+        call.origin.set_action(audited_resource(name, &state));
+        let new = preview(&command, &state).map_err(CallError::Rejected)?;
+        let old = state.receivers().get(name).cloned().unwrap_or_default();
+        let secrets = [
+            ("urls", urls_of(&new) != urls_of(&old)),
+            ("credentials", new.credentials_sealed != old.credentials_sealed),
+            ("secret", new.secret_sealed != old.secret_sealed),
+        ];
+        let changed = secrets.into_iter().filter(|(_, differs)| *differs);
+        let urls = receiver_url::masked(&new, key);
+        Ok(Response::new(CheckReceiverResponse {
+            receiver: new.settings.as_ref().map(|it| settings::to_message(it, urls)),
+            changed_secrets: changed.map(|(name, _)| name.to_owned()).collect(),
+        }))
     }
 
     async fn remove(
@@ -162,6 +136,63 @@ impl notification_server::Notification for NotificationService {
         let deliveries = u64::try_from(failed).unwrap_or(u64::MAX);
         Ok(Response::new(RetryDeliveriesResponse { deliveries }))
     }
+}
+
+/// The command for a request, and the secret of a webhook if one is generated.
+fn command(
+    request: SetReceiverRequest,
+    state: &State,
+    key: Option<&DataKey>,
+) -> Result<(log::SetReceiver, String), Status> {
+    require_monitoring(state)?;
+    let SetReceiverRequest {
+        receiver,
+        mut secret,
+        new_secret,
+        replace,
+        credentials,
+        reset_credentials,
+    } = request;
+    let receiver = receiver.ok_or_else(|| required("SetReceiverRequest", "receiver"))?;
+    let mut settings = settings::from_message(receiver)?;
+    let given = settings::given_credentials(credentials.unwrap_or_default())?;
+    if (needs_incidents(&settings) || !given.is_empty()) && !state.has(Feature::Incidents) {
+        return Err(Status::failed_precondition(
+            "selectors, reminders, credentials and receivers other than webhooks and \
+                 Alertmanager are available when all voters run this release: retry later",
+        ));
+    }
+    settings.urls = settings::stored_urls(&settings, state, key)?;
+    let credentials_sealed = settings::stored_credentials(
+        &settings,
+        (given, replace && !reset_credentials),
+        state,
+        key,
+    )?;
+    let is_webhook = settings.kind() == ReceiverKind::Webhook;
+    if !is_webhook && (new_secret || !secret.is_empty()) {
+        return Err(Status::invalid_argument("only webhooks have a secret"));
+    }
+    if !secret.is_empty() && !is_webhook_secret(&secret) {
+        return Err(Status::invalid_argument(
+            "invalid secret: it must be whsec_ and the base64 of 24 to 64 bytes",
+        ));
+    }
+    let is_new = state.receivers().get(&settings.name).is_none();
+    let mut generated = String::new();
+    if is_webhook && secret.is_empty() && (is_new || new_secret) {
+        generated = entropy::webhook_secret();
+        secret.clone_from(&generated);
+    }
+    let secret_sealed = if secret.is_empty() {
+        bytes::Bytes::new()
+    } else {
+        encrypt_webhook_secret(&settings.name, &secret, key)
+            .map_err(|error| Status::failed_precondition(error.to_string()))?
+    };
+    let command =
+        log::SetReceiver { settings: Some(settings), secret_sealed, replace, credentials_sealed };
+    Ok((command, generated))
 }
 
 fn status_message(

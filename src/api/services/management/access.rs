@@ -1,0 +1,61 @@
+//! Which roles policies give a principal, and why.
+
+use muster_proto::muster::v1::{AccessGrant, GetAccessRequest, GetAccessResponse};
+use tonic::Status;
+
+use super::View;
+use super::locks::{lock_message, with_prefix};
+use crate::api::services::fleet::Query;
+use crate::api::status::required;
+use crate::replica::CallError;
+use crate::state::LogTime;
+use crate::state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, USER_PREFIX};
+use crate::state::management::policies::{Policy, check_principal};
+
+pub(super) fn of_principal(
+    view: &View<'_>,
+    request: &GetAccessRequest,
+) -> Result<GetAccessResponse, Status> {
+    let principal = match request.principal.as_str() {
+        "" => return Err(required("GetAccessRequest", "principal")),
+        ALL_CLUSTER_USERS => ALL_CLUSTER_USERS.to_owned(),
+        name => with_prefix(name),
+    };
+    check_principal(&principal).map_err(CallError::Rejected)?;
+    let query = Query::new(request.filter.as_ref(), "")?;
+    let management = view.state.management();
+    let user =
+        management.users().spellings(&principal).into_iter().max_by_key(|it| it.groups_seen_us);
+    let groups = user.iter().flat_map(|it| &it.groups).map(|name| format!("{GROUP_PREFIX}{name}"));
+    let groups: Vec<String> = groups.collect();
+
+    let is_user = principal.starts_with(USER_PREFIX);
+    let applies = |name: &&String| {
+        **name == principal
+            || (is_user && name.eq_ignore_ascii_case(&principal))
+            || *name == ALL_CLUSTER_USERS
+            || groups.binary_search(name).is_ok()
+    };
+    let grant = |policy: &Policy| {
+        let through: Vec<String> =
+            policy.definition.principals.iter().filter(applies).cloned().collect();
+        if through.is_empty() {
+            return None;
+        }
+        let clusters = view.sample(|id, it| policy.selects(it) && query.matches(id, it, view.now));
+        (clusters.total > 0).then(|| AccessGrant {
+            policy: Some(policy.message()),
+            through,
+            clusters: Some(clusters),
+        })
+    };
+    let grants = management.policies().iter().filter_map(grant).collect();
+    Ok(GetAccessResponse {
+        lock: management.locks().get(&principal).filter(|it| !it.is_unlocked).map(lock_message),
+        principal,
+        groups,
+        groups_seen_at: user.and_then(|it| LogTime(it.groups_seen_us).to_proto()),
+        grants,
+        time: view.now.to_proto(),
+    })
+}

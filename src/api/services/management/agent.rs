@@ -1,0 +1,155 @@
+//! `muster.v1.Agent`. A waiting call costs nothing until the management of the fleet changes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use muster_proto::muster::log::v1::SubmitSecrets;
+use muster_proto::muster::v1::{
+    SubmitSecretsRequest, SubmitSecretsResponse, SyncRequest, SyncResponse, agent_server,
+};
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, sleep_until, timeout_at};
+use tonic::{Request, Response, Status};
+
+use super::enrollment::{client_secret_sealed, secret_digest};
+use super::require_management;
+use crate::api::caller::RequestTimeout;
+use crate::api::middleware::admission::RequestAdmission;
+use crate::api::middleware::concurrency::CallerLimits;
+use crate::api::middleware::rate_limit::ClientAddress;
+use crate::context::ServerContext;
+use crate::net::rate_limits::AttemptOutcome;
+use crate::replica::{Call, CallError, NotDone};
+use crate::state::State;
+use crate::state::secret::cluster_secret_digest;
+
+/// Below the idle timeout of usual proxies.
+const WAIT_MAX: Duration = Duration::from_secs(25);
+/// Reports that wait in the actor: half of its mailbox, so that operators still get through when all
+/// agents report at once. Further ones wait here.
+const REPORTS_MAX: usize = 512;
+
+#[derive(Clone)]
+pub(crate) struct AgentService {
+    server: &'static ServerContext,
+    admission: RequestAdmission,
+    clusters: CallerLimits<String>,
+    reports: Arc<Semaphore>,
+}
+
+#[tonic::async_trait]
+impl agent_server::Agent for AgentService {
+    async fn sync(&self, request: Request<SyncRequest>) -> Result<Response<SyncResponse>, Status> {
+        // Before the read, so that no change is missed.
+        let mut changes = self.server.management_revision.subscribe();
+        let (_permit, call) = self.admission.admit(&request)?;
+        let SyncRequest { id, secret, .. } = request.get_ref();
+        let state = self.authenticate(&request, &call, (id, secret)).await?;
+        let request = request.into_inner();
+        let _share = self.clusters.acquire(request.id.clone())?;
+        let wait = Duration::try_from(request.wait.unwrap_or_default())
+            .map_err(|_| Status::invalid_argument("wait must not be negative"))?;
+        let end = call.deadline.min(Instant::now() + wait.min(WAIT_MAX));
+        let record = state.sync_record(&request);
+        // It would keep old versions of all that changes during the wait.
+        drop(state);
+        if let Some(record) = record {
+            let turn = timeout_at(call.deadline, self.reports.acquire()).await;
+            let _turn = turn.map_err(|_| CallError::from(NotDone::Overloaded))?;
+            self.server.management.send(call, record).await?;
+        }
+        let received = request.received.unwrap_or_default();
+        loop {
+            let response = self.response(&request)?;
+            if response.revisions != Some(received) || Instant::now() >= end {
+                return Ok(Response::new(response));
+            }
+            drop(response);
+            let stop = tokio::select! {
+                () = sleep_until(end) => None,
+                () = self.server.stopping.cancelled() => Some(NotDone::Stopping),
+                _ = changes.changed() => changes.borrow().is_none().then_some(NotDone::NoLeader),
+            };
+            if let Some(reason) = stop {
+                return Err(CallError::from(reason).into());
+            }
+        }
+    }
+
+    async fn submit_secrets(
+        &self,
+        request: Request<SubmitSecretsRequest>,
+    ) -> Result<Response<SubmitSecretsResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        let SubmitSecretsRequest { id, secret, .. } = request.get_ref();
+        let state = self.authenticate(&request, &call, (id, secret)).await?;
+        let SubmitSecretsRequest { id, secret, rotation, cluster_secret, client_id, client_secret } =
+            request.into_inner();
+        let _share = self.clusters.acquire(id.clone())?;
+        let mut command = SubmitSecrets {
+            agent_secret_digest: secret_digest("secret", &id, &secret)?,
+            secret_digest: secret_digest("cluster_secret", &id, &cluster_secret)?,
+            id,
+            rotation,
+            ..SubmitSecrets::default()
+        };
+        if !client_secret.is_empty() {
+            if client_id.is_empty() {
+                return Err(Status::invalid_argument("client_secret needs a client_id"));
+            }
+            command.client_secret_sealed =
+                client_secret_sealed(self.server, &state, &client_id, &client_secret)?;
+            command.client_id = client_id;
+        }
+        self.server.management.send(call.without_request_id(), command).await?;
+        Ok(Response::new(SubmitSecretsResponse {}))
+    }
+}
+
+impl AgentService {
+    pub(crate) fn new(admission: RequestAdmission, clusters: CallerLimits<String>) -> AgentService {
+        let timeout = RequestTimeout(admission.timeout.0.saturating_add(WAIT_MAX));
+        AgentService {
+            server: admission.server,
+            admission: RequestAdmission { timeout, ..admission },
+            clusters,
+            reports: Arc::new(Semaphore::new(REPORTS_MAX)),
+        }
+    }
+
+    /// The current state, if ID and secret are valid. Wrong ones count as those of heartbeats do.
+    async fn authenticate<T: Sync>(
+        &self,
+        request: &Request<T>,
+        call: &Call,
+        (id, secret): (&str, &str),
+    ) -> Result<State, Status> {
+        let client = request.extensions().get::<ClientAddress>().and_then(|origin| origin.0);
+        let attempt = self.server.limits.check_heartbeat(client, id)?;
+        let deadline = call.deadline.min(Instant::now() + self.server.config.request_timeout);
+        let read = self.server.reader.read_linearizable(deadline).await.map_err(Status::from);
+        let state = match read.and_then(|state| require_management(&state).map(|()| state)) {
+            Ok(state) => state,
+            Err(status) => {
+                attempt.finish(AttemptOutcome::NotChecked);
+                return Err(status);
+            }
+        };
+        let digest = cluster_secret_digest(id, secret);
+        let checked = state.authenticate_agent(id, &digest, self.server.now()).map(drop);
+        let is_valid = checked.is_ok();
+        attempt.finish(if is_valid { AttemptOutcome::Accepted } else { AttemptOutcome::Failed });
+        checked.map_err(CallError::Rejected)?;
+        Ok(state)
+    }
+
+    /// From the local state, which is not older than the one that authenticated the call.
+    fn response(&self, request: &SyncRequest) -> Result<SyncResponse, Status> {
+        let (state, now, id) = (self.server.reader.local(), self.server.now(), &request.id);
+        // The agent must see nothing that happened after its secret was replaced.
+        let digest = cluster_secret_digest(id, &request.secret);
+        state.authenticate_agent(id, &digest, now).map_err(CallError::Rejected)?;
+        let response = state.sync_response(id, &request.received.unwrap_or_default(), now);
+        Ok(response.ok_or(CallError::UnexpectedReply)?)
+    }
+}

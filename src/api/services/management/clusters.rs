@@ -1,0 +1,148 @@
+//! The managed state of clusters, the delivery of the license, and requests to rotate secrets.
+
+use muster_proto::muster::log::v1::{self as log, RequestRotation};
+use muster_proto::muster::v1::{
+    ClusterManagement, ClusterSample, GetLicenseDeliveryRequest, GetLicenseDeliveryResponse,
+    PolicyDrift, RotateSecretsRequest, RotateSecretsResponse, SampledCluster,
+};
+use prost_types::Timestamp;
+use tonic::Status;
+
+use super::{ManagementService, View};
+use crate::api::services::fleet::Query;
+use crate::api::status::{partly_done, required};
+use crate::fleet::schedule::COMMAND_BYTES;
+use crate::replica::Call;
+use crate::state::fleet::Cluster;
+use crate::state::management::policies;
+use crate::state::{LogTime, State, limits};
+
+/// IDs in a sample.
+const SAMPLE_MAX: usize = 100;
+
+impl<'a> View<'a> {
+    /// All clusters except enterprise servers, ordered by ID.
+    pub(super) fn members(&self) -> impl Iterator<Item = (&'a str, &'a Cluster)> {
+        self.search.scan(self.state.fleet().iter()).filter(|(_, it)| !it.enterprise_server)
+    }
+
+    pub(super) fn report(&self, id: &str) -> Option<&'a log::SyncReport> {
+        self.state.management().clusters().report(id)
+    }
+
+    pub(super) fn add_to(&self, sample: &mut ClusterSample, id: &str) {
+        let managed = self.report(id).is_some();
+        sample.total += 1;
+        sample.unmanaged += u64::from(!managed);
+        if sample.clusters.len() < SAMPLE_MAX {
+            sample.clusters.push(SampledCluster { id: id.to_owned(), managed });
+        }
+    }
+
+    pub(super) fn sample(&self, includes: impl Fn(&str, &Cluster) -> bool) -> ClusterSample {
+        let mut sample = ClusterSample::default();
+        for (id, _) in self.members().filter(|(id, cluster)| includes(id, cluster)) {
+            self.add_to(&mut sample, id);
+        }
+        sample
+    }
+}
+
+/// None for a cluster that was never enrolled and has no synchronizing agent.
+pub(crate) fn management_message(
+    state: &State,
+    id: &str,
+    cluster: &Cluster,
+) -> Option<ClusterManagement> {
+    let management = state.management();
+    let row = management.clusters().get(id)?;
+    let (report, selecting) = (row.report.as_ref(), management.policies().of(cluster));
+    let version = policies::version(selecting.iter().copied());
+    let rotation = row.rotation.as_ref();
+    Some(ClusterManagement {
+        managed: report.is_some(),
+        enrolled_at: LogTime(row.enrolled_us).to_proto(),
+        clients: row.clients.clone(),
+        policies: selecting.iter().map(|it| it.definition.name.clone()).collect(),
+        policies_applied: report.is_some_and(|it| it.policies == version),
+        locks_applied: report.is_some_and(|it| it.locks >= management.locks().revision()),
+        problem: report.map(|it| it.problem.clone()).unwrap_or_default(),
+        drift: report.iter().flat_map(|it| &it.drift).map(drift_message).collect(),
+        has_newer_state: report.is_some_and(|it| it.has_newer_state),
+        reported_at: LogTime(row.reported_us).to_proto(),
+        rotation_requested_at: rotation.and_then(|it| LogTime(it.requested_us).to_proto()),
+        rotated_at: LogTime(row.rotated_us).to_proto(),
+    })
+}
+
+fn drift_message(drift: &log::PolicyDrift) -> PolicyDrift {
+    let log::PolicyDrift { kind, policy, project, principal, role, detail, since_seconds } =
+        drift.clone();
+    let since = (since_seconds > 0).then(|| Timestamp { seconds: since_seconds.into(), nanos: 0 });
+    PolicyDrift { kind, policy, project, principal, role, detail, since }
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "all reads of the service have one signature")]
+pub(super) fn license_delivery(
+    view: &View<'_>,
+    &GetLicenseDeliveryRequest {}: &GetLicenseDeliveryRequest,
+) -> Result<GetLicenseDeliveryResponse, Status> {
+    let management = view.state.management();
+    Ok(GetLicenseDeliveryResponse {
+        changed_at: management.license_changed().to_proto(),
+        pending: Some(view.sample(|id, cluster| management.is_license_pending(id, cluster))),
+        time: view.now.to_proto(),
+    })
+}
+
+pub(super) async fn rotate_secrets(
+    service: &ManagementService,
+    call: Call,
+    state: State,
+    request: RotateSecretsRequest,
+) -> Result<RotateSecretsResponse, Status> {
+    let query = Query::new(request.filter.as_ref(), "")?;
+    if query.is_unrestricted() && !request.all {
+        return Err(required("RotateSecretsRequest", "filter"));
+    }
+    let select = move |view: &View<'_>| {
+        let (mut ids, mut requested) = (Vec::new(), ClusterSample::default());
+        let mut skipped = ClusterSample::default();
+        for (id, _) in view.members().filter(|(id, it)| query.matches(id, it, view.now)) {
+            if view.report(id).is_some() {
+                view.add_to(&mut requested, id);
+                ids.push(id.to_owned());
+            } else {
+                view.add_to(&mut skipped, id);
+            }
+        }
+        let (requested, skipped, time) = (Some(requested), Some(skipped), view.now.to_proto());
+        Ok((ids, RotateSecretsResponse { requested, skipped, time }))
+    };
+    let (ids, response) = service.search(&call, state, select).await?;
+    if request.dry_run {
+        call.origin.set_plain_read();
+        return Ok(response);
+    }
+    let longest = ids.iter().map(String::len).max().unwrap_or(0).max(1);
+    let size = (COMMAND_BYTES / longest).clamp(1, limits::CLUSTERS_PER_COMMAND_MAX);
+    for (number, clusters) in ids.chunks(size).enumerate() {
+        let call = if number == 0 { call.clone() } else { call.without_request_id() };
+        let command = RequestRotation { clusters: clusters.to_vec() };
+        let sent = service.server.management.send(call, command).await;
+        sent.map_err(|error| partial_failure(error.into(), number * size))?;
+    }
+    Ok(response)
+}
+
+fn partial_failure(status: Status, requested: usize) -> Status {
+    if requested == 0 {
+        return status;
+    }
+    let text = format!(
+        "the rotation was requested for the first {requested} clusters, in the order of their IDs; \
+         the others failed with: {}",
+        status.message()
+    );
+    partly_done(&status, text)
+}

@@ -1,0 +1,231 @@
+//! Enrollments and their tokens.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use muster_proto::muster::log::v1::{
+    self as log, AddCluster, CreateEnrollmentToken, EnrollCluster, EnrolledAttributes, Label,
+    OidcClient, RevokeEnrollmentToken, command::Kind,
+};
+use muster_proto::muster::v1::{
+    CreateEnrollmentTokenRequest, CreateEnrollmentTokenResponse, EnrollAction, EnrollClient,
+    EnrollRequest, EnrollResponse, EnrollmentToken, ListEnrollmentTokensRequest,
+    ListEnrollmentTokensResponse, RevokeEnrollmentTokenRequest, RevokeEnrollmentTokenResponse,
+};
+use tonic::Status;
+
+use super::{ManagementService, View};
+use crate::api::status::required;
+use crate::context::ServerContext;
+use crate::identity::provider::secrets;
+use crate::replica::{Call, CallError};
+use crate::secrets::entropy;
+use crate::state::command::access_rule;
+use crate::state::management::enrollment_tokens::id_of;
+use crate::state::secret::{self, cluster_secret_digest, token_digest};
+use crate::state::{LogTime, State, limits};
+
+const TOKEN_LIFETIME: Duration = Duration::from_hours(1);
+
+pub(super) async fn enroll(
+    service: &ManagementService,
+    call: Call,
+    state: State,
+    request: EnrollRequest,
+) -> Result<EnrollResponse, Status> {
+    let (server, is_dry_run) = (service.server, request.dry_run);
+    // The RPC is open, because an enrollment token is part of its request.
+    let token = (!request.enrollment_token.is_empty()).then(|| digest(&request.enrollment_token));
+    let checked = if let Some(token) = &token {
+        state.management().enrollment_tokens().find(token, server.now()).map(drop)
+    } else {
+        let rule = access_rule(&Kind::AddCluster(AddCluster::default()));
+        state.check_access(Some(&call.caller), rule, server.now())
+    };
+    checked.map_err(CallError::Rejected)?;
+    if request.agent_secret.is_empty() {
+        return Err(required("EnrollRequest", "agent_secret"));
+    }
+    let clients = request.clients.into_iter().map(|it| client_record(server, &state, it));
+    let command = EnrollCluster {
+        agent_secret_digest: secret_digest("agent_secret", &request.id, &request.agent_secret)?,
+        secret_digest: secret_digest("cluster_secret", &request.id, &request.cluster_secret)?,
+        id: request.id,
+        address: request.address,
+        user_address: request.user_address,
+        cluster_deployment_id: request.cluster_deployment_id,
+        attributes: Some(attributes(request.region, request.tier, request.labels)),
+        clients: clients.collect::<Result<_, _>>()?,
+        enrollment_token_digest: token.unwrap_or_default(),
+    };
+    let (caller, planned) = (call.clone(), command.clone());
+    let plan = move |view: &View<'_>| {
+        let after = view.preview(&caller, Kind::EnrollCluster(planned.clone()))?;
+        Ok(plan(&planned, view.state, &after))
+    };
+    let response = service.search(&call, state, plan).await?;
+    if is_dry_run {
+        call.origin.set_plain_read();
+    } else {
+        server.management.send(call.without_request_id(), command).await?;
+    }
+    Ok(response)
+}
+
+fn plan(command: &EnrollCluster, before: &State, after: &State) -> EnrollResponse {
+    fn action<T: PartialEq>(before: Option<T>, after: Option<T>, is_linked: bool) -> i32 {
+        let action = match (before, after) {
+            (None, _) => EnrollAction::Create,
+            (before, after) if before == after && is_linked => EnrollAction::Unchanged,
+            (Some(_), _) => EnrollAction::Update,
+        };
+        action.into()
+    }
+    let (id, managed) = (command.id.as_str(), before.management().clusters());
+    let is_enrolled = managed.get(id).is_some_and(|it| it.enrolled_us > 0);
+    let (old, new) = (before.identity().clients(), after.identity().clients());
+    let clients = command.clients.iter().map(|it| it.id.as_str());
+    let clients =
+        clients.map(|id| action(old.get(id), new.get(id), managed.of_client(id).is_some()));
+    let cluster = after.fleet().get(id);
+    let attributes = cluster.and_then(|it| it.attributes.as_deref()).cloned().unwrap_or_default();
+    let policies = cluster.into_iter().flat_map(|it| after.management().policies().of(it));
+    EnrollResponse {
+        cluster: action(before.fleet().get(id), cluster, is_enrolled),
+        clients: clients.collect(),
+        issuer: after.identity().config().map(|it| it.issuer.clone()).unwrap_or_default(),
+        region: attributes.region.to_string(),
+        tier: attributes.tier.to_string(),
+        labels: attributes.labels,
+        policies: policies.map(|it| it.definition.name.clone()).collect(),
+    }
+}
+
+fn attributes(
+    region: String,
+    tier: String,
+    labels: BTreeMap<String, String>,
+) -> EnrolledAttributes {
+    let labels = labels.into_iter().map(|(key, value)| Label { key, value });
+    EnrolledAttributes { region, tier, labels: labels.collect() }
+}
+
+fn client_record(
+    server: &ServerContext,
+    state: &State,
+    client: EnrollClient,
+) -> Result<OidcClient, Status> {
+    for (field, text) in [("id", &client.id), ("secret", &client.secret)] {
+        if text.is_empty() {
+            return Err(required("EnrollClient", field));
+        }
+    }
+    Ok(OidcClient {
+        secret_sealed: client_secret_sealed(server, state, &client.id, &client.secret)?,
+        name: if client.name.is_empty() { client.id.clone() } else { client.name },
+        id: client.id,
+        redirect_uris: client.redirect_uris,
+        trusted_peers: client.trusted_peers,
+        ..OidcClient::default()
+    })
+}
+
+/// The stored form if the client has this secret, as that may be from a previous data key.
+pub(super) fn client_secret_sealed(
+    server: &ServerContext,
+    state: &State,
+    id: &str,
+    given: &str,
+) -> Result<Bytes, Status> {
+    let has_secret = |client: &&OidcClient| {
+        let stored =
+            server.data_key().and_then(|key| secrets::decrypt_client_secret(client, key).ok());
+        stored.is_some_and(|stored| secret::is_same(&token_digest(stored), &token_digest(given)))
+    };
+    if let Some(client) = state.identity().clients().get(id).filter(has_secret) {
+        return Ok(client.secret_sealed.clone());
+    }
+    secrets::encrypt_client_secret(id, given, server.data_key())
+        .map_err(|error| Status::failed_precondition(error.to_string()))
+}
+
+/// The digest of a secret of a cluster; empty for none.
+pub(super) fn secret_digest(field: &'static str, id: &str, secret: &str) -> Result<Bytes, Status> {
+    limits::check_size(field, secret.len(), limits::SECRET_BYTES_MAX)
+        .map_err(CallError::Rejected)?;
+    let digest = (!secret.is_empty()).then(|| cluster_secret_digest(id, secret).to_vec());
+    Ok(digest.unwrap_or_default().into())
+}
+
+fn digest(token: &str) -> Bytes {
+    token_digest(token).to_vec().into()
+}
+
+pub(super) async fn create_token(
+    service: &ManagementService,
+    call: Call,
+    _: State,
+    request: CreateEnrollmentTokenRequest,
+) -> Result<CreateEnrollmentTokenResponse, Status> {
+    // The state rejects a lifetime of 0.
+    let lifetime = request.ttl.map_or(TOKEN_LIFETIME, |it| it.try_into().unwrap_or_default());
+    let (asked, secret) = (request.token.unwrap_or_default(), entropy::enrollment_token());
+    let token = log::EnrollmentToken {
+        digest: digest(&secret),
+        description: asked.description,
+        cluster: asked.cluster,
+        attributes: Some(attributes(asked.region, asked.tier, asked.labels)),
+        max_uses: asked.max_uses.max(1),
+        ..log::EnrollmentToken::default()
+    };
+    let command = CreateEnrollmentToken { token: Some(token.clone()), seconds: lifetime.as_secs() };
+    // A repeated request has another token, so it cannot get the first response.
+    service.server.management.send(call.without_request_id(), command).await?;
+    let state = service.server.reader.local();
+    let stored = state.management().enrollment_tokens().find(&token.digest, LogTime::NEVER);
+    Ok(CreateEnrollmentTokenResponse {
+        token: Some(token_message(stored.unwrap_or(&token))),
+        secret,
+    })
+}
+
+pub(super) async fn revoke_token(
+    service: &ManagementService,
+    call: Call,
+    state: State,
+    request: RevokeEnrollmentTokenRequest,
+) -> Result<RevokeEnrollmentTokenResponse, Status> {
+    // What is no ID may be the token itself, which must not get into the log.
+    let mut ids = state.management().enrollment_tokens().iter().map(|it| id_of(&it.digest));
+    let id = ids.find(|id| *id == request.id).unwrap_or_default();
+    service.server.management.send(call.without_request_id(), RevokeEnrollmentToken { id }).await?;
+    Ok(RevokeEnrollmentTokenResponse {})
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "all reads of the service have one signature")]
+pub(super) fn list_tokens(
+    view: &View<'_>,
+    &ListEnrollmentTokensRequest {}: &ListEnrollmentTokensRequest,
+) -> Result<ListEnrollmentTokensResponse, Status> {
+    let tokens = view.state.management().enrollment_tokens().iter();
+    let tokens = tokens.filter(|it| view.now.0 <= it.expires_us).map(token_message).collect();
+    Ok(ListEnrollmentTokensResponse { tokens, time: view.now.to_proto() })
+}
+
+fn token_message(token: &log::EnrollmentToken) -> EnrollmentToken {
+    let EnrolledAttributes { region, tier, labels } = token.attributes.clone().unwrap_or_default();
+    EnrollmentToken {
+        id: id_of(&token.digest),
+        description: token.description.clone(),
+        cluster: token.cluster.clone(),
+        region,
+        tier,
+        labels: labels.into_iter().map(|it| (it.key, it.value)).collect(),
+        max_uses: token.max_uses,
+        uses: token.uses,
+        created_by: token.created_by.clone(),
+        created_at: LogTime(token.created_us).to_proto(),
+        expires_at: LogTime(token.expires_us).to_proto(),
+    }
+}

@@ -1,0 +1,132 @@
+//! `muster.v1.Management` and `muster.v1.Agent`: the administration of all clusters in one place.
+
+mod access;
+mod agent;
+mod clusters;
+mod enrollment;
+mod locks;
+mod policies;
+
+use muster_proto::muster::log::v1::{Command, command, reply};
+use muster_proto::muster::v1::{
+    ConfirmPoliciesRequest, ConfirmPoliciesResponse, CreateEnrollmentTokenRequest,
+    CreateEnrollmentTokenResponse, DescribeLockRequest, DescribeLockResponse, EnrollRequest,
+    EnrollResponse, GetAccessRequest, GetAccessResponse, GetLicenseDeliveryRequest,
+    GetLicenseDeliveryResponse, ListEnrollmentTokensRequest, ListEnrollmentTokensResponse,
+    ListLocksRequest, ListLocksResponse, ListPoliciesRequest, ListPoliciesResponse,
+    LockUserRequest, LockUserResponse, PolicyPlan, RemovePolicyRequest,
+    RevokeEnrollmentTokenRequest, RevokeEnrollmentTokenResponse, RotateSecretsRequest,
+    RotateSecretsResponse, SetPolicyRequest, UnlockUserRequest, UnlockUserResponse,
+    management_server,
+};
+use tonic::{Request, Response, Status};
+
+pub(crate) use self::agent::AgentService;
+pub(crate) use self::clusters::management_message;
+use crate::api::middleware::admission::RequestAdmission;
+use crate::api::search::Search;
+use crate::api::staleness::response_with_age;
+use crate::context::ServerContext;
+use crate::replica::{Call, CallError, StateRead};
+use crate::state::level::Feature;
+use crate::state::{LogTime, State};
+
+#[derive(Clone)]
+pub(crate) struct ManagementService {
+    pub(crate) server: &'static ServerContext,
+    pub(crate) admission: RequestAdmission,
+}
+
+/// What a handler reads.
+struct View<'a> {
+    search: &'a Search,
+    state: &'a State,
+    now: LogTime,
+}
+
+/// Implements each RPC. The caller is checked before the handler sees the request. A change gets the
+/// current state; a read runs outside the API's threads.
+macro_rules! methods {
+    (
+        changes { $($change:ident($asked:ident) -> $done:ident: $handler:path;)* }
+        reads { $($read:ident($question:ident) -> $answer:ident: $reader:path;)* }
+    ) => {
+        #[tonic::async_trait]
+        impl management_server::Management for ManagementService {
+            $(async fn $change(&self, request: Request<$asked>) -> Result<Response<$done>, Status> {
+                let (_permit, call) = self.admission.admit(&request)?;
+                let (state, _) = self.admission.current_state(&call).await?;
+                require_management(&state)?;
+                $handler(self, call, state, request.into_inner()).await.map(Response::new)
+            })*
+
+            $(async fn $read(&self, request: Request<$question>) -> Result<Response<$answer>, Status> {
+                let (_permit, call) = self.admission.admit(&request)?;
+                let StateRead { state, age } = self.admission.requested_state(&call).await?;
+                let request = request.into_inner();
+                let answer = self.search(&call, state, move |view| $reader(view, &request)).await?;
+                Ok(response_with_age(answer, age))
+            })*
+        }
+    };
+}
+
+methods! {
+    changes {
+        enroll(EnrollRequest) -> EnrollResponse: enrollment::enroll;
+        create_enrollment_token(CreateEnrollmentTokenRequest) -> CreateEnrollmentTokenResponse: enrollment::create_token;
+        revoke_enrollment_token(RevokeEnrollmentTokenRequest) -> RevokeEnrollmentTokenResponse: enrollment::revoke_token;
+        set_policy(SetPolicyRequest) -> PolicyPlan: policies::set;
+        remove_policy(RemovePolicyRequest) -> PolicyPlan: policies::remove;
+        confirm_policies(ConfirmPoliciesRequest) -> ConfirmPoliciesResponse: policies::confirm;
+        lock_user(LockUserRequest) -> LockUserResponse: locks::lock;
+        unlock_user(UnlockUserRequest) -> UnlockUserResponse: locks::unlock;
+        rotate_secrets(RotateSecretsRequest) -> RotateSecretsResponse: clusters::rotate_secrets;
+    }
+    reads {
+        list_enrollment_tokens(ListEnrollmentTokensRequest) -> ListEnrollmentTokensResponse: enrollment::list_tokens;
+        list_policies(ListPoliciesRequest) -> ListPoliciesResponse: policies::list;
+        get_access(GetAccessRequest) -> GetAccessResponse: access::of_principal;
+        describe_lock(DescribeLockRequest) -> DescribeLockResponse: locks::describe;
+        list_locks(ListLocksRequest) -> ListLocksResponse: locks::list;
+        get_license_delivery(GetLicenseDeliveryRequest) -> GetLicenseDeliveryResponse: clusters::license_delivery;
+    }
+}
+
+impl ManagementService {
+    async fn search<T: Send + 'static>(
+        &self,
+        call: &Call,
+        state: State,
+        work: impl FnOnce(&View<'_>) -> Result<T, Status> + Send + 'static,
+    ) -> Result<T, Status> {
+        let now = state.time().max(self.server.now());
+        self.admission
+            .search(call, move |search| work(&View { search, state: &state, now }))
+            .await?
+    }
+}
+
+impl View<'_> {
+    /// The state as it would be after a command of this caller. So a plan has all checks of its change.
+    fn preview(&self, call: &Call, kind: command::Kind) -> Result<State, Status> {
+        let mut state = self.state.clone();
+        let command =
+            Command { caller: Some(call.caller.clone()), kind: Some(kind), ..Command::default() };
+        let reply = state.apply(&command, self.state.index().saturating_add(1), self.now);
+        if let Some(reply::Kind::Rejected(rejection)) = reply.kind {
+            return Err(CallError::Rejected(rejection).into());
+        }
+        Ok(state)
+    }
+}
+
+/// Replicas of the previous release would not execute the commands.
+fn require_management(state: &State) -> Result<(), Status> {
+    if state.has(Feature::CentralManagement) {
+        return Ok(());
+    }
+    Err(Status::failed_precondition(
+        "the management of clusters starts when all voters run this release: retry later",
+    ))
+}

@@ -1,0 +1,152 @@
+//! Access policies, and the plans of their changes.
+
+use std::collections::BTreeMap;
+
+use muster_proto::muster::log::v1::{
+    self as log, ConfirmPolicies, RemoveAccessPolicy, SetAccessPolicy, command::Kind,
+};
+use muster_proto::muster::v1::{
+    AccessPolicy, ClusterSample, ConfirmPoliciesRequest, ConfirmPoliciesResponse,
+    ListPoliciesRequest, ListPoliciesResponse, PolicyPlan, PolicyStatus, RemovePolicyRequest,
+    SetPolicyRequest,
+};
+use tonic::Status;
+
+use super::{ManagementService, View};
+use crate::api::status::required;
+use crate::replica::{Call, CallError};
+use crate::state::management::policies::{self, Policy, policy_unknown};
+use crate::state::{LogTime, State};
+
+pub(super) async fn set(
+    service: &ManagementService,
+    call: Call,
+    state: State,
+    request: SetPolicyRequest,
+) -> Result<PolicyPlan, Status> {
+    let AccessPolicy { name, selector, principals, roles, project, description } =
+        request.policy.ok_or_else(|| required("SetPolicyRequest", "policy"))?;
+    let policy =
+        log::AccessPolicy { name: name.clone(), selector, principals, roles, project, description };
+    let command = SetAccessPolicy { policy: Some(policy) };
+    let plan = plan(service, &call, state, name, Kind::SetAccessPolicy(command.clone())).await?;
+    if request.dry_run {
+        call.origin.set_plain_read();
+    } else {
+        service.server.management.send(call, command).await?;
+    }
+    Ok(plan)
+}
+
+pub(super) async fn remove(
+    service: &ManagementService,
+    call: Call,
+    state: State,
+    request: RemovePolicyRequest,
+) -> Result<PolicyPlan, Status> {
+    let command = RemoveAccessPolicy { name: request.name.clone() };
+    let is_known = state.management().policies().get(&request.name).is_some();
+    if !is_known && !request.dry_run {
+        // A repeated request gets the reply of the first one, and any other is rejected.
+        service.server.management.send(call, command).await?;
+        return Ok(PolicyPlan { changed: true, ..PolicyPlan::default() });
+    }
+    let kind = Kind::RemoveAccessPolicy(command.clone());
+    let plan = plan(service, &call, state, request.name, kind).await?;
+    if request.dry_run {
+        call.origin.set_plain_read();
+    } else {
+        service.server.management.send(call, command).await?;
+    }
+    Ok(plan)
+}
+
+pub(super) async fn confirm(
+    service: &ManagementService,
+    call: Call,
+    _: State,
+    _: ConfirmPoliciesRequest,
+) -> Result<ConfirmPoliciesResponse, Status> {
+    service.server.management.send(call, ConfirmPolicies {}).await?;
+    Ok(ConfirmPoliciesResponse {})
+}
+
+/// What a command does to the policy with this name.
+async fn plan(
+    service: &ManagementService,
+    call: &Call,
+    state: State,
+    name: String,
+    command: Kind,
+) -> Result<PolicyPlan, Status> {
+    let caller = call.clone();
+    let compare = move |view: &View<'_>| {
+        let after = view.preview(&caller, command)?;
+        let old = view.state.management().policies().get(&name);
+        let new = after.management().policies().get(&name);
+        let grants_differ = old.map(Policy::for_agents) != new.map(Policy::for_agents);
+        let [mut added, mut removed, mut updated]: [ClusterSample; 3] = Default::default();
+        for (id, cluster) in view.members() {
+            match [old, new].map(|policy| policy.is_some_and(|it| it.selects(cluster))) {
+                [false, true] => view.add_to(&mut added, id),
+                [true, false] => view.add_to(&mut removed, id),
+                [true, true] if grants_differ => view.add_to(&mut updated, id),
+                _ => (),
+            }
+        }
+        let (previous, current) = (old.map(Policy::message), new.map(Policy::message));
+        Ok(PolicyPlan {
+            changed: previous != current,
+            previous,
+            current,
+            added: Some(added),
+            removed: Some(removed),
+            updated: Some(updated),
+        })
+    };
+    service.search(call, state, compare).await
+}
+
+pub(super) fn list(
+    view: &View<'_>,
+    request: &ListPoliciesRequest,
+) -> Result<ListPoliciesResponse, Status> {
+    let all = view.state.management().policies();
+    if !request.name.is_empty() && all.get(&request.name).is_none() {
+        return Err(CallError::Rejected(policy_unknown(&request.name)).into());
+    }
+    let sample = || (!request.definitions_only).then(ClusterSample::default);
+    let status = |policy: &Policy| PolicyStatus {
+        policy: Some(policy.message()),
+        updated_by: policy.updated_by.clone(),
+        updated_at: LogTime(policy.updated_us).to_proto(),
+        clusters: sample(),
+        pending: sample(),
+        drifted: sample(),
+    };
+    let wanted =
+        all.iter().filter(|it| request.name.is_empty() || it.definition.name == request.name);
+    let mut statuses: BTreeMap<&str, PolicyStatus> =
+        wanted.map(|it| (it.definition.name.as_str(), status(it))).collect();
+    let mut newer_state = sample();
+    for (id, cluster) in view.members().take_while(|_| !request.definitions_only) {
+        let (report, selecting) = (view.report(id), all.of(cluster));
+        let is_pending =
+            report.is_some_and(|it| it.policies != policies::version(selecting.iter().copied()));
+        if report.is_some_and(|it| it.has_newer_state) {
+            view.add_to(newer_state.get_or_insert_default(), id);
+        }
+        for name in selecting.iter().map(|it| it.definition.name.as_str()) {
+            let Some(status) = statuses.get_mut(name) else { continue };
+            view.add_to(status.clusters.get_or_insert_default(), id);
+            if is_pending {
+                view.add_to(status.pending.get_or_insert_default(), id);
+            }
+            if report.is_some_and(|it| it.drift.iter().any(|drift| drift.policy == name)) {
+                view.add_to(status.drifted.get_or_insert_default(), id);
+            }
+        }
+    }
+    let policies = statuses.into_values().collect();
+    Ok(ListPoliciesResponse { policies, newer_state, time: view.now.to_proto() })
+}

@@ -1,0 +1,93 @@
+//! The clusters that were enrolled or have a synchronizing agent, and their OIDC clients. Other
+//! clusters have no row here, and so need no memory.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use muster_proto::muster::log::v1::{ManagedCluster, SyncReport};
+
+use crate::state::{State, limits};
+
+#[derive(Clone, Debug, Default)]
+pub struct ManagedClusters {
+    by_id: OrdMap<Arc<str>, Arc<ManagedCluster>>,
+    /// The ID of the cluster by that of each linked client.
+    by_client: OrdMap<Arc<str>, Arc<str>>,
+}
+
+impl ManagedClusters {
+    pub fn get(&self, id: &str) -> Option<&ManagedCluster> {
+        self.by_id.get(id).map(Arc::as_ref)
+    }
+
+    /// The last report of the cluster's agent; none unless the cluster is managed.
+    pub fn report(&self, id: &str) -> Option<&SyncReport> {
+        self.get(id)?.report.as_ref()
+    }
+
+    /// Ordered by ID.
+    pub fn iter(&self) -> impl Iterator<Item = &ManagedCluster> {
+        self.by_id.values().map(Arc::as_ref)
+    }
+
+    /// The ID of the cluster to which a client is linked.
+    pub fn of_client(&self, client: &str) -> Option<&str> {
+        self.by_client.get(client).map(AsRef::as_ref)
+    }
+
+    pub(super) fn set(&mut self, cluster: ManagedCluster) {
+        self.remove(&cluster.id);
+        let id: Arc<str> = Arc::from(cluster.id.as_str());
+        for client in &cluster.clients {
+            self.by_client.insert(Arc::from(client.as_str()), Arc::clone(&id));
+        }
+        self.by_id.insert(id, Arc::new(cluster));
+    }
+
+    /// Changes the row of a cluster, which is created if necessary.
+    pub(super) fn modify(&mut self, id: &str, change: impl FnOnce(&mut ManagedCluster)) {
+        let new = || ManagedCluster { id: id.to_owned(), ..ManagedCluster::default() };
+        let mut cluster = self.get(id).cloned().unwrap_or_else(new);
+        change(&mut cluster);
+        self.set(cluster);
+    }
+
+    /// Its clients stay, without a link.
+    pub(in crate::state) fn remove(&mut self, id: &str) {
+        for client in self.by_id.remove(id).iter().flat_map(|it| &it.clients) {
+            self.by_client.remove(client.as_str());
+        }
+    }
+
+    /// After the deletion of a client: a new one with its ID does not belong to the cluster.
+    pub(in crate::state) fn unlink(&mut self, client: &str) {
+        if let Some(id) = self.by_client.get(client).cloned() {
+            self.modify(&id, |cluster| cluster.clients.retain(|it| it != client));
+        }
+    }
+
+    pub(in crate::state) fn unlink_all(&mut self) {
+        for client in self.by_client.clone().keys() {
+            self.unlink(client);
+        }
+    }
+
+    /// Whether all clusters and clients exist, and no client is linked to two clusters.
+    pub(super) fn is_consistent(&self, state: &State) -> bool {
+        let is_sound = |it: &ManagedCluster| {
+            state.fleet.get(&it.id).is_some()
+                && it.clients.len() <= limits::LINKED_CLIENTS_MAX
+                && it.clients.iter().all(|client| state.identity.clients.get(client).is_some())
+        };
+        self.iter().all(is_sound)
+            && self.iter().map(|it| it.clients.len()).sum::<usize>() == self.by_client.len()
+    }
+}
+
+impl State {
+    /// Changes the row of a registered cluster, and lets those see it who watch the fleet.
+    pub(super) fn modify_managed(&mut self, id: &str, change: impl FnOnce(&mut ManagedCluster)) {
+        self.management.clusters.modify(id, change);
+        self.fleet.modify(id, |_| ());
+    }
+}

@@ -1,0 +1,291 @@
+//! Registers a cluster with its attributes, the secret of its agent and its OIDC clients in one
+//! entry, for an administrator or for the holder of an enrollment token.
+
+use std::sync::Arc;
+
+use muster_proto::auth_v2::Permission as P;
+use muster_proto::muster::log::v1::{
+    AddCluster, CreateClient, EnrollCluster, EnrolledAttributes, EnrollmentToken, OidcClient,
+    Rejection, RejectionKind, SetClusterAttributes, Texts, UpdateClient, UpdateCluster, reply,
+};
+
+use super::enrollment_tokens::{describe, id_of};
+use super::{require_feature, sorted};
+use crate::state::access::AccessRule;
+use crate::state::auth::principal::Principal;
+use crate::state::command::{DONE, ReplicatedCommand};
+use crate::state::fleet::cluster_unknown;
+use crate::state::monitoring::attributes::{AttributeChange, describe_change, invalid};
+use crate::state::names::check_visible;
+use crate::state::secret::{self, Digest};
+use crate::state::{State, limits, rejection};
+
+/// How long the replaced secret of a client stays valid, in which the enrollment configures pachd.
+const PREVIOUS_SECRET_SECONDS: u64 = 60 * 60;
+
+/// The command that sets these attributes, without clusters.
+pub(super) fn attribute_change(attributes: Option<&EnrolledAttributes>) -> SetClusterAttributes {
+    let EnrolledAttributes { region, tier, labels } = attributes.cloned().unwrap_or_default();
+    SetClusterAttributes {
+        region: Some(region).filter(|it| !it.is_empty()),
+        tier: Some(tier).filter(|it| !it.is_empty()),
+        set_labels: labels,
+        ..SetClusterAttributes::default()
+    }
+}
+
+impl ReplicatedCommand for EnrollCluster {
+    /// An enrollment token is part of the command.
+    const ACCESS: AccessRule = AccessRule::Open;
+
+    fn access(&self) -> AccessRule {
+        if self.enrollment_token_digest.is_empty() { AddCluster::ACCESS } else { Self::ACCESS }
+    }
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some(format!("cluster:{}", self.id))
+    }
+
+    fn audited_change(&self, state: &State) -> Option<String> {
+        let attributes = describe_change(&attribute_change(self.attributes.as_ref()), state.time);
+        let clients = self.clients.iter().map(|it| format!("client {}", it.id));
+        let parts = clients.chain([attributes]).filter(|it| !it.is_empty());
+        parts.reduce(|all, next| format!("{all}, {next}"))
+    }
+
+    fn audited_user(&self, state: &State) -> Option<String> {
+        let token =
+            state.management.enrollment_tokens.find(&self.enrollment_token_digest, state.time);
+        token.ok().map(|it| describe(&id_of(&it.digest)))
+    }
+
+    fn has_effect(&self, before: &State, after: &State) -> bool {
+        let (old, new) = (&before.identity.clients, &after.identity.clients);
+        before.cluster_changed(after, &self.id)
+            || before.management.clusters.get(&self.id) != after.management.clusters.get(&self.id)
+            || self.clients.iter().any(|it| old.get(&it.id) != new.get(&it.id))
+    }
+
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+        require_feature(state)?;
+        let token = match self.enrollment_token_digest.as_ref() {
+            [] => None,
+            digest => Some(state.management.enrollment_tokens.find(digest, state.time)?.clone()),
+        };
+        let holder = token.as_ref().map(|it| Arc::from(describe(&id_of(&it.digest))));
+        let enrollment = Enrollment {
+            command: self,
+            agent_secret: secret::read("agent_secret_digest", &self.agent_secret_digest)?,
+            caller: holder.map_or_else(|| caller.clone(), Principal::TokenOwner),
+            token,
+        };
+        // Each step has checks of its own, so they change a copy.
+        let mut next = state.clone();
+        enrollment.authorize(&mut next)?;
+        enrollment.register(&mut next)?;
+        enrollment.set_attributes(&mut next)?;
+        enrollment.link_clients(state, &mut next)?;
+
+        *state = next;
+        Ok(DONE)
+    }
+}
+
+struct Enrollment<'a> {
+    command: &'a EnrollCluster,
+    agent_secret: Digest,
+    caller: Principal,
+    token: Option<EnrollmentToken>,
+}
+
+impl Enrollment<'_> {
+    fn token_id(&self) -> String {
+        self.token.as_ref().map(|it| id_of(&it.digest)).unwrap_or_default()
+    }
+
+    /// Also counts the use of the token.
+    fn authorize(&self, state: &mut State) -> Result<(), Rejection> {
+        let id = &self.command.id;
+        let known = state.fleet.get(id);
+        let has_clients = !self.command.clients.is_empty();
+        if has_clients && !state.auth.is_on() {
+            return Err(rejection::new(RejectionKind::AuthNotActivated));
+        }
+        let Some(token) = &self.token else {
+            let clients = [P::ClusterIdentityCreateOidcClient, P::ClusterIdentityUpdateOidcClient];
+            let clients = clients.into_iter().filter(|_| has_clients);
+            let needed: Vec<P> = clients.chain([P::ClusterLicenseUpdateCluster]).collect();
+            return state.require_permissions(&self.caller, &needed);
+        };
+        let row = state.management.clusters.get(id);
+        if known.is_some_and(|it| it.is_agent_secret(&self.agent_secret))
+            && row.is_some_and(|it| it.enrollment_token_id == self.token_id())
+        {
+            return Ok(());
+        }
+        if token.uses >= token.max_uses {
+            return Err(rejection::new(RejectionKind::EnrollmentTokenInvalid));
+        }
+        let is_allowed =
+            if token.cluster.is_empty() { known.is_none() } else { token.cluster == *id };
+        if !is_allowed {
+            return Err(rejection::new(RejectionKind::EnrollmentIdDenied));
+        }
+        let used = EnrollmentToken { uses: token.uses + 1, ..token.clone() };
+        state.management.enrollment_tokens.set(used);
+        Ok(())
+    }
+
+    fn register(&self, state: &mut State) -> Result<(), Rejection> {
+        let EnrollCluster { id, address, user_address, cluster_deployment_id, .. } = self.command;
+        let (own, agent) = (&self.command.secret_digest, &self.command.agent_secret_digest);
+        if own == agent {
+            return Err(invalid("agent_secret", "it must differ from the secret of the cluster"));
+        }
+        if let Some((_, known)) = state.fleet.get_shared(id) {
+            if known.enterprise_server {
+                return Err(invalid("id", "it is that of an enterprise server"));
+            }
+            let changed =
+                |new: &String, old: &str| if new == old { String::new() } else { new.clone() };
+            let unchanged = UpdateCluster { id: id.clone(), ..UpdateCluster::default() };
+            let of_cluster = UpdateCluster {
+                address: changed(address, &known.address),
+                user_address: changed(user_address, &known.user_address),
+                cluster_deployment_id: changed(cluster_deployment_id, &known.deployment_id),
+                secret_digest: Some(own.clone())
+                    .filter(|it| **it != known.secret)
+                    .unwrap_or_default(),
+                ..unchanged.clone()
+            };
+            let of_agent = (!known.is_agent_secret(&self.agent_secret)).then(|| UpdateCluster {
+                secret_digest: agent.clone(),
+                by_agent: true,
+                ..unchanged.clone()
+            });
+            for update in Some(of_cluster).filter(|it| *it != unchanged).into_iter().chain(of_agent)
+            {
+                update.check_names(state)?;
+                update.execute(state, &self.caller)?;
+            }
+        } else {
+            let registration = AddCluster {
+                id: id.clone(),
+                address: address.clone(),
+                user_address: user_address.clone(),
+                cluster_deployment_id: cluster_deployment_id.clone(),
+                secret_digest: if own.is_empty() { agent.clone() } else { own.clone() },
+                by_agent: own.is_empty(),
+                ..AddCluster::default()
+            };
+            registration.check_names(state)?;
+            registration.execute(state, &self.caller)?;
+            state.fleet.modify(id, |cluster| cluster.set_agent_secret(self.agent_secret));
+        }
+        let now = state.time;
+        state.modify_managed(id, |cluster| {
+            cluster.enrollment_token_id = self.token_id();
+            if cluster.enrolled_us == 0 {
+                cluster.enrolled_us = now.0;
+            }
+        });
+        Ok(())
+    }
+
+    fn set_attributes(&self, state: &mut State) -> Result<(), Rejection> {
+        let id = &self.command.id;
+        let fixed = attribute_change(self.token.as_ref().and_then(|it| it.attributes.as_ref()));
+        let asked = attribute_change(self.command.attributes.as_ref());
+        for (change, is_asked) in [(&fixed, false), (&asked, true)] {
+            let cluster = state.fleet.get(id).ok_or_else(|| cluster_unknown(id))?;
+            let new = AttributeChange::new(change)?.apply_to(cluster, &state.fleet)?;
+            let old = cluster.attributes.as_deref();
+            if new == old.cloned().unwrap_or_default() {
+                continue;
+            }
+            let selection_differs = state.management.policies.differ(old, &new);
+            if self.token.is_none() {
+                state.check_policy_selection(&self.caller, cluster, &new)?;
+            } else if is_asked && (selection_differs || contradict(&fixed, &asked)) {
+                return Err(rejection::new(RejectionKind::EnrollmentAttributesDenied));
+            }
+            if selection_differs {
+                state.management.next_revision(state.time);
+            }
+            let description = describe_change(change, state.time);
+            state.fleet.set_attributes(id, Arc::new(new), self.caller.name(), &description);
+        }
+        Ok(())
+    }
+
+    fn link_clients(&self, before: &State, state: &mut State) -> Result<(), Rejection> {
+        let (id, clients) = (&self.command.id, &self.command.clients);
+        let linked = state.management.clusters.get(id).into_iter().flat_map(|it| &it.clients);
+        let linked = sorted(linked.chain(clients.iter().map(|it| &it.id)));
+        if linked.len().max(clients.len()) > limits::LINKED_CLIENTS_MAX {
+            return Err(rejection::too_many("clients of a cluster", limits::LINKED_CLIENTS_MAX));
+        }
+        for client in clients {
+            limits::check_text("id", &client.id, limits::TEXT_BYTES_MAX)?;
+            if !self.may_have(before, client) {
+                return Err(rejection::with_subject(RejectionKind::ClientTaken, &client.id));
+            }
+            self.store_client(state, client)?;
+        }
+        state.modify_managed(id, |cluster| cluster.clients = linked);
+        Ok(())
+    }
+
+    fn may_have(&self, state: &State, client: &OidcClient) -> bool {
+        let (clusters, id) = (&state.management.clusters, self.command.id.as_str());
+        if state.auth.configuration().is_some_and(|own| own.client_id == client.id) {
+            return false;
+        }
+        if let Some(owner) = clusters.of_client(&client.id) {
+            return owner == id;
+        }
+        if let Some(known) = state.identity.clients.get(&client.id) {
+            return known.secret_sealed == client.secret_sealed
+                && self.token.as_ref().is_none_or(|it| it.cluster == id);
+        }
+        // A client that another one trusts gets tokens for that one.
+        let trusts = |other: &OidcClient| {
+            other.trusted_peers.contains(&client.id) && clusters.of_client(&other.id) != Some(id)
+        };
+        self.token.is_none() || !state.identity.clients.iter().any(trusts)
+    }
+
+    fn store_client(&self, state: &mut State, client: &OidcClient) -> Result<(), Rejection> {
+        let Some(known) = state.identity.clients.get(&client.id) else {
+            check_visible("id", &client.id)?;
+            check_visible("name", &client.name)?;
+            let creation = CreateClient { client: Some(client.clone()), secret_generated: false };
+            return creation.execute(state, &self.caller).map(drop);
+        };
+        let extended = |known: &[String], asked: &[String]| {
+            let added = asked.iter().filter(|it| !known.contains(it));
+            Some(Texts { texts: known.iter().chain(added).cloned().collect() })
+        };
+        let update = UpdateClient {
+            id: client.id.clone(),
+            redirect_uris: extended(&known.redirect_uris, &client.redirect_uris),
+            trusted_peers: extended(&known.trusted_peers, &client.trusted_peers),
+            secret_sealed: client.secret_sealed.clone(),
+            previous_secret_seconds: (known.secret_sealed != client.secret_sealed)
+                .then_some(PREVIOUS_SECRET_SECONDS),
+            ..UpdateClient::default()
+        };
+        update.execute(state, &self.caller).map(drop)
+    }
+}
+
+/// Whether two changes give an attribute different values.
+fn contradict(one: &SetClusterAttributes, other: &SetClusterAttributes) -> bool {
+    let differ = |one: &Option<String>, other: &Option<String>| {
+        one.is_some() && other.is_some() && one != other
+    };
+    let mut labels = one.set_labels.iter();
+    differ(&one.region, &other.region)
+        || differ(&one.tier, &other.tier)
+        || labels.any(|a| other.set_labels.iter().any(|b| a.key == b.key && a.value != b.value))
+}

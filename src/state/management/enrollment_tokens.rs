@@ -1,0 +1,129 @@
+//! Short-lived tokens that allow only enrolling clusters. They are no auth tokens, so no other
+//! request knows them.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use muster_proto::muster::log::v1::{
+    CreateEnrollmentToken, EnrollmentToken, Rejection, RejectionKind, RevokeEnrollmentToken, reply,
+};
+
+use super::enrollment::attribute_change;
+use super::{ADMINISTRATOR, require_feature};
+use crate::state::access::AccessRule;
+use crate::state::auth::principal::Principal;
+use crate::state::command::{DONE, ReplicatedCommand};
+use crate::state::monitoring::attributes::{AttributeChange, invalid};
+use crate::state::names::check_visible;
+use crate::state::{LogTime, State, limits, rejection, secret};
+
+/// Bytes of a token's digest that form its ID.
+const ID_BYTES: usize = 6;
+
+#[derive(Clone, Debug, Default)]
+pub struct EnrollmentTokens {
+    by_id: OrdMap<String, Arc<EnrollmentToken>>,
+}
+
+pub fn id_of(digest: &[u8]) -> String {
+    hex::encode(digest.get(..ID_BYTES).unwrap_or_default())
+}
+
+/// The name of a token in the audit log and in events.
+pub(super) fn describe(id: &str) -> String {
+    format!("enrollment-token:{id}")
+}
+
+impl EnrollmentTokens {
+    /// Ordered by ID, including expired ones that are not deleted yet.
+    pub fn iter(&self) -> impl Iterator<Item = &EnrollmentToken> {
+        self.by_id.values().map(Arc::as_ref)
+    }
+
+    /// The token with this digest, unless it has expired. It may be used up.
+    pub fn find(&self, digest: &[u8], now: LogTime) -> Result<&EnrollmentToken, Rejection> {
+        let given = secret::read("enrollment_token_digest", digest)?;
+        let is_valid = |it: &&EnrollmentToken| {
+            let stored = secret::read("digest", &it.digest);
+            stored.is_ok_and(|stored| secret::is_same(&stored, &given)) && now.0 <= it.expires_us
+        };
+        let token = self.by_id.get(&id_of(digest)).map(Arc::as_ref).filter(is_valid);
+        token.ok_or_else(|| rejection::new(RejectionKind::EnrollmentTokenInvalid))
+    }
+
+    pub(super) fn set(&mut self, token: EnrollmentToken) {
+        self.by_id.insert(id_of(&token.digest), Arc::new(token));
+    }
+
+    pub(in crate::state) fn retain(&mut self, keeps: impl Fn(&EnrollmentToken) -> bool) {
+        self.by_id = self.by_id.clone().into_iter().filter(|(_, token)| keeps(token)).collect();
+    }
+}
+
+impl ReplicatedCommand for CreateEnrollmentToken {
+    /// The token decides about the attributes of its clusters, and so about their policies.
+    const ACCESS: AccessRule = ADMINISTRATOR;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some(describe(&self.token.as_ref().map(|it| id_of(&it.digest)).unwrap_or_default()))
+    }
+
+    fn audited_change(&self, _: &State) -> Option<String> {
+        let EnrollmentToken { cluster, max_uses, .. } = self.token.as_ref()?;
+        let clusters = if cluster.is_empty() { "new clusters" } else { cluster };
+        Some(format!("{max_uses} uses in {} seconds for {clusters}", self.seconds))
+    }
+
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+        require_feature(state)?;
+        let token = self.token.clone().unwrap_or_default();
+        secret::read("digest", &token.digest)?;
+        limits::check_text("description", &token.description, limits::NOTE_BYTES_MAX)?;
+        check_visible("description", &token.description)?;
+        limits::check_text("cluster", &token.cluster, limits::TEXT_BYTES_MAX)?;
+        check_visible("cluster", &token.cluster)?;
+        AttributeChange::new(&attribute_change(token.attributes.as_ref()))?;
+        if !(1..=limits::ENROLLMENT_TOKEN_USES_MAX).contains(&token.max_uses) {
+            return Err(invalid("number of uses", "it must be 1 to 1000"));
+        }
+        if !(1..=limits::ENROLLMENT_TOKEN_SECONDS_MAX).contains(&self.seconds) {
+            return Err(invalid("ttl", "it must be at least 1 second and at most 7 days"));
+        }
+        let (mut tokens, now) = (state.management.enrollment_tokens.clone(), state.time);
+        tokens.retain(|it| now.0 <= it.expires_us);
+        if tokens.by_id.contains_key(&id_of(&token.digest)) {
+            return Err(rejection::new(RejectionKind::TokenTaken));
+        }
+        if tokens.by_id.len() >= limits::ENROLLMENT_TOKENS_MAX {
+            return Err(rejection::too_many("enrollment tokens", limits::ENROLLMENT_TOKENS_MAX));
+        }
+
+        tokens.set(EnrollmentToken {
+            uses: 0,
+            created_by: caller.name().to_owned(),
+            created_us: now.0,
+            expires_us: now.plus_seconds(self.seconds).0,
+            ..token
+        });
+        state.management.enrollment_tokens = tokens;
+        Ok(DONE)
+    }
+}
+
+impl ReplicatedCommand for RevokeEnrollmentToken {
+    const ACCESS: AccessRule = ADMINISTRATOR;
+    const GROWS_STATE: bool = false;
+
+    /// What was given is not recorded unless it is an ID: it may be the token itself.
+    fn audited_resource(&self, state: &State) -> Option<String> {
+        let is_known = state.management.enrollment_tokens.by_id.contains_key(&self.id);
+        Some(if is_known { describe(&self.id) } else { "no known enrollment token".to_owned() })
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        require_feature(state)?;
+
+        let removed = state.management.enrollment_tokens.by_id.remove(&self.id);
+        removed.map(|_| DONE).ok_or_else(|| rejection::new(RejectionKind::EnrollmentTokenUnknown))
+    }
+}

@@ -1,0 +1,138 @@
+//! Central management of clusters: enrollment, access policies, locks of users, changes of their
+//! groups, the delivery of the license, and the rotation of secrets. Agents fetch what concerns their
+//! cluster, see [`sync`].
+//!
+//! Each change that agents must learn gets a *revision*: its log time, increased if necessary so that
+//! it is unique. Log time never decreases, not even by a restore.
+
+pub mod clusters;
+mod enrollment;
+pub mod enrollment_tokens;
+mod license_delivery;
+pub mod locks;
+pub mod policies;
+mod records;
+mod restores;
+mod rotation;
+pub mod sync;
+pub mod users;
+
+use std::sync::Arc;
+
+use muster_proto::auth_v2::Permission;
+use muster_proto::muster::log::v1::{
+    License, LostTime, ManagementCounters, Rejection, RejectionKind,
+};
+
+use self::clusters::ManagedClusters;
+use self::enrollment_tokens::EnrollmentTokens;
+use self::locks::Locks;
+use self::policies::Policies;
+use self::users::KnownUsers;
+use crate::state::access::AccessRule;
+use crate::state::auth::bindings::Resource;
+use crate::state::auth::principal::Principal;
+use crate::state::level::Feature;
+use crate::state::{LogTime, State, rejection};
+
+/// Who may decide about the roles in managed clusters, which makes them an administrator there.
+const ADMINISTRATOR: AccessRule = AccessRule::PermissionIfAuthOn(Permission::ClusterModifyBindings);
+
+#[derive(Clone, Debug, Default)]
+pub struct Management {
+    counters: ManagementCounters,
+    /// Oldest first; empty once an operator has confirmed or changed the policies.
+    lost: imbl::Vector<LostTime>,
+    pub(super) clusters: ManagedClusters,
+    policies: Policies,
+    pub(super) enrollment_tokens: EnrollmentTokens,
+    locks: Locks,
+    users: KnownUsers,
+}
+
+impl Management {
+    /// Changes whenever an agent may have something to fetch.
+    pub fn revision(&self) -> u64 {
+        self.counters.revision
+    }
+
+    pub fn clusters(&self) -> &ManagedClusters {
+        &self.clusters
+    }
+
+    pub fn policies(&self) -> &Policies {
+        &self.policies
+    }
+
+    pub fn enrollment_tokens(&self) -> &EnrollmentTokens {
+        &self.enrollment_tokens
+    }
+
+    pub fn locks(&self) -> &Locks {
+        &self.locks
+    }
+
+    pub fn users(&self) -> &KnownUsers {
+        &self.users
+    }
+
+    pub(super) fn next_revision(&mut self, now: LogTime) -> u64 {
+        self.counters.revision = now.0.max(self.counters.revision.saturating_add(1));
+        self.counters.revision
+    }
+}
+
+/// Settings that several commands change, and whose previous values matter.
+pub(super) struct WatchedSettings {
+    license: Option<Arc<License>>,
+    id_token_seconds: Option<u64>,
+}
+
+impl State {
+    pub fn management(&self) -> &Management {
+        &self.management
+    }
+
+    pub(super) fn watched_settings(&self) -> WatchedSettings {
+        WatchedSettings {
+            license: self.licensing.record().cloned(),
+            id_token_seconds: self.identity.config().map(|_| self.identity.id_token_seconds()),
+        }
+    }
+
+    /// After each command, with the settings from before it.
+    pub(super) fn note_changed_settings(&mut self, before: &WatchedSettings) {
+        if !self.has(Feature::CentralManagement) {
+            return;
+        }
+        self.note_license(before.license.as_deref());
+        let after = self.identity.config().map_or(0, |_| self.identity.id_token_seconds());
+        if let Some(seconds) = before.id_token_seconds.filter(|before| *before > after) {
+            let until = &mut self.management.counters.id_tokens_until_us;
+            *until = self.time.plus_seconds(seconds).0.max(*until);
+        }
+    }
+
+    /// For what a command needs in addition to its access rule. Passes while auth is off.
+    fn require_permissions(
+        &self,
+        caller: &Principal,
+        permissions: &[Permission],
+    ) -> Result<(), Rejection> {
+        if !self.auth.is_on() {
+            return Ok(());
+        }
+        self.auth.require_permissions(caller, permissions, &Resource::Cluster)
+    }
+}
+
+/// Rejects a command of this module while older replicas may be in the group.
+fn require_feature(state: &State) -> Result<(), Rejection> {
+    let missing = || rejection::with_subject(RejectionKind::CommandIncomplete, "feature level 3");
+    state.has(Feature::CentralManagement).then_some(()).ok_or_else(missing)
+}
+
+/// The texts in order, without duplicates.
+fn sorted<'a>(texts: impl IntoIterator<Item = &'a String>) -> Vec<String> {
+    texts.into_iter().collect::<std::collections::BTreeSet<_>>().into_iter().cloned().collect()
+}

@@ -1,0 +1,249 @@
+//! Access policies, which give principals roles in all clusters that a selector matches.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use muster_proto::auth_v2::{Permission, ResourceType};
+use muster_proto::muster::log::v1::{
+    AccessPolicy, PolicyRecord, Rejection, RejectionKind, RemoveAccessPolicy, SetAccessPolicy,
+    reply,
+};
+use muster_proto::muster::v1;
+use prost::Message as _;
+use sha2::{Digest as _, Sha256};
+
+use super::{ADMINISTRATOR, require_feature, sorted};
+use crate::state::access::AccessRule;
+use crate::state::auth::bindings::find_roles;
+use crate::state::auth::principal::{
+    ALL_CLUSTER_USERS, GROUP_PREFIX, Principal, ROBOT_PREFIX, USER_PREFIX,
+};
+use crate::state::command::{DONE, ReplicatedCommand};
+use crate::state::fleet::Cluster;
+use crate::state::monitoring::attributes::{Attributes, invalid};
+use crate::state::monitoring::selector::{self, Selector};
+use crate::state::names::check_visible;
+use crate::state::secret::Digest;
+use crate::state::{State, limits, rejection};
+
+#[derive(Clone, Debug, Default)]
+pub struct Policies {
+    by_name: OrdMap<String, Arc<Policy>>,
+}
+
+#[derive(Debug)]
+pub struct Policy {
+    pub definition: AccessPolicy,
+    pub updated_by: String,
+    pub updated_us: u64,
+    selector: Selector,
+    /// Of [`Policy::for_agents`].
+    digest: Digest,
+}
+
+impl Policy {
+    /// Checks a policy, and brings its lists in order.
+    pub(super) fn new(record: PolicyRecord) -> Result<Policy, Rejection> {
+        let given = record.policy.unwrap_or_default();
+        let definition = AccessPolicy {
+            principals: sorted(&given.principals),
+            roles: sorted(&given.roles),
+            ..given
+        };
+        check(&definition)?;
+        let mut policy = Policy {
+            selector: Selector::parse(&definition.selector)?,
+            definition,
+            updated_by: record.updated_by,
+            updated_us: record.updated_us,
+            digest: Digest::default(),
+        };
+        policy.digest = Sha256::digest(policy.for_agents().encode_to_vec()).into();
+        Ok(policy)
+    }
+
+    pub(super) fn record(&self) -> PolicyRecord {
+        PolicyRecord {
+            policy: Some(self.definition.clone()),
+            updated_by: self.updated_by.clone(),
+            updated_us: self.updated_us,
+        }
+    }
+
+    pub fn message(&self) -> v1::AccessPolicy {
+        let AccessPolicy { name, selector, principals, roles, project, description } =
+            self.definition.clone();
+        v1::AccessPolicy { name, selector, principals, roles, project, description }
+    }
+
+    /// Without what tells about other clusters.
+    pub fn for_agents(&self) -> v1::AccessPolicy {
+        v1::AccessPolicy { selector: String::new(), description: String::new(), ..self.message() }
+    }
+
+    pub fn selects(&self, cluster: &Cluster) -> bool {
+        !cluster.enterprise_server && self.matches(cluster.attributes.as_deref())
+    }
+
+    /// Only the attributes that operators set count: an agent must not choose its policies.
+    fn matches(&self, attributes: Option<&Attributes>) -> bool {
+        self.selector.matches(|key| match key {
+            selector::REGION => Some(&*attributes?.region).filter(|it| !it.is_empty()),
+            selector::TIER => Some(&*attributes?.tier).filter(|it| !it.is_empty()),
+            _ => attributes?.labels.get(key).map(String::as_str),
+        })
+    }
+}
+
+fn check(policy: &AccessPolicy) -> Result<(), Rejection> {
+    for (field, is_empty) in [
+        ("name", policy.name.is_empty()),
+        ("principals", policy.principals.is_empty()),
+        ("roles", policy.roles.is_empty()),
+    ] {
+        if is_empty {
+            return Err(rejection::with_subject(RejectionKind::FieldEmpty, field));
+        }
+    }
+    limits::check_size("policy", policy.encoded_len(), limits::POLICY_BYTES_MAX)?;
+    if !selector::is_label_value(&policy.name) {
+        let rule = "it must have at most 63 letters, digits, '-', '_' and '.', and start and end \
+                    with a letter or digit";
+        return Err(invalid("name", rule));
+    }
+    if !policy.project.chars().all(|it| it.is_ascii_alphanumeric() || it == '-' || it == '_') {
+        return Err(invalid("project", "it must have only letters, digits, '-' and '_'"));
+    }
+    limits::check_text("description", &policy.description, limits::NOTE_BYTES_MAX)?;
+    check_visible("description", &policy.description)?;
+    policy.principals.iter().try_for_each(|it| check_principal(it))?;
+    let kind =
+        if policy.project.is_empty() { ResourceType::Cluster } else { ResourceType::Project };
+    find_roles(&policy.roles, kind, false).map(drop)
+}
+
+/// Rejects what cannot get roles from a policy.
+pub fn check_principal(principal: &str) -> Result<(), Rejection> {
+    limits::check_text("principal", principal, limits::PRINCIPAL_BYTES_MAX)?;
+    check_visible("principal", principal)?;
+    let prefixes = [USER_PREFIX, GROUP_PREFIX, ROBOT_PREFIX];
+    let name = prefixes.iter().find_map(|prefix| principal.strip_prefix(prefix));
+    if principal == ALL_CLUSTER_USERS || name.is_some_and(|it| !it.is_empty() && it.trim() == it) {
+        return Ok(());
+    }
+    Err(invalid("principal", "it must be user:EMAIL, group:NAME, robot:NAME or allClusterUsers"))
+}
+
+/// Identifies what these policies grant. Never 0, which an agent has before its first call.
+pub fn version<'a>(policies: impl IntoIterator<Item = &'a Policy>) -> u64 {
+    let hash = policies.into_iter().fold(Sha256::new(), |hash, it| hash.chain_update(it.digest));
+    let digest: Digest = hash.finalize().into();
+    digest.first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes)).max(1)
+}
+
+impl Policies {
+    pub fn get(&self, name: &str) -> Option<&Policy> {
+        self.by_name.get(name).map(Arc::as_ref)
+    }
+
+    /// Ordered by name.
+    pub fn iter(&self) -> impl Iterator<Item = &Policy> {
+        self.by_name.values().map(Arc::as_ref)
+    }
+
+    /// The policies that select a cluster, ordered by name.
+    pub fn of(&self, cluster: &Cluster) -> Vec<&Policy> {
+        self.iter().filter(|it| it.selects(cluster)).collect()
+    }
+
+    /// Whether other policies select a cluster after this change of its attributes.
+    pub(super) fn differ(&self, before: Option<&Attributes>, after: &Attributes) -> bool {
+        self.iter().any(|it| it.matches(before) != it.matches(Some(after)))
+    }
+
+    pub(super) fn set(&mut self, policy: Policy) {
+        self.by_name.insert(policy.definition.name.clone(), Arc::new(policy));
+    }
+}
+
+impl State {
+    /// Whether other policies select a cluster with these new attributes. That needs the permission
+    /// to change the policies themselves.
+    pub(in crate::state) fn check_policy_selection(
+        &self,
+        caller: &Principal,
+        cluster: &Cluster,
+        new: &Attributes,
+    ) -> Result<bool, Rejection> {
+        let differ = self.management.policies.differ(cluster.attributes.as_deref(), new);
+        if differ {
+            self.require_permissions(caller, &[Permission::ClusterModifyBindings])?;
+        }
+        Ok(differ)
+    }
+}
+
+/// The rejection contains the name only if a policy could have it.
+pub fn policy_unknown(name: &str) -> Rejection {
+    let shown = if selector::is_label_value(name) { name } else { "" };
+    rejection::with_subject(RejectionKind::PolicyUnknown, shown)
+}
+
+impl ReplicatedCommand for SetAccessPolicy {
+    const ACCESS: AccessRule = ADMINISTRATOR;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some(format!("policy:{}", self.policy.as_ref().map_or("", |it| &it.name)))
+    }
+
+    fn audited_change(&self, _: &State) -> Option<String> {
+        let AccessPolicy { selector, principals, roles, project, .. } = self.policy.as_ref()?;
+        let clusters = if selector.is_empty() { "all clusters" } else { selector };
+        let on = if project.is_empty() { String::new() } else { format!(" on project {project}") };
+        Some(format!("[{}]{on} in {clusters} for {}", roles.join(", "), principals.join(", ")))
+    }
+
+    fn has_effect(&self, before: &State, after: &State) -> bool {
+        before.management.revision() != after.management.revision()
+    }
+
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+        require_feature(state)?;
+        let policy = Policy::new(PolicyRecord {
+            policy: self.policy.clone(),
+            updated_by: caller.name().to_owned(),
+            updated_us: state.time.0,
+        })?;
+        let policies = &mut state.management.policies;
+        let known = policies.get(&policy.definition.name);
+        if known.is_some_and(|it| it.definition == policy.definition) {
+            return Ok(DONE);
+        }
+        if known.is_none() && policies.by_name.len() >= limits::POLICIES_MAX {
+            return Err(rejection::too_many("policies", limits::POLICIES_MAX));
+        }
+
+        policies.set(policy);
+        state.make_policies_current();
+        Ok(DONE)
+    }
+}
+
+impl ReplicatedCommand for RemoveAccessPolicy {
+    const ACCESS: AccessRule = ADMINISTRATOR;
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some(format!("policy:{}", self.name))
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        require_feature(state)?;
+        let policies = &mut state.management.policies;
+        policies.get(&self.name).ok_or_else(|| policy_unknown(&self.name))?;
+
+        policies.by_name.remove(&self.name);
+        state.make_policies_current();
+        Ok(DONE)
+    }
+}

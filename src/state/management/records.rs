@@ -1,0 +1,95 @@
+//! The snapshot records of the management, and its invariants.
+
+use muster_proto::muster::log::v1::{ManagementCounters, ManagementRecords, record::Kind};
+
+use super::Management;
+use super::policies::Policy;
+use crate::state::snapshot::{RecordChunks, StateLoadError};
+use crate::state::{State, limits};
+
+impl Management {
+    pub(in crate::state) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
+        /// The records of one list.
+        macro_rules! chunks {
+            ($field:ident: $rows:expr) => {
+                RecordChunks::of($rows)
+                    .map(|$field| ManagementRecords { $field, ..ManagementRecords::default() })
+            };
+        }
+        let counters = Some(self.counters).filter(|it| *it != ManagementCounters::default());
+        let counters = counters
+            .map(|it| ManagementRecords { counters: Some(it), ..ManagementRecords::default() });
+        counters
+            .into_iter()
+            .chain(chunks!(lost: self.lost.iter().copied()))
+            .chain(chunks!(clusters: self.clusters.iter().cloned()))
+            .chain(chunks!(policies: self.policies.iter().map(Policy::record)))
+            .chain(chunks!(enrollment_tokens: self.enrollment_tokens.iter().cloned()))
+            .chain(chunks!(locks: self.locks.iter_after("").cloned()))
+            .chain(chunks!(users: self.users.iter().cloned()))
+            .map(Kind::Management)
+    }
+
+    /// The number of items in all records.
+    pub(in crate::state) fn items(&self) -> usize {
+        usize::from(self.counters != ManagementCounters::default())
+            + self.lost.len()
+            + self.clusters.iter().count()
+            + self.policies.iter().count()
+            + self.enrollment_tokens.iter().count()
+            + self.locks.iter_after("").count()
+            + self.users.iter().count()
+    }
+
+    pub(in crate::state) fn load(
+        &mut self,
+        records: ManagementRecords,
+    ) -> Result<(), StateLoadError> {
+        let ManagementRecords {
+            counters,
+            lost,
+            clusters,
+            policies,
+            enrollment_tokens,
+            locks,
+            users,
+        } = records;
+        self.counters = counters.unwrap_or(self.counters);
+        self.lost.extend(lost);
+        for cluster in clusters {
+            self.clusters.set(cluster);
+        }
+        for record in policies {
+            let policy = Policy::new(record).map_err(|_| StateLoadError::FieldDamaged("policy"))?;
+            self.policies.set(policy);
+        }
+        for token in enrollment_tokens {
+            self.enrollment_tokens.set(token);
+        }
+        for lock in locks {
+            self.locks.set(lock);
+        }
+        for user in users {
+            self.users.set(user);
+        }
+        Ok(())
+    }
+
+    /// See [`crate::state::invariants::first_broken`].
+    pub(in crate::state) fn first_broken(&self, state: &State) -> Option<&'static str> {
+        if !self.clusters.is_consistent(state) {
+            return Some("MANAGEMENT-1");
+        }
+        let is_sound = self.locks.is_consistent(self.revision())
+            && self.users.is_consistent(self.revision())
+            && self.lost.len() <= limits::LOST_TIMES_MAX
+            && self.policies.iter().count() <= limits::POLICIES_MAX
+            && self.enrollment_tokens.iter().count() <= limits::ENROLLMENT_TOKENS_MAX;
+        if !is_sound {
+            return Some("MANAGEMENT-2");
+        }
+        let has_locks = self.locks.revision() > 0;
+        (has_locks && state.auth.tokens.subjects().any(|it| self.locks.is_locked(it)))
+            .then_some("MANAGEMENT-3")
+    }
+}

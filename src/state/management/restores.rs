@@ -1,0 +1,68 @@
+//! A restore loses the changes after its backup, but agents have applied them. They must not go back
+//! to older policies unless an operator wants that.
+
+use muster_proto::muster::log::v1::{ConfirmPolicies, LostTime, Rejection, reply};
+
+use super::{ADMINISTRATOR, Management, require_feature};
+use crate::state::access::AccessRule;
+use crate::state::auth::principal::Principal;
+use crate::state::command::{DONE, ReplicatedCommand};
+use crate::state::level::Feature;
+use crate::state::{LogTime, State, limits};
+
+impl Management {
+    /// Whether an agent can have this log time or revision only from a state that a restore has lost.
+    pub(super) fn is_lost(&self, time: u64) -> bool {
+        self.lost.iter().any(|it| it.after_us < time && time < it.until_us)
+    }
+}
+
+impl State {
+    /// After a restore has moved the time forward from that of the backup.
+    pub(in crate::state) fn record_lost_time(&mut self, backup: LogTime) {
+        if !self.has(Feature::CentralManagement) {
+            return;
+        }
+        let (after_us, lost) =
+            (backup.0.max(self.management.revision()), &mut self.management.lost);
+        // Beyond the limit, the last one grows: that only keeps more agents from changing anything.
+        let merged = (lost.len() >= limits::LOST_TIMES_MAX).then(|| lost.pop_back()).flatten();
+        let after_us = merged.map_or(after_us, |it| it.after_us);
+        lost.push_back(LostTime { after_us, until_us: self.time.0 });
+    }
+
+    /// Lets all agents fetch the policies, whatever they have.
+    pub(super) fn make_policies_current(&mut self) {
+        self.management.next_revision(self.time);
+        if std::mem::take(&mut self.management.lost).is_empty() {
+            return;
+        }
+        for cluster in self.management.clusters.clone().iter() {
+            if cluster.report.as_ref().is_some_and(|it| it.has_newer_state) {
+                self.modify_managed(&cluster.id, |cluster| {
+                    cluster.report.get_or_insert_default().has_newer_state = false;
+                });
+            }
+        }
+    }
+}
+
+impl ReplicatedCommand for ConfirmPolicies {
+    const ACCESS: AccessRule = ADMINISTRATOR;
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some("policies".to_owned())
+    }
+
+    fn has_effect(&self, before: &State, _: &State) -> bool {
+        !before.management.lost.is_empty()
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        require_feature(state)?;
+
+        state.make_policies_current();
+        Ok(DONE)
+    }
+}

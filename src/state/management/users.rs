@@ -1,0 +1,112 @@
+//! The users who have logged in at the identity provider, with the groups that it saw last. A cluster
+//! learns a user's groups only at a login there, so agents fetch the changes.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use imbl::{OrdMap, OrdSet};
+use muster_proto::muster::log::v1::{Grant, KnownUser};
+use prost::Message as _;
+
+use super::sorted;
+use crate::state::identity::grants::user_of;
+use crate::state::level::Feature;
+use crate::state::{State, limits};
+
+/// The principal in lower case, and as it is spelled.
+type Key = (Arc<str>, Arc<str>);
+
+#[derive(Clone, Debug, Default)]
+pub struct KnownUsers {
+    by_name: OrdMap<Key, Arc<KnownUser>>,
+    by_login: OrdSet<(u64, Key)>,
+    /// Only those whose groups have changed.
+    by_revision: OrdMap<u64, Arc<KnownUser>>,
+    bytes: usize,
+}
+
+fn key(user: &str) -> Key {
+    (Arc::from(user.to_ascii_lowercase()), Arc::from(user))
+}
+
+impl KnownUsers {
+    /// The records of all spellings of a principal.
+    pub fn spellings(&self, user: &str) -> Vec<&KnownUser> {
+        let (lower, _) = key(user);
+        let from: Key = (Arc::clone(&lower), Arc::from(""));
+        let records = self.by_name.range(from..).take_while(|((it, _), _)| *it == lower);
+        records.map(|(_, record)| record.as_ref()).collect()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &KnownUser> {
+        self.by_name.values().map(Arc::as_ref)
+    }
+
+    /// The users whose groups have changed after a revision, oldest change first.
+    pub(super) fn after(&self, revision: u64) -> impl Iterator<Item = &KnownUser> {
+        let newer = self.by_revision.range((Bound::Excluded(revision), Bound::Unbounded));
+        newer.map(|(_, user)| user.as_ref())
+    }
+
+    /// Beyond the limits, it displaces the users with the oldest logins.
+    pub(super) fn set(&mut self, user: KnownUser) {
+        let (key, user) = (key(&user.user), Arc::new(user));
+        self.remove(&key);
+        self.bytes += user.encoded_len();
+        self.by_login.insert((user.seen_us, key.clone()));
+        if user.revision > 0 {
+            self.by_revision.insert(user.revision, Arc::clone(&user));
+        }
+        self.by_name.insert(key, user);
+        while (self.by_name.len() > limits::KNOWN_USERS_MAX
+            || self.bytes > limits::KNOWN_USERS_BYTES_MAX)
+            && let Some((_, oldest)) = self.by_login.remove_min()
+        {
+            self.remove(&oldest);
+        }
+    }
+
+    fn remove(&mut self, key: &Key) {
+        if let Some(user) = self.by_name.remove(key) {
+            self.bytes = self.bytes.saturating_sub(user.encoded_len());
+            self.by_login.remove(&(user.seen_us, key.clone()));
+            self.by_revision.remove(&user.revision);
+        }
+    }
+
+    pub(super) fn is_consistent(&self, revision: u64) -> bool {
+        self.by_revision.len() == self.iter().filter(|it| it.revision > 0).count()
+            && self.after(revision).next().is_none()
+    }
+}
+
+impl State {
+    /// Records a login or a refresh. `is_new_login`: the user has just come from the connector.
+    pub(in crate::state) fn record_user(&mut self, grant: &Grant, is_new_login: bool) {
+        let Some(person) = grant.person.as_ref().filter(|it| !it.email.is_empty()) else { return };
+        if !self.has(Feature::CentralManagement) {
+            return;
+        }
+        // Otherwise the groups are those of an earlier login, and could undo a later change.
+        let connector = self.identity.connectors.get(&grant.connector_id);
+        let was_asked = is_new_login
+            || (!person.memory_sealed.is_empty()
+                && connector.is_some_and(|it| it.r#type != "saml"));
+        // Whoever merely claims an address must not decide about the groups of its owner.
+        let has_groups =
+            was_asked && person.email_verified && grant.scopes.iter().any(|it| it == "groups");
+
+        let (name, management) = (user_of(grant), &mut self.management);
+        let known = management.users.by_name.get(&key(&name));
+        let mut user = known.map(|it| KnownUser::clone(it)).unwrap_or_default();
+        (user.user, user.seen_us) = (name, self.time.0);
+        if has_groups {
+            let groups = sorted(&person.groups);
+            if user.groups_seen_us > 0 && user.groups != groups {
+                user.revision = management.next_revision(self.time);
+            }
+            (user.groups, user.groups_seen_us) = (groups, self.time.0);
+        }
+        management.users.set(user);
+    }
+}

@@ -1,0 +1,16 @@
+//! The effect of a change of a receiver, without making it.
+
+use std::sync::Arc;
+
+use muster_proto::muster::log::v1::{ReceiverRecord, Rejection, SetReceiver};
+
+use crate::state::State;
+use crate::state::auth::principal::Principal;
+use crate::state::command::ReplicatedCommand as _;
+
+/// The receiver as the command would store it. The caller's permission is not checked.
+pub fn preview(command: &SetReceiver, state: &State) -> Result<Arc<ReceiverRecord>, Rejection> {
+    let mut copy = state.clone();
+    command.execute(&mut copy, &Principal::Unauthenticated)?;
+    copy.receivers.require(command.settings.as_ref().map_or("", |it| &it.name)).cloned()
+}
