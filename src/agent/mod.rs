@@ -3,9 +3,13 @@
 //!
 //! The license stays valid until it expires if the license server is not reachable. Only an
 //! explicit rejection by that server disables it.
+//!
+//! With the credentials of an enrollment, it also manages its cluster: see [`management`].
 
+mod credentials;
 mod enterprise_state;
 mod heartbeat;
+pub mod management;
 mod pachd;
 mod record;
 mod registration;
@@ -35,11 +39,13 @@ use crate::net::dial::{MESSAGE_BYTES_MAX, TrustedCertificates};
 use crate::runtime::clock::Clock;
 use crate::secrets::entropy;
 use enterprise_state::EnterpriseState;
-use record::{AgentRecord, RecordFile};
+use management::Manager;
+use record::{AgentRecord, LicenseServerCredentials, RecordFile};
 use registration::Registrar;
 use report::ReportSettings;
 use service::AgentService;
 
+pub use credentials::{AgentCredentials, ROBOT};
 pub use heartbeat::INTERVAL_MIN;
 pub use pachd::Pachd;
 pub use record::RecordError;
@@ -74,6 +80,8 @@ pub struct AgentOptions {
     pub roots: TrustedCertificates,
     /// Registers the agent at the start; otherwise it waits for an activation request.
     pub registration: Option<AgentRegistration>,
+    /// Instead of a registration: the agent manages `pachd`.
+    pub credentials: Option<AgentCredentials>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -97,6 +105,7 @@ pub struct Agent {
     options: AgentOptions,
     enterprise_state: Arc<EnterpriseState>,
     deployment_id: String,
+    manager: Option<Manager>,
 }
 
 impl Agent {
@@ -106,13 +115,20 @@ impl Agent {
         let listener = TcpListener::bind(options.listen).await.map_err(listen)?;
         let address = listener.local_addr().map_err(listen)?;
         let file = RecordFile::new(options.record.clone());
-        let record = if let Some(record) = file.read()? {
+        let mut record: AgentRecord = if let Some(record) = file.read()? {
             record
         } else {
             let record = AgentRecord::new(entropy::uuid(), entropy::uuid());
             file.write(&record)?;
             record
         };
+        let mut manager = None;
+        if let (Some(credentials), Some(pachd)) = (options.credentials.clone(), &options.pachd) {
+            let AgentCredentials { server, id, secret, .. } = credentials.clone();
+            record.tie = Some(LicenseServerCredentials { license_server: server, id, secret });
+            let (path, clock) = (&options.record, Arc::clone(&clock));
+            manager = Some(Manager::open(credentials, path, &options.roots, pachd, clock)?);
+        }
         let deployment_id =
             options.deployment_id.clone().unwrap_or_else(|| record.deployment_id.clone());
         // Enterprise servers ignore reports with a longer interval.
@@ -125,7 +141,7 @@ impl Agent {
         };
         let enterprise_state =
             Arc::new(EnterpriseState::new(file, record, clock, options.roots.clone(), report));
-        Ok(Agent { listener, address, options, enterprise_state, deployment_id })
+        Ok(Agent { listener, address, options, enterprise_state, deployment_id, manager })
     }
 
     pub fn address(&self) -> SocketAddr {
@@ -138,6 +154,7 @@ impl Agent {
             enterprise_state: Arc::clone(&self.enterprise_state),
             version: self.options.version.clone(),
             deployment_id: self.deployment_id.clone(),
+            is_managing: self.manager.is_some(),
         };
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status("", tonic_health::ServingStatus::Serving).await;
@@ -173,12 +190,15 @@ impl Agent {
             )
             .add_service(VersionServer::new(service))
             .serve_with_incoming_shutdown(TcpListenerStream::new(self.listener), stop);
-        let registering = async {
+        let working = async {
             if let Some(registration) = &self.options.registration {
                 let options = &self.options;
                 let enterprise_state = &*self.enterprise_state;
                 let registrar = Registrar { registration, options, enterprise_state };
                 registrar.register_until_successful().await;
+            }
+            if let Some(manager) = &self.manager {
+                Box::pin(manager.run(self.options.interval)).await;
             }
             // The registration must not end the `select!` below.
             std::future::pending::<()>().await;
@@ -187,7 +207,7 @@ impl Agent {
         tokio::select! {
             served = serving => Ok(served?),
             () = shutdown_timeout => Ok(()),
-            () = registering => Ok(()),
+            () = working => Ok(()),
             () = heartbeats => Ok(()),
         }
     }

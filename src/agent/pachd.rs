@@ -68,6 +68,8 @@ pub struct Pachd {
     /// File with a token, read for each heartbeat. Without one, a pachd with auth logs an error for
     /// each heartbeat.
     pub token_file: Option<PathBuf>,
+    /// The token of a managing agent, instead of the file; marked as sensitive.
+    pub token: Option<MetadataValue<Ascii>>,
 }
 
 impl Pachd {
@@ -143,7 +145,7 @@ impl Pachd {
     }
 
     fn token(&self) -> Option<MetadataValue<Ascii>> {
-        let path = self.token_file.as_ref()?;
+        let Some(path) = &self.token_file else { return self.token.clone() };
         let text = muster_text::read(path).map_err(|error| error.to_string());
         let token = text.and_then(|text| {
             text.trim().parse().map_err(|_| "it has invalid characters".to_owned())
@@ -218,7 +220,7 @@ fn reason(status: &Status) -> &str {
 }
 
 /// Replaces control characters, and cuts the text, so that enterprise servers accept it.
-fn limit_text(text: &str, bytes_max: usize) -> String {
+pub(super) fn limit_text(text: &str, bytes_max: usize) -> String {
     let mut limited = String::new();
     for character in text.chars().map(|it| if it.is_control() { ' ' } else { it }) {
         if limited.len() + character.len_utf8() > bytes_max {

@@ -3,12 +3,14 @@
 
 use std::fs;
 use std::io::{self, Write};
+use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 
 use muster_cluster::folder::sync_parent;
 use muster_proto::enterprise_v2::{LicenseRecord, State};
 use muster_text::parse_error;
 use prost_types::Timestamp;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -158,21 +160,21 @@ pub enum RecordError {
 /// The content of the file, with a checksum.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ChecksummedRecord {
+struct ChecksummedRecord<R> {
     format: u32,
     /// Hexadecimal, of the record in compact JSON.
     sha256: String,
-    record: AgentRecord,
+    record: R,
 }
 
-impl ChecksummedRecord {
-    fn new(record: &AgentRecord) -> io::Result<Self> {
+impl<R: Clone + Serialize> ChecksummedRecord<R> {
+    fn new(record: &R) -> io::Result<Self> {
         let sha256 = hex::encode(Sha256::digest(serde_json::to_vec(record)?));
         Ok(ChecksummedRecord { format: FORMAT, sha256, record: record.clone() })
     }
 
     /// Verifies the checksum.
-    fn verify(self) -> Result<AgentRecord, String> {
+    fn verify(self) -> Result<R, String> {
         if self.format != FORMAT {
             return Err(format!("unknown format {}", self.format));
         }
@@ -185,17 +187,18 @@ impl ChecksummedRecord {
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct RecordFile {
+pub(super) struct RecordFile<R = AgentRecord> {
     path: PathBuf,
+    content: PhantomData<R>,
 }
 
-impl RecordFile {
+impl<R: Clone + Serialize + DeserializeOwned> RecordFile<R> {
     pub(super) fn new(path: PathBuf) -> Self {
-        RecordFile { path }
+        RecordFile { path, content: PhantomData }
     }
 
     /// `None` if there is no file.
-    pub(super) fn read(&self) -> Result<Option<AgentRecord>, RecordError> {
+    pub(super) fn read(&self) -> Result<Option<R>, RecordError> {
         let text = match fs::read(&self.path) {
             Ok(text) => text,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -204,13 +207,13 @@ impl RecordFile {
             }
         };
         let damaged = |reason: String| RecordError::Damaged { path: self.path.clone(), reason };
-        let sealed: ChecksummedRecord =
+        let sealed: ChecksummedRecord<R> =
             serde_json::from_slice(&text).map_err(|error| damaged(parse_error::json(&error)))?;
         sealed.verify().map(Some).map_err(damaged)
     }
 
     /// Replaces the file atomically and durably.
-    pub(super) fn write(&self, record: &AgentRecord) -> Result<(), RecordError> {
+    pub(super) fn write(&self, record: &R) -> Result<(), RecordError> {
         self.replace(record).map_err(|source| RecordError::Io {
             path: self.path.clone(),
             operation: "write",
@@ -218,7 +221,7 @@ impl RecordFile {
         })
     }
 
-    fn replace(&self, record: &AgentRecord) -> io::Result<()> {
+    fn replace(&self, record: &R) -> io::Result<()> {
         let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty());
         let folder = folder.unwrap_or_else(|| Path::new("."));
         fs::create_dir_all(folder)?;
@@ -305,7 +308,7 @@ mod tests {
     fn damaged_and_newer_files_are_rejected() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("agent.json");
-        let file = RecordFile::new(path.clone());
+        let file: RecordFile = RecordFile::new(path.clone());
         fs::write(&path, "{\"format\": 1").unwrap();
         assert!(matches!(file.read(), Err(RecordError::Damaged { .. })));
         let newer = ChecksummedRecord { format: 2, ..ChecksummedRecord::new(&record()).unwrap() };

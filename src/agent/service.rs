@@ -23,9 +23,19 @@ pub(super) struct AgentService {
     pub(super) enterprise_state: Arc<EnterpriseState>,
     pub(super) version: Version,
     pub(super) deployment_id: String,
+    pub(super) is_managing: bool,
 }
 
 impl AgentService {
+    /// The registration of a managing agent is that of its credentials file.
+    fn check_unmanaged(&self) -> Result<(), Status> {
+        if self.is_managing {
+            let text = "this agent manages a cluster: send the request to its pachd";
+            return Err(Status::failed_precondition(text));
+        }
+        Ok(())
+    }
+
     /// The state, the expiry and the activation code.
     fn state_and_code(&self) -> (State, Option<TokenInfo>, String) {
         let state = self.enterprise_state.state();
@@ -49,6 +59,7 @@ impl enterprise::Api for AgentService {
         &self,
         request: Request<ActivateRequest>,
     ) -> Result<Response<ActivateResponse>, Status> {
+        self.check_unmanaged()?;
         let ActivateRequest { license_server, id, secret } = request.into_inner();
         self.enterprise_state
             .activate(LicenseServerCredentials { license_server, id, secret })
@@ -69,6 +80,7 @@ impl enterprise::Api for AgentService {
         &self,
         _: Request<GetActivationCodeRequest>,
     ) -> Result<Response<GetActivationCodeResponse>, Status> {
+        self.check_unmanaged()?;
         let (state, info, activation_code) = self.state_and_code();
         let response = GetActivationCodeResponse { state: state.into(), info, activation_code };
         Ok(Response::new(response))
@@ -94,6 +106,7 @@ impl enterprise::Api for AgentService {
         &self,
         _: Request<DeactivateRequest>,
     ) -> Result<Response<DeactivateResponse>, Status> {
+        self.check_unmanaged()?;
         self.enterprise_state.deactivate().await?;
         Ok(Response::new(DeactivateResponse {}))
     }

@@ -183,6 +183,7 @@ impl TestEnvironment {
             deployment_id: Some("dep-1".to_owned()),
             roots: TrustedCertificates::System,
             registration: None,
+            credentials: None,
         }
     }
 
@@ -271,7 +272,8 @@ async fn the_last_known_status_of_a_pachd_survives_a_restart() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string().parse().unwrap();
     drop(listener);
-    let pachd = Pachd { address, roots: TrustedCertificates::System, token_file: None };
+    let pachd =
+        Pachd { address, roots: TrustedCertificates::System, token_file: None, token: None };
     let options = AgentOptions { pachd: Some(pachd), ..environment.options() };
     let (mut client, _stop) = environment.agent(options).await;
     client.activate(environment.activate_request()).await.unwrap();
@@ -340,7 +342,7 @@ async fn the_status_of_a_pachd_is_reported() {
     let roots = TrustedCertificates::System;
     let options = || AgentOptions {
         attributes: AgentReport { region: "eu".to_owned(), ..AgentReport::default() },
-        pachd: Some(Pachd { address, roots, token_file: None }),
+        pachd: Some(Pachd { address, roots, token_file: None, token: None }),
         ..environment.options()
     };
     let last = || {
@@ -408,7 +410,12 @@ async fn agents_leave_the_only_secret_of_an_older_server_to_a_registered_pachd()
         environment.server.state.lock().unwrap().is_registered = true;
         let address = format!("grpc://{listen}").parse().unwrap();
         let options = AgentOptions {
-            pachd: Some(Pachd { address, roots: TrustedCertificates::System, token_file: None }),
+            pachd: Some(Pachd {
+                address,
+                roots: TrustedCertificates::System,
+                token_file: None,
+                token: None,
+            }),
             registration: Some(AgentRegistration {
                 server: environment.address.clone(),
                 token: None,

@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use muster::agent::{self, AgentError, AgentRegistration, LicenseServerToken, Pachd, RecordError};
+use muster::agent::{
+    self, AgentCredentials, AgentError, AgentRegistration, LicenseServerToken, Pachd, RecordError,
+};
 use muster::net::address::{Address, AddressError};
 use muster::net::dial::TrustedCertificates;
 use muster::runtime::clock::SystemClock;
@@ -22,6 +24,7 @@ use muster_text::pem::{self, PemError};
 use muster_text::{file_name, go_duration};
 use prost::Message as _;
 use tokio::signal::unix::{SignalKind, signal};
+use tonic::metadata::{Ascii, MetadataValue};
 
 use super::environment::Environment;
 use super::output::{Exit, Failure};
@@ -30,6 +33,9 @@ use super::output::{Exit, Failure};
 ///
 /// It waits for `muster enterprise register`, or registers itself with `--enterprise-server`. While
 /// the enterprise server is unreachable, the last known license remains valid until it expires.
+///
+/// With `--credentials`, it manages the cluster: it applies access policies, locks of users, new
+/// licenses and rotations of secrets.
 #[derive(Debug, Args)]
 pub(super) struct AgentArgs {
     /// Address to listen on.
@@ -40,7 +46,8 @@ pub(super) struct AgentArgs {
         default_value = "127.0.0.1:30650"
     )]
     listen: SocketAddr,
-    /// File that stores the registration and the license.
+    /// File that stores the registration and the license. With `--credentials`, a second file beside
+    /// it stores policies, locks, and which roles the agent has bound.
     #[arg(
         long,
         env = "MUSTER_AGENT_RECORD",
@@ -73,6 +80,16 @@ pub(super) struct AgentArgs {
         requires = "cluster"
     )]
     cluster_token_file: Option<PathBuf>,
+    /// File that `muster fleet enroll` has written, read at startup. The agent then manages
+    /// `--cluster`. It checks the roles every 30s, or at a shorter `--interval`.
+    #[arg(
+        long,
+        env = "MUSTER_AGENT_CREDENTIALS",
+        value_name = "FILE",
+        requires = "cluster",
+        conflicts_with_all = ["enterprise_server", "cluster_token_file"]
+    )]
+    credentials: Option<PathBuf>,
     /// PEM file of the TLS certificate chain.
     #[arg(long, env = "MUSTER_AGENT_TLS_CERT", value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<PathBuf>,
@@ -186,7 +203,9 @@ impl AgentArgs {
         }
         let registration = self.registration(environment)?;
         let attributes = self.attributes()?;
-        let pachd = self.pachd()?;
+        let (credentials, token) =
+            self.credentials.as_deref().map(read_credentials).transpose()?.unzip();
+        let pachd = self.pachd(token)?;
         let tls = match (&self.tls_cert, &self.tls_key) {
             (Some(certificate), Some(key)) => {
                 let certificate = read_pem(certificate, pem::certificates_as_pem)?;
@@ -208,6 +227,7 @@ impl AgentArgs {
             deployment_id: self.deployment_id,
             roots: read_roots(self.ca_cert.as_deref())?,
             registration,
+            credentials,
         })
     }
 
@@ -230,10 +250,10 @@ impl AgentArgs {
         Ok(attributes)
     }
 
-    fn pachd(&self) -> Result<Option<Pachd>, Failure> {
+    fn pachd(&self, token: Option<MetadataValue<Ascii>>) -> Result<Option<Pachd>, Failure> {
         let Some(address) = self.cluster.clone() else { return Ok(None) };
         let roots = read_roots(self.cluster_ca_cert.as_deref())?;
-        Ok(Some(Pachd { address, roots, token_file: self.cluster_token_file.clone() }))
+        Ok(Some(Pachd { address, roots, token_file: self.cluster_token_file.clone(), token }))
     }
 
     /// The registration settings: flags take precedence over the variables of a Pachyderm member.
@@ -270,6 +290,24 @@ impl AgentArgs {
             server,
         }))
     }
+}
+
+/// Also returns the token for pachd.
+fn read_credentials(path: &Path) -> Result<(AgentCredentials, MetadataValue<Ascii>), Failure> {
+    let read = || {
+        let text = muster_text::read(path).map_err(|error| error.to_string())?;
+        let credentials = AgentCredentials::parse(&text)?;
+        let token = credentials.cluster_token.parse::<MetadataValue<Ascii>>();
+        let mut token = token.map_err(|_| "`cluster_token` has invalid characters".to_owned())?;
+        token.set_sensitive(true);
+        Ok((credentials, token))
+    };
+    read().map_err(|reason: String| {
+        Failure::new(format!("cannot read the credentials in {}", file_name(path)))
+            .cause(reason)
+            .exit(Exit::InvalidConfig)
+            .hint("use the file that `muster fleet enroll` has written")
+    })
 }
 
 /// The certificates in a PEM file, or those of the system.

@@ -20,6 +20,7 @@ mod group;
 mod identity;
 mod interface;
 mod license;
+mod management;
 mod migration;
 mod project;
 mod secrets;

@@ -12,6 +12,7 @@ use super::output::{self, Exit, Failure};
 mod etcd;
 mod heartbeat;
 mod load;
+mod lock;
 mod login;
 mod session;
 
@@ -24,6 +25,7 @@ pub(super) enum Bench {
     Etcd(etcd::Etcd),
     Session(session::Session),
     Login(login::Login),
+    Lock(lock::Lock),
 }
 
 impl Bench {
@@ -33,6 +35,7 @@ impl Bench {
             Bench::Etcd(bench) => &bench.load,
             Bench::Session(bench) => &bench.load,
             Bench::Login(bench) => &bench.load,
+            Bench::Lock(bench) => &bench.load,
         }
     }
 }
@@ -55,6 +58,10 @@ pub(super) fn run(command: &Bench) -> Result<(), Failure> {
         Bench::Etcd(bench) => {
             let measured = runtime.block_on(bench.measure())?;
             report("etcd put", &bench.load, ("keys", bench.keys), &measured)
+        }
+        Bench::Lock(bench) => {
+            let measured = runtime.block_on(bench.measure())?;
+            report("lock", &bench.load, ("clusters", bench.load.clients.into()), &measured)
         }
         Bench::Session(bench) => {
             let parts = runtime.block_on(bench.measure())?;

@@ -1,5 +1,5 @@
 //! Mock of a `pachd` with repos, pipelines and an identity provider. It returns the configured
-//! responses and records all requests.
+//! responses and records all requests. `test_pachd` is a `pachd` with a state.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -49,11 +49,18 @@ const NEEDS_DATABASE: &str = "auth_v2.API/Authorize";
 pub(crate) const CONNECTION_REFUSED: &str = "failed to connect to `host=pg-bouncer user=pachyderm \
     database=pachyderm`: dial error (dial tcp 10.0.0.7:5432: connect: connection refused)";
 
-struct RecordedRequest {
-    path: String,
-    token: String,
-    message: Bytes,
+#[derive(Clone)]
+pub(super) struct RecordedRequest {
+    pub(super) path: String,
+    pub(super) token: String,
+    pub(super) message: Bytes,
 }
+
+/// The token of a request without one.
+pub(super) const ANONYMOUS: &str = "anonymous";
+
+type Handler =
+    Arc<dyn Fn(RecordedRequest) -> BoxFuture<'static, Result<Bytes, Status>> + Send + Sync>;
 
 type RecordedRequests = Arc<Mutex<Vec<RecordedRequest>>>;
 
@@ -66,15 +73,15 @@ pub(crate) struct MockPachd {
 
 #[derive(Clone)]
 struct MockService<const N: usize> {
-    responses: Arc<BTreeMap<&'static str, Result<Bytes, Status>>>,
+    handler: Handler,
     calls: RecordedRequests,
     database: Arc<Mutex<Database>>,
 }
 
 impl MockService<0> {
     fn other<const N: usize>(&self) -> MockService<N> {
-        let MockService { responses, calls, database } = self.clone();
-        MockService { responses, calls, database }
+        let MockService { handler, calls, database } = self.clone();
+        MockService { handler, calls, database }
     }
 }
 
@@ -93,13 +100,21 @@ pub(crate) fn fails(method: &'static str, text: &str) -> MockResponse {
 impl MockPachd {
     /// The last response of a method is used.
     pub(crate) async fn start(answers: Vec<MockResponse>) -> MockPachd {
+        let responses = BTreeMap::from_iter(answers);
+        MockPachd::serve(Arc::new(move |RecordedRequest { path, .. }| {
+            let unknown = || Err(Status::unimplemented(format!("unknown method {path}")));
+            Box::pin(ready(responses.get(path.as_str()).cloned().unwrap_or_else(unknown)))
+        }))
+        .await
+    }
+
+    pub(super) async fn serve(handler: Handler) -> MockPachd {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("grpc://{}", listener.local_addr().unwrap());
         let calls = RecordedRequests::default();
-        let responses = Arc::new(BTreeMap::from_iter(answers));
         let database = Arc::default();
         let first = MockService::<0> {
-            responses,
+            handler,
             calls: Arc::clone(&calls),
             database: Arc::clone(&database),
         };
@@ -145,18 +160,18 @@ impl<const N: usize> Service<Request<Body>> for MockService<N> {
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let path = request.uri().path().trim_start_matches('/').to_owned();
         let token = request.headers().get("authn-token").map(|it| it.to_str().unwrap());
-        let token = token.unwrap_or("anonymous").to_owned();
-        let unknown = || Err(Status::unimplemented(format!("unknown method {path}")));
-        let found = self.responses.get(path.as_str()).cloned().unwrap_or_else(unknown);
+        let token = token.unwrap_or(ANONYMOUS).to_owned();
+        let handler = Arc::clone(&self.handler);
         let calls = Arc::clone(&self.calls);
         let database =
             if path == NEEDS_DATABASE { *self.database.lock().unwrap() } else { Database::Working };
         Box::pin(async move {
             let frame = request.into_body().collect().await.unwrap().to_bytes();
             let message = frame.slice(FRAME_HEADER_BYTES..);
-            calls.lock().unwrap().push(RecordedRequest { path, token, message });
+            let request = RecordedRequest { path, token, message };
+            calls.lock().unwrap().push(request.clone());
             let found = match database {
-                Database::Working => found,
+                Database::Working => handler(request).await,
                 Database::RefusesConnections => Err(Status::unknown(CONNECTION_REFUSED)),
                 Database::Hangs => std::future::pending().await,
             };

@@ -1,0 +1,50 @@
+//! The file that `muster fleet enroll` writes for the agent of a managed cluster.
+
+use muster_text::parse_error;
+use serde::{Deserialize, Serialize};
+
+use crate::net::address::Address;
+
+/// The principal with which the agent administers its cluster.
+pub const ROBOT: &str = "robot:muster-agent";
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AgentCredentials {
+    /// `[scheme://]host[:port]` at which the agent reaches Muster.
+    pub server: String,
+    /// The cluster ID.
+    pub id: String,
+    /// The agent's secret at Muster.
+    pub secret: String,
+    /// The token of [`ROBOT`] at pachd.
+    pub cluster_token: String,
+    /// The address at which pachd reaches Muster; empty if it is `server`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub license_server: String,
+}
+
+impl std::fmt::Debug for AgentCredentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("AgentCredentials")
+            .field("server", &self.server)
+            .field("id", &self.id)
+            .finish_non_exhaustive()
+    }
+}
+
+impl AgentCredentials {
+    /// # Errors
+    /// What is wrong, without any of the text.
+    pub fn parse(text: &str) -> Result<AgentCredentials, String> {
+        let credentials: AgentCredentials =
+            serde_json::from_str(text).map_err(|error| parse_error::json(&error))?;
+        let AgentCredentials { server, id, secret, cluster_token, .. } = &credentials;
+        let fields =
+            [("server", server), ("id", id), ("secret", secret), ("cluster_token", cluster_token)];
+        if let Some((name, _)) = fields.iter().find(|(_, value)| value.is_empty()) {
+            return Err(format!("`{name}` is empty"));
+        }
+        server.parse::<Address>().map_err(|error| format!("`server`: {}", error.reason()))?;
+        Ok(credentials)
+    }
+}

@@ -1,0 +1,187 @@
+//! The requests of a managing agent to Muster and to pachd.
+
+use std::error::Error as _;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use muster_proto::auth_v2::api_client::ApiClient as AuthClient;
+use muster_proto::auth_v2::{self as auth, OidcConfig, Resource, ResourceType};
+use muster_proto::enterprise_v2::api_client::ApiClient as EnterpriseClient;
+use muster_proto::enterprise_v2::{ActivateRequest, GetStateRequest, HeartbeatRequest, State};
+use muster_proto::muster::v1::agent_client::AgentClient;
+use muster_proto::muster::v1::{SubmitSecretsRequest, SyncRequest, SyncResponse};
+use parking_lot::Mutex;
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::transport::Channel;
+use tonic::{Code, Request, Response, Status};
+
+use super::{Binding, Cluster, Server, WAIT};
+use crate::net::address::{Address, AddressError};
+use crate::net::dial::{self, MESSAGE_BYTES_MAX, TrustedCertificates};
+use crate::net::metadata::TOKEN;
+
+const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// For a request, in addition to the time that it asks the server to wait.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Opened on demand, and again after a failure, so that another replica can take over.
+pub(super) struct Connection {
+    address: String,
+    roots: TrustedCertificates,
+    token: Option<MetadataValue<Ascii>>,
+    channel: Mutex<Option<Channel>>,
+}
+
+impl Connection {
+    pub(super) fn new(
+        address: String,
+        roots: TrustedCertificates,
+        token: Option<MetadataValue<Ascii>>,
+    ) -> Connection {
+        Connection { address, roots, token, channel: Mutex::new(None) }
+    }
+
+    async fn channel(&self) -> Result<Channel, Status> {
+        let open = self.channel.lock().clone();
+        if let Some(channel) = open {
+            return Ok(channel);
+        }
+        let invalid = |error: AddressError| Status::invalid_argument(error.reason());
+        let address: Address = self.address.parse().map_err(invalid)?;
+        let channel = dial::connect(&address, &self.roots, DIAL_TIMEOUT, |_| {})
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
+        *self.channel.lock() = Some(channel.clone());
+        Ok(channel)
+    }
+
+    fn request<T>(&self, message: T) -> Request<T> {
+        let mut request = Request::new(message);
+        if let Some(token) = &self.token {
+            request.metadata_mut().insert(TOKEN, token.clone());
+        }
+        request
+    }
+
+    async fn auth(&self) -> Result<AuthClient<Channel>, Status> {
+        Ok(AuthClient::new(self.channel().await?).max_decoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    async fn call<T>(
+        &self,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, Status> {
+        self.call_within(TIMEOUT, call).await
+    }
+
+    /// An error with the code `Unknown` is always a response of the other side.
+    async fn call_within<T>(
+        &self,
+        limit: Duration,
+        call: impl Future<Output = Result<Response<T>, Status>>,
+    ) -> Result<T, Status> {
+        let no_response = |reason: &str| {
+            Status::unavailable(format!("no response from {}: {reason}", self.address))
+        };
+        let status = match tokio::time::timeout(limit, call).await {
+            Ok(Ok(response)) => return Ok(response.into_inner()),
+            Ok(Err(status)) if status.source().is_some() => no_response(status.message()),
+            Ok(Err(status)) => status,
+            Err(_) => no_response("timeout"),
+        };
+        if ![Code::Unknown, Code::Unimplemented].contains(&status.code()) {
+            *self.channel.lock() = None;
+        }
+        Err(status)
+    }
+}
+
+#[async_trait]
+impl Server for Connection {
+    async fn sync(&self, request: SyncRequest) -> Result<SyncResponse, Status> {
+        let limit = if request.wait.is_some() { WAIT + TIMEOUT } else { TIMEOUT };
+        let client = AgentClient::new(self.channel().await?);
+        let mut client = client.max_decoding_message_size(MESSAGE_BYTES_MAX);
+        self.call_within(limit, client.sync(request)).await
+    }
+
+    async fn submit_secrets(&self, request: SubmitSecretsRequest) -> Result<(), Status> {
+        self.call(AgentClient::new(self.channel().await?).submit_secrets(request)).await.map(drop)
+    }
+}
+
+fn resource(project: &str) -> Resource {
+    let kind = if project.is_empty() { ResourceType::Cluster } else { ResourceType::Project };
+    Resource { r#type: kind.into(), name: project.to_owned() }
+}
+
+#[async_trait]
+impl Cluster for Connection {
+    async fn users(&self) -> Result<Vec<String>, Status> {
+        let request = self.request(auth::GetUsersRequest::default());
+        Ok(self.call(self.auth().await?.get_users(request)).await?.usernames)
+    }
+
+    async fn revoke_tokens(&self, user: &str) -> Result<(), Status> {
+        let request =
+            self.request(auth::RevokeAuthTokensForUserRequest { username: user.to_owned() });
+        self.call(self.auth().await?.revoke_auth_tokens_for_user(request)).await.map(drop)
+    }
+
+    async fn set_groups(&self, user: &str, groups: Vec<String>) -> Result<(), Status> {
+        let request =
+            self.request(auth::SetGroupsForUserRequest { username: user.to_owned(), groups });
+        self.call(self.auth().await?.set_groups_for_user(request)).await.map(drop)
+    }
+
+    async fn binding(&self, project: &str) -> Result<Binding, Status> {
+        let request =
+            self.request(auth::GetRoleBindingRequest { resource: Some(resource(project)) });
+        let response = self.call(self.auth().await?.get_role_binding(request)).await?;
+        let entries = response.binding.unwrap_or_default().entries.into_iter();
+        Ok(entries
+            .map(|(principal, roles)| (principal, roles.roles.into_keys().collect()))
+            .collect())
+    }
+
+    async fn set_roles(
+        &self,
+        project: &str,
+        principal: &str,
+        roles: Vec<String>,
+    ) -> Result<(), Status> {
+        let (resource, principal) = (Some(resource(project)), principal.to_owned());
+        let request = self.request(auth::ModifyRoleBindingRequest { resource, principal, roles });
+        self.call(self.auth().await?.modify_role_binding(request)).await.map(drop)
+    }
+
+    async fn login_config(&self) -> Result<OidcConfig, Status> {
+        let request = self.request(auth::GetConfigurationRequest {});
+        let response = self.call(self.auth().await?.get_configuration(request)).await?;
+        Ok(response.configuration.unwrap_or_default())
+    }
+
+    async fn set_login_config(&self, config: OidcConfig) -> Result<(), Status> {
+        let request = self.request(auth::SetConfigurationRequest { configuration: Some(config) });
+        self.call(self.auth().await?.set_configuration(request)).await.map(drop)
+    }
+
+    async fn is_registered(&self) -> Result<bool, Status> {
+        let mut client = EnterpriseClient::new(self.channel().await?);
+        match self.call(client.get_state(self.request(GetStateRequest {}))).await {
+            Err(status) if status.code() == Code::Unimplemented => Ok(false),
+            response => Ok(response?.state() != State::None),
+        }
+    }
+
+    async fn register(&self, request: ActivateRequest) -> Result<(), Status> {
+        let mut client = EnterpriseClient::new(self.channel().await?);
+        self.call(client.activate(self.request(request))).await.map(drop)
+    }
+
+    async fn send_heartbeat(&self) -> Result<(), Status> {
+        let mut client = EnterpriseClient::new(self.channel().await?);
+        self.call(client.heartbeat(self.request(HeartbeatRequest {}))).await.map(drop)
+    }
+}

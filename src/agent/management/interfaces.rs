@@ -1,0 +1,44 @@
+//! All IO of a managing agent. A request that fails may have had its effect.
+
+use async_trait::async_trait;
+use muster_proto::auth_v2::OidcConfig;
+use muster_proto::enterprise_v2::ActivateRequest;
+use muster_proto::muster::v1::{SubmitSecretsRequest, SyncRequest, SyncResponse};
+use tonic::Status;
+
+use super::{Binding, ManagementRecord};
+
+/// Muster.
+#[async_trait]
+pub trait Server: Send + Sync {
+    async fn sync(&self, request: SyncRequest) -> Result<SyncResponse, Status>;
+    async fn submit_secrets(&self, request: SubmitSecretsRequest) -> Result<(), Status>;
+}
+
+/// pachd, as its administrator. An empty `project` is the cluster.
+#[async_trait]
+pub trait Cluster: Send + Sync {
+    /// Everyone who has signed in.
+    async fn users(&self) -> Result<Vec<String>, Status>;
+    async fn revoke_tokens(&self, user: &str) -> Result<(), Status>;
+    async fn set_groups(&self, user: &str, groups: Vec<String>) -> Result<(), Status>;
+    async fn binding(&self, project: &str) -> Result<Binding, Status>;
+    async fn set_roles(
+        &self,
+        project: &str,
+        principal: &str,
+        roles: Vec<String>,
+    ) -> Result<(), Status>;
+    async fn login_config(&self) -> Result<OidcConfig, Status>;
+    async fn set_login_config(&self, config: OidcConfig) -> Result<(), Status>;
+    /// Whether it has a license server, which it never has from 2.12 on.
+    async fn is_registered(&self) -> Result<bool, Status>;
+    async fn register(&self, request: ActivateRequest) -> Result<(), Status>;
+    async fn send_heartbeat(&self) -> Result<(), Status>;
+}
+
+#[async_trait]
+pub trait RecordStore: Send + Sync {
+    /// Replaces the record atomically and durably.
+    async fn save(&self, record: &ManagementRecord) -> Result<(), Status>;
+}

@@ -1,0 +1,182 @@
+//! Decides whose tokens must be revoked. No IO.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use muster_cluster::types::Timestamp;
+use muster_proto::muster::v1::LockChange;
+use serde::{Deserialize, Serialize};
+
+use crate::runtime::clock;
+
+/// Revocations continue this long after the last ID token has expired: pachd keeps a login in the
+/// browser for 3 minutes, and its clock may differ.
+const MARGIN_US: u64 = 5 * 60 * 1_000_000;
+
+/// A finished lock is kept as long as the server keeps an unlocked user, so that receiving it again
+/// does not sign that user out.
+const RETENTION_US: u64 = 90 * 24 * 3600 * 1_000_000;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Progress {
+    New,
+    Repeating,
+    Finished,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Lock {
+    /// Distinguishes a repeated lock from the one that is just being applied.
+    revision: u64,
+    spellings: Vec<String>,
+    /// By the server's clock.
+    locked_at_us: u64,
+    /// By the agent's clock.
+    repeat_until_us: u64,
+    is_unlocked: bool,
+    progress: Progress,
+}
+
+/// By user, in lower case.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Locks(BTreeMap<String, Lock>);
+
+fn micros(time: Option<prost_types::Timestamp>) -> Option<u64> {
+    time.as_ref().and_then(clock::from_message).map(|time| time.0)
+}
+
+impl Locks {
+    pub(super) fn receive(
+        &mut self,
+        change: LockChange,
+        revision: u64,
+        server_time: Option<prost_types::Timestamp>,
+        now: Timestamp,
+    ) {
+        let locked_at_us = micros(change.locked_at).unwrap_or_default();
+        let known = self.0.get(&change.user).filter(|_| change.unlocked);
+        // A restored server repeats the end of an earlier lock.
+        if known.is_some_and(|lock| lock.locked_at_us > locked_at_us) {
+            return;
+        }
+        let is_done = known.is_some_and(|lock| {
+            lock.locked_at_us == locked_at_us && lock.progress != Progress::New
+        });
+        let ahead = now.0.saturating_sub(micros(server_time).unwrap_or(now.0));
+        let expiry = micros(change.id_tokens_expire_at).unwrap_or_default();
+        let lock = Lock {
+            revision,
+            spellings: change.spellings,
+            locked_at_us,
+            repeat_until_us: expiry.saturating_add(ahead).saturating_add(MARGIN_US),
+            is_unlocked: change.unlocked,
+            progress: if is_done { Progress::Finished } else { Progress::New },
+        };
+        self.0.insert(change.user, lock);
+    }
+
+    pub(super) fn forget_old(&mut self, now: Timestamp) {
+        self.0.retain(|_, lock| {
+            lock.progress != Progress::Finished
+                || now.0 < lock.repeat_until_us.saturating_add(RETENTION_US)
+        });
+    }
+
+    /// The locks to apply now. New ones do not wait for the repetition of all others.
+    pub(super) fn due(&self) -> Locks {
+        let has_new = self.0.values().any(|lock| lock.progress == Progress::New);
+        let progress = if has_new { Progress::New } else { Progress::Repeating };
+        let due = self.0.iter().filter(|(_, lock)| lock.progress == progress);
+        Locks(due.map(|(user, lock)| (user.clone(), lock.clone())).collect())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Every spelling of these users that the server or the cluster knows.
+    pub(super) fn subjects(&self, users_of_cluster: Vec<String>) -> BTreeSet<String> {
+        let is_locked = |user: &String| self.0.contains_key(&user.to_ascii_lowercase());
+        let spellings = self.0.values().flat_map(|lock| &lock.spellings);
+        let of_server = self.0.keys().chain(spellings).cloned();
+        users_of_cluster.into_iter().filter(is_locked).chain(of_server).collect()
+    }
+
+    /// The revocation for `applied`, which began at `started`, has succeeded.
+    pub(super) fn revoked(&mut self, applied: &Locks, started: Timestamp) {
+        for (user, applied) in &applied.0 {
+            if let Some(lock) = self.0.get_mut(user).filter(|lock| *lock == applied) {
+                let is_last = lock.is_unlocked || started.0 > lock.repeat_until_us;
+                lock.progress = if is_last { Progress::Finished } else { Progress::Repeating };
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR: u64 = 3600 * 1_000_000;
+
+    fn time(hours: u64) -> prost_types::Timestamp {
+        clock::to_message(Timestamp(hours * HOUR))
+    }
+
+    /// Receives a lock of the hour `at`, while the agent's clock is `ahead` by some hours.
+    fn receive(locks: &mut Locks, at: u64, unlocked: bool, ahead: u64) {
+        let change = LockChange {
+            user: "user:ann@x".to_owned(),
+            spellings: vec!["user:Ann@x".to_owned()],
+            locked_at: Some(time(at)),
+            id_tokens_expire_at: Some(time(at + 24)),
+            unlocked,
+        };
+        locks.receive(change, at, Some(time(at)), Timestamp((at + ahead) * HOUR));
+    }
+
+    /// Whether there was something to revoke.
+    fn apply(locks: &mut Locks, hour: u64) -> bool {
+        let due = locks.due();
+        locks.revoked(&due, Timestamp(hour * HOUR));
+        !due.is_empty()
+    }
+
+    #[test]
+    fn revocations_end_after_the_id_tokens_also_with_a_clock_that_is_ahead() {
+        let mut locks = Locks::default();
+        receive(&mut locks, 1, false, 10);
+        let applied = [11, 26, 35, 36, 37].map(|hour| apply(&mut locks, hour));
+        assert_eq!(applied, [true, true, true, true, false]);
+    }
+
+    #[test]
+    fn an_unlocked_user_is_revoked_only_if_the_lock_was_missed() {
+        let mut locks = Locks::default();
+        receive(&mut locks, 1, true, 0);
+        assert_eq!([2, 3].map(|hour| apply(&mut locks, hour)), [true, false]);
+        receive(&mut locks, 4, false, 0);
+        assert!(apply(&mut locks, 4));
+        receive(&mut locks, 1, true, 0);
+        assert!(apply(&mut locks, 5), "the end of an earlier lock has ended this one");
+        receive(&mut locks, 4, true, 0);
+        assert!(!apply(&mut locks, 6));
+    }
+
+    #[test]
+    fn only_finished_locks_are_forgotten() {
+        let mut locks = Locks::default();
+        receive(&mut locks, 1, false, 0);
+        locks.forget_old(Timestamp(9000 * HOUR));
+        assert!(apply(&mut locks, 9000));
+        locks.forget_old(Timestamp(9000 * HOUR));
+        assert!(locks.is_empty());
+    }
+
+    #[test]
+    fn all_spellings_are_revoked() {
+        let mut locks = Locks::default();
+        receive(&mut locks, 1, false, 0);
+        let subjects = locks.subjects(vec!["user:ANN@X".to_owned(), "user:bob@x".to_owned()]);
+        assert_eq!(Vec::from_iter(subjects), ["user:ANN@X", "user:Ann@x", "user:ann@x"]);
+    }
+}

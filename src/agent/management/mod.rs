@@ -1,0 +1,233 @@
+//! The managing part of the agent: fetches policies, locks, groups and requests from Muster, stores
+//! them, applies them to its cluster, and reports the result.
+//!
+//! Three loops share only the record. So a slow pachd does not delay a report, many roles do not
+//! delay a lock, and everything stays in force while Muster is away.
+
+mod apply;
+mod grpc;
+mod interfaces;
+mod locks;
+mod policies;
+mod record;
+mod schedule;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use muster_proto::muster::v1::{SyncReport, SyncRequest};
+use sha2::{Digest, Sha256};
+use tokio::sync::{Mutex, watch};
+use tonic::{Code, Status};
+use tracing::{info, warn};
+
+use super::pachd::{PROBLEM_BYTES_MAX, limit_text};
+use super::record::RecordFile;
+use super::{AgentCredentials, Pachd, RecordError};
+use crate::net::dial::TrustedCertificates;
+use crate::runtime::clock::Clock;
+use crate::runtime::supervisor;
+
+pub use interfaces::{Cluster, RecordStore, Server};
+pub use policies::Binding;
+pub use record::ManagementRecord;
+
+/// The longest wait that the server allows.
+const WAIT: Duration = Duration::from_secs(25);
+
+/// What can fail; the first problem is reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Task {
+    Store,
+    Locks,
+    Policies,
+    Groups,
+    License,
+    Rotation,
+}
+
+impl Task {
+    fn action(self) -> &'static str {
+        match self {
+            Task::Store => "store what Muster sends",
+            Task::Locks => "revoke tokens",
+            Task::Policies => "apply the policies",
+            Task::Groups => "update groups",
+            Task::License => "update the license",
+            Task::Rotation => "rotate the secrets",
+        }
+    }
+}
+
+struct Shared {
+    /// As on disk.
+    record: Arc<ManagementRecord>,
+    problems: BTreeMap<Task, String>,
+    /// The last report that the server has certainly stored.
+    acknowledged: Option<SyncReport>,
+}
+
+impl Shared {
+    fn report(&self) -> SyncReport {
+        self.record.report(self.problems.values().next().cloned().unwrap_or_default())
+    }
+}
+
+pub struct Manager {
+    credentials: AgentCredentials,
+    server: Box<dyn Server>,
+    cluster: Box<dyn Cluster>,
+    store: Box<dyn RecordStore>,
+    clock: Arc<dyn Clock>,
+    shared: watch::Sender<Shared>,
+    /// Serializes changes of the record.
+    change_lock: Mutex<()>,
+}
+
+impl Manager {
+    pub fn new(
+        credentials: AgentCredentials,
+        record: ManagementRecord,
+        (server, cluster, store): (Box<dyn Server>, Box<dyn Cluster>, Box<dyn RecordStore>),
+        clock: Arc<dyn Clock>,
+    ) -> Manager {
+        let record = record.for_enrollment(hex::encode(Sha256::digest(&credentials.secret)));
+        let shared =
+            Shared { record: Arc::new(record), problems: BTreeMap::new(), acknowledged: None };
+        let (shared, change_lock) = (watch::Sender::new(shared), Mutex::new(()));
+        Manager { credentials, server, cluster, store, clock, shared, change_lock }
+    }
+
+    /// Its record is a file beside that of the license, which earlier releases can still read.
+    pub(super) fn open(
+        credentials: AgentCredentials,
+        license_record: &Path,
+        roots: &TrustedCertificates,
+        pachd: &Pachd,
+        clock: Arc<dyn Clock>,
+    ) -> Result<Manager, RecordError> {
+        let file = RecordFile::new(license_record.with_extension("management.json"));
+        let record = file.read()?.unwrap_or_default();
+        let server = grpc::Connection::new(credentials.server.clone(), roots.clone(), None);
+        let token = pachd.token.clone();
+        let cluster = grpc::Connection::new(pachd.address.to_string(), pachd.roots.clone(), token);
+        Ok(Manager::new(
+            credentials,
+            record,
+            (Box::new(server), Box::new(cluster), Box::new(file)),
+            clock,
+        ))
+    }
+
+    /// Sends the report, and stores what is new. If the server has that report already, waits for a
+    /// change on either side. A new report is never cancelled: it could overtake the next one.
+    ///
+    /// Returns whether the agent has policies or locks that a restore has lost; `None` without a
+    /// response.
+    pub async fn sync(&self) -> Result<Option<bool>, Status> {
+        let mut changes = self.shared.subscribe();
+        let (report, received, is_known) = {
+            let shared = changes.borrow();
+            let report = shared.report();
+            let is_known = shared.acknowledged.as_ref() == Some(&report);
+            (report, shared.record.received, is_known)
+        };
+        let request = SyncRequest {
+            id: self.credentials.id.clone(),
+            secret: self.credentials.secret.clone(),
+            received: Some(received.into()),
+            report: Some(report.clone()),
+            wait: WAIT.try_into().ok().filter(|_| is_known),
+        };
+        let changed = async { changes.wait_for(|shared| shared.report() != report).await.is_ok() };
+        let response = tokio::select! {
+            biased;
+            response = self.server.sync(request) => response,
+            _ = changed, if is_known => return Ok(None),
+        };
+        self.shared.send_modify(|it| it.acknowledged = response.is_ok().then_some(report));
+        let response = response?;
+        let (has_newer_state, now) = (response.has_newer_state, self.clock.now());
+        let users: Vec<_> =
+            response.locks.iter().map(|it| (it.user.clone(), it.unlocked)).collect();
+        let stored = self.change(|record| record.receive(response, now)).await;
+        self.note(Task::Store, &stored);
+        stored?;
+        for (user, unlocked) in users {
+            info!(user, unlocked, "lock received");
+        }
+        Ok(Some(has_newer_state))
+    }
+
+    /// Revokes the tokens of locked users. Returns whether it succeeded.
+    pub async fn apply_locks(&self) -> bool {
+        self.note(Task::Locks, &self.revoke_tokens().await)
+    }
+
+    /// Applies everything but locks. Returns whether all of it succeeded.
+    pub async fn apply_settings(&self) -> bool {
+        let results = [
+            self.note(Task::Groups, &self.set_groups().await),
+            self.note(Task::Policies, &self.bind_roles().await),
+            self.note(Task::License, &self.fetch_license().await),
+            self.note(Task::Rotation, &self.rotate_secrets().await),
+        ];
+        !results.contains(&false)
+    }
+
+    fn record(&self) -> Arc<ManagementRecord> {
+        Arc::clone(&self.shared.borrow().record)
+    }
+
+    /// Saves a change to disk, and then in memory.
+    async fn change(&self, change: impl FnOnce(&mut ManagementRecord)) -> Result<(), Status> {
+        let _turn = self.change_lock.lock().await;
+        let before = self.record();
+        let mut record = ManagementRecord::clone(&before);
+        change(&mut record);
+        if record != *before {
+            self.store.save(&record).await?;
+            self.shared.send_modify(|shared| shared.record = Arc::new(record));
+        }
+        Ok(())
+    }
+
+    /// Keeps the problem of a task for the report, and logs when it changes.
+    fn note(&self, task: Task, result: &Result<(), Status>) -> bool {
+        let problem = result.as_ref().err().map(|status| {
+            let is_token = [Code::Unauthenticated, Code::PermissionDenied].contains(&status.code());
+            let reason = if is_token {
+                "pachd does not accept the agent as its administrator: enroll the cluster again"
+            } else {
+                status.message()
+            };
+            limit_text(&format!("cannot {}: {reason}", task.action()), PROBLEM_BYTES_MAX)
+        });
+        self.shared.send_if_modified(|shared| {
+            if shared.problems.get(&task) == problem.as_ref() {
+                return false;
+            }
+            if let Some(problem) = problem {
+                warn!(problem, "managing the cluster failed, retrying");
+                shared.problems.insert(task, problem);
+            } else {
+                info!(task = task.action(), "managing the cluster works again");
+                shared.problems.remove(&task);
+            }
+            true
+        });
+        result.is_ok()
+    }
+}
+
+#[async_trait]
+impl RecordStore for RecordFile<ManagementRecord> {
+    async fn save(&self, record: &ManagementRecord) -> Result<(), Status> {
+        let (file, record) = (self.clone(), record.clone());
+        let written = supervisor::blocking(move || file.write(&record)).await;
+        written.map_err(|error| Status::internal(error.to_string()))
+    }
+}

@@ -1,0 +1,215 @@
+//! Decides which roles to bind and to remove, and tracks which ones the agent has bound. No IO.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use muster_cluster::types::Timestamp;
+use muster_proto::muster::v1::{AccessPolicy, DriftKind, PolicyDrift};
+use serde::{Deserialize, Serialize};
+
+use crate::agent::ROBOT;
+use crate::runtime::clock;
+
+const ADMIN: &str = "clusterAdmin";
+
+/// The server stores no more for a cluster.
+const DRIFT_MAX: usize = 20;
+
+/// A repair is reported for a day, so that operators can see it.
+const REPAIR_SHOWN_US: u64 = 24 * 3600 * 1_000_000;
+
+/// The roles of each principal on one resource.
+pub type Binding = BTreeMap<String, BTreeSet<String>>;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Grant {
+    /// Empty for the cluster.
+    pub(super) project: String,
+    pub(super) principal: String,
+    pub(super) role: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Origin {
+    /// Someone else has bound it, so the agent never removes it.
+    Found,
+    /// Stored before the agent binds it: if it exists, it is the agent's.
+    Claimed,
+    Bound,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Drift {
+    /// A [`DriftKind`].
+    kind: i32,
+    detail: String,
+    since_us: u64,
+}
+
+/// A grant that a policy contains, or that the agent may still have to remove.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Tracked {
+    /// The first one that contains it.
+    policy: Option<String>,
+    pub(super) origin: Option<Origin>,
+    drift: Option<Drift>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    Add,
+    Remove,
+    /// Not wanted any more, but indispensable.
+    Keep,
+    /// The cluster is as it should be, and this is the origin of the role.
+    Settle(Option<Origin>),
+}
+
+impl Tracked {
+    pub(super) fn step(&self, grant: &Grant, binding: &Binding) -> Step {
+        let exists = binding.get(&grant.principal).is_some_and(|roles| roles.contains(&grant.role));
+        let is_own = matches!(self.origin, Some(Origin::Claimed | Origin::Bound));
+        match (self.policy.is_some(), exists, is_own) {
+            (true, false, _) => Step::Add,
+            (true, true, true) => Step::Settle(Some(Origin::Bound)),
+            (true, true, false) => Step::Settle(Some(Origin::Found)),
+            (false, true, true) if is_indispensable(grant, binding) => Step::Keep,
+            (false, true, true) => Step::Remove,
+            (false, _, _) => Step::Settle(None),
+        }
+    }
+
+    /// Ends all drift but a recent repair.
+    pub(super) fn settle(&mut self, origin: Option<Origin>, now: Timestamp) {
+        self.origin = origin;
+        self.drift.take_if(|drift| {
+            origin.is_none()
+                || drift.kind != i32::from(DriftKind::Repaired)
+                || now.0.saturating_sub(drift.since_us) > REPAIR_SHOWN_US
+        });
+    }
+
+    pub(super) fn drifted(&mut self, kind: DriftKind, detail: String, now: Timestamp) {
+        let kind = kind.into();
+        let same = self.drift.as_ref().filter(|drift| drift.kind == kind);
+        let since_us = same.map_or(now.0, |drift| drift.since_us);
+        self.drift = Some(Drift { kind, detail, since_us });
+    }
+}
+
+/// Root does not count as an administrator, because its token is often lost, and neither does the
+/// agent. A role of all users is never kept.
+fn is_indispensable(grant: &Grant, binding: &Binding) -> bool {
+    let counts = |principal: &str| {
+        principal != ROBOT
+            && ["user:", "group:", "robot:"].iter().any(|it| principal.starts_with(it))
+    };
+    let has_other = binding.iter().any(|(principal, roles)| {
+        *principal != grant.principal && counts(principal) && roles.contains(ADMIN)
+    });
+    let is_needed = grant.principal == ROBOT || counts(&grant.principal) && !has_other;
+    grant.project.is_empty() && grant.role == ADMIN && is_needed
+}
+
+/// A list in the file, because keys in JSON must be text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "Vec<(Grant, Tracked)>", into = "Vec<(Grant, Tracked)>")]
+pub(super) struct Policies(BTreeMap<Grant, Tracked>);
+
+impl From<Vec<(Grant, Tracked)>> for Policies {
+    fn from(grants: Vec<(Grant, Tracked)>) -> Policies {
+        Policies(grants.into_iter().collect())
+    }
+}
+
+impl From<Policies> for Vec<(Grant, Tracked)> {
+    fn from(policies: Policies) -> Self {
+        policies.0.into_iter().collect()
+    }
+}
+
+impl Policies {
+    pub(super) fn replace(&mut self, policies: Vec<AccessPolicy>) {
+        for tracked in self.0.values_mut() {
+            tracked.policy = None;
+        }
+        for AccessPolicy { name, principals, roles, project, .. } in policies {
+            for principal in &principals {
+                for role in roles.iter().cloned() {
+                    let grant =
+                        Grant { project: project.clone(), principal: principal.clone(), role };
+                    self.0.entry(grant).or_default().policy.get_or_insert_with(|| name.clone());
+                }
+            }
+        }
+    }
+
+    /// Wanted ones first, so that nobody is without a role while one policy replaces another.
+    pub(super) fn grants(&self) -> Vec<Grant> {
+        let mut grants: Vec<_> = self.0.iter().collect();
+        grants.sort_by_key(|(_, tracked)| tracked.policy.is_none());
+        grants.into_iter().map(|(grant, _)| grant.clone()).collect()
+    }
+
+    pub(super) fn get(&self, grant: &Grant) -> Tracked {
+        self.0.get(grant).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn change(&mut self, grant: &Grant, change: impl FnOnce(&mut Tracked)) {
+        let tracked = self.0.entry(grant.clone()).or_default();
+        change(tracked);
+        if *tracked == Tracked::default() {
+            self.0.remove(grant);
+        }
+    }
+
+    /// What still differs comes before what was repaired.
+    pub(super) fn drift(&self) -> Vec<PolicyDrift> {
+        let drifted = self.0.iter().filter_map(|(grant, it)| Some((grant, it, it.drift.as_ref()?)));
+        let mut drifted: Vec<_> = drifted.collect();
+        drifted.sort_by_key(|(_, _, drift)| drift.kind == i32::from(DriftKind::Repaired));
+        let messages = drifted.into_iter().map(|(grant, tracked, drift)| PolicyDrift {
+            kind: drift.kind,
+            policy: tracked.policy.clone().unwrap_or_default(),
+            project: grant.project.clone(),
+            principal: grant.principal.clone(),
+            role: grant.role.clone(),
+            detail: drift.detail.clone(),
+            since: Some(clock::to_message(Timestamp(drift.since_us))),
+        });
+        messages.take(DRIFT_MAX).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_last_administrator_and_the_agent_keep_a_role_that_no_policy_grants() {
+        let step = |principal: &str, other: &str| {
+            let admins = [principal, other, ROBOT, "pach:root", "internal:auth-server"];
+            let binding = admins.map(|it| (it.to_owned(), [ADMIN.to_owned()].into())).into();
+            let (principal, role) = (principal.to_owned(), ADMIN.to_owned());
+            let tracked = Tracked { origin: Some(Origin::Bound), ..Tracked::default() };
+            tracked.step(&Grant { project: String::new(), principal, role }, &binding)
+        };
+        assert_eq!(step("group:ops", "pach:root"), Step::Keep);
+        assert_eq!(step("group:ops", "allClusterUsers"), Step::Keep);
+        assert_eq!(step("group:ops", "user:ann@x"), Step::Remove);
+        assert_eq!(step(ROBOT, "user:ann@x"), Step::Keep);
+        assert_eq!(step("allClusterUsers", "pach:root"), Step::Remove);
+    }
+
+    #[test]
+    fn a_repair_is_reported_for_a_day_and_other_drift_while_it_lasts() {
+        let is_reported = |kind, after| {
+            let mut tracked = Tracked::default();
+            tracked.drifted(kind, String::new(), Timestamp(5));
+            tracked.settle(Some(Origin::Bound), Timestamp(5 + after));
+            tracked.drift.is_some()
+        };
+        assert!(is_reported(DriftKind::Repaired, REPAIR_SHOWN_US));
+        assert!(!is_reported(DriftKind::Repaired, REPAIR_SHOWN_US + 1));
+        assert!(!is_reported(DriftKind::MissingProject, 0));
+    }
+}

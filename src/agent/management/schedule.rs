@@ -1,0 +1,111 @@
+//! When the agent asks Muster, and when it applies the record.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, sleep_until};
+use tonic::Code;
+use tracing::{info, warn};
+
+use super::Manager;
+use super::record::{ManagementRecord, Revisions};
+use crate::agent::heartbeat::random_fraction;
+use crate::runtime::backoff::Backoff;
+
+/// How long a token that a locked user gets with an earlier ID token can be used.
+const LOCK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a role that was removed in the cluster stays missing.
+const CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Short enough that a lock arrives within seconds after a failover.
+const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(3));
+
+/// After rejected credentials, which only an operator can correct.
+const REJECTED_DELAY: Duration = Duration::from_secs(30);
+
+/// Limits the requests to a server that answers at once, but has nothing new.
+const SYNC_INTERVAL_MIN: Duration = Duration::from_millis(200);
+
+impl Manager {
+    /// Runs until it is dropped. A heartbeat `interval` that is shorter than the intervals of the
+    /// checks replaces them.
+    pub(in crate::agent) async fn run(&self, interval: Option<Duration>) {
+        let at_most = |limit: Duration| interval.map_or(limit, |interval| interval.min(limit));
+        let locks = |record: &ManagementRecord| record.received.locks;
+        let settings = |record: &ManagementRecord| Revisions { locks: 0, ..record.received };
+        tokio::join!(
+            self.keep_syncing(),
+            self.repeat(at_most(LOCK_INTERVAL), locks, || self.apply_locks()),
+            self.repeat(at_most(CHECK_INTERVAL), settings, || self.apply_settings()),
+        );
+    }
+
+    /// Runs `apply` regularly, when its `input` changes, and sooner after a failure.
+    async fn repeat<T: PartialEq, F: Future<Output = bool>>(
+        &self,
+        interval: Duration,
+        input: impl Fn(&ManagementRecord) -> T,
+        apply: impl Fn() -> F,
+    ) -> ! {
+        let mut changes = self.shared.subscribe();
+        let first_delays = Backoff::new(Duration::from_secs(1), interval);
+        let mut delays = first_delays;
+        loop {
+            let applied = input(&self.record());
+            let pause = if apply().await {
+                delays = first_delays;
+                interval
+            } else {
+                delays.next_delay().min(interval)
+            };
+            let changed =
+                async { changes.wait_for(|it| input(&it.record) != applied).await.is_ok() };
+            tokio::select! {
+                () = sleep(pause) => {}
+                _ = changed => {}
+            }
+        }
+    }
+
+    async fn keep_syncing(&self) -> ! {
+        let mut delays = RETRY_DELAYS;
+        let (mut failure, mut had_newer_state) = (Some(Code::Ok), false);
+        loop {
+            let (started, received) = (Instant::now(), self.record().received);
+            let was_waiting = {
+                let shared = self.shared.borrow();
+                shared.acknowledged == Some(shared.report())
+            };
+            match self.sync().await {
+                Ok(None) => {}
+                Ok(Some(has_newer_state)) => {
+                    delays = RETRY_DELAYS;
+                    if failure.take().is_some() {
+                        info!(id = self.credentials.id, "the cluster is managed by Muster");
+                    }
+                    if has_newer_state && !had_newer_state {
+                        warn!(
+                            "Muster was restored from a backup, keeping the newer policies: \
+                             confirm or change them there"
+                        );
+                    }
+                    had_newer_state = has_newer_state;
+                    if was_waiting && self.record().received == received {
+                        sleep_until(started + SYNC_INTERVAL_MIN).await;
+                    }
+                }
+                Err(status) => {
+                    if failure.replace(status.code()) != Some(status.code()) {
+                        warn!(
+                            reason = status.message(),
+                            "cannot sync with Muster, keeping the last known policies and locks"
+                        );
+                    }
+                    let is_rejected = status.code() == Code::Unauthenticated;
+                    let delay = if is_rejected { REJECTED_DELAY } else { delays.next_delay() };
+                    sleep(delay.mul_f64(0.5 + random_fraction() / 2.0)).await;
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Central management of clusters: enrollment, policies, locks and rotation.
+
+mod agent;
+mod apply;
+mod convergence;
+mod server;
+
+use std::path::{Path, PathBuf};
+
+use tempfile::TempDir;
+
+use crate::support::process::{Process, tail};
+use crate::support::replicas::muster;
+use crate::support::test_pachd::TestPachd;
+
+/// `muster agent --credentials`, with a record that survives its restarts.
+struct RunningAgent {
+    // Dropped before the folder: stops the process, and prints its log after a failure.
+    process: Option<Process>,
+    folder: TempDir,
+    credentials: PathBuf,
+    cluster: String,
+}
+
+impl RunningAgent {
+    fn start(credentials: &Path, pachd: &TestPachd) -> RunningAgent {
+        let mut agent = RunningAgent {
+            process: None,
+            folder: tempfile::tempdir().unwrap(),
+            credentials: credentials.to_owned(),
+            cluster: pachd.address.clone(),
+        };
+        agent.launch();
+        agent
+    }
+
+    fn launch(&mut self) {
+        let mut command = muster();
+        command
+            .args(["agent", "--listen", "127.0.0.1:0", "--interval", "500ms"])
+            .args(["--cluster", &self.cluster])
+            .arg("--credentials")
+            .arg(&self.credentials)
+            .arg("--record")
+            .arg(self.folder.path().join("record.json"));
+        self.process = Some(Process::spawn("agent", &mut command, &self.folder.path().join("log")));
+    }
+
+    fn kill(&mut self) {
+        self.process.take().unwrap().kill();
+    }
+
+    fn log(&self) -> String {
+        tail(&self.folder.path().join("log"), usize::MAX)
+    }
+}
