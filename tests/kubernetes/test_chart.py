@@ -67,8 +67,9 @@ def test_helm_3_and_4_agree(name):
     assert render(VALUES[name], helm=HELM_3) == rendered(name)
 
 
-@pytest.mark.parametrize("version", KUBERNETES_VERSIONS)
-def test_kubernetes_schemas(version):
+@functools.cache
+def validator(version):
+    """A function that checks an object against the schemas of this version of Kubernetes."""
     folder = importlib.resources.files("kubernetes_validate") / f"kubernetes-json-schema/v{version}.0-local-strict"
     definitions = json.loads((folder / "_definitions.json").read_text())["$defs"]
     kinds = {
@@ -81,6 +82,12 @@ def test_kubernetes_schemas(version):
         schema = {"$defs": definitions, "$ref": f"#/$defs/{kinds[resource['apiVersion'], resource['kind']]}"}
         jsonschema.Draft202012Validator(schema).validate(resource)
 
+    return validate
+
+
+@pytest.mark.parametrize("version", KUBERNETES_VERSIONS)
+def test_kubernetes_schemas(version):
+    validate = validator(version)
     # The templates distinguish only 1.29 from later versions.
     objects = [it for name in VALUES for it in rendered(name, "1.29" if version == "1.29" else "1.34").values()]
     for text in {json.dumps(it) for it in objects if it["kind"] not in CUSTOM_RESOURCES}:

@@ -1,0 +1,53 @@
+# The values of the chart. Unknown keys are errors.
+
+# The name of the StatefulSet. It cannot be changed later, because the volume has it, too.
+fullnameOverride: muster-agent
+
+image:
+  repository: muster
+  # Default: the appVersion of the chart.
+  tag: ""
+  # sha256:…; takes precedence over the tag.
+  digest: ""
+  pullPolicy: IfNotPresent
+  # Names of Secrets.
+  pullSecrets: []
+
+credentials:
+  # The Secret with the key credentials.json, which `muster fleet enroll` writes.
+  existingSecret: muster-agent
+
+server:
+  # The key in that Secret with the CA certificates of Muster, such as ca.crt. Default: those of the image.
+  caCertKey: ""
+
+pachd:
+  # grpc://HOST:PORT or grpcs://HOST:PORT, as the pod reaches it.
+  address: grpc://pachd:30650
+  # The key in that Secret with the CA certificates of pachd, such as cluster-ca.crt.
+  caCertKey: ""
+
+# The volume with the record of the roles that the agent has added.
+persistence:
+  # Default: the default class of the cluster.
+  storageClass: ""
+  size: 1Gi
+
+# A NetworkPolicy that denies all connections to the pod.
+networkPolicy: true
+# Run as user 65532. Set it to false on OpenShift, which assigns the user.
+fixedUser: true
+logLevel: info
+
+resources:
+  requests: {cpu: 10m, memory: 64Mi}
+  limits: {memory: 256Mi}
+
+podLabels: {}
+podAnnotations: {}
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+affinity: {}
+# Further variables of `muster agent`, in the format of Kubernetes.
+extraEnv: []
