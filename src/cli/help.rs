@@ -5,11 +5,12 @@ use std::fmt::Write as _;
 use clap::{Command, Subcommand as _};
 
 /// The headings of `muster --help`, each with its commands.
-pub const COMMAND_GROUPS: [(&str, &[&str]); 7] = [
+pub const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
     ("Run Muster", &["demo", "serve", "agent"]),
     ("Connect to a server", &["connect", "console", "config", "version", "inspect"]),
     ("License and fleet", &["license", "enterprise", "fleet", "incident", "notification"]),
     ("Users and access", &["auth", "idp", "audit"]),
+    ("Configuration as files", &["apply", "diff", "export"]),
     ("Replicas", &["status", "health", "replica", "upgrade", "tls", "data-key"]),
     ("Backup, recovery and migration", &["snapshot", "backup", "restore", "recover", "migrate"]),
     ("Tools", &["bench", "debug", "completion", "man"]),

@@ -1,6 +1,7 @@
 //! The command line: parses the arguments, runs one command and returns its exit code.
 
 mod agent;
+mod apply;
 mod arguments;
 mod audit;
 mod backup;
@@ -122,6 +123,9 @@ enum Command {
     Recover(recover::Recover),
     #[command(subcommand)]
     Fleet(fleet::Fleet),
+    Apply(apply::ApplyArgs),
+    Diff(apply::DiffArgs),
+    Export(apply::ExportArgs),
     #[command(subcommand)]
     Incident(incident::Incident),
     #[command(subcommand)]
@@ -181,6 +185,9 @@ fn run(cli: Cli) -> Result<(), Failure> {
         Command::Upgrade(command) => block_on(upgrade::run(command, &invocation)),
         Command::Replica(command) => block_on(replica::run(command, &invocation)),
         Command::Fleet(command) => block_on(fleet::run(command, &invocation)),
+        Command::Apply(command) => block_on(apply::apply(command, &invocation)),
+        Command::Diff(command) => block_on(apply::diff(command, &invocation)),
+        Command::Export(command) => block_on(apply::export(command, &invocation)),
         Command::Incident(command) => block_on(incident::run(command, &invocation)),
         Command::Notification(command) => block_on(notification::run(command, &invocation)),
         Command::Snapshot(command) => block_on(snapshot::run(command, &invocation)),

@@ -32,23 +32,34 @@ pub(super) struct CredentialFlags {
 
 impl CredentialFlags {
     pub(super) fn read(&self) -> Result<ReceiverCredentials, Failure> {
-        let password = read("password", self.password_file.as_deref())?;
-        let headers = read("headers", self.header_file.as_deref())?;
-        let headers = headers.lines().map(str::trim).filter(|line| !line.is_empty());
-        let routing_key = read("routing key", self.routing_key_file.as_deref())?.trim().to_owned();
-        if ![0, ROUTING_KEY_BYTES].contains(&routing_key.len()) {
-            output::write_stderr_line(&format!(
-                "warning: a routing key of PagerDuty has {ROUTING_KEY_BYTES} characters: check the file"
-            ));
-        }
-        Ok(ReceiverCredentials {
+        let texts = ReceiverCredentials {
             username: self.username.clone().unwrap_or_default(),
-            // Spaces may be part of a password.
-            password: password.trim_end_matches(['\r', '\n']).to_owned(),
-            token: read("token", self.bearer_token_file.as_deref())?.trim().to_owned(),
-            routing_key,
-            headers: headers.map(str::to_owned).collect(),
-        })
+            password: read("password", self.password_file.as_deref())?,
+            headers: vec![read("headers", self.header_file.as_deref())?],
+            routing_key: read("routing key", self.routing_key_file.as_deref())?,
+            token: read("token", self.bearer_token_file.as_deref())?,
+        };
+        Ok(trimmed(texts))
+    }
+}
+
+/// The credentials in the contents of files: without the space around them, one header for each line.
+pub(crate) fn trimmed(texts: ReceiverCredentials) -> ReceiverCredentials {
+    let lines = texts.headers.iter().flat_map(|text| text.lines()).map(str::trim);
+    let headers = lines.filter(|line| !line.is_empty()).map(str::to_owned).collect();
+    let routing_key = texts.routing_key.trim().to_owned();
+    if ![0, ROUTING_KEY_BYTES].contains(&routing_key.len()) {
+        output::write_stderr_line(&format!(
+            "warning: a routing key of PagerDuty has {ROUTING_KEY_BYTES} characters: check the file"
+        ));
+    }
+    ReceiverCredentials {
+        username: texts.username,
+        // Spaces may be part of a password.
+        password: texts.password.trim_end_matches(['\r', '\n']).to_owned(),
+        token: texts.token.trim().to_owned(),
+        routing_key,
+        headers,
     }
 }
 

@@ -1,6 +1,6 @@
 //! `muster notification …`: receivers of notifications about the fleet.
 
-mod credentials;
+pub(crate) mod credentials;
 mod format;
 
 use std::path::PathBuf;
@@ -13,6 +13,8 @@ use muster_proto::muster::v1::{
     TestReceiverRequest,
 };
 use muster_text::{file_name, go_duration};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use self::credentials::CredentialFlags;
@@ -108,8 +110,9 @@ pub(super) struct Named {
     remote: Remote,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum ReceiverKind {
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum ReceiverKind {
     /// Gets each event as a signed HTTP request.
     Webhook,
     /// Gets all active alerts every minute.
@@ -126,11 +129,36 @@ enum ReceiverKind {
     Watchdog,
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Severity {
+impl ReceiverKind {
+    pub(crate) fn to_message(self) -> NotificationReceiverKind {
+        match self {
+            ReceiverKind::Webhook => NotificationReceiverKind::Webhook,
+            ReceiverKind::Alertmanager => NotificationReceiverKind::Alertmanager,
+            ReceiverKind::Slack => NotificationReceiverKind::Slack,
+            ReceiverKind::Teams => NotificationReceiverKind::Teams,
+            ReceiverKind::Pagerduty => NotificationReceiverKind::Pagerduty,
+            ReceiverKind::Email => NotificationReceiverKind::Email,
+            ReceiverKind::Watchdog => NotificationReceiverKind::Watchdog,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Deserialize, Serialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Severity {
     Info,
     Warning,
     Critical,
+}
+
+impl Severity {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Severity::Info => "info",
+            Severity::Warning => "warning",
+            Severity::Critical => "critical",
+        }
+    }
 }
 
 pub(super) async fn run(command: Notification, invocation: &Invocation) -> Result<(), Failure> {
@@ -170,26 +198,12 @@ impl Add {
         let repeat = self.repeat()?;
         let (secret, credentials) = (self.secret()?, self.credentials.read()?);
         let server = self.remote.connect(invocation).await?;
-        let kind = match self.kind {
-            ReceiverKind::Webhook => NotificationReceiverKind::Webhook,
-            ReceiverKind::Alertmanager => NotificationReceiverKind::Alertmanager,
-            ReceiverKind::Slack => NotificationReceiverKind::Slack,
-            ReceiverKind::Teams => NotificationReceiverKind::Teams,
-            ReceiverKind::Pagerduty => NotificationReceiverKind::Pagerduty,
-            ReceiverKind::Email => NotificationReceiverKind::Email,
-            ReceiverKind::Watchdog => NotificationReceiverKind::Watchdog,
-        };
-        let min_severity = match self.min_severity {
-            Severity::Info => "info",
-            Severity::Warning => "warning",
-            Severity::Critical => "critical",
-        };
         let request = SetReceiverRequest {
             receiver: Some(NotificationReceiver {
                 name: self.name.clone(),
-                kind: kind.into(),
+                kind: self.kind.to_message().into(),
                 urls: self.urls,
-                min_severity: min_severity.to_owned(),
+                min_severity: self.min_severity.name().to_owned(),
                 regions: self.region.clone(),
                 selector: self.selector,
                 repeat,

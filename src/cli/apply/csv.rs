@@ -1,0 +1,192 @@
+//! Reads attributes of clusters from CSV, as spreadsheets save it.
+
+use std::rc::Rc;
+
+use csv::ReaderBuilder;
+
+use super::document::Document;
+use super::duration::Duration;
+use super::kinds::{Cluster, Kind as _};
+use super::problem::{Place, Problem, Problems, Source};
+use crate::fleet::format::CSV_COLUMNS;
+use crate::output;
+
+const DELIMITERS: [u8; 4] = *b",;\t|";
+/// The header is searched in this many rows, below a title and notes.
+const HEADER_ROWS_MAX: usize = 30;
+/// Removes a value, as an empty cell leaves it unchanged.
+const NONE: &str = "-";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Column {
+    Id,
+    Region,
+    Tier,
+    Interval,
+    Muted,
+    MuteReason,
+    /// Such as `team=data,env=test`.
+    Labels,
+    Label(String),
+    /// Without a title, or printed by `muster fleet list`.
+    Unused,
+    Unknown(String),
+}
+
+impl Column {
+    fn parse(title: &str) -> Column {
+        let label = title.split_once([':', '.']).filter(|(prefix, _)| {
+            ["label", "labels"].iter().any(|it| prefix.trim().eq_ignore_ascii_case(it))
+        });
+        if let Some((_, key)) = label {
+            // Selectors are case-sensitive, but titles are capitalized for looks.
+            return Column::Label(key.trim().to_lowercase());
+        }
+        match title.to_lowercase().replace([' ', '-', '\u{a0}'], "_").as_str() {
+            "id" | "cluster" | "cluster_id" => Column::Id,
+            "region" => Column::Region,
+            "tier" => Column::Tier,
+            "interval" => Column::Interval,
+            "muted" => Column::Muted,
+            "mute_reason" => Column::MuteReason,
+            "labels" => Column::Labels,
+            name if name.is_empty() || CSV_COLUMNS.contains(&name) => Column::Unused,
+            _ => Column::Unknown(title.to_owned()),
+        }
+    }
+
+    fn is_attribute(&self) -> bool {
+        !matches!(self, Column::Id | Column::Unused | Column::Unknown(_))
+    }
+
+    fn read(&self, cell: &str, into: &mut Cluster) -> Result<(), Problem> {
+        let value = Some(cell.to_owned()).filter(|it| it != NONE);
+        match self {
+            Column::Id | Column::Unused | Column::Unknown(_) => {}
+            Column::Region => into.region = Some(value.unwrap_or_default()),
+            Column::Tier => into.tier = Some(value.unwrap_or_default()),
+            Column::MuteReason => into.mute_reason = value.unwrap_or_default(),
+            Column::Interval => {
+                let interval = Duration::try_from(value.unwrap_or_else(|| "0".to_owned()));
+                into.interval = Some(interval.map_err(|text| Problem::new("interval", text))?);
+            }
+            Column::Muted => {
+                into.muted = Some(match cell.to_lowercase().as_str() {
+                    "true" | "yes" | "y" | "1" => true,
+                    "false" | "no" | "n" | "0" | NONE => false,
+                    _ => return Err(Problem::new("muted", format!("{cell:?} must be yes or no"))),
+                });
+            }
+            Column::Label(key) => {
+                into.labels.get_or_insert_default().insert(key.clone(), value);
+            }
+            Column::Labels => {
+                let pairs = cell.split([',', ';', '\n']).map(str::trim);
+                for pair in pairs.filter(|it| !["", NONE].contains(it)) {
+                    let (key, value) = pair.split_once('=').ok_or_else(|| {
+                        Problem::new("labels", format!("{pair:?} must be like team=data"))
+                    })?;
+                    let labels = into.labels.get_or_insert_default();
+                    labels.insert(key.trim().to_owned(), Some(value.trim().to_owned()));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The rows that are not empty, each with its line.
+fn rows(text: &str, delimiter: u8) -> Vec<(u64, Vec<String>)> {
+    let mut builder = ReaderBuilder::new();
+    builder.has_headers(false).flexible(true).delimiter(delimiter);
+    // The position of a row is before the empty lines above it.
+    let line = |at: &csv::Position| {
+        let rest = usize::try_from(at.byte()).ok().and_then(|start| text.get(start..));
+        let empty = rest.unwrap_or_default().bytes().take_while(|byte| *byte == b'\n');
+        empty.fold(at.line(), |line, _| line + 1)
+    };
+    // Reading cannot fail: the text is UTF-8, and rows may have any length.
+    let records = builder.from_reader(text.as_bytes()).into_records().flatten();
+    let rows = records.map(|it| (it.position().map_or(1, line), it.iter().map(cell).collect()));
+    rows.filter(|(_, cells): &(u64, Vec<String>)| cells.iter().any(|it| !it.is_empty())).collect()
+}
+
+/// Without what protects a text from being read as a formula or a number.
+fn cell(text: &str) -> String {
+    let text = text.trim();
+    let quoted = text.strip_prefix("=\"").or_else(|| text.strip_prefix('"'));
+    let quoted = quoted.and_then(|it| it.strip_suffix('"'));
+    quoted.or_else(|| text.strip_prefix('\'')).unwrap_or(text).to_owned()
+}
+
+struct Table {
+    header_line: u64,
+    columns: Vec<Column>,
+    rows: Vec<(u64, Vec<String>)>,
+}
+
+/// The rows from the first one that has the titles of the ID and of an attribute.
+fn table(text: &str) -> Option<Table> {
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    DELIMITERS.into_iter().find_map(|delimiter| {
+        let mut rows = rows(&text, delimiter).into_iter();
+        let (header_line, columns) =
+            rows.by_ref().take(HEADER_ROWS_MAX).find_map(|(line, row)| {
+                let columns: Vec<Column> = row.iter().map(|title| Column::parse(title)).collect();
+                let is_header =
+                    columns.contains(&Column::Id) && columns.iter().any(Column::is_attribute);
+                is_header.then_some((line, columns))
+            })?;
+        Some(Table { header_line, columns, rows: rows.collect() })
+    })
+}
+
+/// Whether a text without a file name is CSV.
+pub(super) fn has_header(text: &str) -> bool {
+    table(text).is_some()
+}
+
+pub(super) fn read(source: &Rc<Source>, text: &str, into: &mut Document, problems: &mut Problems) {
+    let Some(Table { header_line, columns, rows }) = table(text) else {
+        let text = "no header is found: a row must have the title id, and one of region, tier, \
+                    labels, label:KEY, interval and muted";
+        return problems.add(source, 1, text);
+    };
+    for (at, column) in columns.iter().enumerate() {
+        if let Column::Unknown(title) = column {
+            output::write_stderr_line(&format!(
+                "warning: {}:{header_line}: the column {title:?} is ignored; the title of a label \
+                 is like label:team",
+                source.name
+            ));
+        } else if *column != Column::Unused && columns.iter().take(at).any(|it| it == column) {
+            let text = format!("column {} has the same meaning as an earlier one", at + 1);
+            return problems.add(source, header_line, &text);
+        }
+    }
+    let section = into.clusters.get_or_insert_default();
+    for (line, cells) in rows {
+        let id = columns.iter().zip(&cells).find(|(column, _)| **column == Column::Id);
+        let Some((_, id)) = id.filter(|(_, id)| !id.is_empty()) else {
+            problems.add(source, line, "the row has no ID");
+            continue;
+        };
+        let place = Place::new(source, line);
+        match cluster(&columns, &cells) {
+            Ok(cluster) => section.add(id, cluster, place, problems),
+            Err(problem) => problems.add_at(&place, &Cluster::title(id), &problem),
+        }
+    }
+}
+
+fn cluster(columns: &[Column], cells: &[String]) -> Result<Cluster, Problem> {
+    if cells.iter().skip(columns.len()).any(|it| !it.is_empty()) {
+        let text = "the row has more cells than the header: put cells with the delimiter in quotes";
+        return Err(Problem::new("", text));
+    }
+    let mut cluster = Cluster::default();
+    for (column, cell) in columns.iter().zip(cells).filter(|(_, cell)| !cell.is_empty()) {
+        column.read(cell, &mut cluster)?;
+    }
+    Ok(cluster)
+}

@@ -1,0 +1,90 @@
+//! `muster export`.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use clap::builder::PossibleValuesParser;
+use tonic::Code;
+
+use super::document::Document;
+use super::kinds::{
+    Client, Cluster, Connector, Kind, Maintenance, Policy, Receiver, RoleBinding, SECTIONS,
+    read_failure,
+};
+use crate::client::connect::{Invocation, Server};
+use crate::client::failures::is_auth_inactive;
+use crate::client::remote::Connection;
+use crate::output::{self, Exit, Failure};
+
+/// Keeps each YAML document below the parser's limit of nodes.
+const ENTRIES_PER_DOCUMENT: usize = 2000;
+
+/// Print the configuration of the server as a file for `muster apply`, without secrets.
+#[derive(Debug, Args)]
+pub(crate) struct ExportArgs {
+    /// Only these sections. Default: all.
+    #[arg(value_name = "SECTION", value_delimiter = ',', value_parser = PossibleValuesParser::new(SECTIONS))]
+    sections: Vec<String>,
+    /// Print the JSON Schema of the files instead. Needs no server.
+    #[arg(long, conflicts_with = "sections")]
+    schema: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+pub(crate) async fn export(command: ExportArgs, invocation: &Invocation) -> Result<(), Failure> {
+    if command.schema {
+        return output::data(&Document::schema());
+    }
+    let server = command.connection.connect(invocation).await?;
+    // Nothing is printed before all is read: `--prune` would delete what a partial file lacks.
+    let sections = [
+        command.section::<Cluster>(&server).await?,
+        command.section::<Policy>(&server).await?,
+        command.section::<Receiver>(&server).await?,
+        command.section::<Maintenance>(&server).await?,
+        command.section::<RoleBinding>(&server).await?,
+        command.section::<Connector>(&server).await?,
+        command.section::<Client>(&server).await?,
+    ];
+    output::data(&sections.concat())
+}
+
+impl ExportArgs {
+    async fn section<K: Kind>(&self, server: &Server) -> Result<String, Failure> {
+        let is_named = self.sections.iter().any(|it| it == K::SECTION);
+        if !is_named && !self.sections.is_empty() {
+            return Ok(String::new());
+        }
+        let all = match Box::pin(K::list(server)).await {
+            Ok(all) => all,
+            // Without auth, the server cannot have such entries.
+            Err(status) if !is_named && is_auth_inactive(&status) => return Ok(String::new()),
+            Err(status)
+                if [Code::PermissionDenied, Code::Unimplemented].contains(&status.code()) =>
+            {
+                let hint = "name the sections that you can read: muster export clusters receivers";
+                return Err(read_failure::<K>(server, &status).hint(hint));
+            }
+            Err(status) => return Err(read_failure::<K>(server, &status)),
+        };
+        let entries = all.iter().map(|(name, it)| (name, K::exported(it)));
+        let entries: Vec<(&String, K)> = entries.filter(|(_, it)| !it.is_blank()).collect();
+        if entries.is_empty() {
+            return Ok(format!("{}: {{}}\n", K::SECTION));
+        }
+        let documents = entries.chunks(ENTRIES_PER_DOCUMENT).map(|chunk| {
+            let entries: BTreeMap<_, _> = chunk.iter().map(|(name, it)| (name, it)).collect();
+            let options = serde_saphyr::ser_options! {
+                compact_list_indent: false,
+                // Long lines are not folded.
+                folded_wrap_chars: usize::MAX,
+            };
+            serde_saphyr::to_string_with_options(&BTreeMap::from([(K::SECTION, entries)]), options)
+        });
+        let documents = documents.collect::<Result<Vec<_>, _>>().map_err(|error| {
+            Failure::new("cannot format the output as YAML").caused_by(&error).exit(Exit::Internal)
+        })?;
+        Ok(documents.join("---\n"))
+    }
+}

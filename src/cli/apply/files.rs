@@ -1,0 +1,87 @@
+//! Finds and reads the files of `--file`.
+
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::{fs, io};
+
+use muster_text::file_name;
+
+use super::document::Document;
+use super::problem::{Problems, Source};
+use super::{csv, yaml};
+use crate::output::{Exit, Failure};
+
+const YAML_EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
+const CSV_EXTENSIONS: [&str; 2] = ["csv", "tsv"];
+
+/// Merges all files into one document, or fails with all their problems.
+pub(super) fn read(paths: &[PathBuf], is_recursive: bool) -> Result<Document, Failure> {
+    let (mut document, mut problems) = (Document::default(), Problems::default());
+    for path in paths {
+        for file in files_at(path, is_recursive)? {
+            let (name, text) = if file == Path::new("-") {
+                ("standard input".to_owned(), muster_text::read_from(io::stdin()))
+            } else {
+                (file_name(&file).into_owned(), muster_text::read(&file))
+            };
+            let text = text.map_err(|error| unreadable(&name).caused_by(&error))?;
+            let directory = file.parent().map(Path::to_owned).unwrap_or_default();
+            let source = Rc::new(Source { name, directory });
+            let is_csv = has_extension(&file, &CSV_EXTENSIONS)
+                || (!has_extension(&file, &YAML_EXTENSIONS) && csv::has_header(&text));
+            if is_csv {
+                csv::read(&source, &text, &mut document, &mut problems);
+            } else {
+                yaml::read(&source, &text, &mut document, &mut problems);
+            }
+        }
+    }
+    problems.into_result()?;
+    if document.is_empty() {
+        // Probably the command that should have written them has failed.
+        return Err(Failure::new("the files have no sections")
+            .hint("muster export prints the format")
+            .exit(Exit::Usage));
+    }
+    Ok(document)
+}
+
+fn files_at(path: &Path, is_recursive: bool) -> Result<Vec<PathBuf>, Failure> {
+    if !path.is_dir() {
+        return Ok(vec![path.to_owned()]);
+    }
+    let failure = || unreadable(&file_name(path));
+    let files = files_in(path, is_recursive).map_err(|error| failure().caused_by(&error))?;
+    if files.is_empty() {
+        return Err(failure().cause("it has no file that ends with .yaml, .yml, .json or .csv"));
+    }
+    Ok(files)
+}
+
+/// Ordered by name, without hidden files and the lock files of Excel.
+fn files_in(directory: &Path, is_recursive: bool) -> io::Result<Vec<PathBuf>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let path = entry.path();
+        if entry.file_name().to_string_lossy().starts_with(['.', '~']) {
+            continue;
+        }
+        // Links to directories are not followed, as they can form a loop.
+        if is_recursive && entry.file_type()?.is_dir() {
+            files.extend(files_in(&path, is_recursive)?);
+        } else if has_extension(&path, &YAML_EXTENSIONS) || has_extension(&path, &CSV_EXTENSIONS) {
+            files.push(path);
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+fn has_extension(path: &Path, extensions: &[&str]) -> bool {
+    path.extension().is_some_and(|own| extensions.iter().any(|it| own.eq_ignore_ascii_case(it)))
+}
+
+fn unreadable(name: &str) -> Failure {
+    Failure::new(format!("cannot read {name}")).exit(Exit::Usage)
+}

@@ -1,0 +1,205 @@
+//! The section `clients`.
+
+use std::collections::BTreeMap;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use muster::identity::provider::client_settings;
+use muster::state::identity::clients;
+use muster::state::limits;
+use muster_proto::identity_v2::{DeleteOidcClientRequest, ListOidcClientsRequest, OidcClient};
+use muster_proto::muster::log::v1 as log;
+use muster_proto::muster::v1::{
+    ClientSettings, ConfigureClientRequest, CreateClientRequest, GetClientSettingsRequest,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tonic::Status;
+
+use super::{Context, Kind, Target, is_default};
+use crate::apply::plan::{Change, Outcome};
+use crate::apply::problem::Problem;
+use crate::apply::request::Request;
+use crate::apply::secret::{NOT_STORED, Secret};
+use crate::client::connect::Server;
+
+/// The settings of each client need a request; this many run at a time.
+const PARALLEL_REQUESTS: usize = 8;
+const SETTINGS: [&str; 5] = [
+    "public",
+    "device_flow",
+    "client_credentials",
+    "post_logout_redirect_uris",
+    "backchannel_logout_uri",
+];
+
+/// An application that may request tokens.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(in crate::apply) struct Client {
+    name: String,
+    /// Default: the stored one, or a generated one for a new client.
+    #[serde(skip_serializing_if = "is_default")]
+    secret: Option<Secret>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    redirect_uris: Vec<String>,
+    /// Clients that may request tokens with this client in the audience.
+    #[serde(default, skip_serializing_if = "is_default")]
+    trusted_peers: Vec<String>,
+    /// It cannot keep a secret, and uses PKCE instead.
+    #[serde(default, skip_serializing_if = "is_default")]
+    public: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    device_flow: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[expect(clippy::struct_field_names, reason = "the name of the grant in OAuth")]
+    client_credentials: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    post_logout_redirect_uris: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    backchannel_logout_uri: String,
+}
+
+type Stored = (OidcClient, ClientSettings);
+
+impl Kind for Client {
+    const SECTION: &'static str = "clients";
+    const NOUN: &'static str = "client";
+    const COUNT_MAX: usize = limits::CLIENTS_MAX;
+
+    type Stored = Stored;
+
+    async fn list(server: &Server) -> Result<BTreeMap<String, Stored>, Status> {
+        let request = ListOidcClientsRequest {};
+        let all = server.call(server.identity().list_oidc_clients(request)).await?.clients;
+        let entries = stream::iter(all).map(|client| async move {
+            let request = GetClientSettingsRequest { id: client.id.clone() };
+            let response = server.call(server.provider().get_client_settings(request)).await?;
+            Ok::<_, Status>((client.id.clone(), (client, response.settings.unwrap_or_default())))
+        });
+        entries.buffer_unordered(PARALLEL_REQUESTS).try_collect().await
+    }
+
+    fn exported(stored: &Stored) -> Client {
+        let (client, settings) = stored.clone();
+        Client {
+            name: client.name,
+            secret: (!settings.public).then_some(Secret::Stored),
+            redirect_uris: client.redirect_uris,
+            trusted_peers: client.trusted_peers,
+            public: settings.public,
+            device_flow: settings.device_flow,
+            client_credentials: settings.client_credentials,
+            post_logout_redirect_uris: settings.post_logout_redirect_uris,
+            backchannel_logout_uri: settings.backchannel_logout_uri,
+        }
+    }
+
+    async fn plan(
+        &self,
+        context: &Context<'_>,
+        target: Target<'_, Stored>,
+    ) -> Result<Outcome, Problem> {
+        let new = self.messages(&target)?;
+        let old = target.stored.map(Client::exported);
+        let mut change = Change::default().compare(old.as_ref(), &Client::exported(&new));
+        change.hide(|it| it.field == "secret");
+        let (client, settings) = new;
+        let id = client.id.clone();
+        let Some((old_client, old_settings)) = target.stored else {
+            if client.secret.is_empty() && !self.public {
+                change
+                    .notes
+                    .push(format!("muster idp get-client {id} prints its generated secret"));
+            }
+            let request = CreateClientRequest { client: Some(client), settings: Some(settings) };
+            change.requests.push(Request::CreateClient(request));
+            return Ok(Outcome::Change(change));
+        };
+        if !client.secret.is_empty() {
+            change.replace_secret("secret");
+        }
+        let keeps_uris = old_client.redirect_uris.iter().all(|it| self.redirect_uris.contains(it));
+        // A caller who may manage only clients cannot know which one the server uses.
+        if (!keeps_uris || !client.secret.is_empty())
+            && let Ok(login) = context.login().await
+            && login.client_id == id
+        {
+            let field = if client.secret.is_empty() { "redirect_uris" } else { "secret" };
+            let breaks_secret = !client.secret.is_empty() && client.secret != login.client_secret;
+            let has_uri = |uris: &[String]| uris.contains(&login.redirect_uri);
+            if breaks_secret
+                || (has_uri(&old_client.redirect_uris) && !has_uri(&self.redirect_uris))
+            {
+                let text = "logins to this server would fail: first change muster auth set-config";
+                return Err(Problem::new(field, text));
+            }
+        }
+        if settings != *old_settings {
+            let fields = SETTINGS.map(str::to_owned).to_vec();
+            let request = ConfigureClientRequest { id, settings: Some(settings), fields };
+            change.requests.push(Request::ConfigureClient(request));
+        }
+        change.requests.push(Request::UpdateClient(client));
+        Ok(Outcome::Change(change))
+    }
+
+    async fn prune(
+        context: &Context<'_>,
+        name: &str,
+        _: &Stored,
+    ) -> Result<Option<Outcome>, Status> {
+        if context.login().await?.client_id == name {
+            return Ok(Some(Outcome::Skip("logins to this server use it".to_owned())));
+        }
+        if let Some(cluster) = context.cluster_of(name).await? {
+            return Ok(Some(Outcome::Skip(format!("the cluster {cluster} uses it"))));
+        }
+        let request = DeleteOidcClientRequest { id: name.to_owned() };
+        Ok(Some(Outcome::Change(Change::new(Request::DeleteClient(request)))))
+    }
+}
+
+impl Client {
+    /// Checked with the server's rules. The secret is empty unless it is a new one.
+    fn messages(&self, target: &Target<'_, Stored>) -> Result<Stored, Problem> {
+        let secret = match &self.secret {
+            None => None,
+            Some(_) if self.public => {
+                return Err(Problem::new("secret", "a public client has none"));
+            }
+            Some(Secret::Stored) if target.stored.is_none() => {
+                return Err(Problem::new("secret", NOT_STORED));
+            }
+            Some(secret) => secret.read("secret", target.directory)?,
+        };
+        let secret = secret.filter(|new| target.stored.is_none_or(|(old, _)| old.secret != *new));
+        let client = OidcClient {
+            id: target.name.to_owned(),
+            name: self.name.clone(),
+            redirect_uris: self.redirect_uris.clone(),
+            trusted_peers: self.trusted_peers.clone(),
+            secret: secret.unwrap_or_default(),
+        };
+        let settings = ClientSettings {
+            public: self.public,
+            device_flow: self.device_flow,
+            client_credentials: self.client_credentials,
+            post_logout_redirect_uris: self.post_logout_redirect_uris.clone(),
+            backchannel_logout_uri: self.backchannel_logout_uri.clone(),
+        };
+        let checked =
+            client_settings::check(settings.clone()).map_err(|it| Problem::new("", it))?;
+        clients::check(&log::OidcClient {
+            id: client.id.clone(),
+            name: client.name.clone(),
+            redirect_uris: client.redirect_uris.clone(),
+            trusted_peers: client.trusted_peers.clone(),
+            // Only the size of the encrypted secret is checked.
+            secret_sealed: vec![0; client.secret.len() + limits::ENCRYPTION_OVERHEAD_BYTES_MAX]
+                .into(),
+            settings: Some(checked),
+            ..log::OidcClient::default()
+        })?;
+        Ok((client, settings))
+    }
+}

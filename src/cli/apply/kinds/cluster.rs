@@ -1,0 +1,162 @@
+//! The section `clusters`.
+
+use std::collections::BTreeMap;
+
+use muster::state::limits;
+use muster_proto::muster::v1::{
+    ClusterFilter, FleetCluster, IntervalSource, ListRequest, SetAttributesRequest,
+};
+use prost::Message as _;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tonic::Status;
+
+use super::{Context, Kind, Target, is_default};
+use crate::apply::duration::Duration;
+use crate::apply::plan::{Change, Outcome};
+use crate::apply::problem::Problem;
+use crate::apply::request::Request;
+use crate::client::connect::Server;
+
+/// Attributes of a registered cluster. Those that are absent stay unchanged.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(in crate::apply) struct Cluster {
+    /// Empty: none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::apply) region: Option<String>,
+    /// Empty: none. A lost cluster of the tier `production` is critical.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::apply) tier: Option<String>,
+    /// `null` removes a label. Other labels stay, except with `--prune`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::apply) labels: Option<BTreeMap<String, Option<String>>>,
+    /// Expected time between two heartbeats; 0: learned from the heartbeats.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::apply) interval: Option<Duration>,
+    /// Open no incidents for its problems, without an end.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::apply) muted: Option<bool>,
+    /// With `muted`: a reason for other operators.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::apply) mute_reason: String,
+}
+
+impl Kind for Cluster {
+    const SECTION: &'static str = "clusters";
+    const NOUN: &'static str = "cluster";
+    const COUNT_MAX: usize = limits::CLUSTERS_MAX;
+
+    type Stored = FleetCluster;
+
+    async fn list(server: &Server) -> Result<BTreeMap<String, FleetCluster>, Status> {
+        let (mut all, mut request) = (BTreeMap::new(), ListRequest::default());
+        loop {
+            let page = server.call(server.fleet().list(request.clone())).await?;
+            all.extend(page.clusters.into_iter().map(|it| (it.id.clone(), it)));
+            if page.next_page_token.is_empty() {
+                return Ok(all);
+            }
+            request.page_token = page.next_page_token;
+        }
+    }
+
+    /// Without what the agent reports, and without a muting that ends by itself.
+    fn exported(stored: &FleetCluster) -> Cluster {
+        let labels = stored.labels.iter().filter(|(key, _)| !stored.reported_labels.contains(key));
+        let labels = labels.map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
+        let is_muted = stored.muted && stored.muted_until.is_none();
+        let has_interval = stored.interval_source() == IntervalSource::Configured;
+        Cluster {
+            region: if_set(stored.region.clone()).filter(|_| !stored.region_reported),
+            tier: if_set(stored.tier.clone()),
+            labels: if_set(labels),
+            interval: Duration::from_message(stored.interval).filter(|_| has_interval),
+            muted: if_set(is_muted),
+            mute_reason: if is_muted { stored.mute_reason.clone() } else { String::new() },
+        }
+    }
+
+    async fn plan(
+        &self,
+        context: &Context<'_>,
+        target: Target<'_, FleetCluster>,
+    ) -> Result<Outcome, Problem> {
+        let unknown = || Problem::new("", "it is not registered: run muster fleet enroll first");
+        let stored = target.stored.ok_or_else(unknown)?;
+        if !self.mute_reason.is_empty() && self.muted != Some(true) {
+            return Err(Problem::new("mute_reason", "it needs muted: true"));
+        }
+        let mut old = Cluster::exported(stored);
+        if let Some(until) = stored.muted_until.filter(|_| stored.muted) {
+            (old.muted, old.mute_reason) = (Some(true), format!("(until {until})"));
+        }
+        let new = self.merged(&old, context.prunes);
+        if new.labels.as_ref().is_some_and(|it| it.len() > limits::LABELS_MAX) {
+            let text = format!("a cluster can have at most {}", limits::LABELS_MAX);
+            return Err(Problem::new("labels", text));
+        }
+        let request = new.request(&old);
+        if new != old && !context.checked_attributes.borrow().contains(&request.encode_to_vec()) {
+            let filter = ClusterFilter { ids: vec![stored.id.clone()], ..ClusterFilter::default() };
+            let check =
+                SetAttributesRequest { filter: Some(filter), dry_run: true, ..request.clone() };
+            context.server.call(context.server.fleet().set_attributes(check)).await?;
+            context.checked_attributes.borrow_mut().insert(request.encode_to_vec());
+        }
+        let change = Change::new(Request::SetAttributes(request)).compare(Some(&old), &new);
+        Ok(Outcome::Change(Change { prunes: new != self.merged(&old, false), ..change }))
+    }
+
+    async fn prune(_: &Context<'_>, _: &str, _: &FleetCluster) -> Result<Option<Outcome>, Status> {
+        Ok(None)
+    }
+
+    fn is_blank(&self) -> bool {
+        is_default(self)
+    }
+}
+
+impl Cluster {
+    /// The attributes after the change, in the form of an export.
+    fn merged(&self, old: &Cluster, prunes: bool) -> Cluster {
+        let keeps_others = !prunes || self.labels.is_none();
+        let mut labels = old.labels.clone().filter(|_| keeps_others).unwrap_or_default();
+        labels.extend(self.labels.clone().unwrap_or_default());
+        labels.retain(|_, value| value.is_some());
+        let muting = if self.muted.is_some() { self } else { old };
+        Cluster {
+            region: self.region.as_ref().or(old.region.as_ref()).cloned().and_then(if_set),
+            tier: self.tier.as_ref().or(old.tier.as_ref()).cloned().and_then(if_set),
+            labels: if_set(labels),
+            interval: self.interval.or(old.interval).and_then(if_set),
+            muted: muting.muted.and_then(if_set),
+            mute_reason: muting.mute_reason.clone(),
+        }
+    }
+
+    /// Sets only what differs from `old`.
+    fn request(&self, old: &Cluster) -> SetAttributesRequest {
+        let [labels, old_labels] = [self, old].map(|it| it.labels.clone().unwrap_or_default());
+        let set = labels.iter().filter(|(key, value)| old_labels.get(*key) != Some(*value));
+        let removed = old_labels.keys().filter(|key| !labels.contains_key(*key));
+        let mutes = (self.muted, &self.mute_reason) != (old.muted, &old.mute_reason);
+        let interval = self.interval.unwrap_or_default().to_message();
+        SetAttributesRequest {
+            region: (self.region != old.region).then(|| self.region.clone().unwrap_or_default()),
+            tier: (self.tier != old.tier).then(|| self.tier.clone().unwrap_or_default()),
+            set_labels: set
+                .filter_map(|(key, value)| Some((key.clone(), value.clone()?)))
+                .collect(),
+            remove_labels: removed.cloned().collect(),
+            interval: interval.filter(|_| self.interval != old.interval),
+            muted: mutes.then_some(self.muted == Some(true)),
+            mute_reason: if mutes { self.mute_reason.clone() } else { String::new() },
+            ..SetAttributesRequest::default()
+        }
+    }
+}
+
+fn if_set<T: Default + PartialEq>(value: T) -> Option<T> {
+    (!is_default(&value)).then_some(value)
+}

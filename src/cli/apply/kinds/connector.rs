@@ -1,0 +1,198 @@
+//! The section `connectors`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use muster::identity::protobuf_struct;
+use muster::state::auth::principal::USER_PREFIX;
+use muster::state::limits;
+use muster_proto::identity_v2::{
+    CreateIdpConnectorRequest, DeleteIdpConnectorRequest, IdpConnector, ListIdpConnectorsRequest,
+    UpdateIdpConnectorRequest,
+};
+use muster_proto::muster::v1::{CheckConnectorRequest, ListSessionsRequest};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+use tonic::Status;
+
+use super::{Context, Kind, Target};
+use crate::apply::plan::{Change, Outcome};
+use crate::apply::problem::Problem;
+use crate::apply::request::Request;
+use crate::apply::secret::{NOT_STORED, Secret};
+use crate::client::connect::Server;
+use crate::pachctl::idp::connectors::config_of;
+
+/// A connector to an identity provider or a directory.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(in crate::apply) struct Connector {
+    /// Shown on the sign-in page.
+    name: String,
+    /// Such as `ldap`, `oidc` or `saml`.
+    r#type: String,
+    /// The settings of the type. Each text can be `{file: PATH}` or `{env: NAME}`. Passwords and
+    /// private keys must be one of these, or `stored`.
+    config: Map<String, Value>,
+}
+
+impl Kind for Connector {
+    const SECTION: &'static str = "connectors";
+    const NOUN: &'static str = "connector";
+    const COUNT_MAX: usize = limits::CONNECTORS_MAX;
+
+    /// With its secrets, and its version.
+    type Stored = (Connector, i64);
+
+    async fn list(server: &Server) -> Result<BTreeMap<String, Self::Stored>, Status> {
+        let request = ListIdpConnectorsRequest {};
+        let all = server.call(server.identity().list_idp_connectors(request)).await?.connectors;
+        let entries = all.into_iter().map(|it| {
+            let config = config_of(&it).ok().and_then(|it| it.as_object().cloned());
+            let config = config.unwrap_or_default();
+            (it.id, (Connector { name: it.name, r#type: it.r#type, config }, it.config_version))
+        });
+        Ok(entries.collect())
+    }
+
+    fn exported((stored, _): &Self::Stored) -> Connector {
+        let config = stored.config.iter().map(|(key, it)| (key.clone(), masked(key, it)));
+        Connector { config: config.collect(), ..stored.clone() }
+    }
+
+    async fn plan(
+        &self,
+        context: &Context<'_>,
+        target: Target<'_, Self::Stored>,
+    ) -> Result<Outcome, Problem> {
+        let old = target.stored.map(|(it, _)| it);
+        let mut resolver = Resolver { directory: target.directory, hidden: Vec::new() };
+        let config = resolver.object("config", &self.config, old.map(|it| &it.config))?;
+        let new = Connector { config, ..self.clone() };
+        let connector = Some(IdpConnector {
+            id: target.name.to_owned(),
+            name: new.name.clone(),
+            r#type: new.r#type.clone(),
+            // The server rejects the update if another one has happened in the meantime.
+            config_version: target.stored.map_or(0, |(_, version)| version.saturating_add(1)),
+            // An empty object would mean the stored configuration.
+            json_config: if new.config.is_empty() { "{}" } else { "" }.to_owned(),
+            config: Some(protobuf_struct::from_json(new.config.clone())),
+        });
+        let check = CheckConnectorRequest { connector: connector.clone(), user: String::new() };
+        let request = match old {
+            Some(_) => Request::UpdateConnector(UpdateIdpConnectorRequest { connector }),
+            None => Request::CreateConnector(CreateIdpConnectorRequest { connector }),
+        };
+        let mut change = Change::new(request).compare(old, &new);
+        change.hide(|it| {
+            resolver.hidden.contains(&it.field)
+                || [&it.from, &it.to].into_iter().any(|value| masked(&it.field, value) != *value)
+        });
+        if !change.fields.is_empty() {
+            let server = context.server;
+            let steps = server.call(server.provider().check_connector(check)).await?.steps;
+            let failed = steps.into_iter().filter(|it| !it.error.is_empty());
+            change
+                .notes
+                .extend(failed.map(|it| format!("check failed: {}: {}", it.action, it.error)));
+        }
+        Ok(Outcome::Change(change))
+    }
+
+    async fn prune(
+        context: &Context<'_>,
+        name: &str,
+        _: &Self::Stored,
+    ) -> Result<Option<Outcome>, Status> {
+        let (server, user) = (context.server, context.caller().await?.name.clone());
+        if user.starts_with(USER_PREFIX) {
+            let request = ListSessionsRequest { user, ..ListSessionsRequest::default() };
+            // Without a known session, it can be any connector.
+            let response = server.call(server.provider().list_sessions(request)).await;
+            let sessions = response.unwrap_or_default().sessions;
+            if sessions.is_empty() || sessions.iter().any(|it| it.connector == name) {
+                return Ok(Some(Outcome::Skip("you may need it to log in".to_owned())));
+            }
+        }
+        let request = DeleteIdpConnectorRequest { id: name.to_owned() };
+        Ok(Some(Outcome::Change(Change::new(Request::DeleteConnector(request)))))
+    }
+}
+
+/// Also true for likely names of settings that Muster does not know. `key` may be a path.
+fn is_secret(key: &str, value: &Value) -> bool {
+    let key = key.rsplit('.').next().unwrap_or(key).to_lowercase();
+    let has_secret_name = ["secret", "password", "serviceaccount"]
+        .iter()
+        .any(|it| key.contains(it))
+        || ["pw", "token", "privatekey", "clientkey", "apikey"].iter().any(|it| key.ends_with(it));
+    has_secret_name && (value.is_number() || value.as_str().is_some_and(|it| !it.is_empty()))
+}
+
+/// The value with `stored` instead of its secrets.
+fn masked(key: &str, value: &Value) -> Value {
+    if let Some(fields) = value.as_object() {
+        Value::Object(fields.iter().map(|(key, it)| (key.clone(), masked(key, it))).collect())
+    } else if let Some(items) = value.as_array() {
+        items.iter().map(|it| masked(key, it)).collect()
+    } else if is_secret(key, value) {
+        "stored".into()
+    } else {
+        value.clone()
+    }
+}
+
+/// Replaces the places of secrets with the secrets.
+struct Resolver<'a> {
+    directory: &'a Path,
+    /// The paths of the settings that were read from files and variables.
+    hidden: Vec<String>,
+}
+
+impl Resolver<'_> {
+    fn object(
+        &mut self,
+        path: &str,
+        given: &Map<String, Value>,
+        stored: Option<&Map<String, Value>>,
+    ) -> Result<Map<String, Value>, Problem> {
+        let fields = given.iter().map(|(key, value)| {
+            let stored = stored.and_then(|it| it.get(key));
+            Ok((key.clone(), self.value(&format!("{path}.{key}"), value, stored)?))
+        });
+        fields.collect()
+    }
+
+    fn value(
+        &mut self,
+        path: &str,
+        given: &Value,
+        stored: Option<&Value>,
+    ) -> Result<Value, Problem> {
+        let is_secret = is_secret(path, given);
+        if let Some(secret) = Secret::from_value(given).filter(|_| is_secret || given.is_object()) {
+            self.hidden.push(path.to_owned());
+            let text = secret.read(path, self.directory)?.map(Value::String);
+            return text.or_else(|| stored.cloned()).ok_or_else(|| Problem::new(path, NOT_STORED));
+        }
+        if is_secret {
+            return Err(Problem::new(path, "a secret must be {file: PATH}, {env: NAME} or stored"));
+        }
+        if let Some(fields) = given.as_object() {
+            return self.object(path, fields, stored.and_then(Value::as_object)).map(Value::Object);
+        }
+        let Some(items) = given.as_array() else { return Ok(given.clone()) };
+        let known = self.hidden.len();
+        let items = items.iter().enumerate();
+        let items =
+            items.map(|(at, item)| self.value(path, item, stored.and_then(|it| it.get(at))));
+        let list = items.collect();
+        // A plan shows a list as one value.
+        if self.hidden.len() > known {
+            self.hidden.push(path.to_owned());
+        }
+        list
+    }
+}

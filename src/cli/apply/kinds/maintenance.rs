@@ -1,0 +1,159 @@
+//! The section `maintenance`.
+
+use std::collections::BTreeMap;
+
+use muster::fleet::recurrence::Zone;
+use muster::runtime::clock::{self, Clock as _, SystemClock};
+use muster::state::limits;
+use muster_proto::muster::v1::{
+    EndMaintenanceRequest, MaintenanceWindow, StartMaintenanceRequest, SummaryRequest,
+};
+use prost_types::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tonic::Status;
+
+use super::{Context, Kind, Target, is_default};
+use crate::apply::duration::Duration;
+use crate::apply::plan::{Change, Outcome};
+use crate::apply::problem::Problem;
+use crate::apply::request::Request;
+use crate::client::connect::Server;
+use crate::fleet::maintenance_times::Time;
+
+/// A time in which problems of clusters are not notified. It has `selector` or `clusters`, and either
+/// `schedule` with `duration`, or `end`.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(in crate::apply) struct Maintenance {
+    /// Labels of the clusters, in Kubernetes syntax, such as `team=data`; empty: all clusters.
+    #[serde(skip_serializing_if = "is_default")]
+    selector: Option<String>,
+    /// IDs of clusters, instead of a selector.
+    #[serde(skip_serializing_if = "is_default")]
+    clusters: Vec<String>,
+    /// A cron expression of the starts, such as `0 2 * * SAT`.
+    #[serde(skip_serializing_if = "is_default")]
+    schedule: String,
+    /// With `schedule`: of each occurrence.
+    #[serde(skip_serializing_if = "is_default")]
+    duration: Option<Duration>,
+    /// In RFC 3339, or like `2030-01-31T02:00` in the time zone. Default: now.
+    #[serde(skip_serializing_if = "is_default")]
+    start: Option<String>,
+    /// In the same formats. After this time, the entry has no effect.
+    #[serde(skip_serializing_if = "is_default")]
+    end: Option<String>,
+    /// Such as `Europe/Berlin`. Default: UTC.
+    #[serde(skip_serializing_if = "is_default")]
+    time_zone: String,
+    /// For other operators.
+    #[serde(skip_serializing_if = "is_default")]
+    reason: String,
+}
+
+impl Kind for Maintenance {
+    const SECTION: &'static str = "maintenance";
+    const NOUN: &'static str = "maintenance";
+    const COUNT_MAX: usize = limits::MAINTENANCE_WINDOWS_MAX;
+
+    type Stored = MaintenanceWindow;
+
+    async fn list(server: &Server) -> Result<BTreeMap<String, MaintenanceWindow>, Status> {
+        let all = server.call(server.fleet().summary(SummaryRequest {})).await?.maintenance;
+        Ok(all.into_iter().map(|it| (it.name.clone(), it)).collect())
+    }
+
+    fn exported(stored: &MaintenanceWindow) -> Maintenance {
+        let time = |time: Option<Timestamp>| {
+            time.filter(|_| stored.schedule.is_empty()).map(|it| it.to_string())
+        };
+        Maintenance {
+            selector: stored.clusters.is_empty().then(|| stored.selector.clone()),
+            clusters: stored.clusters.clone(),
+            schedule: stored.schedule.clone(),
+            duration: Duration::from_message(stored.duration),
+            start: time(stored.start.filter(|_| stored.waiting)),
+            end: time(stored.end),
+            time_zone: stored.time_zone.clone(),
+            reason: stored.reason.clone(),
+        }
+    }
+
+    async fn plan(
+        &self,
+        context: &Context<'_>,
+        target: Target<'_, MaintenanceWindow>,
+    ) -> Result<Outcome, Problem> {
+        let request = self.request(target.name)?;
+        let end = request.window.as_ref().and_then(|it| it.end);
+        let now = clock::to_message(SystemClock.now());
+        if self.schedule.is_empty() && end.is_some_and(|it| it.seconds <= now.seconds) {
+            return Ok(match target.stored.filter(|it| it.schedule.is_empty()) {
+                Some(stored) => {
+                    let old = Maintenance::exported(stored);
+                    let new = Maintenance { end: self.end.clone(), ..old.clone() };
+                    Outcome::Change(deletion(target.name).compare(Some(&old), &new))
+                }
+                None => Outcome::Skip("its end is in the past".to_owned()),
+            });
+        }
+        let check = StartMaintenanceRequest { dry_run: true, ..request.clone() };
+        let checked = context.server.call(context.server.fleet().start_maintenance(check)).await?;
+        let old = target.stored.map(Maintenance::exported);
+        let mut change = Change::new(Request::StartMaintenance(request))
+            .compare(old.as_ref(), &Maintenance::exported(&checked.window.unwrap_or_default()));
+        if !self.schedule.is_empty() {
+            change.notes.push(format!("next starts: {}", checked.next_starts_local.join(", ")));
+        }
+        Ok(Outcome::Change(change))
+    }
+
+    async fn prune(
+        _: &Context<'_>,
+        name: &str,
+        stored: &MaintenanceWindow,
+    ) -> Result<Option<Outcome>, Status> {
+        // Typically an operator has started it for the work that is going on.
+        Ok(Some(if stored.schedule.is_empty() && !stored.waiting {
+            Outcome::Skip("it is running, and ends by itself".to_owned())
+        } else {
+            Outcome::Change(deletion(name))
+        }))
+    }
+}
+
+fn deletion(name: &str) -> Change {
+    let request = EndMaintenanceRequest { name: name.to_owned(), delete_schedule: true };
+    Change::new(Request::EndMaintenance(request))
+}
+
+impl Maintenance {
+    fn request(&self, name: &str) -> Result<StartMaintenanceRequest, Problem> {
+        if self.selector.is_some() != self.clusters.is_empty() {
+            let text = "give either selector or clusters; the selector \"\" means all clusters";
+            return Err(Problem::new("", text));
+        }
+        if self.end.is_some() != self.schedule.is_empty() {
+            return Err(Problem::new("", "give either end, or schedule and duration"));
+        }
+        let zone: Zone = self.time_zone.parse().map_err(|text| Problem::new("time_zone", text))?;
+        let time = |field: &str, text: Option<&str>| {
+            let time = text.map(Time::parse).transpose().map_err(|text| Problem::new(field, text));
+            time.map(|it| it.map(|it| it.in_zone(zone)))
+        };
+        let window = MaintenanceWindow {
+            name: name.to_owned(),
+            selector: self.selector.clone().unwrap_or_default(),
+            clusters: self.clusters.clone(),
+            end: time("end", self.end.as_deref())?,
+            reason: self.reason.clone(),
+            schedule: self.schedule.clone(),
+            time_zone: self.time_zone.clone(),
+            duration: self.duration.and_then(Duration::to_message),
+            ..MaintenanceWindow::default()
+        };
+        let start_at = time("start", self.start.as_deref())?;
+        Ok(StartMaintenanceRequest { window: Some(window), dry_run: false, start_at })
+    }
+}

@@ -1,0 +1,99 @@
+//! The kinds of entries in a file: one module for each section.
+
+mod client;
+mod cluster;
+mod connector;
+mod context;
+mod maintenance;
+mod policy;
+mod receiver;
+mod role_binding;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tonic::Status;
+
+pub(super) use self::client::Client;
+pub(super) use self::cluster::Cluster;
+pub(super) use self::connector::Connector;
+pub(super) use self::context::Context;
+pub(super) use self::maintenance::Maintenance;
+pub(super) use self::policy::Policy;
+pub(super) use self::receiver::Receiver;
+pub(super) use self::role_binding::RoleBinding;
+use super::plan::Outcome;
+use super::problem::Problem;
+use crate::client::connect::Server;
+use crate::client::remote::request_failure;
+use crate::output::Failure;
+
+pub(super) const SECTIONS: [&str; 7] = [
+    Cluster::SECTION,
+    Policy::SECTION,
+    Receiver::SECTION,
+    Maintenance::SECTION,
+    RoleBinding::SECTION,
+    Connector::SECTION,
+    Client::SECTION,
+];
+
+pub(super) trait Kind: DeserializeOwned + Serialize + PartialEq {
+    const SECTION: &'static str;
+    const NOUN: &'static str;
+    /// The server's limit, which it checks only for each entry alone.
+    const COUNT_MAX: usize;
+    /// An entry is a list instead of a map.
+    const IS_LIST: bool = false;
+
+    /// An entry as the server returns it, possibly with secrets.
+    type Stored;
+
+    async fn list(server: &Server) -> Result<BTreeMap<String, Self::Stored>, Status>;
+
+    /// The entry that changes nothing. It has no secrets.
+    fn exported(stored: &Self::Stored) -> Self;
+
+    /// Checks the entry and compares it, without changing anything.
+    async fn plan(
+        &self,
+        context: &Context<'_>,
+        target: Target<'_, Self::Stored>,
+    ) -> Result<Outcome, Problem>;
+
+    /// What `--prune` does with an entry that no file has; none if it is never deleted.
+    async fn prune(
+        context: &Context<'_>,
+        name: &str,
+        stored: &Self::Stored,
+    ) -> Result<Option<Outcome>, Status>;
+
+    /// Whether an export can leave it out.
+    fn is_blank(&self) -> bool {
+        false
+    }
+
+    fn title(name: &str) -> String {
+        format!("{} {name}", Self::NOUN)
+    }
+}
+
+/// What an entry refers to.
+pub(super) struct Target<'a, S> {
+    pub(super) name: &'a str,
+    /// The base of relative paths.
+    pub(super) directory: &'a Path,
+    /// None if the entry is new.
+    pub(super) stored: Option<&'a S>,
+}
+
+pub(super) fn read_failure<K: Kind>(server: &Server, status: &Status) -> Failure {
+    request_failure(server, &format!("cannot get the {} of", K::SECTION.replace('_', " ")), status)
+}
+
+/// For fields that an export leaves out.
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

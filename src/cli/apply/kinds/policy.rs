@@ -1,0 +1,98 @@
+//! The section `policies`.
+
+use std::collections::BTreeMap;
+
+use muster::state::limits;
+use muster_proto::muster::v1::{
+    AccessPolicy, ListPoliciesRequest, PolicyPlan, RemovePolicyRequest, SetPolicyRequest,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tonic::Status;
+
+use super::{Context, Kind, Target, is_default};
+use crate::apply::plan::{Change, Outcome};
+use crate::apply::problem::Problem;
+use crate::apply::request::Request;
+use crate::client::connect::Server;
+
+/// IDs of the affected clusters in a plan.
+const SHOWN_MAX: usize = 10;
+
+/// Roles that agents keep in force in the selected clusters.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(in crate::apply) struct Policy {
+    #[serde(default, skip_serializing_if = "is_default")]
+    description: String,
+    /// Labels of the clusters, in Kubernetes syntax, such as `team=data`; empty: all clusters.
+    selector: String,
+    /// `user:…`, `group:…`, `robot:…` or `allClusterUsers`.
+    principals: Vec<String>,
+    /// Pachyderm's roles, such as `repoReader`.
+    roles: Vec<String>,
+    /// The roles are bound on this project instead of the cluster.
+    #[serde(default, skip_serializing_if = "is_default")]
+    project: String,
+}
+
+impl Kind for Policy {
+    const SECTION: &'static str = "policies";
+    const NOUN: &'static str = "policy";
+    const COUNT_MAX: usize = limits::POLICIES_MAX;
+
+    type Stored = AccessPolicy;
+
+    async fn list(server: &Server) -> Result<BTreeMap<String, AccessPolicy>, Status> {
+        let request = ListPoliciesRequest { definitions_only: true, ..<_>::default() };
+        let all = server.call(server.management().list_policies(request)).await?.policies;
+        Ok(all.into_iter().filter_map(|it| it.policy).map(|it| (it.name.clone(), it)).collect())
+    }
+
+    fn exported(stored: &AccessPolicy) -> Policy {
+        let AccessPolicy { selector, principals, roles, project, description, .. } = stored.clone();
+        Policy { description, selector, principals, roles, project }
+    }
+
+    async fn plan(
+        &self,
+        context: &Context<'_>,
+        target: Target<'_, AccessPolicy>,
+    ) -> Result<Outcome, Problem> {
+        let Policy { description, selector, principals, roles, project } = self.clone();
+        let name = target.name.to_owned();
+        let policy = Some(AccessPolicy { name, selector, principals, roles, project, description });
+        let check = SetPolicyRequest { policy: policy.clone(), dry_run: true };
+        let plan = context.server.call(context.server.management().set_policy(check)).await?;
+        let (notes, old) = (notes(&plan), target.stored.map(Policy::exported));
+        let change = Change::new(Request::SetPolicy(SetPolicyRequest { policy, dry_run: false }))
+            .compare(old.as_ref(), &Policy::exported(&plan.current.unwrap_or_default()));
+        Ok(Outcome::Change(Change { notes, ..change }))
+    }
+
+    async fn prune(
+        context: &Context<'_>,
+        name: &str,
+        _: &AccessPolicy,
+    ) -> Result<Option<Outcome>, Status> {
+        let request = |dry_run| RemovePolicyRequest { name: name.to_owned(), dry_run };
+        let server = context.server;
+        let plan = server.call(server.management().remove_policy(request(true))).await?;
+        let change = Change::new(Request::RemovePolicy(request(false)));
+        Ok(Some(Outcome::Change(Change { notes: notes(&plan), ..change })))
+    }
+}
+
+/// The affected clusters, by the labels that they have before the other changes.
+fn notes(plan: &PolicyPlan) -> Vec<String> {
+    let all = [("starts", &plan.added), ("changes", &plan.updated), ("ends", &plan.removed)];
+    let notes = all.into_iter().filter_map(|(verb, sample)| {
+        let sample = sample.as_ref().filter(|it| it.total > 0)?;
+        let ids: Vec<&str> =
+            sample.clusters.iter().take(SHOWN_MAX).map(|it| it.id.as_str()).collect();
+        let more = if sample.clusters.len() > SHOWN_MAX { ", ..." } else { "" };
+        let (total, ids, unmanaged) = (sample.total, ids.join(", "), sample.unmanaged);
+        Some(format!("{verb} in {ids}{more} ({total} in all, {unmanaged} without an agent)"))
+    });
+    notes.collect()
+}

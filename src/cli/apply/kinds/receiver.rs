@@ -1,0 +1,233 @@
+//! The section `receivers`. The server never returns their secrets, so it compares them itself.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use clap::ValueEnum as _;
+use muster::state::limits;
+use muster_proto::muster::v1::{
+    ListReceiversRequest, NotificationReceiver, ReceiverCredentials, RemoveReceiverRequest,
+    SetReceiverRequest,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tonic::Status;
+
+use super::{Context, Kind, Target, is_default};
+use crate::apply::duration::Duration;
+use crate::apply::plan::{Change, Outcome};
+use crate::apply::problem::Problem;
+use crate::apply::request::Request;
+use crate::apply::secret::{NOT_STORED, Secret};
+use crate::client::connect::Server;
+use crate::notification::{ReceiverKind, Severity, credentials};
+
+/// The fields with credentials, each with its name at the server.
+const CREDENTIALS: [(&str, &str); 4] = [
+    ("password", "password"),
+    ("bearer_token", "token"),
+    ("routing_key", "routing-key"),
+    ("headers", "headers"),
+];
+
+/// A receiver of notifications about the fleet.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(in crate::apply) struct Receiver {
+    /// It cannot change.
+    kind: ReceiverKind,
+    /// One URL; for an Alertmanager, those of all replicas. Optional for `pagerduty`.
+    #[serde(default)]
+    urls: Vec<Url>,
+    /// Only incidents with at least this severity. Default: `info`.
+    #[serde(skip_serializing_if = "is_default")]
+    min_severity: Option<Severity>,
+    /// Only notifications about these regions, and about the whole fleet.
+    #[serde(default, skip_serializing_if = "is_default")]
+    regions: Vec<String>,
+    /// Only incidents with these labels, in Kubernetes syntax.
+    #[serde(default, skip_serializing_if = "is_default")]
+    selector: String,
+    /// Time between reminders, or between the signs of life of a watchdog; 0: no reminders.
+    #[serde(skip_serializing_if = "is_default")]
+    repeat: Option<Duration>,
+    /// For `email`: address of the sender.
+    #[serde(default, skip_serializing_if = "is_default")]
+    email_from: String,
+    /// For `email`: addresses of the recipients.
+    #[serde(default, skip_serializing_if = "is_default")]
+    email_to: Vec<String>,
+    /// For `webhook`: `whsec_` and the base64 of 24 to 64 bytes. Required for a new one.
+    #[serde(skip_serializing_if = "is_default")]
+    secret: Option<Secret>,
+    /// For basic authentication, or for the mail server. Not with a stored password.
+    #[serde(default, skip_serializing_if = "is_default")]
+    username: String,
+    #[serde(skip_serializing_if = "is_default")]
+    password: Option<Secret>,
+    #[serde(skip_serializing_if = "is_default")]
+    bearer_token: Option<Secret>,
+    /// For `pagerduty`.
+    #[serde(skip_serializing_if = "is_default")]
+    routing_key: Option<Secret>,
+    /// Further HTTP headers: one line `Name: value` for each.
+    #[serde(skip_serializing_if = "is_default")]
+    headers: Option<Secret>,
+}
+
+/// A URL, or where it is. One that ends with `/(secret)` means the stored one.
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
+#[serde(untagged, expecting = "expected a URL, {{file: PATH}} or {{env: NAME}}")]
+enum Url {
+    Text(String),
+    Secret(Secret),
+}
+
+impl Kind for Receiver {
+    const SECTION: &'static str = "receivers";
+    const NOUN: &'static str = "receiver";
+    const COUNT_MAX: usize = limits::RECEIVERS_MAX;
+
+    type Stored = Receiver;
+
+    async fn list(server: &Server) -> Result<BTreeMap<String, Receiver>, Status> {
+        let all = server.call(server.notification().list(ListReceiversRequest {})).await?.receivers;
+        let entries = all.into_iter().map(|status| {
+            let message = status.receiver.unwrap_or_default();
+            let has = CREDENTIALS.map(|(_, name)| status.credentials.iter().any(|it| it == name));
+            Some((message.name.clone(), Receiver::from_message(message, has)?))
+        });
+        entries.collect::<Option<_>>().ok_or_else(unknown_kind)
+    }
+
+    fn exported(stored: &Receiver) -> Receiver {
+        stored.clone()
+    }
+
+    async fn plan(
+        &self,
+        context: &Context<'_>,
+        target: Target<'_, Receiver>,
+    ) -> Result<Outcome, Problem> {
+        let request = self.request(&target)?;
+        let server = context.server;
+        let checked = server.call(server.notification().check(request.clone())).await?;
+        let has = self.credentials().map(|it| it.is_some());
+        let new = Receiver::from_message(checked.receiver.unwrap_or_default(), has);
+        let new = new.ok_or_else(unknown_kind)?;
+        let mut change = Change::new(Request::SetReceiver(request)).compare(target.stored, &new);
+        change.hide(|it| it.field == "secret" || CREDENTIALS.iter().any(|name| name.0 == it.field));
+        for field in checked.changed_secrets.iter().filter(|_| target.stored.is_some()) {
+            change.replace_secret(field);
+        }
+        Ok(Outcome::Change(change))
+    }
+
+    async fn prune(_: &Context<'_>, name: &str, _: &Receiver) -> Result<Option<Outcome>, Status> {
+        let request = RemoveReceiverRequest { name: name.to_owned() };
+        Ok(Some(Outcome::Change(Change::new(Request::RemoveReceiver(request)))))
+    }
+}
+
+fn unknown_kind() -> Status {
+    Status::unimplemented("a receiver is of an unknown kind: use a newer release of muster")
+}
+
+impl Receiver {
+    /// `has` is in the order of [`CREDENTIALS`].
+    fn from_message(message: NotificationReceiver, has: [bool; 4]) -> Option<Receiver> {
+        let kind =
+            *ReceiverKind::value_variants().iter().find(|it| it.to_message() == message.kind())?;
+        let severity = Severity::from_str(&message.min_severity, false).ok();
+        let [password, bearer_token, routing_key, headers] =
+            has.map(|it| it.then_some(Secret::Stored));
+        let reminds_by_default =
+            [ReceiverKind::Slack, ReceiverKind::Teams, ReceiverKind::Email].contains(&kind);
+        let repeat = Duration::from_message(message.repeat);
+        Some(Receiver {
+            kind,
+            urls: message.urls.into_iter().map(Url::Text).collect(),
+            min_severity: severity.filter(|it| *it != Severity::Info),
+            regions: message.regions,
+            selector: message.selector,
+            repeat: repeat.filter(|it| reminds_by_default || !is_default(it)),
+            email_from: message.email_from,
+            email_to: message.email_to,
+            secret: (kind == ReceiverKind::Webhook).then_some(Secret::Stored),
+            username: String::new(),
+            password,
+            bearer_token,
+            routing_key,
+            headers,
+        })
+    }
+
+    /// In the order of [`CREDENTIALS`].
+    fn credentials(&self) -> [Option<&Secret>; 4] {
+        [&self.password, &self.bearer_token, &self.routing_key, &self.headers].map(Option::as_ref)
+    }
+
+    fn request(&self, target: &Target<'_, Receiver>) -> Result<SetReceiverRequest, Problem> {
+        let directory = target.directory;
+        let secret = read(self.secret.as_ref(), "secret", directory)?.trim().to_owned();
+        // A generated secret would have to be printed.
+        if self.kind == ReceiverKind::Webhook && secret.is_empty() && target.stored.is_none() {
+            return Err(Problem::new("secret", NOT_STORED));
+        }
+        let urls = self.urls.iter().map(|url| match url {
+            Url::Text(text) => Ok(text.clone()),
+            Url::Secret(it) => read(Some(it), "urls", directory).map(|it| it.trim().to_owned()),
+        });
+        let receiver = NotificationReceiver {
+            name: target.name.to_owned(),
+            kind: self.kind.to_message().into(),
+            urls: urls.collect::<Result<_, _>>()?,
+            min_severity: self.min_severity.unwrap_or(Severity::Info).name().to_owned(),
+            regions: self.regions.clone(),
+            selector: self.selector.clone(),
+            repeat: self.repeat.and_then(Duration::to_message),
+            email_from: self.email_from.clone(),
+            email_to: self.email_to.clone(),
+        };
+        let texts = ReceiverCredentials {
+            username: self.username.clone(),
+            password: read(self.password.as_ref(), "password", directory)?,
+            token: read(self.bearer_token.as_ref(), "bearer_token", directory)?,
+            routing_key: read(self.routing_key.as_ref(), "routing_key", directory)?,
+            headers: vec![read(self.headers.as_ref(), "headers", directory)?],
+        };
+        Ok(SetReceiverRequest {
+            receiver: Some(receiver),
+            secret,
+            new_secret: false,
+            replace: true,
+            credentials: Some(credentials::trimmed(texts)),
+            reset_credentials: !self.keeps_credentials(target.stored)?,
+        })
+    }
+
+    /// The server keeps either all credentials that are not given, or none.
+    fn keeps_credentials(&self, stored: Option<&Receiver>) -> Result<bool, Problem> {
+        let given = self.credentials();
+        if !given.contains(&Some(&Secret::Stored)) {
+            return Ok(false);
+        }
+        let stored = stored.map(Receiver::credentials).unwrap_or_default();
+        for (((field, _), given), stored) in CREDENTIALS.into_iter().zip(given).zip(stored) {
+            match (given, stored) {
+                (Some(Secret::Stored), None) => return Err(Problem::new(field, NOT_STORED)),
+                (None, Some(_)) => {
+                    let text = "to remove it, give the other credentials by file or variable";
+                    return Err(Problem::new(field, text));
+                }
+                _ => {}
+            }
+        }
+        Ok(true)
+    }
+}
+
+/// Empty if it is absent or stored.
+fn read(secret: Option<&Secret>, field: &str, directory: &Path) -> Result<String, Problem> {
+    Ok(secret.map(|it| it.read(field, directory)).transpose()?.flatten().unwrap_or_default())
+}

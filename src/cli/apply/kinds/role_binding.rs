@@ -1,0 +1,129 @@
+//! The section `role_bindings`: the roles on the enterprise server itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use muster::state::auth::principal::{
+    ALL_CLUSTER_USERS, GROUP_PREFIX, ROBOT_PREFIX, ROOT, USER_PREFIX,
+};
+use muster::state::auth::roles;
+use muster::state::limits;
+use muster_proto::auth_v2::{
+    GetRoleBindingRequest, ModifyRoleBindingRequest, Permission, Resource, ResourceType,
+};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tonic::Status;
+
+use super::context::Caller;
+use super::{Context, Kind, Target};
+use crate::apply::plan::{Change, Outcome};
+use crate::apply::problem::Problem;
+use crate::apply::request::Request;
+use crate::client::connect::Server;
+
+/// The roles of all other principals cannot be changed.
+const PREFIXES: [&str; 4] = [USER_PREFIX, GROUP_PREFIX, ROBOT_PREFIX, "pipeline:"];
+
+/// All roles of a principal, such as `clusterAdmin` and `licenseAdmin`.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
+pub(in crate::apply) struct RoleBinding(pub(super) BTreeSet<String>);
+
+impl Kind for RoleBinding {
+    const SECTION: &'static str = "role_bindings";
+    const NOUN: &'static str = "role binding";
+    const COUNT_MAX: usize = limits::BINDINGS_MAX;
+    const IS_LIST: bool = true;
+
+    type Stored = RoleBinding;
+
+    async fn list(server: &Server) -> Result<BTreeMap<String, RoleBinding>, Status> {
+        let request = GetRoleBindingRequest { resource: Some(server_itself()) };
+        let binding = server.call(server.auth().get_role_binding(request)).await?.binding;
+        let entries = binding.unwrap_or_default().entries.into_iter();
+        let entries = entries.filter(|(principal, _)| is_changeable(principal));
+        Ok(entries.map(|(name, it)| (name, RoleBinding(it.roles.into_keys().collect()))).collect())
+    }
+
+    fn exported(stored: &RoleBinding) -> RoleBinding {
+        stored.clone()
+    }
+
+    async fn plan(
+        &self,
+        context: &Context<'_>,
+        target: Target<'_, RoleBinding>,
+    ) -> Result<Outcome, Problem> {
+        limits::check_text("principal", target.name, limits::PRINCIPAL_BYTES_MAX)?;
+        if !is_changeable(target.name) {
+            let text =
+                "the principal must be user:EMAIL, group:NAME, robot:NAME or allClusterUsers";
+            return Err(Problem::new("", text));
+        }
+        let is_role = |name: &str| {
+            roles::role(name).is_some_and(|it| it.bindable.contains(&ResourceType::Cluster))
+        };
+        if let Some(unknown) = self.0.iter().find(|it| !is_role(it)) {
+            return Err(Problem::new("", format!("there is no role {unknown:?}")));
+        }
+        let old = target.stored.cloned().unwrap_or_default();
+        let change = self.change(context.caller().await?, target.name, &old).ok_or_else(|| {
+            let text = "it would take roles from you: let another administrator apply it";
+            Problem::new("", text)
+        })?;
+        let [old, new] =
+            [&old, self].map(|it| json!({ "roles": (!it.0.is_empty()).then_some(it) }));
+        require_permission(context).await?;
+        Ok(Outcome::Change(change.compare(Some(&old), &new)))
+    }
+
+    async fn prune(
+        context: &Context<'_>,
+        name: &str,
+        stored: &RoleBinding,
+    ) -> Result<Option<Outcome>, Status> {
+        let Some(change) = RoleBinding::default().change(context.caller().await?, name, stored)
+        else {
+            return Ok(Some(Outcome::Skip("you would lose its roles".to_owned())));
+        };
+        require_permission(context).await?;
+        Ok(Some(Outcome::Change(change)))
+    }
+}
+
+impl RoleBinding {
+    /// None if the caller would lose a role.
+    fn change(&self, caller: &Caller, principal: &str, old: &RoleBinding) -> Option<Change> {
+        let stays_admin = caller.name == ROOT || caller.remaining_roles.contains("clusterAdmin");
+        let reduces_own = caller.principals.contains(principal) && !old.0.is_subset(&self.0);
+        if reduces_own && !stays_admin && !old.0.is_subset(&caller.remaining_roles) {
+            return None;
+        }
+        let request = ModifyRoleBindingRequest {
+            resource: Some(server_itself()),
+            principal: principal.to_owned(),
+            roles: self.0.iter().cloned().collect(),
+        };
+        Some(Change { is_last: reduces_own, ..Change::new(Request::SetRoles(request)) })
+    }
+}
+
+/// Everybody can read the bindings, and their RPC has no dry run.
+async fn require_permission(context: &Context<'_>) -> Result<(), Status> {
+    let caller = context.caller().await?;
+    let permits = |name: &String| {
+        roles::role(name).is_some_and(|it| it.permits(Permission::ClusterModifyBindings))
+    };
+    if caller.name == ROOT || caller.roles.iter().any(permits) {
+        return Ok(());
+    }
+    Err(Status::permission_denied("changing role bindings needs the role clusterAdmin"))
+}
+
+fn is_changeable(principal: &str) -> bool {
+    principal == ALL_CLUSTER_USERS || PREFIXES.iter().any(|it| principal.starts_with(it))
+}
+
+fn server_itself() -> Resource {
+    Resource { r#type: ResourceType::Cluster.into(), name: String::new() }
+}

@@ -1,0 +1,118 @@
+//! `muster apply`, `diff` and `export`: the configuration of a server as files.
+//!
+//! ```text
+//! files ──► yaml, csv ──► document ──► plan ──► request ──► server
+//!                                       ▲
+//!                       kinds: what the server has, and how each kind is compared
+//! ```
+
+mod csv;
+mod document;
+mod duration;
+mod export;
+mod files;
+mod kinds;
+mod plan;
+mod problem;
+mod report;
+mod request;
+mod secret;
+mod yaml;
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+pub(crate) use self::export::{ExportArgs, export};
+use self::plan::{Action, Plan};
+use crate::arguments::confirm;
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::{Format, Remote};
+use crate::output::{self, Exit, Failure};
+
+/// Make the configuration of the server equal to that in files.
+///
+/// All files are checked before anything changes, and the plan is printed first. After a failure
+/// or an interruption, repeat the command.
+#[derive(Debug, Args)]
+pub(crate) struct ApplyArgs {
+    #[command(flatten)]
+    input: Input,
+    /// Print the plan, without changing anything.
+    #[arg(long)]
+    dry_run: bool,
+    /// With `--prune`: delete without asking for confirmation.
+    #[arg(long)]
+    yes: bool,
+}
+
+/// Print what `muster apply` would change.
+///
+/// The exit code is 0 without differences, 1 with differences, and 2 after an error.
+#[derive(Debug, Args)]
+pub(crate) struct DiffArgs {
+    #[command(flatten)]
+    input: Input,
+}
+
+#[derive(Debug, Args)]
+struct Input {
+    /// File in YAML, JSON or CSV, or a directory with such files; `-` is standard input. Can be
+    /// repeated.
+    #[arg(short, long, visible_alias = "filename", value_name = "PATH", required = true, num_args = 1..)]
+    file: Vec<PathBuf>,
+    /// Also read the subdirectories.
+    #[arg(short = 'R', long)]
+    recursive: bool,
+    /// Also delete what the files do not list, in the sections that they have. Clusters, your own
+    /// access and clients that logins need are never deleted.
+    #[arg(long)]
+    prune: bool,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+impl Input {
+    async fn plan(&self, invocation: &Invocation) -> Result<(Server, Plan), Failure> {
+        let document = files::read(&self.file, self.recursive)?;
+        let server = self.remote.connect(invocation).await?;
+        let plan = Box::pin(Plan::new(&server, &document, self.prune)).await?;
+        Ok((server, plan))
+    }
+
+    fn print(&self, plan: &Plan) -> Result<(), Failure> {
+        output::data(&match self.remote.output {
+            Format::Table => report::text(plan),
+            Format::Json => format!("{:#}\n", report::json(plan)),
+        })
+    }
+}
+
+pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result<(), Failure> {
+    let (server, plan) = command.input.plan(invocation).await?;
+    command.input.print(&plan)?;
+    if command.dry_run || plan.changes.is_empty() {
+        return Ok(());
+    }
+    let has_deletions = plan.changes.iter().any(|it| it.action == Action::Delete || it.prunes);
+    if has_deletions && !command.yes {
+        confirm::require_yes("--prune deletes what the files do not list, as shown", "--yes")?;
+    }
+    Box::pin(request::send_all(&server, &plan.changes)).await?;
+    match command.input.remote.output {
+        Format::Table => output::data("All changes are applied.\n"),
+        Format::Json => Ok(()),
+    }
+}
+
+pub(crate) async fn diff(command: DiffArgs, invocation: &Invocation) -> Result<(), Failure> {
+    // As in diff(1) and kubectl, the exit code 1 is no error.
+    let error = |failure: Failure| failure.exit(Exit::Usage);
+    let (_, plan) = command.input.plan(invocation).await.map_err(error)?;
+    command.input.print(&plan).map_err(error)?;
+    if plan.changes.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::pachctl("the server differs from the files"))
+    }
+}

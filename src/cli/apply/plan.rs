@@ -1,0 +1,217 @@
+//! Compares a document with the server, and checks all changes without making them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+use serde_json::Value;
+use tonic::{Code, Status};
+
+use super::document::{Document, Section};
+use super::kinds::{Context, Kind, Target, read_failure};
+use super::problem::{Problem, Problems};
+use super::request::Request;
+use super::secret::HIDDEN;
+use crate::client::connect::Server;
+use crate::output::Failure;
+
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    /// In the order of their execution.
+    pub(super) changes: Vec<Change>,
+    pub(super) skipped: Vec<Skipped>,
+    pub(super) unchanged: usize,
+}
+
+/// An entry that differs from the files, and is left as it is.
+#[derive(Debug, Serialize)]
+pub(super) struct Skipped {
+    pub(super) kind: &'static str,
+    pub(super) name: String,
+    pub(super) reason: String,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Action {
+    #[default]
+    Create,
+    Update,
+    Delete,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Change {
+    pub(super) kind: &'static str,
+    pub(super) name: String,
+    pub(super) action: Action,
+    pub(super) fields: Vec<FieldChange>,
+    pub(super) notes: Vec<String>,
+    /// They contain secrets.
+    #[serde(skip)]
+    pub(super) requests: Vec<Request>,
+    /// An update that removes something only because of `--prune`.
+    #[serde(skip)]
+    pub(super) prunes: bool,
+    /// The caller may need the previous state for the other changes.
+    #[serde(skip)]
+    pub(super) is_last: bool,
+}
+
+/// `null` = not set.
+#[derive(Debug, Serialize)]
+pub(super) struct FieldChange {
+    pub(super) field: String,
+    pub(super) from: Value,
+    pub(super) to: Value,
+}
+
+/// What to do with an entry. A change without fields that is no deletion has no effect.
+#[derive(Debug)]
+pub(super) enum Outcome {
+    Change(Change),
+    Skip(String),
+}
+
+impl Change {
+    pub(super) fn new(request: Request) -> Change {
+        Change { requests: vec![request], ..Change::default() }
+    }
+
+    /// Adds the fields that differ. Neither value may contain a secret.
+    pub(super) fn compare<T: Serialize>(mut self, old: Option<&T>, new: &T) -> Change {
+        let [mut old, mut new] = [old, Some(new)].map(|it| {
+            let mut fields = BTreeMap::new();
+            flatten("", serde_json::to_value(it).unwrap_or_default(), &mut fields);
+            fields
+        });
+        let names: BTreeSet<String> = old.keys().chain(new.keys()).cloned().collect();
+        for field in names {
+            let [from, to] = [&mut old, &mut new].map(|it| it.remove(&field).unwrap_or_default());
+            if from != to {
+                self.fields.push(FieldChange { field, from, to });
+            }
+        }
+        self
+    }
+
+    /// Replaces the values of the fields that `is_secret` selects.
+    pub(super) fn hide(&mut self, is_secret: impl Fn(&FieldChange) -> bool) {
+        for change in self.fields.iter_mut().filter(|it| is_secret(it)) {
+            for value in [&mut change.from, &mut change.to].into_iter().filter(|it| !it.is_null()) {
+                *value = HIDDEN.into();
+            }
+        }
+    }
+
+    /// Adds a secret that is replaced, unless the change of this field is already visible.
+    pub(super) fn replace_secret(&mut self, field: &str) {
+        if self.fields.iter().all(|it| it.field != field) {
+            let (from, to) = (HIDDEN.into(), HIDDEN.into());
+            self.fields.push(FieldChange { field: field.to_owned(), from, to });
+        }
+    }
+}
+
+/// Nested maps become keys with dots.
+fn flatten(path: &str, value: Value, into: &mut BTreeMap<String, Value>) {
+    let Value::Object(fields) = value else {
+        into.insert(path.to_owned(), value);
+        return;
+    };
+    for (key, value) in fields {
+        flatten(&if path.is_empty() { key } else { format!("{path}.{key}") }, value, into);
+    }
+}
+
+impl Plan {
+    pub(super) async fn new(
+        server: &Server,
+        document: &Document,
+        prunes: bool,
+    ) -> Result<Plan, Failure> {
+        let context = Context::new(server, document, prunes);
+        let mut planner = Planner { context, plan: Plan::default(), problems: Problems::default() };
+        planner.section(document.clusters.as_ref()).await?;
+        planner.section(document.policies.as_ref()).await?;
+        planner.section(document.receivers.as_ref()).await?;
+        planner.section(document.maintenance.as_ref()).await?;
+        planner.section(document.role_bindings.as_ref()).await?;
+        planner.section(document.connectors.as_ref()).await?;
+        planner.section(document.clients.as_ref()).await?;
+        let Planner { mut plan, problems, .. } = planner;
+        problems.into_result()?;
+        // A replacement exists before its predecessor is deleted.
+        plan.changes.sort_by_key(|it| (it.is_last, it.action == Action::Delete));
+        Ok(plan)
+    }
+
+    fn add<K: Kind>(&mut self, name: &str, action: Action, outcome: Outcome) {
+        let (kind, name) = (K::NOUN, name.to_owned());
+        match outcome {
+            Outcome::Skip(reason) => self.skipped.push(Skipped { kind, name, reason }),
+            Outcome::Change(it) if it.fields.is_empty() && action != Action::Delete => {
+                self.unchanged += 1;
+            }
+            Outcome::Change(change) => self.changes.push(Change { kind, name, action, ..change }),
+        }
+    }
+}
+
+struct Planner<'a> {
+    context: Context<'a>,
+    plan: Plan,
+    problems: Problems,
+}
+
+impl Planner<'_> {
+    async fn section<K: Kind>(&mut self, section: Option<&Section<K>>) -> Result<(), Failure> {
+        let Some(Section(entries)) = section else { return Ok(()) };
+        let context = &self.context;
+        let failure = |status: &Status| read_failure::<K>(context.server, status);
+        let all = K::list(context.server).await.map_err(|status| failure(&status))?;
+        let mut count = all.len();
+        for (name, (entry, place)) in entries {
+            let stored = all.get(name);
+            if stored.is_some_and(|it| K::exported(it) == *entry) {
+                self.plan.unchanged += 1;
+                continue;
+            }
+            let target = Target { name, directory: place.directory(), stored };
+            let mut outcome = Box::pin(entry.plan(context, target)).await;
+            if stored.is_none() && matches!(outcome, Ok(Outcome::Change(_))) {
+                count += 1;
+                if count > K::COUNT_MAX {
+                    let text = format!("the server can store at most {}", K::COUNT_MAX);
+                    outcome = Err(Problem::new("", text));
+                }
+            }
+            let action = if stored.is_some() { Action::Update } else { Action::Create };
+            match outcome {
+                Ok(outcome) => self.plan.add::<K>(name, action, outcome),
+                Err(Problem::Server(status)) if !is_about_the_entry(&status) => {
+                    return Err(failure(&status));
+                }
+                Err(problem) => self.problems.add_at(place, &K::title(name), &problem),
+            }
+        }
+        for (name, stored) in all.iter().filter(|it| context.prunes && !entries.contains_key(it.0))
+        {
+            let outcome = Box::pin(K::prune(context, name, stored)).await;
+            if let Some(outcome) = outcome.map_err(|status| failure(&status))? {
+                self.plan.add::<K>(name, Action::Delete, outcome);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_about_the_entry(status: &Status) -> bool {
+    let of_the_connection = [
+        Code::Unavailable,
+        Code::DeadlineExceeded,
+        Code::Cancelled,
+        Code::Unauthenticated,
+        Code::Unimplemented,
+    ];
+    !of_the_connection.contains(&status.code()) && status.message() != "transport error"
+}

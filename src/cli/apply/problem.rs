@@ -1,0 +1,116 @@
+//! Mistakes in files, and their places.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+
+use muster::replica::CallError;
+use muster_proto::muster::log::v1::Rejection;
+use muster_text::escape::escape_line;
+use tonic::Status;
+
+use crate::output::{Exit, Failure};
+
+/// More problems would scroll the first ones out of view.
+const SHOWN_MAX: usize = 50;
+
+/// A file, or standard input.
+#[derive(Debug)]
+pub(super) struct Source {
+    pub(super) name: String,
+    /// The base of relative paths.
+    pub(super) directory: PathBuf,
+}
+
+/// Where an entry is defined.
+#[derive(Clone, Debug)]
+pub(super) struct Place {
+    pub(super) source: Rc<Source>,
+    pub(super) line: u64,
+    /// The lines of its fields.
+    pub(super) fields: BTreeMap<String, u64>,
+}
+
+impl Place {
+    pub(super) fn new(source: &Rc<Source>, line: u64) -> Place {
+        Place { source: Rc::clone(source), line, fields: BTreeMap::new() }
+    }
+
+    pub(super) fn directory(&self) -> &Path {
+        &self.source.directory
+    }
+}
+
+impl fmt::Display for Place {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.source.name, self.line)
+    }
+}
+
+/// Why an entry cannot be planned.
+#[derive(Debug)]
+pub(super) enum Problem {
+    /// The field, which may be empty, and what is wrong with it.
+    Field(String, String),
+    Server(Box<Status>),
+}
+
+impl Problem {
+    pub(super) fn new(field: &str, text: impl Into<String>) -> Problem {
+        Problem::Field(field.to_owned(), text.into())
+    }
+}
+
+impl From<Status> for Problem {
+    fn from(status: Status) -> Problem {
+        Problem::Server(Box::new(status))
+    }
+}
+
+impl From<Rejection> for Problem {
+    fn from(rejection: Rejection) -> Problem {
+        Status::from(CallError::Rejected(rejection)).into()
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Problems(Vec<(String, u64, String)>);
+
+impl Problems {
+    pub(super) fn add(&mut self, source: &Source, line: u64, text: &str) {
+        self.0.push((source.name.clone(), line, escape_line(text).into_owned()));
+    }
+
+    /// `entry` is the noun and the name.
+    pub(super) fn add_at(&mut self, place: &Place, entry: &str, problem: &Problem) {
+        let (line, text) = match problem {
+            Problem::Field(field, text) if field.is_empty() => (None, text.clone()),
+            Problem::Field(field, text) => (place.fields.get(field), format!("{field}: {text}")),
+            Problem::Server(status) => {
+                (line_of_invalid_field(place, status.message()), status.message().to_owned())
+            }
+        };
+        self.add(&place.source, line.copied().unwrap_or(place.line), &format!("{entry}: {text}"));
+    }
+
+    pub(super) fn into_result(mut self) -> Result<(), Failure> {
+        self.0.sort();
+        let what = match self.0.len() {
+            0 => return Ok(()),
+            1 => "the files have a problem, nothing was changed".to_owned(),
+            count => format!("the files have {count} problems, nothing was changed"),
+        };
+        let shown = self.0.into_iter().take(SHOWN_MAX);
+        Err(shown.fold(Failure::new(what).exit(Exit::Usage), |failure, (file, line, text)| {
+            failure.cause(format!("{file}:{line}: {text}"))
+        }))
+    }
+}
+
+/// The server's messages start like `invalid time zone: `, and have lists in the singular.
+fn line_of_invalid_field<'a>(place: &'a Place, message: &str) -> Option<&'a u64> {
+    let (named, _) = message.strip_prefix("invalid ")?.split_once(':')?;
+    let named = named.to_lowercase().replace(' ', "_");
+    place.fields.get(&named).or_else(|| place.fields.get(&format!("{named}s")))
+}

@@ -1,0 +1,55 @@
+//! Plans as text and as JSON.
+
+use muster_text::escape::escape_line;
+use serde_json::{Value, json};
+
+use super::plan::{Action, FieldChange, Plan, Skipped};
+use crate::output;
+
+pub(super) fn text(plan: &Plan) -> String {
+    let mut lines = Vec::new();
+    for change in &plan.changes {
+        let sign = match change.action {
+            Action::Create => '+',
+            Action::Update => '~',
+            Action::Delete => '-',
+        };
+        lines.push(format!("{sign} {} {}", change.kind, change.name));
+        lines.extend(change.fields.iter().map(field_line));
+        lines.extend(change.notes.iter().map(|note| format!("    # {note}")));
+    }
+    for Skipped { kind, name, reason } in &plan.skipped {
+        lines.push(format!("! {kind} {name} is skipped: {reason}"));
+    }
+    let [create, update, delete] = [Action::Create, Action::Update, Action::Delete]
+        .map(|action| plan.changes.iter().filter(|it| it.action == action).count());
+    let unchanged = plan.unchanged;
+    lines.push(if plan.changes.is_empty() {
+        format!("No changes: {unchanged} unchanged.")
+    } else {
+        format!(
+            "Plan: {create} to create, {update} to update, {delete} to delete, {unchanged} unchanged."
+        )
+    });
+    output::lines(lines.iter().map(|line| escape_line(line)))
+}
+
+fn field_line(FieldChange { field, from, to }: &FieldChange) -> String {
+    match (from.is_null(), to.is_null()) {
+        (true, _) => format!("    + {field}: {}", shown(to)),
+        (_, true) => format!("    - {field}: {}", shown(from)),
+        _ => format!("    ~ {field}: {} -> {}", shown(from), shown(to)),
+    }
+}
+
+fn shown(value: &Value) -> String {
+    if let Some(items) = value.as_array() {
+        return format!("[{}]", items.iter().map(shown).collect::<Vec<_>>().join(", "));
+    }
+    let plain = value.as_str().filter(|it| !it.is_empty() && it.trim() == *it);
+    plain.map_or_else(|| value.to_string(), str::to_owned)
+}
+
+pub(super) fn json(plan: &Plan) -> Value {
+    json!({ "changes": plan.changes, "skipped": plan.skipped, "unchanged": plan.unchanged })
+}

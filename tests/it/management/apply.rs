@@ -1,0 +1,232 @@
+//! `muster apply`, `diff` and `export`.
+
+use std::fs;
+
+use expect_test::{expect, expect_file};
+use serde_json::{Value, json};
+
+use crate::support::auth::{create_robot_token, root_cli, start_setup_with_auth, use_token};
+use crate::support::authority::code;
+use crate::support::cli::{Cli, CommandOutput};
+use crate::support::identity_admin::setup_with_data_key;
+use crate::support::replicas::{Replicas, Setup};
+use crate::support::webhook_server::WebhookServer;
+
+/// All secrets contain `hush`.
+const ALL_KINDS: &str = r#"
+clusters:
+  a: {region: eu, tier: production, labels: {team: data, cost: 0123}, interval: 90m}
+  b: {muted: true, mute_reason: lab}
+policies:
+  readers: {selector: team=data, principals: ["group:b", "group:a"], roles: [repoReader]}
+receivers:
+  chat:
+    kind: slack
+    urls: [{file: url}]
+    bearer_token: {file: token}
+    repeat: 0
+    selector: team=nobody
+maintenance:
+  weekly: {selector: "", schedule: "0 2 * * SAT", duration: 2h, time_zone: europe/berlin}
+  move: {clusters: [b], start: 2098-01-01, end: 2098-01-02T10:00}
+  over: {clusters: [b], end: 2020-01-01}
+---
+role_bindings:
+  robot:ci: [clusterAdmin]
+  user:ann@example.com: [licenseAdmin, debugger]
+connectors:
+  mock: {name: Mock, type: mockPassword, config: {username: 007, password: {file: password}}}
+clients:
+  app: {name: App, secret: {file: token}, redirect_uris: ["https://app.example/cb"]}
+  tool: {name: Tool, public: true, device_flow: true}
+"#;
+
+fn write(cli: &Cli, name: &str, content: impl AsRef<[u8]>) {
+    let path = cli.home().join(name);
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(path, content).unwrap();
+}
+
+/// Checks the exit code, and that no secret is printed.
+#[track_caller]
+fn run(cli: &Cli, line: &str, input: &str, code: i32) -> CommandOutput {
+    let ran = cli.run_with(&line.split(' ').collect::<Vec<_>>(), input);
+    assert_eq!(ran.code, code, "{line}: {}{}", ran.out, ran.err);
+    assert!(!format!("{ran:?}").contains("hush"), "{ran:?}");
+    ran
+}
+
+fn add_clusters(cli: &Cli) {
+    for id in ["a", "b"] {
+        cli.ok(&["license", "add-cluster", "--id", id, "--address", &format!("grpc://{id}:1")]);
+    }
+}
+
+#[tokio::test]
+async fn all_kinds_are_applied_exported_and_pruned() {
+    let (_key, setup) = setup_with_data_key();
+    let replicas = start_setup_with_auth(1, setup).await;
+    replicas.client(0).wait_newest_level().await;
+    let (cli, chat) = (root_cli(&replicas, 0), WebhookServer::start(|_| Some(200)));
+    add_clusters(&cli);
+    write(&cli, "config/all.yaml", ALL_KINDS);
+    write(&cli, "config/url", format!("{}/hush\n", chat.url));
+    write(&cli, "config/token", "hush-1\r\n");
+    write(&cli, "config/password", "hush 2\n");
+
+    let empty = run(&cli, "export", "", 0).out;
+    let plan = run(&cli, "diff -f config", "", 1).out;
+    assert_eq!(run(&cli, "apply -f config --dry-run", "", 0).out, plan);
+    assert_eq!(run(&cli, "export", "", 0).out, empty);
+    assert!(plan.contains("Plan: 9 to create, 2 to update, 0 to delete"), "{plan}");
+    assert!(plan.contains("! maintenance over is skipped"), "{plan}");
+
+    // What an interrupted command has done is not repeated.
+    run(&cli, "apply -f -", "clusters: {a: {region: eu}, b: {muted: true, mute_reason: lab}}", 0);
+    let rest = run(&cli, "apply -f config", "", 0).out;
+    assert!(rest.contains("Plan: 9 to create, 1 to update, 0 to delete, 1 unchanged"), "{rest}");
+    run(&cli, "diff -f config --prune", "", 0);
+    assert!(cli.ok(&["idp", "get-connector", "mock"]).contains("hush 2"));
+
+    let exported = run(&cli, "export", "", 0).out;
+    let origin = chat.url.split('/').take(3).collect::<Vec<_>>().join("/");
+    expect![[""]].assert_eq(&exported.replace(&origin, "CHAT"));
+    assert_eq!(run(&cli, "apply --prune -f -", &exported, 0).out, "No changes: 11 unchanged.\n");
+
+    secrets_are_kept_and_replaced(&cli, &exported);
+    the_servers_objections_change_nothing(&cli);
+    use_token(&cli, &create_robot_token(&replicas.client(0), "ci", 0).await);
+    pruning_keeps_what_logins_need(&cli, replicas.replica(0).identity);
+}
+
+fn secrets_are_kept_and_replaced(cli: &Cli, exported: &str) {
+    let edited = exported.replace("name: Mock", "name: Other").replace("repeat: 0s", "repeat: 2h");
+    assert!(run(cli, "apply -f -", &edited, 0).out.contains("2 to update"));
+    let back = run(cli, "apply -f config", "", 0).out;
+    assert!(back.contains("2 to update") && !back.contains("(secret)"), "{back}");
+
+    let url = fs::read_to_string(cli.home().join("config/url")).unwrap();
+    write(cli, "config/url", url.replace("hush", "hush-3"));
+    write(cli, "config/token", "hush-4");
+    write(cli, "config/password", "hush-5");
+    let json: Value = serde_json::from_str(&run(cli, "diff -f config -o json", "", 1).out).unwrap();
+    assert_eq!(json["changes"][0]["fields"][0]["field"], "urls");
+    expect![[""]].assert_eq(&run(cli, "apply -f config", "", 0).out);
+    assert!(cli.ok(&["idp", "get-client", "app"]).contains("hush-4"));
+    run(cli, "diff -f config", "", 0);
+}
+
+fn the_servers_objections_change_nothing(cli: &Cli) {
+    let file = "clusters:
+  a: {region: us}
+  b:
+    tier: not a tier
+  c: {tier: test}
+policies:
+  p: {selector: '', principals: ['user:x'], roles: [king]}
+receivers:
+  hook: {kind: webhook}
+  chat: {kind: slack, urls: [{env: NOT_SET}]}
+maintenance:
+  m: {selector: '', schedule: often, duration: 1h}
+role_bindings:
+  ann: [debugger]
+  user:bob: [king]
+connectors:
+  mock:
+    name: Mock
+    type: mockPassword
+    config:
+      password: hush-6
+  other: {name: Other, type: unknown, config: {a: b}}
+clients:
+  new: {name: New, secret: stored}
+";
+    let before = run(cli, "export", "", 0).out;
+    expect![[""]].assert_eq(&run(cli, "apply -f -", file, 2).err);
+    assert_eq!(run(cli, "export", "", 0).out, before);
+}
+
+fn pruning_keeps_what_logins_need(cli: &Cli, identity_port: u16) {
+    let issuer = format!("http://127.0.0.1:{identity_port}/dex");
+    cli.ok_with(&["idp", "set-config"], &json!({ "issuer": issuer }).to_string());
+    let login = json!({
+        "issuer": issuer, "localhost_issuer": true, "client_id": "app", "client_secret": "hush-4",
+        "redirect_uri": "https://app.example/cb",
+    });
+    cli.ok_with(&["auth", "set-config"], &login.to_string());
+    let refused = "role_bindings: {'robot:ci': [debugger]}\nclients: {app: {name: App}}";
+    expect![[""]].assert_eq(&run(cli, "apply -f -", refused, 2).err);
+
+    let nothing = "clusters: {a: {labels: {team: data}}}\npolicies: {}\nmaintenance:\n\
+                   role_bindings: {}\nconnectors: {}\nclients: {}";
+    run(cli, "diff -f -", nothing, 0);
+    assert!(run(cli, "apply --prune -f -", nothing, 2).err.contains("confirmation required"));
+    expect![[""]].assert_eq(&run(cli, "apply --prune --yes -f -", nothing, 0).out);
+    run(cli, "diff --prune -f -", nothing, 0);
+    let rest = run(cli, "export", "", 0).out;
+    for kept in ["chat:", "robot:ci", "app:", "mute_reason"] {
+        assert!(rest.contains(kept), "{kept}: {rest}");
+    }
+}
+
+#[tokio::test]
+async fn attributes_come_from_spreadsheets() {
+    let replicas = Replicas::start_with(1, Setup::default());
+    replicas.client(0).activate(&code()).await.unwrap();
+    replicas.client(0).wait_newest_level().await;
+    let cli = Cli::connected(&replicas.pachd_address(0));
+    add_clusters(&cli);
+    let plain = "id,region,label:team,muted\na,eu,data,no\nb,,007,yes\n";
+    let plan = run(&cli, "diff -f -", plain, 1).out;
+    expect![[""]].assert_eq(&plan);
+    let excel = "\u{feff}sep=;\r\nClusters, 2030;;;\r\n;;;\r\n;Cluster ID;REGION;Label: Team;Muted;Owner\r\n\
+                 ; a ;eu;\"data\";FALSE;\"x;y\"\r\n\r\n;b;;=\"007\";TRUE\r\n;;;;\r\n";
+    let utf16 = format!("\u{feff}{}", plain.replace(',', "\t"));
+    let utf16: Vec<u8> = utf16.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for variant in [excel.as_bytes(), &utf16, plain.replace('\n', "\r").as_bytes()] {
+        write(&cli, "Fleet.CSV", variant);
+        assert_eq!(run(&cli, "diff -f Fleet.CSV", "", 1).out, plan);
+    }
+    run(&cli, "apply -f Fleet.CSV", "", 0);
+    run(&cli, "diff --prune -f -", &cli.ok(&["fleet", "list", "-o", "csv"]), 0);
+    run(&cli, "apply -f -", "id,region,label:team,tier\na,-,-,test\nb,,,test\n", 0);
+    expect![[""]].assert_eq(&run(&cli, "export", "", 0).out);
+}
+
+#[test]
+fn all_mistakes_of_all_files_are_reported_with_their_lines() {
+    let cli = Cli::new();
+    let yaml = "clusters:
+  a:
+    regoin: eu
+    interval: 5
+  b: {}
+reciever: {}
+---
+receivers:
+  r:
+    kind: hush
+    password: hush
+  s: {urls: []}
+policies: []
+---
+clients: {a: [
+";
+    write(&cli, "files/a.yaml", yaml);
+    write(&cli, "files/b.json", "{\n\t\"clusters\": {\"x\": {},\n\t\"x\": {}}\n}");
+    write(&cli, "files/sub/c.csv", "Title\n\nid;muted\n\nb;no\nc;perhaps\n;yes\nd;no;more\n");
+    write(&cli, "files/.hidden.yaml", "[");
+    expect![[""]].assert_eq(&run(&cli, "diff -R -f files", "", 2).err);
+    assert!(!run(&cli, "apply -f files", "", 2).err.contains("c.csv"));
+    assert!(run(&cli, "apply -f -", "# nothing", 2).err.contains("no sections"));
+    assert!(run(&cli, "apply -f missing.yaml", "", 2).err.contains("cannot read missing.yaml"));
+    // An error is not a difference: this command line has no server.
+    run(&cli, "diff -f -", "clusters: {}", 2);
+}
+
+#[test]
+fn the_published_schema_is_that_of_the_code() {
+    let schema = Cli::new().ok(&["export", "--schema"]);
+    expect_file!["../../../docs/reference/apply.schema.json"].assert_eq(&schema);
+}
