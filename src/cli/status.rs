@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use tonic::{Code, Response, Status};
 
 use super::fleet::cluster::{STATES, cluster_json, state_name};
+use super::fleet::overview::ManagementOverview;
 use super::incident::format::list_json;
 use super::incident::summary::incident_problems;
 use super::output::{self, Exit, Failure};
@@ -70,7 +71,11 @@ impl ShowStatus {
         if health.level() == HealthLevel::Down {
             server.allow_staleness(STALENESS_MAX);
         }
-        let (fleet, incidents) = tokio::join!(fetch_fleet(&server), fetch_incidents(&server));
+        let (fleet, incidents, management) = tokio::join!(
+            fetch_fleet(&server),
+            fetch_incidents(&server),
+            ManagementOverview::fetch(&server)
+        );
         // An earlier release has no incidents, and a failure of both requests is reported below.
         if let (Ok(_), Err(status)) = (&fleet, &incidents)
             && status.code() != Code::Unimplemented
@@ -84,9 +89,17 @@ impl ShowStatus {
         };
         let (summary, incidents) = (fleet.as_ref().ok(), incidents.as_ref().ok());
         output::data(&match self.remote.output {
-            Format::Table => format_status(&group, &health, license, summary, incidents),
+            Format::Table => {
+                let problems = management.map(|it| it.problems()).unwrap_or_default();
+                format_status(&group, &health, license, summary, incidents)
+                    + &problems_text(&problems)
+            }
             Format::Json => {
-                format!("{:#}\n", status_json(&group, &health, license, summary, incidents))
+                let mut value = status_json(&group, &health, license, summary, incidents);
+                if let Some(fields) = value.as_object_mut() {
+                    fields.insert("management".to_owned(), management.map(|it| it.json()).into());
+                }
+                format!("{value:#}\n")
             }
         })?;
         require_healthy(&health)?;

@@ -2,9 +2,46 @@
 
 use std::io::{self, BufRead, IsTerminal};
 
+use clap::Args;
 use muster_text::escape::escape;
 
+use crate::client::remote::{Format, Remote};
 use crate::output::{self, Exit, Failure};
+
+// Not a doc comment: clap would print it as the description of the commands. For commands that
+// show a plan.
+#[derive(Debug, Args)]
+pub(crate) struct ConfirmOptions {
+    /// Print the plan, without changing anything.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    /// Do not ask for confirmation.
+    #[arg(long)]
+    yes: bool,
+    #[command(flatten)]
+    pub(crate) remote: Remote,
+}
+
+impl ConfirmOptions {
+    /// With JSON, the text is printed only for the question, and to standard error.
+    pub(crate) fn show_plan(&self, text: &str) -> Result<(), Failure> {
+        match self.remote.output {
+            Format::Table => return output::data(text),
+            Format::Json if self.yes || self.dry_run => (),
+            Format::Json => output::write_stderr(text),
+        }
+        Ok(())
+    }
+
+    pub(crate) fn confirm(&self, question: &str) -> Result<(), Failure> {
+        if self.yes { Ok(()) } else { require_yes(question, "--yes") }
+    }
+}
+
+/// Offers an optional step. Without a terminal, the answer is no.
+pub(crate) fn ask(question: &str) -> Result<bool, Failure> {
+    Ok(io::stdin().is_terminal() && is_yes(&read_answer(&format!("{question} [y/N] "))?))
+}
 
 /// Succeeds only if the user types exactly `wanted`. Without a terminal it fails, and `flag` names
 /// the flags that a script has to set.
@@ -15,9 +52,21 @@ pub(crate) fn require_typed(question: &str, wanted: &str, flag: &str) -> Result<
 
 /// Like [`require_typed`], but `y` or `yes` is sufficient.
 pub(crate) fn require_yes(question: &str, flag: &str) -> Result<(), Failure> {
-    require_answer(question, "Continue? [y/N] ", flag, |answer| {
-        ["y", "yes"].iter().any(|yes| answer.eq_ignore_ascii_case(yes))
-    })
+    require_answer(question, "Continue? [y/N] ", flag, is_yes)
+}
+
+fn is_yes(answer: &str) -> bool {
+    ["y", "yes"].iter().any(|yes| answer.eq_ignore_ascii_case(yes))
+}
+
+fn read_answer(prompt: &str) -> Result<String, Failure> {
+    output::write_stderr(prompt);
+    let mut line = String::new();
+    io::stdin()
+        .lock()
+        .read_line(&mut line)
+        .map_err(|error| Failure::new("cannot read the confirmation").caused_by(&error))?;
+    Ok(line.trim().to_owned())
 }
 
 fn require_answer(
@@ -33,13 +82,7 @@ fn require_answer(
             .exit(Exit::Usage));
     }
     output::write_stderr_line(&escape(question));
-    output::write_stderr(prompt);
-    let mut line = String::new();
-    io::stdin()
-        .lock()
-        .read_line(&mut line)
-        .map_err(|error| Failure::new("cannot read the confirmation").caused_by(&error))?;
-    if is_confirmed(line.trim()) {
+    if is_confirmed(&read_answer(prompt)?) {
         Ok(())
     } else {
         Err(Failure::new("not confirmed, nothing was changed").exit(Exit::Usage))

@@ -20,6 +20,7 @@ use muster_proto::muster::v1::audit_client::AuditClient;
 use muster_proto::muster::v1::console_client::ConsoleClient;
 use muster_proto::muster::v1::fleet_client::FleetClient;
 use muster_proto::muster::v1::incident_client::IncidentClient;
+use muster_proto::muster::v1::management_client::ManagementClient;
 use muster_proto::muster::v1::membership_client::MembershipClient;
 use muster_proto::muster::v1::notification_client::NotificationClient;
 use muster_proto::muster::v1::provider_client::ProviderClient;
@@ -38,6 +39,7 @@ use tonic::{Code, Request, Response, Status};
 use tonic_prost::ProstCodec;
 
 use super::failures::is_auth_inactive;
+use super::remote::CONNECT_TIMEOUT;
 use super::target::{Target, target};
 use crate::environment::Environment;
 use crate::format::go_format;
@@ -176,6 +178,20 @@ impl Server {
         Server::new(invocation, context, target, channel)
     }
 
+    /// Connects to a pachd, without a token and without further requests.
+    pub(crate) async fn open_cluster(
+        invocation: &Invocation,
+        target: Target,
+    ) -> Result<Self, Failure> {
+        let channel = dial(invocation, &target, CONNECT_TIMEOUT).await.map_err(|error| {
+            let hint = "check --cluster, and --cluster-ca-cert for a private CA";
+            Failure::new("cannot reach pachd").caused_by(&error).hint(hint)
+        })?;
+        let context =
+            NamedContext { name: target.address.to_string(), context: Context::default() };
+        Server::new(invocation, context, target, channel)
+    }
+
     fn new(
         invocation: &Invocation,
         context: NamedContext,
@@ -280,6 +296,11 @@ impl Server {
 
     pub(crate) fn fleet(&self) -> FleetClient<AuthorizedChannel> {
         FleetClient::with_interceptor(self.channel.clone(), self.metadata.clone())
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    pub(crate) fn management(&self) -> ManagementClient<AuthorizedChannel> {
+        ManagementClient::with_interceptor(self.channel.clone(), self.metadata.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 

@@ -2,7 +2,7 @@
 //! pachctl's config file, or at given addresses.
 
 use std::future::ready;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -12,6 +12,7 @@ use futures::{FutureExt as _, StreamExt as _};
 use muster::net::address::Address;
 use muster::net::dial::TrustedCertificates;
 use muster_text::file_name;
+use muster_text::pem::PemError;
 use tonic::{Code, Status};
 
 use super::connect::{Invocation, Server, with_timeout};
@@ -141,28 +142,34 @@ impl Connection {
     }
 
     fn roots(&self) -> Result<TrustedCertificates, Failure> {
-        let (path, roots) = match (&self.server_cert, &self.ca_cert) {
-            (Some(path), _) => (path, TrustedCertificates::read_pinned(path)),
-            (None, Some(path)) => (path, TrustedCertificates::read(path)),
-            (None, None) => return Ok(TrustedCertificates::System),
-        };
-        roots.map_err(|error| {
-            Failure::new(format!("cannot read the certificates in {}", file_name(path)))
-                .caused_by(&error)
-        })
+        let Some(path) = &self.server_cert else { return read_roots(self.ca_cert.as_deref()) };
+        TrustedCertificates::read_pinned(path).map_err(|error| unreadable_roots(path, &error))
     }
 
     /// The token of `--token-file`, or an empty string.
     pub(crate) fn token(&self) -> Result<String, Failure> {
-        let Some(path) = &self.token_file else { return Ok(String::new()) };
-        let name = file_name(path);
-        let text = muster_text::read(path).map_err(|error| {
-            Failure::new(format!("cannot read the token in {name}")).caused_by(&error)
-        })?;
-        match text.trim() {
-            "" => Err(Failure::new(format!("{name} contains no token"))),
-            token => Ok(token.to_owned()),
-        }
+        self.token_file.as_deref().map_or(Ok(String::new()), read_token)
+    }
+}
+
+/// The certificates in a PEM file, or those of the system.
+pub(crate) fn read_roots(path: Option<&Path>) -> Result<TrustedCertificates, Failure> {
+    let Some(path) = path else { return Ok(TrustedCertificates::System) };
+    TrustedCertificates::read(path).map_err(|error| unreadable_roots(path, &error))
+}
+
+fn unreadable_roots(path: &Path, error: &PemError) -> Failure {
+    Failure::new(format!("cannot read the certificates in {}", file_name(path))).caused_by(error)
+}
+
+pub(crate) fn read_token(path: &Path) -> Result<String, Failure> {
+    let name = file_name(path);
+    let text = muster_text::read(path).map_err(|error| {
+        Failure::new(format!("cannot read the token in {name}")).caused_by(&error)
+    })?;
+    match text.trim() {
+        "" => Err(Failure::new(format!("{name} contains no token"))),
+        token => Ok(token.to_owned()),
     }
 }
 

@@ -1,13 +1,15 @@
 //! Texts and JSON about one cluster.
 
 pub(crate) use muster::fleet::display::{
-    STATES, flags, interval_ms, interval_text, labels_text, remarks, source_name, state_name,
+    STATES, flags, interval_ms, interval_text, is_managed, labels_text, remarks, source_name,
+    state_name,
 };
 use muster::state::monitoring::evaluation::PRODUCTION;
 use muster_proto::muster::v1::{ClusterState, FleetCluster};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
+use super::management::management_json;
 use crate::format::go_format;
 
 /// 0 if the loss of the cluster is critical, 2 if it is muted, otherwise 1; as the server orders them.
@@ -57,6 +59,9 @@ pub(crate) fn cluster_json(cluster: &FleetCluster) -> Value {
         "secret_rejected": cluster.secret_rejected,
         "suppressed": cluster.suppressed,
         "agent_problem": cluster.agent_problem,
+        "managed": is_managed(cluster),
+        "management": cluster.management.as_ref().map(management_json),
+        "license_pending": cluster.license_pending,
     })
 }
 

@@ -13,6 +13,7 @@ use super::event::{self, event_json};
 use super::fleet_failure;
 use super::format::{FleetFormat, format_csv, yaml};
 use super::list::fetch_page;
+use super::management;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
 use crate::format::go_format;
@@ -69,7 +70,12 @@ impl Describe {
 
 fn format_description(cluster: &FleetCluster, response: &DescribeResponse) -> String {
     let now = response.time.as_ref();
-    let mut text = properties(&[health_lines(cluster, now), property_lines(cluster, now)].concat());
+    let lines =
+        [health_lines(cluster, now), property_lines(cluster, now), management::lines(cluster, now)];
+    let mut text = properties(&lines.concat());
+    if let Some(drift) = management::drift_table(cluster, now) {
+        text.extend(["\n", &drift]);
+    }
     if !response.heartbeats.is_empty() {
         let rows: Vec<_> = response
             .heartbeats
@@ -223,6 +229,7 @@ mod tests {
             auth:              off
             client id:         -
             registered:        2021-05-20T18:40:00Z (1d ago)
+            managed:           no
 
             EXPECTED OR RECEIVED  AGE         HEARTBEAT
             2021-05-21T19:19:00Z  21m00s ago  missed

@@ -6,7 +6,9 @@ use muster_proto::muster::v1::{FleetCluster, ListResponse};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
-use super::cluster::{cluster_json, interval_text, labels_text, remarks, state_name, time_json};
+use super::cluster::{
+    cluster_json, interval_text, is_managed, labels_text, remarks, state_name, time_json,
+};
 use crate::format::relative_time::{ago, in_future};
 use crate::format::table::{GrowingTable, or_dash};
 use crate::output::{self, Exit, Failure};
@@ -30,7 +32,7 @@ pub(super) enum FleetFormat {
 pub(super) const COLUMNS: [&str; 9] =
     ["ID", "STATE", "MISSED", "LAST BEAT", "DUE", "REGION", "VERSION", "TIER", "REASON"];
 
-pub(super) const WIDE_COLUMNS: [&str; 14] = [
+pub(super) const WIDE_COLUMNS: [&str; 15] = [
     "ID",
     "STATE",
     "MISSED",
@@ -43,6 +45,7 @@ pub(super) const WIDE_COLUMNS: [&str; 14] = [
     "INTERVAL",
     "MAINTENANCE",
     "AUTH",
+    "MANAGED",
     "ADDRESS",
     "REASON",
 ];
@@ -51,7 +54,7 @@ pub(super) const WIDE_COLUMNS: [&str; 14] = [
 pub(super) struct ListFormatter {
     format: FleetFormat,
     table: GrowingTable<9>,
-    wide_table: GrowingTable<14>,
+    wide_table: GrowingTable<15>,
     is_first_page: bool,
     /// The clusters so far.
     count: usize,
@@ -158,7 +161,7 @@ pub(super) fn row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [String; 9
     ]
 }
 
-pub(super) fn wide_row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [String; 14] {
+pub(super) fn wide_row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [String; 15] {
     let [id, state, missed, last_heartbeat, due, region, version, tier, reason] = row(cluster, now);
     [
         id,
@@ -176,6 +179,7 @@ pub(super) fn wide_row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [Stri
             until => format!("ends {}", in_future(until.as_ref(), now)),
         },
         if cluster.auth_enabled { "on" } else { "off" }.to_owned(),
+        if is_managed(cluster) { "yes" } else { "no" }.to_owned(),
         cluster.address.clone(),
         reason,
     ]

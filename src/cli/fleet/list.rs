@@ -5,6 +5,7 @@ use muster_proto::muster::v1::{
     ClusterFilter, ClusterState, FleetCluster, ListOrder, ListRequest, ListResponse,
 };
 
+use super::cluster::is_managed;
 use super::cluster::{STATES, urgency_rank};
 use super::filter::Filter;
 use super::format::{FleetFormat, ListFormatter};
@@ -30,6 +31,18 @@ pub(crate) struct List {
         default_missing_value = "true"
     )]
     muted: Option<bool>,
+    /// Only clusters that an agent manages; with `--managed=false`, only the others.
+    #[arg(
+        long,
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
+    managed: Option<bool>,
+    /// Only clusters that have not fetched the current license.
+    #[arg(long)]
+    license_pending: bool,
     #[command(flatten)]
     pub(super) filter: Filter,
     /// Order of the clusters. Default: by urgency in tables, otherwise by ID.
@@ -92,7 +105,7 @@ impl List {
         loop {
             let missing = limit - formatter.count();
             // The server does not know these filters, so they may need more clusters than they print.
-            if !self.silent && self.muted.is_none() {
+            if !self.silent && !self.license_pending && self.muted.or(self.managed).is_none() {
                 request.page_size = u32::try_from(missing.max(1)).unwrap_or(0);
             }
             let mut page = fetch_page(&server, request.clone()).await?;
@@ -122,6 +135,8 @@ impl List {
         cluster.id.starts_with(&self.prefix)
             && (!self.silent || cluster.last_heartbeat.is_none())
             && self.muted.is_none_or(|muted| cluster.muted == muted)
+            && self.managed.is_none_or(|managed| is_managed(cluster) == managed)
+            && (!self.license_pending || cluster.license_pending)
     }
 }
 

@@ -48,14 +48,14 @@ pub(super) struct Times {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Time {
+pub(crate) enum Time {
     Absolute(Timestamp),
     /// The seconds since the Unix epoch that it would be in UTC.
     Local(i64),
 }
 
 impl Time {
-    fn parse(text: &str) -> Result<Time, &'static str> {
+    pub(crate) fn parse(text: &str) -> Result<Time, &'static str> {
         let mut text = text.replacen(' ', "T", 1);
         let minutes_end = "2030-12-31T23:30".len();
         if text.get(minutes_end..).is_some_and(|offset| offset.starts_with(['Z', 'z', '+', '-'])) {
@@ -71,7 +71,7 @@ impl Time {
         }
     }
 
-    fn in_zone(self, zone: Zone) -> Timestamp {
+    pub(crate) fn in_zone(self, zone: Zone) -> Timestamp {
         match self {
             Time::Absolute(time) => time,
             Time::Local(local) => {

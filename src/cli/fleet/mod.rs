@@ -1,22 +1,31 @@
 //! `muster fleet …`: the registered clusters, their health, attributes and events.
 
+mod access;
 mod change;
 pub(super) mod cluster;
 mod csv;
 mod describe;
+mod enroll;
+mod enrollment_token;
 pub(super) mod event;
 mod events;
 mod filter;
 mod follow;
-mod format;
+pub(crate) mod format;
 mod label;
 mod list;
 mod maintenance;
 mod maintenance_format;
-mod maintenance_times;
+pub(crate) mod maintenance_times;
+mod management;
 mod outage;
+pub(crate) mod overview;
+mod policy;
+mod policy_format;
 mod report;
 mod report_format;
+mod rotate;
+pub(crate) mod sample;
 mod screen;
 mod set;
 mod watch;
@@ -28,7 +37,7 @@ use super::output::{Exit, Failure};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::request_failure;
 
-/// Monitor the registered clusters, and change their attributes.
+/// Enroll, monitor and administer the clusters.
 #[derive(Debug, Subcommand)]
 pub(super) enum Fleet {
     /// List the registered clusters with their health.
@@ -54,6 +63,22 @@ pub(super) enum Fleet {
     Outage(outage::Outage),
     /// List the events of the fleet, the newest last.
     Events(Box<events::Events>),
+    /// Register a new or existing cluster, activate its auth and login, and prepare its agent.
+    ///
+    /// It shows a plan first, deletes nothing, and can be repeated after any failure.
+    Enroll(Box<enroll::Enroll>),
+    /// Manage short-lived tokens that allow only enrolling clusters.
+    #[command(subcommand)]
+    EnrollmentToken(enrollment_token::EnrollmentTokens),
+    /// Manage access policies, which give roles in all managed clusters that a selector matches.
+    #[command(subcommand)]
+    Policy(policy::Policy),
+    /// Print which roles the policies give a user in which clusters, and why.
+    Access(Box<access::Access>),
+    /// Replace the secrets of managed clusters and of their OIDC clients, without an interruption.
+    ///
+    /// The exit code is 7 if the rotation is requested, but some agents have not finished it.
+    RotateSecrets(Box<rotate::RotateSecrets>),
 }
 
 pub(super) async fn run(command: Fleet, invocation: &Invocation) -> Result<(), Failure> {
@@ -66,11 +91,16 @@ pub(super) async fn run(command: Fleet, invocation: &Invocation) -> Result<(), F
         Fleet::Maintenance(command) => command.run(invocation).await,
         Fleet::Outage(command) => command.run(invocation).await,
         Fleet::Events(command) => command.run(invocation).await,
+        Fleet::Enroll(command) => Box::pin(command.run(invocation)).await,
+        Fleet::EnrollmentToken(command) => Box::pin(command.run(invocation)).await,
+        Fleet::Policy(command) => Box::pin(command.run(invocation)).await,
+        Fleet::Access(command) => command.run(invocation).await,
+        Fleet::RotateSecrets(command) => Box::pin(command.run(invocation)).await,
     }
 }
 
 /// Like [`request_failure`], with the exit code for invalid arguments if the server rejects them.
-fn fleet_failure(server: &Server, what: &str, status: &Status) -> Failure {
+pub(crate) fn fleet_failure(server: &Server, what: &str, status: &Status) -> Failure {
     let failure = request_failure(server, what, status);
     if status.code() == Code::InvalidArgument { failure.exit(Exit::Usage) } else { failure }
 }

@@ -63,7 +63,7 @@ pub(super) async fn run(list: &List, invocation: &Invocation) -> Result<(), Fail
 enum Output {
     Screen,
     Rows(GrowingTable<9>),
-    WideRows(GrowingTable<14>),
+    WideRows(GrowingTable<15>),
     Json,
     Yaml,
     Names,

@@ -352,7 +352,7 @@ fn may_be_mounted(error: &io::Error) -> bool {
     )
 }
 
-fn replace_file(folder: &Path, path: &Path, text: &str) -> io::Result<()> {
+pub(crate) fn replace_file(folder: &Path, path: &Path, text: &str) -> io::Result<()> {
     let mut file =
         tempfile::Builder::new().prefix("pachyderm-config-").suffix(".json").tempfile_in(folder)?;
     file.write_all(text.as_bytes())?;

@@ -166,6 +166,11 @@ impl Register {
         };
         let response = cluster.call(cluster.enterprise().activate(request)).await;
         let Err(activation_error) = response else { return Ok(()) };
+        let hint = if activation_error.message().starts_with("unknown service") {
+            "Pachyderm 2.12 and later have no enterprise service: use muster fleet enroll"
+        } else {
+            "check that the cluster can reach --enterprise-server-address"
+        };
         let activation_error = go_format::rpc_error(&activation_error);
         if has_heartbeat(server, &self.id).await {
             return Err(Failure::pachctl(format!(
@@ -182,7 +187,7 @@ impl Register {
             return Err(Failure::pachctl(format!(
                 "could not register with the license server.: {activation_error}"
             ))
-            .hint("check that the cluster can reach --enterprise-server-address"));
+            .hint(hint));
         };
         let rollback_error = go_format::rpc_error(&rollback_error);
         Err(Failure::pachctl(format!(

@@ -10,13 +10,15 @@ use muster_proto::enterprise_v2::{
     ActivateRequest as EnterpriseActivateRequest, GetStateRequest, State,
 };
 use muster_proto::license_v2::{
-    ActivateRequest, AddClusterRequest, ClusterStatus, DeleteAllRequest, DeleteClusterRequest,
-    GetActivationCodeRequest, GetActivationCodeResponse, ListClustersRequest, UpdateClusterRequest,
+    ActivateRequest, AddClusterRequest, ClusterStatus, DeleteAllRequest, GetActivationCodeRequest,
+    GetActivationCodeResponse, ListClustersRequest, UpdateClusterRequest,
 };
+use muster_proto::muster::v1::GetLicenseDeliveryRequest;
 use muster_text::TextError;
 
 use super::config::ContextKind;
 use super::contexts::IgnoredArgs;
+use super::delete_cluster::DeleteCluster;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::{failure_without_code, raw};
 use crate::format::go_format;
@@ -37,11 +39,7 @@ pub(crate) enum License {
     /// Change the given fields of a registered cluster.
     UpdateCluster(UpdateCluster),
     /// Delete a registered cluster. It loses its license at its next heartbeat.
-    DeleteCluster {
-        /// ID of the cluster.
-        #[arg(long, default_value = "", hide_default_value = true)]
-        id: String,
-    },
+    DeleteCluster(DeleteCluster),
     /// List the registered clusters with their last heartbeats.
     ListClusters,
     /// Delete the license and all registered clusters.
@@ -87,11 +85,13 @@ pub(crate) async fn run(command: License, invocation: &Invocation) -> Result<(),
         License::Activate { no_register } => {
             let code = read_activation_code()?;
             let server = Server::open(invocation, ContextKind::Enterprise).await?;
-            activate(&server, code, no_register).await
+            activate(&server, code, no_register).await?;
+            note_pending_clusters(&server).await;
+            Ok(())
         }
         command @ (License::AddCluster(_)
         | License::UpdateCluster(_)
-        | License::DeleteCluster { .. }
+        | License::DeleteCluster(_)
         | License::ListClusters
         | License::DeleteAll
         | License::GetState(_)) => {
@@ -125,11 +125,7 @@ async fn send(command: License, server: &Server) -> Result<String, Failure> {
             response.map_err(|status| failure_without_code(&status))?;
             Ok(String::new())
         }
-        License::DeleteCluster { id } => {
-            let response = server.call(license.delete_cluster(DeleteClusterRequest { id })).await;
-            response.map_err(|status| failure_without_code(&status))?;
-            Ok(String::new())
-        }
+        License::DeleteCluster(command) => command.run(server).await.map(|()| String::new()),
         License::ListClusters => {
             let response = server.call(license.list_clusters(ListClustersRequest {})).await;
             Ok(format_clusters(&response.map_err(|status| failure_without_code(&status))?.clusters))
@@ -186,6 +182,19 @@ async fn activate(server: &Server, code: String, no_register: bool) -> Result<()
         ));
     }
     Ok(())
+}
+
+/// Clusters without an agent keep their previous license until their next heartbeat.
+async fn note_pending_clusters(server: &Server) {
+    let request = GetLicenseDeliveryRequest {};
+    let response = server.call(server.management().get_license_delivery(request)).await;
+    let unmanaged = response.ok().and_then(|it| it.pending).map_or(0, |it| it.unmanaged);
+    if unmanaged > 0 {
+        output::write_stderr_line(&format!(
+            "{unmanaged} unmanaged cluster(s) get this license with their next heartbeat: see \
+             muster fleet list --license-pending"
+        ));
+    }
 }
 
 /// Whether the server is licensed without having a license itself, like a member. Without an

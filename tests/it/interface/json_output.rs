@@ -18,8 +18,9 @@ use crate::support::webhook_server::WebhookServer;
 const MAPS: [&str; 3] = ["labels", "round_trips_us", "errors_by_code"];
 
 /// Commands that need other servers or a stuck group, each with a command whose format it shares.
-const NOT_RUN: [(&str, &str); 3] = [
+const NOT_RUN: [(&str, &str); 4] = [
     ("bench etcd", "bench heartbeat"),
+    ("bench lock", "bench heartbeat"),
     ("migrate database", "migrate api"),
     ("replica abandon", "replica promote"),
 ];

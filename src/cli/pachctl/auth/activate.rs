@@ -86,7 +86,7 @@ impl Activate {
 
 /// Activates auth for the repos and pipelines of a cluster. An enterprise server has none, which is
 /// not a failure here; pachctl aborts.
-async fn activate_repos_and_pipelines(server: &Server) -> Result<(), Failure> {
+pub(crate) async fn activate_repos_and_pipelines(server: &Server) -> Result<(), Failure> {
     let steps = [
         (PathAndQuery::from_static("/pfs_v2.API/ActivateAuth"), "existing PFS repos"),
         (PathAndQuery::from_static("/pps_v2.API/ActivateAuth"), "existing PPS pipelines"),

@@ -22,7 +22,7 @@ use crate::output::Failure;
 
 const DEFAULT_REDIRECT: &str = "http://localhost:30657/authorization-code/callback";
 const DEFAULT_CLIENT_ID: &str = "pachd";
-const DEFAULT_SCOPES: [&str; 4] = ["email", "profile", "groups", "openid"];
+pub(crate) const DEFAULT_SCOPES: [&str; 4] = ["email", "profile", "groups", "openid"];
 
 const ID_EXISTS: &str = "ID already exists";
 const ID_UNKNOWN: &str = "ID does not exist";
@@ -56,7 +56,7 @@ pub(super) struct LoginFlags {
 }
 
 /// The login settings of a server; none if it has none.
-pub(super) async fn current_login(server: &Server) -> Result<Option<OidcConfig>, Status> {
+pub(crate) async fn current_login(server: &Server) -> Result<Option<OidcConfig>, Status> {
     let response = server.call(server.auth().get_configuration(GetConfigurationRequest {})).await;
     let login = if_implemented(response)?.and_then(|it| it.configuration);
     Ok(login.filter(|it| !it.issuer.is_empty()))

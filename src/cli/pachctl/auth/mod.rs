@@ -1,11 +1,12 @@
 //! `muster auth …`: tokens, roles and groups, with pachctl's commands and output.
 
-mod activate;
+pub(crate) mod activate;
 mod bindings;
 mod configuration;
 mod deactivate;
+pub(crate) mod locks;
 mod login;
-mod login_setup;
+pub(crate) mod login_setup;
 mod sessions;
 mod tokens;
 
@@ -55,7 +56,11 @@ pub(crate) enum Auth {
     /// Create a token for a robot and print it.
     GetRobotToken(tokens::GetRobotToken),
     /// Revoke one token, or all tokens of a user or robot.
+    ///
+    /// This affects one server only. `muster auth lock` removes a user from all managed clusters.
     Revoke(tokens::Revoke),
+    #[command(flatten)]
+    Locks(locks::Locks),
     #[command(subcommand)]
     Session(sessions::Session),
     /// Replace the root token.
@@ -115,6 +120,7 @@ pub(crate) async fn run(command: Auth, invocation: &Invocation) -> Result<(), Fa
         }
         Auth::GetRobotToken(command) => command.run(invocation).await,
         Auth::Revoke(command) => command.run(invocation).await,
+        Auth::Locks(command) => Box::pin(command.run(invocation)).await,
         Auth::Session(command) => command.run(invocation).await,
         Auth::RotateRootToken(command) => command.run(invocation).await,
         Auth::GetGroups { user, on } => get_groups(user, on.context_kind(), invocation).await,
@@ -162,7 +168,7 @@ async fn roles_for_permission(permission: &str, invocation: &Invocation) -> Resu
 
 /// None for a method that the server does not implement. Pachyderm returns the same code for other
 /// errors; for an unknown method the text is empty or starts with `unknown `.
-pub(super) fn if_implemented<T>(response: Result<T, Status>) -> Result<Option<T>, Status> {
+pub(crate) fn if_implemented<T>(response: Result<T, Status>) -> Result<Option<T>, Status> {
     match response {
         Err(status)
             if status.code() == Code::Unimplemented

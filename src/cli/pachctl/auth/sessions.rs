@@ -22,8 +22,8 @@ pub(crate) enum Session {
     List(List),
     /// End sessions and the refresh tokens of their logins, and tell their applications.
     ///
-    /// Tokens of `muster auth login` and of clusters stay valid: run `auth revoke --user` at the
-    /// server and at each cluster to end them. Exits with 1 if no session matches.
+    /// Tokens of `muster auth login` and of clusters stay valid: `auth lock` ends them,
+    /// too. Exits with 1 if no session matches.
     Revoke(Revoke),
 }
 

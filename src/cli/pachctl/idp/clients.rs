@@ -25,7 +25,7 @@ use crate::output::{self, Failure};
 use crate::pachctl::auth::if_implemented;
 
 /// The metadata key that lists the fields to update.
-const FIELDS_KEY: &str = "muster-fields";
+pub(crate) const FIELDS_KEY: &str = "muster-fields";
 
 #[derive(Debug, Args)]
 pub(crate) struct Update {

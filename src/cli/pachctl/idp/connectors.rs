@@ -88,7 +88,7 @@ fn state_text(state: &ConnectorState) -> String {
 }
 
 /// The connector's settings, from `config` or, for older servers, from `json_config`.
-fn config_of(found: &IdpConnector) -> Result<Value, Failure> {
+pub(crate) fn config_of(found: &IdpConnector) -> Result<Value, Failure> {
     if let Some(config) = found.config.as_ref().filter(|config| !config.fields.is_empty()) {
         return Ok(protobuf_struct::to_json(config));
     }

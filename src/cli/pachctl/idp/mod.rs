@@ -2,8 +2,8 @@
 //! commands and output, and Muster's own commands for checks, secrets and signing keys.
 
 mod check;
-mod clients;
-mod connectors;
+pub(crate) mod clients;
+pub(crate) mod connectors;
 
 use std::fmt::Display;
 

@@ -1,0 +1,155 @@
+//! The plan and the result of an enrollment, as text and as JSON.
+
+use muster::agent::ROBOT;
+use muster_proto::enterprise_v2::State;
+use muster_proto::muster::v1::EnrollAction;
+use serde_json::{Value, json};
+
+use super::folder::{CA, CONSOLE_SECRET, CREDENTIALS, ROOT_TOKEN};
+use super::plan::EnrollPlan;
+use super::{Attributes, Enrollment};
+use crate::format::table::{or_dash, properties};
+use crate::output;
+
+impl Enrollment<'_> {
+    /// In the order in which they are made; empty for an enrolled cluster.
+    pub(super) fn changes(&self, plan: &EnrollPlan) -> Vec<String> {
+        let mut changes = Vec::new();
+        match plan.preview.cluster() {
+            EnrollAction::Create => changes.push("Muster: register the cluster".to_owned()),
+            EnrollAction::Update => changes.push("Muster: update the registration".to_owned()),
+            EnrollAction::Unchanged | EnrollAction::Unspecified => (),
+        }
+        for (client, action) in plan.request.clients.iter().zip(plan.preview.clients()) {
+            let verb = match action {
+                EnrollAction::Create => "create",
+                EnrollAction::Update => "link and update",
+                EnrollAction::Unchanged | EnrollAction::Unspecified => continue,
+            };
+            let (id, uris) = (&client.id, client.redirect_uris.join(", "));
+            changes.push(format!("Muster: {verb} the OIDC client {id}, redirecting to {uris}"));
+        }
+        let (facts, server) = (&plan.facts, self.server_address());
+        let replaced = match facts.license {
+            Some(State::Active | State::Expired) => ", instead of its current source",
+            Some(State::None | State::HeartbeatFailed) | None => "",
+        };
+        let login = plan.login.as_ref().map(|new| {
+            let old =
+                facts.login.as_ref().map(|it| format!(", instead of client {}", it.client_id));
+            let old = old.unwrap_or_default();
+            format!("log users in at {} as client {}{old}", new.issuer, new.client_id)
+        });
+        let at_pachd = [
+            (!plan.progress.cluster_secret.is_empty())
+                .then(|| format!("get the license from {server}{replaced}")),
+            plan.root_token.is_some().then(|| {
+                "activate auth, after which users and programs need a token and roles".to_owned()
+            }),
+            (plan.progress.is_activating && plan.root_token.is_none())
+                .then(|| "finish the activation of auth".to_owned()),
+            login,
+            (!facts.is_robot_admin).then(|| format!("give {ROBOT} the role clusterAdmin")),
+            (!facts.is_robot_token_valid).then(|| format!("create a token for {ROBOT}")),
+        ];
+        changes.extend(at_pachd.into_iter().flatten().map(|change| format!("pachd:  {change}")));
+        changes
+    }
+
+    pub(super) fn plan_text(&self, plan: &EnrollPlan, changes: &[String]) -> String {
+        let preview = &plan.preview;
+        let head = properties(&[
+            ("cluster", format!("{} at {}", self.args.id, self.pachd.0.address)),
+            ("attributes", Attributes::text(&preview.region, &preview.tier, &preview.labels)),
+            ("policies", or_dash(&preview.policies.join(", "))),
+        ]);
+        if changes.is_empty() {
+            return format!("{head}plan: nothing to change\n");
+        }
+        format!("{head}plan:\n{}", output::lines(changes.iter().map(|it| format!("  {it}"))))
+    }
+
+    pub(super) fn result_text(&self, plan: &EnrollPlan) -> String {
+        let mut lines = vec![format!("\ncluster {} is enrolled", self.args.id)];
+        if let Some(path) = self.root_token_file() {
+            lines.push(format!("Its root token is in {path}: store it safely."));
+        }
+        if plan.console_secret.is_some() {
+            let path = self.folder.path(CONSOLE_SECRET);
+            lines.push(format!("The secret of Console's OIDC client is in {path}."));
+        }
+        if plan.preview.policies.is_empty() {
+            lines.push("No policy selects it: give roles with muster fleet policy set.".to_owned());
+        }
+        lines.push("\nInstall its agent in the namespace of pachd:".to_owned());
+        lines.extend(self.kubernetes_commands().map(|it| format!("  {it}")));
+        lines.push(format!("Or run it without Kubernetes:\n  {}", self.agent_command()));
+        output::lines(lines)
+    }
+
+    pub(super) fn json(&self, plan: &EnrollPlan, changes: &[String]) -> Value {
+        json!({
+            "id": self.args.id,
+            "dry_run": self.args.options.dry_run,
+            "changes": changes,
+            "region": plan.preview.region,
+            "tier": plan.preview.tier,
+            "labels": plan.preview.labels,
+            "policies": plan.preview.policies,
+            "clients": plan.request.clients.iter().map(|it| &it.id).collect::<Vec<_>>(),
+            "credentials_file": self.folder.path(CREDENTIALS),
+            "root_token_file": self.root_token_file(),
+            "kubernetes_commands": self.kubernetes_commands(),
+            "agent_command": self.agent_command(),
+        })
+    }
+
+    fn root_token_file(&self) -> Option<String> {
+        self.folder.0.join(ROOT_TOKEN).exists().then(|| self.folder.path(ROOT_TOKEN))
+    }
+
+    fn kubernetes_commands(&self) -> [String; 2] {
+        let files = [CREDENTIALS].into_iter().chain(self.certificates().map(|(name, ..)| name));
+        let files = files.map(|name| format!("--from-file={}", quote(&self.folder.path(name))));
+        let files = files.collect::<Vec<_>>().join(" ");
+        let mut helm = "helm upgrade --install muster-agent deploy/helm/muster-agent".to_owned();
+        if self.pachd.0.address.is_secured() {
+            helm.extend([" --set pachd.address=", &quote(&self.pachd.0.address.to_string())]);
+        }
+        for (name, ..) in self.certificates() {
+            let side = if name == CA { "server" } else { "pachd" };
+            helm.extend([" --set ", side, ".caCertKey=", name]);
+        }
+        [format!("kubectl create secret generic muster-agent {files}"), helm]
+    }
+
+    fn agent_command(&self) -> String {
+        let path = |name| quote(&self.folder.path(name));
+        let mut words = vec![
+            format!("muster agent --credentials {}", path(CREDENTIALS)),
+            format!("--cluster {}", quote(&self.pachd.0.address.to_string())),
+            format!("--record {} --listen 127.0.0.1:0", path("record.json")),
+        ];
+        words.extend(self.certificates().map(|(name, flag, _)| format!("{flag} {}", path(name))));
+        words.join(" ")
+    }
+}
+
+/// One word for a shell.
+fn quote(text: &str) -> String {
+    if text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c)) {
+        return text.to_owned();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_stay_one_word() {
+        assert_eq!(quote("muster-a/ca.crt"), "muster-a/ca.crt");
+        assert_eq!(quote("Ann's $files"), r"'Ann'\''s $files'");
+    }
+}

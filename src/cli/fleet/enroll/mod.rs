@@ -1,0 +1,270 @@
+//! `muster fleet enroll`: compares Muster and pachd with what an enrolled cluster needs, shows the
+//! difference as a plan, and applies it. It deletes nothing, so a failure is repaired by repeating it.
+
+mod folder;
+mod format;
+mod pachd;
+mod plan;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use muster::agent::AgentCredentials;
+use muster::net::address::Address;
+use muster::net::dial::TrustedCertificates;
+use muster_proto::enterprise_v2::ActivateRequest;
+use muster_proto::muster::v1::{EnrollRequest, EnrollResponse};
+use tonic::Code;
+
+use self::folder::{CA, CLUSTER_CA, CONSOLE_SECRET, CREDENTIALS, Folder, ROOT_TOKEN};
+use self::pachd::Pachd;
+use self::plan::EnrollPlan;
+use super::fleet_failure;
+use crate::arguments::confirm::ConfirmOptions;
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::{Format, read_roots, read_token};
+use crate::client::target::{Target, target};
+use crate::format::table::or_dash;
+use crate::output::{self, Failure};
+use crate::pachctl::auth::activate::activate_repos_and_pipelines;
+use crate::pachctl::config::{ConfigFile, ContextKind};
+
+#[derive(Debug, Args)]
+pub(crate) struct Enroll {
+    /// ID of the cluster.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    id: String,
+    /// `[grpc://|grpcs://]HOST[:PORT]` of the cluster's pachd. Default: the active context, with
+    /// its token.
+    #[arg(long, value_name = "ADDRESS")]
+    cluster: Option<Address>,
+    /// PEM file of the CA certificates to trust for `--cluster` instead of the system's.
+    #[arg(long, value_name = "FILE", requires = "cluster")]
+    cluster_ca_cert: Option<PathBuf>,
+    /// File with the token of an administrator of the cluster, if its auth is active.
+    #[arg(long, value_name = "FILE")]
+    cluster_token_file: Option<PathBuf>,
+    /// File with an enrollment token, instead of roles at Muster.
+    #[arg(long, env = "MUSTER_ENROLLMENT_TOKEN_FILE", value_name = "FILE")]
+    enrollment_token_file: Option<PathBuf>,
+    #[command(flatten)]
+    attributes: Attributes,
+    /// Address to register for the cluster. Default: unchanged, at first that of `--cluster`.
+    #[arg(long, value_name = "ADDRESS")]
+    pachd_address: Option<Address>,
+    /// Address at which users reach the cluster. Default: unchanged, at first `--pachd-address`.
+    #[arg(long, value_name = "ADDRESS")]
+    pachd_user_address: Option<Address>,
+    /// Address at which pachd and the agent reach Muster. Default: the one that this command uses.
+    #[arg(long, value_name = "ADDRESS")]
+    enterprise_server_address: Option<Address>,
+    #[command(flatten)]
+    login: LoginArgs,
+    /// Enroll although the ID or the folder belongs to another deployment ID, as after a
+    /// reinstallation. Another cluster with this ID loses its registration.
+    #[arg(long)]
+    force: bool,
+    /// Folder for the secrets, which a repetition needs. Default: `muster-ID`.
+    #[arg(long, value_name = "FOLDER")]
+    out: Option<PathBuf>,
+    #[command(flatten)]
+    options: ConfirmOptions,
+}
+
+#[derive(Debug, Args)]
+struct LoginArgs {
+    /// Redirect URI of the cluster's login. Default: unchanged, at first
+    /// `/authorization-code/callback` on port 30657 of the address for users.
+    #[arg(long, value_name = "URI")]
+    redirect: Option<String>,
+    /// ID of the cluster's OIDC client. Default: unchanged, at first the ID of the cluster.
+    #[arg(long, value_name = "ID")]
+    client_id: Option<String>,
+    /// Also create the OIDC client `ID-console` for Pachyderm's Console, with this redirect URI.
+    #[arg(long, value_name = "URI")]
+    console_redirect: Option<String>,
+    /// Replace a login that uses another identity provider or another OIDC client.
+    #[arg(long)]
+    replace_login: bool,
+    /// Leave the cluster's login as it is, and link no OIDC client.
+    #[arg(long, conflicts_with_all = ["redirect", "client_id", "console_redirect", "replace_login"])]
+    no_login: bool,
+}
+
+// Not a doc comment: clap would print it as the description of the commands.
+#[derive(Debug, Args)]
+pub(super) struct Attributes {
+    /// Region of the cluster.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    pub(super) region: String,
+    /// Tier of the cluster, such as `production`.
+    #[arg(long, default_value = "", hide_default_value = true)]
+    pub(super) tier: String,
+    /// Label of the cluster. Can be repeated.
+    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
+    pub(super) label: Vec<(String, String)>,
+}
+
+fn label(text: &str) -> Result<(String, String), &'static str> {
+    let (key, value) = text.split_once('=').ok_or("must be like team=data")?;
+    Ok((key.to_owned(), value.to_owned()))
+}
+
+impl Attributes {
+    /// Such as `region=eu,team=data`.
+    pub(super) fn text(region: &str, tier: &str, labels: &BTreeMap<String, String>) -> String {
+        let set = [("region", region), ("tier", tier)].into_iter().filter(|it| !it.1.is_empty());
+        let all = set.chain(labels.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+        or_dash(&all.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(","))
+    }
+}
+
+/// Both sides of an enrollment, and its secrets.
+struct Enrollment<'a> {
+    args: &'a Enroll,
+    server: Server,
+    pachd: Pachd,
+    folder: Folder,
+}
+
+impl Enroll {
+    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let options = &self.options;
+        let server = options.remote.connect(invocation).await?;
+        let (pachd, token) = self.connect_to_pachd(invocation).await?;
+        let name = self.id.replace(|c: char| !c.is_alphanumeric() && !"-_.".contains(c), "_");
+        let folder = Folder(self.out.clone().unwrap_or_else(|| format!("muster-{name}").into()));
+        let mut enrollment = Enrollment { args: &self, server, pachd, folder };
+        let mut plan = Box::pin(enrollment.plan(&token)).await?;
+        let changes = enrollment.changes(&plan);
+        options.show_plan(&enrollment.plan_text(&plan, &changes))?;
+        for warning in &plan.warnings {
+            output::write_stderr_line(&format!("warning: {warning}"));
+        }
+        if !options.dry_run {
+            if !changes.is_empty() {
+                options.confirm(&format!("This will enroll the cluster {}", self.id))?;
+            }
+            Box::pin(enrollment.apply(&mut plan)).await.map_err(|failure| {
+                let folder = enrollment.folder.0.display();
+                failure.hint(format!("repeat the command: it continues with the files in {folder}"))
+            })?;
+        }
+        output::data(&match options.remote.output {
+            Format::Json => format!("{:#}\n", enrollment.json(&plan, &changes)),
+            Format::Table if options.dry_run => String::new(),
+            Format::Table => enrollment.result_text(&plan),
+        })
+    }
+
+    /// Also returns the caller's token for pachd, which may be empty.
+    async fn connect_to_pachd(&self, invocation: &Invocation) -> Result<(Pachd, String), Failure> {
+        let (target, mut token) = if let Some(address) = self.cluster.clone() {
+            let roots = read_roots(self.cluster_ca_cert.as_deref())?;
+            (Target { address, roots }, String::new())
+        } else {
+            let environment = &invocation.environment;
+            let named = ConfigFile::load(environment)?.select(ContextKind::Active, environment)?;
+            (target(&named, environment)?, named.context.session_token)
+        };
+        if let Some(path) = &self.cluster_token_file {
+            token = read_token(path)?;
+        }
+        Ok((Pachd(Server::open_cluster(invocation, target).await?), token))
+    }
+}
+
+impl Enrollment<'_> {
+    fn server_address(&self) -> &Address {
+        self.args.enterprise_server_address.as_ref().unwrap_or(&self.server.address)
+    }
+
+    /// The private CAs that the agent needs: file name, flag and PEM.
+    fn certificates(&self) -> impl Iterator<Item = (&'static str, &'static str, &str)> {
+        let sides =
+            [(CA, "--ca-cert", &self.server), (CLUSTER_CA, "--cluster-ca-cert", &self.pachd.0)];
+        sides.into_iter().filter_map(|(name, flag, side)| match &side.roots {
+            TrustedCertificates::Pem(pem) => Some((name, flag, pem.as_str())),
+            TrustedCertificates::System | TrustedCertificates::Pinned(_) => None,
+        })
+    }
+
+    async fn send(
+        &self,
+        request: &EnrollRequest,
+        dry_run: bool,
+    ) -> Result<EnrollResponse, Failure> {
+        let (server, request) = (&self.server, EnrollRequest { dry_run, ..request.clone() });
+        let has_clients = !request.clients.is_empty();
+        server.call(server.management().enroll(request)).await.map_err(|status| {
+            let failure = fleet_failure(server, "cannot enroll the cluster at", &status);
+            if status.code() == Code::AlreadyExists && has_clients {
+                failure.hint("give the cluster its own client with --client-id and --replace-login")
+            } else if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) {
+                failure.hint("ask an administrator for muster fleet enrollment-token create")
+            } else {
+                failure
+            }
+        })
+    }
+
+    async fn apply(&mut self, plan: &mut EnrollPlan) -> Result<(), Failure> {
+        let progress = &mut plan.progress;
+        self.folder.save(progress)?;
+        if let Some(secret) = &plan.console_secret {
+            self.folder.write(CONSOLE_SECRET, secret)?;
+        }
+        self.send(&plan.request, false).await?;
+        if !progress.cluster_secret.is_empty() {
+            let request = ActivateRequest {
+                license_server: self.server_address().to_string(),
+                id: progress.id.clone(),
+                secret: progress.cluster_secret.clone(),
+            };
+            self.pachd.register(request).await?;
+            progress.cluster_secret.clear();
+            self.folder.save(progress)?;
+        }
+        if let Some(token) = &plan.root_token {
+            self.folder.write(ROOT_TOKEN, &format!("{token}\n"))?;
+            self.pachd.activate_auth(token).await?;
+        }
+        if progress.is_activating {
+            activate_repos_and_pipelines(&self.pachd.0).await.map_err(|failure| {
+                Failure::new("cannot activate auth for repos and pipelines")
+                    .cause(failure.summary())
+            })?;
+            progress.is_activating = false;
+        }
+        if let Some(login) = plan.login.clone() {
+            self.pachd.set_login(login).await?;
+        }
+        progress.client_secret.clear();
+        if !plan.facts.is_robot_admin {
+            self.pachd.make_robot_admin().await?;
+        }
+        if !plan.facts.is_robot_token_valid {
+            progress.robot_token = self.pachd.create_robot_token().await?;
+        }
+        self.folder.save(progress)?;
+        if plan.facts.license.is_some() {
+            // Only for Muster's list, which the next hourly heartbeat updates, too.
+            if let Err(failure) = self.pachd.send_heartbeat().await {
+                output::write_stderr_line(&format!("warning: {}", failure.summary()));
+            }
+        }
+        for (name, _, pem) in self.certificates() {
+            self.folder.write(name, pem)?;
+        }
+        let credentials = AgentCredentials {
+            server: self.server_address().to_string(),
+            id: progress.id.clone(),
+            secret: progress.agent_secret.clone(),
+            cluster_token: progress.robot_token.clone(),
+            license_server: String::new(),
+        };
+        self.folder.write_json(CREDENTIALS, &credentials)
+    }
+}

@@ -1,0 +1,260 @@
+//! Finds what an enrollment has to change, without changing anything.
+
+use muster::net::address::Address;
+use muster::secrets::entropy;
+use muster_proto::auth_v2::OidcConfig;
+use muster_proto::enterprise_v2::State;
+use muster_proto::muster::v1::{
+    DescribeRequest, EnrollAction, EnrollClient, EnrollRequest, EnrollResponse, FleetCluster,
+};
+use tonic::Code;
+
+use super::Enrollment;
+use super::folder::{CONSOLE_SECRET, Progress, ROOT_TOKEN};
+use super::pachd::PachdFacts;
+use crate::client::remote::{read_token, request_failure};
+use crate::fleet::management::is_rotating;
+use crate::output::{Exit, Failure};
+use crate::pachctl::auth::login_setup::DEFAULT_SCOPES;
+use muster::fleet::display::is_managed;
+
+/// The port of pachd's login in Pachyderm's chart.
+const LOGIN_PORT: u16 = 30657;
+
+#[derive(Default)]
+pub(super) struct EnrollPlan {
+    pub(super) facts: PachdFacts,
+    /// With all new secrets.
+    pub(super) progress: Progress,
+    pub(super) request: EnrollRequest,
+    /// The response to a dry run of `request`.
+    pub(super) preview: EnrollResponse,
+    /// Present if auth has to be activated.
+    pub(super) root_token: Option<String>,
+    /// Present if pachd's login has to change.
+    pub(super) login: Option<OidcConfig>,
+    pub(super) console_secret: Option<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+fn fill(secret: &mut String, generate: fn() -> String) {
+    if secret.is_empty() {
+        *secret = generate();
+    }
+}
+
+impl Enrollment<'_> {
+    /// `token` is the caller's token for pachd.
+    pub(super) async fn plan(&mut self, token: &str) -> Result<EnrollPlan, Failure> {
+        let deployment_id = self.pachd.deployment_id().await?;
+        self.check_is_not_muster(&deployment_id)?;
+        let (stored, registered) = (self.folder.progress()?, self.registered().await?);
+        let is_taken_over =
+            self.check_deployment(&deployment_id, stored.as_ref(), registered.as_ref())?;
+        let mut plan = EnrollPlan::default();
+        if stored.is_none() && registered.as_ref().is_some_and(is_managed) {
+            let text = "the cluster's agent stops working until it gets the new credentials";
+            plan.warnings.push(text.to_owned());
+        }
+        plan.progress =
+            Progress { id: self.args.id.clone(), deployment_id, ..stored.unwrap_or_default() };
+        fill(&mut plan.progress.agent_secret, entropy::url_secret);
+        let root_token = self.folder.read(ROOT_TOKEN)?;
+        let tokens = [token, root_token.as_deref().unwrap_or_default()];
+        plan.facts = self.pachd.inspect(tokens, &plan.progress.robot_token).await?;
+        if !plan.facts.is_auth_active {
+            plan.root_token = Some(root_token.unwrap_or_else(entropy::uuid));
+            plan.progress.is_activating = true;
+        }
+
+        plan.request = self.request(&plan.progress)?;
+        let found = self.send(&plan.request, true).await?;
+        let is_new = is_taken_over || found.cluster() == EnrollAction::Create;
+        if !is_new && self.args.pachd_address.is_none() {
+            plan.request.address.clear();
+        }
+        if !is_new && self.args.pachd_user_address.is_none() {
+            plan.request.user_address.clear();
+        }
+        match plan.facts.license {
+            None => plan.progress.cluster_secret.clear(),
+            Some(State::Active | State::Expired) if !is_new => (),
+            Some(_) => fill(&mut plan.progress.cluster_secret, entropy::url_secret),
+        }
+        plan.request.cluster_secret.clone_from(&plan.progress.cluster_secret);
+        if !self.args.login.no_login {
+            self.plan_login(&mut plan, found.issuer, registered.as_ref())?;
+        }
+        plan.preview = self.send(&plan.request, true).await?;
+        Ok(plan)
+    }
+
+    /// Without `--cluster`, the active context is easily that of Muster.
+    fn check_is_not_muster(&self, deployment_id: &str) -> Result<(), Failure> {
+        let own = &self.server.context.context.cluster_deployment_id;
+        if self.server.address != self.pachd.0.address && (own.is_empty() || own != deployment_id) {
+            return Ok(());
+        }
+        Err(Failure::new(format!("{} is Muster itself, not a cluster", self.pachd.0.address))
+            .hint("set --cluster to the address of pachd")
+            .exit(Exit::Usage))
+    }
+
+    /// None also if the caller may not see it. Muster then protects registered clusters itself.
+    async fn registered(&self) -> Result<Option<FleetCluster>, Failure> {
+        if self.args.enrollment_token_file.is_some() {
+            return Ok(None);
+        }
+        let (server, request) = (&self.server, DescribeRequest { id: self.args.id.clone() });
+        match server.call(server.fleet().describe(request)).await {
+            Ok(found) => Ok(found.cluster),
+            Err(status)
+                if matches!(
+                    status.code(),
+                    Code::NotFound | Code::Unauthenticated | Code::PermissionDenied
+                ) =>
+            {
+                Ok(None)
+            }
+            Err(status) => Err(request_failure(server, "cannot look up the cluster at", &status)),
+        }
+    }
+
+    /// Returns whether `--force` gives the ID to another deployment.
+    fn check_deployment(
+        &self,
+        deployment_id: &str,
+        stored: Option<&Progress>,
+        registered: Option<&FleetCluster>,
+    ) -> Result<bool, Failure> {
+        let (id, folder) = (&self.args.id, self.folder.0.display());
+        if let Some(other) = stored.filter(|it| it.id != *id) {
+            return Err(Failure::new(format!("{folder} has the secrets of cluster {}", other.id))
+                .hint("use another folder with --out"));
+        }
+        let known = [
+            registered.map(|it| (&it.cluster_deployment_id, format!("the cluster ID {id}"))),
+            stored.map(|it| (&it.deployment_id, format!("the folder {folder}"))),
+        ];
+        let mut known = known.into_iter().flatten();
+        match known.find(|(it, _)| !it.is_empty() && *it != deployment_id) {
+            Some((other, owner)) if !self.args.force => {
+                Err(Failure::new(format!("{owner} belongs to another cluster"))
+                    .cause(format!("its deployment ID is {other}, but pachd has {deployment_id}"))
+                    .hint("choose another ID; if the cluster was reinstalled, set --force"))
+            }
+            other => Ok(other.is_some()),
+        }
+    }
+
+    fn address(&self) -> &Address {
+        self.args.pachd_address.as_ref().unwrap_or(&self.pachd.0.address)
+    }
+
+    fn user_address(&self) -> &Address {
+        self.args.pachd_user_address.as_ref().unwrap_or_else(|| self.address())
+    }
+
+    /// For a new cluster, without the secret of pachd and without clients.
+    fn request(&self, progress: &Progress) -> Result<EnrollRequest, Failure> {
+        let (attributes, token) = (&self.args.attributes, &self.args.enrollment_token_file);
+        Ok(EnrollRequest {
+            id: progress.id.clone(),
+            address: self.address().to_string(),
+            user_address: self.user_address().to_string(),
+            cluster_deployment_id: progress.deployment_id.clone(),
+            agent_secret: progress.agent_secret.clone(),
+            region: attributes.region.clone(),
+            tier: attributes.tier.clone(),
+            labels: attributes.label.iter().cloned().collect(),
+            enrollment_token: token.as_deref().map(read_token).transpose()?.unwrap_or_default(),
+            ..EnrollRequest::default()
+        })
+    }
+
+    /// Keeps a login that uses Muster, and one that uses another provider unless a flag replaces it.
+    fn plan_login(
+        &self,
+        plan: &mut EnrollPlan,
+        issuer: String,
+        registered: Option<&FleetCluster>,
+    ) -> Result<(), Failure> {
+        let (args, current) = (&self.args.login, plan.facts.login.clone());
+        let client_id = args.client_id.as_ref().unwrap_or(&self.args.id);
+        let may_keep_client = args.client_id.is_none() && !args.replace_login;
+        let kept = current.clone().filter(|it| {
+            it.issuer == issuer
+                && !it.localhost_issuer
+                && (may_keep_client || it.client_id == *client_id)
+        });
+        if let Some(other) = current.as_ref().filter(|_| kept.is_none() && !args.replace_login) {
+            let text = format!("users log in at {} as client {}", other.issuer, other.client_id);
+            if args.redirect.is_some() || args.console_redirect.is_some() || !may_keep_client {
+                return Err(Failure::new(text).hint("set --replace-login to change that"));
+            }
+            plan.warnings.push(format!(
+                "{text}, where a lock at Muster does not block new logins: --replace-login \
+                 changes that"
+            ));
+            return Ok(());
+        }
+        if issuer.is_empty() {
+            return Err(Failure::new("Muster's identity provider has no issuer")
+                .hint("set it with muster idp set-config, or enroll with --no-login"));
+        }
+        // The agent is replacing the secret, and pachd's would overwrite the new one at Muster.
+        if kept.is_some() && registered.is_some_and(is_rotating) {
+            plan.warnings.push("the login is not checked during a rotation of secrets".to_owned());
+            return Ok(());
+        }
+        let mut login = kept.unwrap_or_else(|| {
+            fill(&mut plan.progress.client_secret, entropy::client_secret);
+            OidcConfig {
+                issuer,
+                client_id: client_id.clone(),
+                client_secret: plan.progress.client_secret.clone(),
+                redirect_uri: current.as_ref().map_or_else(
+                    || default_redirect(self.user_address()),
+                    |it| it.redirect_uri.clone(),
+                ),
+                scopes: DEFAULT_SCOPES.map(str::to_owned).into(),
+                require_email_verified: current
+                    .as_ref()
+                    .is_some_and(|it| it.require_email_verified),
+                ..OidcConfig::default()
+            }
+        });
+        login.redirect_uri = args.redirect.clone().unwrap_or(login.redirect_uri);
+        let console = self.console_client()?;
+        plan.console_secret = console.as_ref().map(|it| it.secret.clone());
+        plan.request.clients.push(EnrollClient {
+            id: login.client_id.clone(),
+            secret: login.client_secret.clone(),
+            redirect_uris: vec![login.redirect_uri.clone()],
+            trusted_peers: console.iter().map(|it| it.id.clone()).collect(),
+            ..EnrollClient::default()
+        });
+        plan.request.clients.extend(console);
+        plan.login = Some(login).filter(|it| Some(it) != current.as_ref());
+        Ok(())
+    }
+
+    fn console_client(&self) -> Result<Option<EnrollClient>, Failure> {
+        let Some(redirect) = self.args.login.console_redirect.clone() else { return Ok(None) };
+        Ok(Some(EnrollClient {
+            id: format!("{}-console", self.args.id),
+            secret: self.folder.read(CONSOLE_SECRET)?.unwrap_or_else(entropy::client_secret),
+            redirect_uris: vec![redirect],
+            ..EnrollClient::default()
+        }))
+    }
+}
+
+fn default_redirect(users: &Address) -> String {
+    let (host, secured) = match users {
+        Address::Tcp { host, secured, .. } => (host.clone(), *secured),
+        Address::Unix { .. } => ("localhost".to_owned(), false),
+    };
+    let login = Address::Tcp { host, port: LOGIN_PORT, secured };
+    format!("{}/authorization-code/callback", login.uri())
+}

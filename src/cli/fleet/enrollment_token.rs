@@ -1,0 +1,157 @@
+//! `muster fleet enrollment-token …`.
+
+use std::time::Duration;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+use muster_proto::muster::v1::{
+    CreateEnrollmentTokenRequest, EnrollmentToken, ListEnrollmentTokensRequest,
+    RevokeEnrollmentTokenRequest,
+};
+use muster_text::go_duration;
+use prost_types::Timestamp;
+use serde_json::{Value, json};
+
+use super::cluster::time_json;
+use super::enroll::Attributes;
+use super::fleet_failure;
+use crate::client::connect::Invocation;
+use crate::client::remote::{Connection, Format, Remote};
+use crate::format::relative_time::{in_future, whole_seconds};
+use crate::format::table::{or_dash, table};
+use crate::output::{self, Exit, Failure};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum EnrollmentTokens {
+    /// Create a token and print it. It is not shown again.
+    Create(Box<Create>),
+    /// List the tokens that have not expired.
+    List(Remote),
+    /// Delete a token. Its clusters stay enrolled.
+    Revoke {
+        /// ID of the token, as in the list.
+        id: String,
+        #[command(flatten)]
+        connection: Connection,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Create {
+    /// Lifetime of the token, at most 7d.
+    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = go_duration::parse)]
+    ttl: Duration,
+    /// Number of clusters that it can enroll, at most 1000.
+    #[arg(long, value_name = "COUNT", default_value_t = 1)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    uses: u32,
+    /// Only for this ID, which may be registered already. Default: any ID that is not registered.
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    cluster: Option<String>,
+    /// A note for other administrators.
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    description: String,
+    #[command(flatten)]
+    attributes: Attributes,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+impl EnrollmentTokens {
+    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        match self {
+            EnrollmentTokens::Create(command) => command.run(invocation).await,
+            EnrollmentTokens::List(remote) => list(&remote, invocation).await,
+            EnrollmentTokens::Revoke { id, connection } => {
+                let server = connection.connect(invocation).await?;
+                let request = RevokeEnrollmentTokenRequest { id: id.clone() };
+                let response =
+                    server.call(server.management().revoke_enrollment_token(request)).await;
+                response.map_err(|it| fleet_failure(&server, "cannot revoke the token at", &it))?;
+                output::data(&format!("enrollment token {id} is revoked\n"))
+            }
+        }
+    }
+}
+
+impl Create {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let ttl = self.ttl.try_into().ok().filter(|_| !self.ttl.is_zero());
+        let ttl = ttl.ok_or_else(|| Failure::new("--ttl must be 1s to 7d").exit(Exit::Usage))?;
+        let server = self.remote.connect(invocation).await?;
+        let Attributes { region, tier, label } = self.attributes;
+        let token = EnrollmentToken {
+            description: self.description,
+            cluster: self.cluster.unwrap_or_default(),
+            region,
+            tier,
+            labels: label.into_iter().collect(),
+            max_uses: self.uses,
+            ..EnrollmentToken::default()
+        };
+        let request = CreateEnrollmentTokenRequest { token: Some(token), ttl: Some(ttl) };
+        let response = server.call(server.management().create_enrollment_token(request)).await;
+        let created =
+            response.map_err(|it| fleet_failure(&server, "cannot create a token at", &it))?;
+        let token = created.token.unwrap_or_default();
+        if self.remote.output == Format::Json {
+            let value = json!({ "token": token_json(&token), "secret": created.secret });
+            return output::secret(&format!("{value:#}\n"));
+        }
+        output::write_stderr_line(&format!(
+            "enrollment token {} is valid until {}: pass it to muster fleet enroll with \
+             --enrollment-token-file",
+            token.id,
+            whole_seconds(token.expires_at.as_ref())
+        ));
+        output::secret(&format!("{}\n", created.secret))
+    }
+}
+
+async fn list(remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
+    let server = remote.connect(invocation).await?;
+    let request = ListEnrollmentTokensRequest {};
+    let response = server.call(server.management().list_enrollment_tokens(request)).await;
+    let found = response.map_err(|it| fleet_failure(&server, "cannot list the tokens of", &it))?;
+    output::data(&match remote.output {
+        Format::Table if found.tokens.is_empty() => "no enrollment tokens\n".to_owned(),
+        Format::Table => {
+            let rows: Vec<_> = found.tokens.iter().map(|it| row(it, found.time.as_ref())).collect();
+            let header =
+                ["ID", "USED", "EXPIRES", "CLUSTER", "ATTRIBUTES", "CREATED BY", "DESCRIPTION"];
+            table(header, &rows)
+        }
+        Format::Json => {
+            let tokens: Vec<Value> = found.tokens.iter().map(token_json).collect();
+            format!("{:#}\n", json!({ "tokens": tokens }))
+        }
+    })
+}
+
+fn row(token: &EnrollmentToken, now: Option<&Timestamp>) -> [String; 7] {
+    [
+        token.id.clone(),
+        format!("{} of {}", token.uses, token.max_uses),
+        in_future(token.expires_at.as_ref(), now),
+        or_dash(&token.cluster),
+        Attributes::text(&token.region, &token.tier, &token.labels),
+        or_dash(&token.created_by),
+        or_dash(&token.description),
+    ]
+}
+
+fn token_json(token: &EnrollmentToken) -> Value {
+    json!({
+        "id": token.id,
+        "description": token.description,
+        "cluster": token.cluster,
+        "region": token.region,
+        "tier": token.tier,
+        "labels": token.labels,
+        "max_uses": token.max_uses,
+        "uses": token.uses,
+        "created_by": token.created_by,
+        "created_at": time_json(token.created_at.as_ref()),
+        "expires_at": time_json(token.expires_at.as_ref()),
+    })
+}

@@ -1,0 +1,107 @@
+//! The part of `muster status` about changes that have not reached all clusters.
+
+use std::time::Duration;
+
+use muster_proto::muster::v1::{
+    GetLicenseDeliveryRequest, GetLicenseDeliveryResponse, ListLocksRequest, ListLocksResponse,
+    ListPoliciesRequest, ListPoliciesResponse, PolicyStatus,
+};
+use serde_json::{Value, json};
+
+use super::sample;
+use crate::client::connect::{Server, with_timeout};
+use crate::status::Problem;
+
+/// So that `muster status` responds within a few seconds.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// Policies that a problem names.
+const SHOWN_MAX: usize = 3;
+
+pub(crate) struct ManagementOverview {
+    license: GetLicenseDeliveryResponse,
+    policies: ListPoliciesResponse,
+    /// The first page.
+    locks: ListLocksResponse,
+}
+
+impl ManagementOverview {
+    /// None if a request fails, as with an earlier release or a role that does not show the fleet.
+    pub(crate) async fn fetch(server: &Server) -> Option<ManagementOverview> {
+        let [mut license, mut policies, mut locks] = [(); 3].map(|()| server.management());
+        let requests = async {
+            tokio::try_join!(
+                license.get_license_delivery(GetLicenseDeliveryRequest {}),
+                policies.list_policies(ListPoliciesRequest::default()),
+                locks.list_locks(ListLocksRequest::default()),
+            )
+        };
+        let (license, policies, locks) = with_timeout(TIMEOUT, Box::pin(requests)).await.ok()?;
+        Some(ManagementOverview {
+            license: license.into_inner(),
+            policies: policies.into_inner(),
+            locks: locks.into_inner(),
+        })
+    }
+
+    /// The names of the policies for which `count` is not 0.
+    fn policies_with(&self, count: impl Fn(&PolicyStatus) -> u64) -> Vec<&str> {
+        let found = self.policies.policies.iter().filter(|it| count(it) > 0);
+        found.filter_map(|it| it.policy.as_ref()).map(|it| it.name.as_str()).collect()
+    }
+
+    fn pending_policies(&self) -> Vec<&str> {
+        self.policies_with(|it| sample::total(it.pending.as_ref()))
+    }
+
+    fn drifted_policies(&self) -> Vec<&str> {
+        self.policies_with(|it| sample::total(it.drifted.as_ref()))
+    }
+
+    fn unconfirmed_locks(&self) -> Vec<&str> {
+        let found = self.locks.locks.iter().filter(|it| it.pending + it.unreachable > 0);
+        found.filter_map(|it| it.lock.as_ref()).map(|it| it.user.as_str()).collect()
+    }
+
+    pub(crate) fn problems(&self) -> Vec<Problem> {
+        let of_clusters = [
+            (
+                self.license.pending.as_ref(),
+                "the current license has not reached",
+                "muster fleet list --license-pending",
+            ),
+            (
+                self.policies.newer_state.as_ref(),
+                "policies or locks that a restore has lost are in force in",
+                "muster fleet policy list",
+            ),
+        ];
+        let of_clusters = of_clusters.into_iter().filter(|(it, ..)| sample::total(*it) > 0);
+        let of_clusters = of_clusters
+            .map(|(it, text, command)| (format!("{text} {}", sample::text(it)), command));
+        let of_names = [
+            (self.unconfirmed_locks(), "locks are not confirmed", "muster auth list-locks"),
+            (self.pending_policies(), "policies are not applied", "muster fleet policy list"),
+            (self.drifted_policies(), "policies have drift", "muster fleet policy list"),
+        ];
+        let of_names = of_names.into_iter().filter(|(names, ..)| !names.is_empty());
+        let of_names = of_names.map(|(mut names, text, command)| {
+            if names.len() > SHOWN_MAX {
+                names.truncate(SHOWN_MAX);
+                names.push("…");
+            }
+            (format!("{text} in some managed clusters: {}", names.join(", ")), command)
+        });
+        let problems = of_clusters.chain(of_names);
+        problems.map(|(text, command)| Problem { text, command: command.to_owned() }).collect()
+    }
+
+    pub(crate) fn json(&self) -> Value {
+        json!({
+            "license_pending": sample::json(self.license.pending.as_ref()),
+            "newer_state": sample::json(self.policies.newer_state.as_ref()),
+            "unconfirmed_locks": self.unconfirmed_locks(),
+            "pending_policies": self.pending_policies(),
+            "drifted_policies": self.drifted_policies(),
+        })
+    }
+}

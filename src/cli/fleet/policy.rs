@@ -1,0 +1,175 @@
+//! `muster fleet policy …`.
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{ArgGroup, Args, Subcommand};
+use muster_proto::muster::v1::{
+    AccessPolicy, ConfirmPoliciesRequest, ListPoliciesRequest, ListPoliciesResponse, PolicyPlan,
+    RemovePolicyRequest, SetPolicyRequest,
+};
+use serde_json::json;
+
+use super::policy_format::{describe, list_json, list_table, plan_json, plan_text, status_json};
+use super::{fleet_failure, sample};
+use crate::arguments::confirm::ConfirmOptions;
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::{Format, Remote};
+use crate::output::{self, Failure};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Policy {
+    /// Create or replace a policy, after a plan with the affected clusters.
+    Set(Box<Set>),
+    /// Remove a policy. Agents remove only the roles that they have added.
+    Remove {
+        /// Name of the policy.
+        name: String,
+        #[command(flatten)]
+        options: ConfirmOptions,
+    },
+    /// List the policies, and how far their clusters have applied them.
+    List(Remote),
+    /// Print a policy with its clusters.
+    Describe {
+        /// Name of the policy.
+        name: String,
+        #[command(flatten)]
+        remote: Remote,
+    },
+    /// After a restore, make agents give up their newer policies for the restored ones.
+    Confirm(ConfirmOptions),
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("clusters").args(["selector", "all"]).required(true)))]
+pub(crate) struct Set {
+    /// Name of the policy.
+    name: String,
+    /// The clusters with these labels, such as `team=data,tier=production`. Attributes that only an
+    /// agent reports do not count.
+    #[arg(short = 'l', long, value_parser = NonEmptyStringValueParser::new())]
+    selector: Option<String>,
+    /// All clusters.
+    #[arg(long)]
+    all: bool,
+    /// `user:EMAIL`, `group:NAME`, `robot:NAME` or `allClusterUsers`. Can be repeated.
+    #[arg(long, required = true)]
+    principal: Vec<String>,
+    /// Roles of Pachyderm, such as `repoReader,projectViewer`.
+    #[arg(long, required = true, value_delimiter = ',')]
+    role: Vec<String>,
+    /// Bind the roles on this project. Default: on the cluster.
+    #[arg(long, value_parser = NonEmptyStringValueParser::new())]
+    project: Option<String>,
+    /// A note for other administrators.
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+    description: String,
+    #[command(flatten)]
+    options: ConfirmOptions,
+}
+
+impl Policy {
+    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        match self {
+            Policy::Set(set) => {
+                let Set { name, selector, all: _, principal, role, project, description, options } =
+                    *set;
+                let policy = AccessPolicy {
+                    name: name.clone(),
+                    selector: selector.unwrap_or_default(),
+                    principals: principal,
+                    roles: role,
+                    project: project.unwrap_or_default(),
+                    description,
+                };
+                change(&name, Some(&policy), &options, invocation).await
+            }
+            Policy::Remove { name, options } => change(&name, None, &options, invocation).await,
+            Policy::List(remote) => {
+                let response = list(&remote.connect(invocation).await?, String::new()).await?;
+                output::data(&match remote.output {
+                    Format::Table => list_table(&response),
+                    Format::Json => format!("{:#}\n", list_json(&response)),
+                })
+            }
+            Policy::Describe { name, remote } => {
+                let response = list(&remote.connect(invocation).await?, name).await?;
+                let status = response.policies.first().cloned().unwrap_or_default();
+                output::data(&match remote.output {
+                    Format::Table => describe(&status, response.time.as_ref()),
+                    Format::Json => format!("{:#}\n", status_json(&status)),
+                })
+            }
+            Policy::Confirm(options) => confirm(&options, invocation).await,
+        }
+    }
+}
+
+/// Sets a policy, or removes it if there is none.
+async fn change(
+    name: &str,
+    policy: Option<&AccessPolicy>,
+    options: &ConfirmOptions,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
+    let server = options.remote.connect(invocation).await?;
+    let mut plan = send(&server, name, policy, true).await?;
+    options.show_plan(&plan_text(name, &plan))?;
+    let is_applied = plan.changed && !options.dry_run;
+    if is_applied {
+        let samples = [&plan.added, &plan.removed, &plan.updated];
+        let affected: u64 = samples.into_iter().map(|it| sample::total(it.as_ref())).sum();
+        if affected > 0 {
+            options.confirm(&format!("This changes who has access to {affected} cluster(s)"))?;
+        }
+        plan = send(&server, name, policy, false).await?;
+    }
+    output::data(&match options.remote.output {
+        Format::Json => format!("{:#}\n", plan_json(&plan, options.dry_run)),
+        Format::Table if !is_applied => String::new(),
+        Format::Table if policy.is_none() => format!("policy {name} is removed\n"),
+        Format::Table => format!("policy {name} is set\n"),
+    })
+}
+
+async fn send(
+    server: &Server,
+    name: &str,
+    policy: Option<&AccessPolicy>,
+    dry_run: bool,
+) -> Result<PolicyPlan, Failure> {
+    let mut client = server.management();
+    let response = if policy.is_some() {
+        server.call(client.set_policy(SetPolicyRequest { policy: policy.cloned(), dry_run })).await
+    } else {
+        let request = RemovePolicyRequest { name: name.to_owned(), dry_run };
+        server.call(client.remove_policy(request)).await
+    };
+    response.map_err(|status| fleet_failure(server, "cannot change the policy at", &status))
+}
+
+async fn list(server: &Server, name: String) -> Result<ListPoliciesResponse, Failure> {
+    let request = ListPoliciesRequest { name, definitions_only: false };
+    let response = server.call(server.management().list_policies(request)).await;
+    response.map_err(|status| fleet_failure(server, "cannot get policies from", &status))
+}
+
+async fn confirm(options: &ConfirmOptions, invocation: &Invocation) -> Result<(), Failure> {
+    let server = options.remote.connect(invocation).await?;
+    let response = list(&server, String::new()).await?;
+    options.show_plan(&list_table(&response))?;
+    if !options.dry_run {
+        options.confirm("These policies replace the newer ones of all agents")?;
+        let mut client = server.management();
+        let confirmed = server.call(client.confirm_policies(ConfirmPoliciesRequest {})).await;
+        confirmed
+            .map_err(|status| fleet_failure(&server, "cannot confirm the policies of", &status))?;
+    }
+    let clusters = sample::json(response.newer_state.as_ref());
+    output::data(&match options.remote.output {
+        Format::Json => {
+            format!("{:#}\n", json!({ "newer_state": clusters, "dry_run": options.dry_run }))
+        }
+        Format::Table if options.dry_run => String::new(),
+        Format::Table => "the policies are confirmed\n".to_owned(),
+    })
+}

@@ -1,0 +1,152 @@
+//! Texts and JSON about access policies.
+
+use muster_proto::muster::v1::{AccessPolicy, ListPoliciesResponse, PolicyPlan, PolicyStatus};
+use prost_types::Timestamp;
+use serde_json::{Value, json};
+
+use super::cluster::time_json;
+use super::sample;
+use crate::format::relative_time::ago;
+use crate::format::table::{or_dash, properties, table};
+
+fn selector_text(policy: &AccessPolicy) -> String {
+    if policy.selector.is_empty() { "all clusters".to_owned() } else { policy.selector.clone() }
+}
+
+pub(super) fn resource_text(policy: &AccessPolicy) -> String {
+    match policy.project.as_str() {
+        "" => "cluster".to_owned(),
+        project => format!("project {project}"),
+    }
+}
+
+fn fields(policy: &AccessPolicy) -> [(&'static str, String); 5] {
+    [
+        ("selector", selector_text(policy)),
+        ("principals", policy.principals.join(", ")),
+        ("roles", policy.roles.join(", ")),
+        ("on", resource_text(policy)),
+        ("description", or_dash(&policy.description)),
+    ]
+}
+
+pub(super) fn plan_text(name: &str, plan: &PolicyPlan) -> String {
+    let (action, mut lines) = match (&plan.previous, &plan.current) {
+        (Some(old), Some(new)) if plan.changed => {
+            let pairs = fields(old).into_iter().zip(fields(new));
+            let lines = pairs.map(|((key, old), (_, new))| {
+                (key, if old == new { new } else { format!("{old} -> {new}") })
+            });
+            ("change", lines.collect())
+        }
+        (None, Some(new)) => ("create", fields(new).to_vec()),
+        (Some(old), None) => ("remove", fields(old).to_vec()),
+        (Some(_), Some(_)) | (None, None) => return format!("policy {name} is unchanged\n"),
+    };
+    let effects = [
+        ("grants in", plan.added.as_ref()),
+        ("changes in", plan.updated.as_ref()),
+        ("ends in", plan.removed.as_ref()),
+    ];
+    let before = lines.len();
+    let effects = effects.into_iter().filter(|(_, it)| sample::total(*it) > 0);
+    lines.extend(effects.map(|(key, it)| (key, sample::text(it))));
+    if lines.len() == before {
+        lines.push(("affects", "no cluster".to_owned()));
+    }
+    format!("plan: {action} the policy {name}\n{}", properties(&lines))
+}
+
+pub(super) fn list_table(response: &ListPoliciesResponse) -> String {
+    let row = |status: &PolicyStatus| {
+        let policy = status.policy.clone().unwrap_or_default();
+        [
+            policy.name.clone(),
+            selector_text(&policy),
+            policy.principals.join(", "),
+            policy.roles.join(", "),
+            resource_text(&policy),
+            sample::total(status.clusters.as_ref()).to_string(),
+            status.clusters.as_ref().map_or(0, |it| it.unmanaged).to_string(),
+            sample::total(status.pending.as_ref()).to_string(),
+            sample::total(status.drifted.as_ref()).to_string(),
+        ]
+    };
+    let header = [
+        "NAME",
+        "SELECTOR",
+        "PRINCIPALS",
+        "ROLES",
+        "ON",
+        "CLUSTERS",
+        "UNMANAGED",
+        "PENDING",
+        "DRIFT",
+    ];
+    let rows: Vec<_> = response.policies.iter().map(row).collect();
+    let text = if rows.is_empty() { "no policies\n".to_owned() } else { table(header, &rows) };
+    let newer = response.newer_state.as_ref();
+    if sample::total(newer) == 0 {
+        return text;
+    }
+    format!(
+        "{text}\npolicies or locks that a restore has lost are in force in {}\n  \
+         try: set them again, or muster fleet policy confirm\n",
+        sample::text(newer)
+    )
+}
+
+pub(super) fn describe(status: &PolicyStatus, now: Option<&Timestamp>) -> String {
+    let policy = status.policy.clone().unwrap_or_default();
+    let mut lines = vec![("name", policy.name.clone())];
+    lines.extend(fields(&policy));
+    lines.extend([
+        ("changed", ago(status.updated_at.as_ref(), now)),
+        ("changed by", or_dash(&status.updated_by)),
+        ("selects", sample::text(status.clusters.as_ref())),
+        ("pending in", sample::text(status.pending.as_ref())),
+        ("drift in", sample::text(status.drifted.as_ref())),
+    ]);
+    properties(&lines)
+}
+
+pub(super) fn policy_json(policy: &AccessPolicy) -> Value {
+    json!({
+        "name": policy.name,
+        "selector": policy.selector,
+        "principals": policy.principals,
+        "roles": policy.roles,
+        "project": policy.project,
+        "description": policy.description,
+    })
+}
+
+pub(super) fn plan_json(plan: &PolicyPlan, dry_run: bool) -> Value {
+    json!({
+        "previous": plan.previous.as_ref().map(policy_json),
+        "current": plan.current.as_ref().map(policy_json),
+        "changed": plan.changed,
+        "added": sample::json(plan.added.as_ref()),
+        "updated": sample::json(plan.updated.as_ref()),
+        "removed": sample::json(plan.removed.as_ref()),
+        "dry_run": dry_run,
+    })
+}
+
+pub(super) fn status_json(status: &PolicyStatus) -> Value {
+    json!({
+        "policy": status.policy.as_ref().map(policy_json),
+        "updated_by": status.updated_by,
+        "updated_at": time_json(status.updated_at.as_ref()),
+        "clusters": sample::json(status.clusters.as_ref()),
+        "pending": sample::json(status.pending.as_ref()),
+        "drifted": sample::json(status.drifted.as_ref()),
+    })
+}
+
+pub(super) fn list_json(response: &ListPoliciesResponse) -> Value {
+    json!({
+        "policies": response.policies.iter().map(status_json).collect::<Vec<_>>(),
+        "newer_state": sample::json(response.newer_state.as_ref()),
+    })
+}

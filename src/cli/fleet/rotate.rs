@@ -1,0 +1,129 @@
+//! `muster fleet rotate-secrets`.
+
+use std::time::Duration;
+
+use clap::Args;
+use muster_proto::muster::v1::{
+    ClusterFilter, ListRequest, RotateSecretsRequest, RotateSecretsResponse,
+};
+use muster_text::go_duration;
+use serde_json::json;
+use tonic::Status;
+
+use super::change::{Plan, check_found, targets};
+use super::filter::Filter;
+use super::management::is_rotating;
+use super::{fleet_failure, sample};
+use crate::arguments::confirm::ConfirmOptions;
+use crate::client::connect::{Invocation, Server};
+use crate::client::poll::Poll;
+use crate::client::remote::Format;
+use crate::output::{self, Exit, Failure};
+
+#[derive(Debug, Args)]
+pub(crate) struct RotateSecrets {
+    /// IDs of the clusters. Instead, a filter or `--all` can select them.
+    #[arg(value_name = "ID")]
+    ids: Vec<String>,
+    /// All managed clusters.
+    #[arg(long, conflicts_with = "ids")]
+    all: bool,
+    /// How long to wait for the agents.
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = go_duration::parse)]
+    wait: Duration,
+    #[command(flatten)]
+    options: ConfirmOptions,
+    // The last one, as clap continues its heading.
+    #[command(flatten, next_help_heading = "Filter")]
+    filter: Filter,
+}
+
+impl RotateSecrets {
+    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let RotateSecrets { ids, all, wait, options, filter } = self;
+        let filter = filter.to_message();
+        let all = all && filter == ClusterFilter::default();
+        let mut filter = if all { filter } else { targets(ids, filter)? };
+        let server = options.remote.connect(invocation).await?;
+        let planned = send(&server, &filter, true).await?;
+        let (plan, skipped) =
+            (sample::plan(planned.requested.as_ref()), sample::plan(planned.skipped.as_ref()));
+        let found = Plan {
+            clusters: plan.clusters + skipped.clusters,
+            ids: [plan.ids.clone(), skipped.ids.clone()].concat(),
+        };
+        check_found(Some(&filter), &found)?;
+        if plan.clusters == 0 {
+            return Err(Failure::new(format!("no agent manages {}", skipped.text()))
+                .hint("muster fleet enroll, then install the agent"));
+        }
+        options.show_plan(&format!("plan: rotate the secrets of {}\n", plan.text()))?;
+        if skipped.clusters > 0 {
+            options.show_plan(&format!("skipped, as not managed: {}\n", skipped.text()))?;
+        }
+        let mut unfinished = Vec::new();
+        if !options.dry_run {
+            if plan.clusters > 1 {
+                options.confirm(&format!("This will rotate the secrets of {}", plan.text()))?;
+            }
+            // Meanwhile the filter may match others than those in the plan.
+            if u64::try_from(plan.ids.len()) == Ok(plan.clusters) {
+                filter = ClusterFilter { ids: plan.ids.clone(), ..ClusterFilter::default() };
+            }
+            send(&server, &filter, false).await?;
+            let connection = &options.remote.connection;
+            let failure = "the rotation is requested, but its progress cannot be read from";
+            let poll = Poll { connection, invocation, limit: wait, failure };
+            let waited = poll.until(server, async |it| rotating(it, &filter).await, Vec::is_empty);
+            unfinished = waited.await.map_err(|failure| failure.exit(Exit::Degraded))?;
+        }
+        output::data(&match options.remote.output {
+            Format::Json => {
+                let value = json!({
+                    "requested": sample::json(planned.requested.as_ref()),
+                    "skipped": sample::json(planned.skipped.as_ref()),
+                    "unfinished": unfinished,
+                    "dry_run": options.dry_run,
+                });
+                format!("{value:#}\n")
+            }
+            Format::Table if options.dry_run || !unfinished.is_empty() => String::new(),
+            Format::Table => format!("rotated the secrets of {}\n", plan.text()),
+        })?;
+        require_finished(unfinished)
+    }
+}
+
+fn require_finished(ids: Vec<String>) -> Result<(), Failure> {
+    let Some(first) = ids.first().cloned() else { return Ok(()) };
+    let left = Plan { clusters: u64::try_from(ids.len()).unwrap_or(u64::MAX), ids };
+    Err(Failure::new(format!("the rotation is not finished in {}", left.text()))
+        .cause("their agents continue it, and the previous secrets stay valid meanwhile")
+        .hint(format!("muster fleet describe {first}"))
+        .exit(Exit::Degraded))
+}
+
+async fn send(
+    server: &Server,
+    filter: &ClusterFilter,
+    dry_run: bool,
+) -> Result<RotateSecretsResponse, Failure> {
+    let all = *filter == ClusterFilter::default();
+    let request = RotateSecretsRequest { filter: Some(filter.clone()), all, dry_run };
+    let response = server.call(server.management().rotate_secrets(request)).await;
+    response.map_err(|status| fleet_failure(server, "cannot rotate secrets at", &status))
+}
+
+/// The IDs of the matching clusters with an unfinished rotation.
+async fn rotating(server: &Server, filter: &ClusterFilter) -> Result<Vec<String>, Status> {
+    let mut request = ListRequest { filter: Some(filter.clone()), ..ListRequest::default() };
+    let mut ids = Vec::new();
+    loop {
+        let page = server.call(server.fleet().list(request.clone())).await?;
+        ids.extend(page.clusters.into_iter().filter(is_rotating).map(|it| it.id));
+        if page.next_page_token.is_empty() {
+            return Ok(ids);
+        }
+        request.page_token = page.next_page_token;
+    }
+}

@@ -1,0 +1,281 @@
+//! Locks of users, at Muster and in all managed clusters.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use muster_proto::muster::v1::{
+    DescribeLockRequest, DescribeLockResponse, ListLocksRequest, LockState, LockStatus,
+    LockUserRequest, UnlockUserRequest, UserLock,
+};
+use muster_text::go_duration;
+use prost_types::Timestamp;
+use serde_json::{Value, json};
+
+use crate::client::connect::{Invocation, Server};
+use crate::client::poll::Poll;
+use crate::client::remote::{Format, Remote};
+use crate::fleet::cluster::time_json;
+use crate::fleet::fleet_failure;
+use crate::format::relative_time::{ago, whole_seconds};
+use crate::format::table::{or_dash, properties, table};
+use crate::output::{self, Exit, Failure};
+
+/// Clusters of each state in the table.
+const SHOWN_MAX: usize = 20;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Locks {
+    /// Block the logins of a user, and revoke the user's tokens in all managed clusters.
+    ///
+    /// The exit code is 0 if all clusters have confirmed, and 7 if the lock is stored but some have
+    /// not. Unreachable clusters catch up when they return.
+    Lock {
+        #[command(flatten)]
+        user: UserArgs,
+        /// A reason for other administrators.
+        #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
+        reason: String,
+    },
+    /// Let a locked user log in again. Revoked tokens stay revoked.
+    ///
+    /// The exit code is 7 if the unlock is stored, but some managed clusters have not confirmed it.
+    Unlock(UserArgs),
+    /// Print a lock and which clusters have confirmed it, with the exit codes of `lock`.
+    DescribeLock(UserArgs),
+    /// List the locked users.
+    ListLocks {
+        /// Also list users who were unlocked in the last 90 days.
+        #[arg(long)]
+        all: bool,
+        /// Has no effect: locks exist only at the enterprise server.
+        #[arg(long)]
+        enterprise: bool,
+        #[command(flatten)]
+        remote: Remote,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct UserArgs {
+    /// E-mail address of the user, in any case, with or without `user:`.
+    user: String,
+    /// How long to wait for reachable clusters that have not confirmed yet.
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = go_duration::parse)]
+    wait: Duration,
+    /// Exit with 0 although there are clusters without an agent.
+    #[arg(long)]
+    ignore_unmanaged: bool,
+    /// Has no effect: locks exist only at the enterprise server.
+    #[arg(long)]
+    enterprise: bool,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+impl Locks {
+    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        match self {
+            Locks::Lock { user, reason } => user.lock(reason, invocation).await,
+            Locks::Unlock(user) => user.unlock(invocation).await,
+            Locks::DescribeLock(user) => {
+                let server = user.remote.connect(invocation).await?;
+                user.report(&user.wait(server, "cannot get the lock from", invocation).await?)
+            }
+            Locks::ListLocks { all, enterprise: _, remote } => list(all, &remote, invocation).await,
+        }
+    }
+}
+
+impl UserArgs {
+    async fn lock(&self, reason: String, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.remote.connect(invocation).await?;
+        let request = LockUserRequest { user: self.user.clone(), reason };
+        let response = server.call(server.management().lock_user(request)).await;
+        let done = response.map_err(|it| fleet_failure(&server, "cannot lock the user at", &it))?;
+        let user = done.lock.unwrap_or_default().user;
+        output::write_stderr_line(&format!(
+            "{user} is locked; ended at Muster: {} token(s), {} refresh token(s), {} session(s)",
+            done.tokens, done.refresh_tokens, done.sessions
+        ));
+        if !done.known {
+            output::write_stderr_line(
+                "warning: Muster knows no login of this user: check the spelling",
+            );
+        }
+        self.follow_change(server, invocation).await
+    }
+
+    async fn unlock(&self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.remote.connect(invocation).await?;
+        let request = UnlockUserRequest { user: self.user.clone() };
+        let response = server.call(server.management().unlock_user(request)).await;
+        let done =
+            response.map_err(|it| fleet_failure(&server, "cannot unlock the user at", &it))?;
+        if done.was_locked {
+            return self.follow_change(server, invocation).await;
+        }
+        output::data(&match self.remote.output {
+            Format::Table => format!("{} is not locked\n", self.user),
+            Format::Json => format!("{:#}\n", description_json(&DescribeLockResponse::default())),
+        })
+    }
+
+    async fn follow_change(&self, server: Server, invocation: &Invocation) -> Result<(), Failure> {
+        let failure = "the change is stored, but the confirmations cannot be read from";
+        let found = self.wait(server, failure, invocation).await;
+        self.report(&found.map_err(|failure| failure.exit(Exit::Degraded))?)
+    }
+
+    async fn wait(
+        &self,
+        server: Server,
+        failure: &str,
+        invocation: &Invocation,
+    ) -> Result<DescribeLockResponse, Failure> {
+        let fetch = async |server: &Server| {
+            let request = DescribeLockRequest { user: self.user.clone() };
+            server.call(server.management().describe_lock(request)).await
+        };
+        let poll =
+            Poll { connection: &self.remote.connection, invocation, limit: self.wait, failure };
+        poll.until(server, fetch, |it| it.status.as_ref().is_none_or(|it| it.pending == 0)).await
+    }
+
+    /// Prints the lock, and fails unless all clusters have confirmed it.
+    fn report(&self, found: &DescribeLockResponse) -> Result<(), Failure> {
+        output::data(&match self.remote.output {
+            Format::Table => description(found),
+            Format::Json => format!("{:#}\n", description_json(found)),
+        })?;
+        let status = found.status.clone().unwrap_or_default();
+        let UserLock { user, unlocked_at, .. } = status.lock.unwrap_or_default();
+        let late = status.pending + status.unreachable;
+        let unmanaged =
+            if self.ignore_unmanaged || unlocked_at.is_some() { 0 } else { status.unmanaged };
+        let change = if unlocked_at.is_some() { "unlock" } else { "lock" };
+        let missing = late + unmanaged;
+        let mut failure = Failure::new(format!(
+            "the {change} is stored, but {missing} cluster(s) have not confirmed it"
+        ));
+        if late > 0 {
+            failure = failure
+                .cause("pending and unreachable clusters apply it as soon as they can")
+                .hint(format!("muster auth describe-lock {user}"));
+        }
+        if unmanaged > 0 {
+            failure = failure
+                .cause("the user's tokens stay valid in unmanaged clusters")
+                .hint(format!("run pachctl auth revoke --user {user} in each of them"));
+        }
+        if missing == 0 { Ok(()) } else { Err(failure.exit(Exit::Degraded)) }
+    }
+}
+
+async fn list(all: bool, remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
+    let server = remote.connect(invocation).await?;
+    let mut request = ListLocksRequest { page_token: String::new(), include_unlocked: all };
+    let mut locks = Vec::new();
+    let now = loop {
+        let page = server.call(server.management().list_locks(request.clone())).await;
+        let page = page.map_err(|it| fleet_failure(&server, "cannot list the locks of", &it))?;
+        locks.extend(page.locks);
+        if page.next_page_token.is_empty() {
+            break page.time;
+        }
+        request.page_token = page.next_page_token;
+    };
+    output::data(&match remote.output {
+        Format::Table if locks.is_empty() => "no locks\n".to_owned(),
+        Format::Table => {
+            let rows: Vec<_> = locks.iter().map(|it| row(it, now.as_ref())).collect();
+            table(["USER", "STATE", "LOCKED BY", "CLUSTERS", "REASON"], &rows)
+        }
+        Format::Json => {
+            let locks: Vec<Value> = locks.iter().map(status_json).collect();
+            format!("{:#}\n", json!({ "locks": locks }))
+        }
+    })
+}
+
+fn row(status: &LockStatus, now: Option<&Timestamp>) -> [String; 5] {
+    let lock = status.lock.clone().unwrap_or_default();
+    let state = match lock.unlocked_at.as_ref() {
+        None => format!("locked {}", ago(lock.locked_at.as_ref(), now)),
+        unlocked => format!("unlocked {}", ago(unlocked, now)),
+    };
+    let clusters = format!(
+        "{} confirmed, {} pending, {} unreachable, {} unmanaged",
+        status.confirmed, status.pending, status.unreachable, status.unmanaged
+    );
+    [lock.user, state, or_dash(&lock.locked_by), clusters, or_dash(&lock.reason)]
+}
+
+fn description(found: &DescribeLockResponse) -> String {
+    let status = found.status.clone().unwrap_or_default();
+    let [user, state, by, clusters, reason] = row(&status, found.time.as_ref());
+    let mut lines = vec![("user", user), ("state", state), ("locked by", by), ("reason", reason)];
+    if let Some(lock) = status.lock.filter(|it| it.unlocked_at.is_none()) {
+        lines.push(("ID tokens expire", whole_seconds(lock.id_tokens_expire_at.as_ref())));
+    }
+    lines.push(("clusters", clusters));
+    let mut rows = Vec::new();
+    for (state, total) in [
+        (LockState::Pending, status.pending),
+        (LockState::Unreachable, status.unreachable),
+        (LockState::Unmanaged, status.unmanaged),
+        (LockState::Confirmed, status.confirmed),
+    ] {
+        let (name, mut more) = (state_name(state), total);
+        for cluster in found.clusters.iter().filter(|it| it.state() == state).take(SHOWN_MAX) {
+            rows.push([cluster.id.clone(), name.to_owned(), or_dash(&cluster.reason)]);
+            more = more.saturating_sub(1);
+        }
+        if more > 0 {
+            rows.push([format!("and {more} more"), name.to_owned(), or_dash("")]);
+        }
+    }
+    let text = properties(&lines);
+    if rows.is_empty() { text } else { text + "\n" + &table(["CLUSTER", "STATE", "REASON"], &rows) }
+}
+
+fn state_name(state: LockState) -> &'static str {
+    match state {
+        LockState::Unspecified => "unknown",
+        LockState::Pending => "pending",
+        LockState::Unreachable => "unreachable",
+        LockState::Unmanaged => "unmanaged",
+        LockState::Confirmed => "confirmed",
+    }
+}
+
+pub(crate) fn lock_json(lock: &UserLock) -> Value {
+    json!({
+        "user": lock.user,
+        "reason": lock.reason,
+        "locked_by": lock.locked_by,
+        "locked_at": time_json(lock.locked_at.as_ref()),
+        "unlocked_at": time_json(lock.unlocked_at.as_ref()),
+        "id_tokens_expire_at": time_json(lock.id_tokens_expire_at.as_ref()),
+    })
+}
+
+fn status_json(status: &LockStatus) -> Value {
+    json!({
+        "lock": status.lock.as_ref().map(lock_json),
+        "confirmed": status.confirmed,
+        "pending": status.pending,
+        "unreachable": status.unreachable,
+        "unmanaged": status.unmanaged,
+    })
+}
+
+fn description_json(found: &DescribeLockResponse) -> Value {
+    let mut value = status_json(&found.status.clone().unwrap_or_default());
+    let clusters = found.clusters.iter();
+    let clusters = clusters
+        .map(|it| json!({ "id": it.id, "state": state_name(it.state()), "reason": it.reason }));
+    if let Some(fields) = value.as_object_mut() {
+        fields.insert("clusters".to_owned(), clusters.collect());
+    }
+    value
+}
