@@ -3,12 +3,12 @@
 use std::rc::Rc;
 
 use csv::ReaderBuilder;
+use muster::fleet::display::CSV_COLUMNS;
 
 use super::document::Document;
 use super::duration::Duration;
 use super::kinds::{Cluster, Kind as _};
 use super::problem::{Place, Problem, Problems, Source};
-use crate::fleet::format::CSV_COLUMNS;
 use crate::output;
 
 const DELIMITERS: [u8; 4] = *b",;\t|";
@@ -40,7 +40,9 @@ impl Column {
         });
         if let Some((_, key)) = label {
             // Selectors are case-sensitive, but titles are capitalized for looks.
-            return Column::Label(key.trim().to_lowercase());
+            let key = key.trim();
+            let is_capitalized = key.starts_with(char::is_uppercase);
+            return Column::Label(if is_capitalized { key.to_lowercase() } else { key.to_owned() });
         }
         match title.to_lowercase().replace([' ', '-', '\u{a0}'], "_").as_str() {
             "id" | "cluster" | "cluster_id" => Column::Id,
@@ -65,7 +67,7 @@ impl Column {
             Column::Id | Column::Unused | Column::Unknown(_) => {}
             Column::Region => into.region = Some(value.unwrap_or_default()),
             Column::Tier => into.tier = Some(value.unwrap_or_default()),
-            Column::MuteReason => into.mute_reason = value.unwrap_or_default(),
+            Column::MuteReason => into.mute_reason = Some(value.unwrap_or_default()),
             Column::Interval => {
                 let interval = Duration::try_from(value.unwrap_or_else(|| "0".to_owned()));
                 into.interval = Some(interval.map_err(|text| Problem::new("interval", text))?);
@@ -81,12 +83,12 @@ impl Column {
                 into.labels.get_or_insert_default().insert(key.clone(), value);
             }
             Column::Labels => {
+                let labels = into.labels.get_or_insert_default();
                 let pairs = cell.split([',', ';', '\n']).map(str::trim);
                 for pair in pairs.filter(|it| !["", NONE].contains(it)) {
                     let (key, value) = pair.split_once('=').ok_or_else(|| {
                         Problem::new("labels", format!("{pair:?} must be like team=data"))
                     })?;
-                    let labels = into.labels.get_or_insert_default();
                     labels.insert(key.trim().to_owned(), Some(value.trim().to_owned()));
                 }
             }

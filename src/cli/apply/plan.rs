@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::{StreamExt as _, stream};
 use serde::Serialize;
 use serde_json::Value;
 use tonic::{Code, Status};
@@ -9,7 +10,7 @@ use tonic::{Code, Status};
 use super::document::{Document, Section};
 use super::kinds::{Context, Kind, Target, read_failure};
 use super::problem::{Problem, Problems};
-use super::request::Request;
+use super::request::{PARALLEL_REQUESTS, Request};
 use super::secret::HIDDEN;
 use crate::client::connect::Server;
 use crate::output::Failure;
@@ -170,14 +171,21 @@ impl Planner<'_> {
         let failure = |status: &Status| read_failure::<K>(context.server, status);
         let all = K::list(context.server).await.map_err(|status| failure(&status))?;
         let mut count = all.len();
-        for (name, (entry, place)) in entries {
+        K::check_together(entries, &all, &mut self.problems);
+        let outcomes = stream::iter(entries).map(|(name, (entry, place))| {
             let stored = all.get(name);
-            if stored.is_some_and(|it| K::exported(it) == *entry) {
-                self.plan.unchanged += 1;
-                continue;
+            async move {
+                let outcome = if stored.is_some_and(|it| K::exported(it) == *entry) {
+                    Ok(Outcome::Change(Change::default()))
+                } else {
+                    let target = Target { name, directory: place.directory(), stored };
+                    Box::pin(entry.plan(context, target)).await
+                };
+                (name, place, stored, outcome)
             }
-            let target = Target { name, directory: place.directory(), stored };
-            let mut outcome = Box::pin(entry.plan(context, target)).await;
+        });
+        let mut outcomes = outcomes.buffered(PARALLEL_REQUESTS);
+        while let Some((name, place, stored, mut outcome)) = outcomes.next().await {
             if stored.is_none() && matches!(outcome, Ok(Outcome::Change(_))) {
                 count += 1;
                 if count > K::COUNT_MAX {

@@ -1,8 +1,13 @@
 //! Sends the requests of a plan.
 
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use muster::state::limits;
 use muster_proto::muster::v1::{self, ClusterFilter, SetAttributesRequest};
 use muster_proto::{auth_v2, identity_v2};
+use prost::Message as _;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
@@ -12,10 +17,12 @@ use crate::client::remote::request_failure;
 use crate::output::Failure;
 use crate::pachctl::idp::clients::FIELDS_KEY;
 
+/// Hides the round trips to a distant server, and stays far below its concurrency limits.
+pub(super) const PARALLEL_REQUESTS: usize = 16;
 /// The IDs in one request, far below its maximum size.
 const IDS_BYTES_MAX: usize = 64 << 10;
 
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub(super) enum Request {
     /// Without a filter: it is for the cluster of its change.
     SetAttributes(SetAttributesRequest),
@@ -36,40 +43,48 @@ pub(super) enum Request {
     DeleteClient(identity_v2::DeleteOidcClientRequest),
 }
 
-pub(super) async fn send_all(server: &Server, changes: &[Change]) -> Result<(), Failure> {
-    let mut done = 0;
-    for batch in batches(changes) {
-        let Some(first) = batch.first() else { continue };
+pub(super) async fn send_all<'a>(server: &'a Server, changes: &'a [Change]) -> Result<(), Failure> {
+    let done = &Cell::new(0);
+    let send_batch = |batch: Vec<&'a Change>| async move {
+        let Some(first) = batch.first() else { return Ok(()) };
         for request in &first.requests {
-            send(server, request.clone(), &batch).await.map_err(|status| {
+            Box::pin(send(server, request.clone(), &batch)).await.map_err(|status| {
                 let what = format!("cannot change the {} {} at", first.kind, first.name);
+                let (done, all) = (done.get(), changes.len());
                 request_failure(server, &what, &status).cause(format!(
-                    "{done} of {} changes were made before: repeat the command for the others",
-                    changes.len()
+                    "{done} of {all} changes are confirmed: repeat the command for the others"
                 ))
             })?;
         }
-        done += batch.len();
+        done.set(done.get() + batch.len());
+        Ok::<(), Failure>(())
+    };
+    // Only the changes of clusters are independent of each other, and can be many.
+    let of_clusters = stream::iter(batches(changes)).map(send_batch);
+    of_clusters.buffer_unordered(PARALLEL_REQUESTS).try_collect::<()>().await?;
+    for change in changes.iter().filter(|it| attributes(it).is_none()) {
+        send_batch(vec![change]).await?;
     }
     Ok(())
 }
 
-/// Clusters with the same change share a request. All other changes are alone in their batch.
+fn attributes(change: &Change) -> Option<&SetAttributesRequest> {
+    if let [Request::SetAttributes(it)] = change.requests.as_slice() { Some(it) } else { None }
+}
+
+/// The changes of clusters. Equal ones share a request.
 fn batches(changes: &[Change]) -> Vec<Vec<&Change>> {
-    let mut all: Vec<Vec<&Change>> = Vec::new();
+    let mut equal: BTreeMap<Vec<u8>, Vec<&Change>> = BTreeMap::new();
     for change in changes {
-        let is_shared = matches!(change.requests.as_slice(), [Request::SetAttributes(_)]);
-        let fits = |batch: &[&Change]| {
-            batch.first().is_some_and(|it| it.requests == change.requests)
-                && batch.len() < limits::CLUSTERS_PER_COMMAND_MAX
-                && batch.iter().map(|it| it.name.len()).sum::<usize>() < IDS_BYTES_MAX
-        };
-        match all.iter_mut().rev().take_while(|_| is_shared).find(|it| fits(it.as_slice())) {
-            Some(batch) => batch.push(change),
-            None => all.push(vec![change]),
+        if let Some(request) = attributes(change) {
+            equal.entry(request.encode_to_vec()).or_default().push(change);
         }
     }
-    all
+    let batches = equal.values().flat_map(|all| {
+        let longest = all.iter().map(|it| it.name.len()).max().unwrap_or_default().max(1);
+        all.chunks((IDS_BYTES_MAX / longest).clamp(1, limits::CLUSTERS_PER_COMMAND_MAX))
+    });
+    batches.map(<[_]>::to_vec).collect()
 }
 
 async fn send(server: &Server, request: Request, batch: &[&Change]) -> Result<(), Status> {

@@ -18,12 +18,10 @@ use tonic::Status;
 use super::{Context, Kind, Target, is_default};
 use crate::apply::plan::{Change, Outcome};
 use crate::apply::problem::Problem;
-use crate::apply::request::Request;
+use crate::apply::request::{PARALLEL_REQUESTS, Request};
 use crate::apply::secret::{NOT_STORED, Secret};
 use crate::client::connect::Server;
 
-/// The settings of each client need a request; this many run at a time.
-const PARALLEL_REQUESTS: usize = 8;
 const SETTINGS: [&str; 5] = [
     "public",
     "device_flow",
@@ -117,6 +115,10 @@ impl Kind for Client {
         };
         if !client.secret.is_empty() {
             change.replace_secret("secret");
+            if let Ok(Some(cluster)) = context.cluster_of(&id).await {
+                let note = format!("logins to the cluster {cluster} fail until it has this secret");
+                change.notes.push(note);
+            }
         }
         let keeps_uris = old_client.redirect_uris.iter().all(|it| self.redirect_uris.contains(it));
         // A caller who may manage only clients cannot know which one the server uses.

@@ -1,6 +1,6 @@
 //! The section `clusters`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use muster::state::limits;
 use muster_proto::muster::v1::{
@@ -14,7 +14,7 @@ use tonic::Status;
 use super::{Context, Kind, Target, is_default};
 use crate::apply::duration::Duration;
 use crate::apply::plan::{Change, Outcome};
-use crate::apply::problem::Problem;
+use crate::apply::problem::{Place, Problem, Problems};
 use crate::apply::request::Request;
 use crate::client::connect::Server;
 
@@ -34,12 +34,12 @@ pub(in crate::apply) struct Cluster {
     /// Expected time between two heartbeats; 0: learned from the heartbeats.
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::apply) interval: Option<Duration>,
-    /// Open no incidents for its problems, without an end.
+    /// Open no incidents for its problems. Without `mute_reason`, an existing muting stays as it is.
     #[serde(skip_serializing_if = "is_default")]
     pub(in crate::apply) muted: Option<bool>,
-    /// With `muted`: a reason for other operators.
+    /// With `muted`: a reason for other operators. The muting has no end.
     #[serde(skip_serializing_if = "is_default")]
-    pub(in crate::apply) mute_reason: String,
+    pub(in crate::apply) mute_reason: Option<String>,
 }
 
 impl Kind for Cluster {
@@ -73,7 +73,7 @@ impl Kind for Cluster {
             labels: if_set(labels),
             interval: Duration::from_message(stored.interval).filter(|_| has_interval),
             muted: if_set(is_muted),
-            mute_reason: if is_muted { stored.mute_reason.clone() } else { String::new() },
+            mute_reason: if_set(stored.mute_reason.clone()).filter(|_| is_muted),
         }
     }
 
@@ -84,12 +84,12 @@ impl Kind for Cluster {
     ) -> Result<Outcome, Problem> {
         let unknown = || Problem::new("", "it is not registered: run muster fleet enroll first");
         let stored = target.stored.ok_or_else(unknown)?;
-        if !self.mute_reason.is_empty() && self.muted != Some(true) {
+        if self.mute_reason.as_ref().is_some_and(|it| !it.is_empty()) && self.muted != Some(true) {
             return Err(Problem::new("mute_reason", "it needs muted: true"));
         }
         let mut old = Cluster::exported(stored);
         if let Some(until) = stored.muted_until.filter(|_| stored.muted) {
-            (old.muted, old.mute_reason) = (Some(true), format!("(until {until})"));
+            (old.muted, old.mute_reason) = (Some(true), Some(format!("(until {until})")));
         }
         let new = self.merged(&old, context.prunes);
         if new.labels.as_ref().is_some_and(|it| it.len() > limits::LABELS_MAX) {
@@ -108,6 +108,32 @@ impl Kind for Cluster {
         Ok(Outcome::Change(Change { prunes: new != self.merged(&old, false), ..change }))
     }
 
+    fn check_together(
+        entries: &BTreeMap<String, (Cluster, Place)>,
+        stored: &BTreeMap<String, FleetCluster>,
+        problems: &mut Problems,
+    ) {
+        let others = stored.iter().filter(|(id, _)| !entries.contains_key(*id));
+        let mut groups: BTreeSet<_> = others.map(|(_, it)| (&it.region, &it.tier)).collect();
+        let existing: BTreeSet<_> = stored.values().map(|it| (&it.region, &it.tier)).collect();
+        let mut last_new = None;
+        for (id, (entry, place)) in entries {
+            let Some(old) = stored.get(id) else { continue };
+            let region = entry.region.as_ref().unwrap_or(&old.region);
+            let group = (region, entry.tier.as_ref().unwrap_or(&old.tier));
+            if groups.insert(group) && !existing.contains(&group) {
+                last_new = Some((id, place));
+            }
+        }
+        let (count, limit) = (groups.len(), limits::REGION_TIERS_MAX);
+        if let Some((id, place)) = last_new.filter(|_| count > limit) {
+            let text = format!(
+                "there would be {count} combinations of region and tier, but the limit is {limit}"
+            );
+            problems.add_at(place, &Cluster::title(id), &Problem::new("", text));
+        }
+    }
+
     async fn prune(_: &Context<'_>, _: &str, _: &FleetCluster) -> Result<Option<Outcome>, Status> {
         Ok(None)
     }
@@ -124,14 +150,16 @@ impl Cluster {
         let mut labels = old.labels.clone().filter(|_| keeps_others).unwrap_or_default();
         labels.extend(self.labels.clone().unwrap_or_default());
         labels.retain(|_, value| value.is_some());
-        let muting = if self.muted.is_some() { self } else { old };
+        let keeps_muting =
+            self.muted.is_none() || (self.muted == old.muted && self.mute_reason.is_none());
+        let muting = if keeps_muting { old } else { self };
         Cluster {
             region: self.region.as_ref().or(old.region.as_ref()).cloned().and_then(if_set),
             tier: self.tier.as_ref().or(old.tier.as_ref()).cloned().and_then(if_set),
             labels: if_set(labels),
             interval: self.interval.or(old.interval).and_then(if_set),
             muted: muting.muted.and_then(if_set),
-            mute_reason: muting.mute_reason.clone(),
+            mute_reason: muting.mute_reason.clone().and_then(if_set),
         }
     }
 
@@ -151,7 +179,7 @@ impl Cluster {
             remove_labels: removed.cloned().collect(),
             interval: interval.filter(|_| self.interval != old.interval),
             muted: mutes.then_some(self.muted == Some(true)),
-            mute_reason: if mutes { self.mute_reason.clone() } else { String::new() },
+            mute_reason: self.mute_reason.clone().filter(|_| mutes).unwrap_or_default(),
             ..SetAttributesRequest::default()
         }
     }

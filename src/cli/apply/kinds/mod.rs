@@ -25,7 +25,7 @@ pub(super) use self::policy::Policy;
 pub(super) use self::receiver::Receiver;
 pub(super) use self::role_binding::RoleBinding;
 use super::plan::Outcome;
-use super::problem::Problem;
+use super::problem::{Place, Problem, Problems};
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
 use crate::output::Failure;
@@ -62,6 +62,14 @@ pub(super) trait Kind: DeserializeOwned + Serialize + PartialEq {
         context: &Context<'_>,
         target: Target<'_, Self::Stored>,
     ) -> Result<Outcome, Problem>;
+
+    /// Reports what the server would refuse only after some of the entries.
+    fn check_together(
+        _entries: &BTreeMap<String, (Self, Place)>,
+        _stored: &BTreeMap<String, Self::Stored>,
+        _problems: &mut Problems,
+    ) {
+    }
 
     /// What `--prune` does with an entry that no file has; none if it is never deleted.
     async fn prune(
