@@ -8,6 +8,7 @@
 
 mod callback;
 mod console;
+mod cookies;
 mod cross_site;
 mod http_status;
 mod json_api;

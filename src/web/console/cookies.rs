@@ -1,12 +1,11 @@
 //! The console's cookies. Their names contain the group, as browsers share cookies between ports.
 
-use actix_web::http::header::{COOKIE, HeaderValue, SET_COOKIE};
+use actix_web::http::header::{HeaderValue, SET_COOKIE};
 use actix_web::{HttpRequest, HttpResponse};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 
 use crate::context::ServerContext;
-
-const YEAR_SECONDS: u32 = 365 * 24 * 60 * 60;
+use crate::web::cookies::{YEAR_SECONDS, find, header};
 
 #[derive(Clone, Copy)]
 pub(super) enum Cookie {
@@ -30,26 +29,16 @@ pub(super) struct Cookies<'a> {
 impl Cookies<'_> {
     /// Empty if the browser has not sent it.
     pub(super) fn get(self, cookie: Cookie) -> String {
-        let own = self.name(cookie);
-        let lines = self.request.headers().get_all(COOKIE);
-        let pairs = lines.flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-        let mut pairs = pairs.filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='));
-        let value = pairs.find(|(name, _)| *name == own).map_or("", |(_, value)| value);
+        let value = find(self.request.headers(), &self.name(cookie)).unwrap_or_default();
         String::from_utf8(BASE64_URL_SAFE_NO_PAD.decode(value).unwrap_or_default())
             .unwrap_or_default()
     }
 
-    /// An empty value deletes the cookie. `SameSite=Strict` would omit it when a user follows the
-    /// link of a notification.
+    /// An empty value deletes the cookie.
     pub(super) fn set(self, response: &mut HttpResponse, cookie: Cookie, value: &str) {
-        let age = match cookie {
-            _ if value.is_empty() => "; Max-Age=0".to_owned(),
-            Cookie::Theme => format!("; Max-Age={YEAR_SECONDS}"),
-            Cookie::Session | Cookie::Login | Cookie::Notice => String::new(),
-        };
-        let secure = if self.is_https() { "; Secure" } else { "" };
-        let (name, value) = (self.name(cookie), BASE64_URL_SAFE_NO_PAD.encode(value));
-        let line = format!("{name}={value}; Path=/{age}; HttpOnly; SameSite=Lax{secure}");
+        let seconds = matches!(cookie, Cookie::Theme).then_some(YEAR_SECONDS);
+        let value = BASE64_URL_SAFE_NO_PAD.encode(value);
+        let line = header(&self.name(cookie), &value, "/", seconds, self.is_https());
         if let Ok(line) = HeaderValue::from_str(&line) {
             response.headers_mut().append(SET_COOKIE, line);
         }

@@ -1,10 +1,10 @@
-//! The provider's cookies (RFC 6265). Each pending login has its own, so that concurrent logins in
+//! The provider's cookies. Each pending login has its own, so that concurrent logins in
 //! one browser are independent.
-//! Names and values are URL-safe base64, which needs no quoting.
 
-use actix_web::http::header::{COOKIE, HeaderMap};
+use actix_web::http::header::HeaderMap;
 
 use crate::identity::provider::issuer::Issuer;
+use crate::web::cookies::{YEAR_SECONDS, all, find, header};
 
 const PREFIX: &str = "muster-login-";
 /// Additional prefix, with which browsers restrict a cookie to this host and to HTTPS.
@@ -15,9 +15,6 @@ const NAME_CHARS: usize = 12;
 const LOGINS_MAX: usize = 5;
 /// Lifetime of a login, in seconds.
 const MAX_AGE_SECONDS: u32 = 15 * 60;
-
-/// Lifetime of the choice of a connector, in seconds.
-const YEAR_SECONDS: u32 = 365 * 24 * 60 * 60;
 
 /// The cookies of which a browser has one each.
 #[derive(Clone, Copy)]
@@ -33,8 +30,7 @@ pub(super) enum Cookie {
 impl Cookie {
     /// Empty if the browser has not sent it.
     pub(super) fn get<'a>(self, headers: &'a HeaderMap, issuer: &Issuer) -> &'a str {
-        let own = self.name(issuer);
-        all(headers).find(|(name, _)| *name == own).map_or("", |(_, value)| value)
+        find(headers, &self.name(issuer)).unwrap_or_default()
     }
 
     /// The `Set-Cookie` header; an empty value deletes the cookie.
@@ -72,18 +68,12 @@ pub(super) fn store_login(
 
 /// The encrypted login `id`.
 pub(super) fn find_login<'a>(headers: &'a HeaderMap, issuer: &Issuer, id: &str) -> Option<&'a str> {
-    let own = name(issuer, id);
-    all(headers).find(|(name, _)| *name == own).map(|(_, value)| value)
+    find(headers, &name(issuer, id))
 }
 
 /// The `Set-Cookie` header that deletes the login `id`.
 pub(super) fn delete_login(issuer: &Issuer, id: &str) -> String {
     cookie(issuer, &name(issuer, id), "")
-}
-
-fn all(headers: &HeaderMap) -> impl Iterator<Item = (&str, &str)> {
-    let lines = headers.get_all(COOKIE).filter_map(|line| line.to_str().ok());
-    lines.flat_map(|line| line.split(';')).filter_map(|pair| pair.trim().split_once('='))
 }
 
 fn name(issuer: &Issuer, id: &str) -> String {
@@ -100,19 +90,14 @@ fn cookie(issuer: &Issuer, name: &str, value: &str) -> String {
     cookie_with_age(issuer, name, value, Some(MAX_AGE_SECONDS))
 }
 
-/// A `Set-Cookie` header; an empty value deletes the cookie. `SameSite=Strict` would omit it when
-/// an identity provider redirects back.
 fn cookie_with_age(issuer: &Issuer, name: &str, value: &str, seconds: Option<u32>) -> String {
     let path = if issuer.path().is_empty() { "/" } else { issuer.path() };
-    let seconds = if value.is_empty() { Some(0) } else { seconds };
-    let age = seconds.map(|seconds| format!("; Max-Age={seconds}")).unwrap_or_default();
-    let secure = if issuer.is_https() { "; Secure" } else { "" };
-    format!("{name}={value}; Path={path}{age}; HttpOnly; SameSite=Lax{secure}")
+    header(name, value, path, seconds, issuer.is_https())
 }
 
 #[cfg(test)]
 mod tests {
-    use actix_web::http::header::HeaderValue;
+    use actix_web::http::header::{COOKIE, HeaderValue};
 
     use super::*;
 
