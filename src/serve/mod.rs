@@ -147,7 +147,8 @@ struct Running {
     tasks: Vec<JoinHandle<()>>,
     api: JoinHandle<()>,
     stop_api: CancellationToken,
-    web_servers: Vec<ServerHandle>,
+    provider: ServerHandle,
+    pages: Option<ServerHandle>,
     audit_sink: Option<SinkThread>,
     ops_server: ServerHandle,
 }
@@ -223,7 +224,7 @@ async fn start(
         web_tls.clone(),
         listeners.identity,
     )?;
-    let mut web_servers = vec![start_server(supervisor, "identity-provider", provider)];
+    let provider = start_server(supervisor, "identity-provider", provider);
     let Config { grpc_listen, ops_listen, connection_age, .. } = server.config;
     tracing::info!(grpc = %grpc_listen, ops = %ops_listen, "serving");
     let listener = api::Listener { tcp, connections: listeners.api, tls: api_tls, connection_age };
@@ -231,10 +232,9 @@ async fn start(
         (diagnostics::source(Arc::clone(&live), ops), CancellationToken::new());
     let (local_api, api) = api::serve(server, listener, diagnostics, stop_api.clone());
     let api = supervisor.essential("api", api);
-    if let Some(login) = endpoints.login {
-        let pages = web::serve(server, local_api, login.into_std()?, web_tls, listeners.login)?;
-        web_servers.push(start_server(supervisor, "login-pages", pages));
-    }
+    let login = endpoints.login.map(TcpListener::into_std).transpose()?;
+    let pages = login.map(|login| web::serve(server, local_api, login, web_tls, listeners.login));
+    let pages = pages.transpose()?.map(|pages| start_server(supervisor, "login-pages", pages));
 
     let certificates = resources.certificates.run(signal(SignalKind::hangup())?);
     let mut tasks = start_tasks(server, resources.expiry);
@@ -246,7 +246,8 @@ async fn start(
         tasks,
         api,
         stop_api,
-        web_servers,
+        provider,
+        pages,
         audit_sink,
         ops_server,
     })

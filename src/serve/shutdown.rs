@@ -41,8 +41,8 @@ async fn drain_in_order(running: &mut Running) {
         tokio::time::sleep(delay).await;
     }
     running.stop_api.cancel();
-    // Their requests need the group, too.
-    let pages = futures::future::join_all(running.web_servers.drain(..).map(|it| it.stop(true)));
+    // Their requests need the group, too. Requests of both may still need the identity provider.
+    let pages = futures::future::join_all(running.pages.take().map(|it| it.stop(true)));
     let pages = timeout(web::SHUTDOWN_TIMEOUT, pages);
     match tokio::join!(timeout(drain_timeout, &mut running.api), pages).0 {
         Ok(Ok(())) => (),
@@ -61,7 +61,7 @@ async fn drain_in_order(running: &mut Running) {
 
 /// Stops what runs until the exit, also after a failure. Probes are served the longest.
 pub(super) async fn stop_servers(running: Running) {
-    for server in running.web_servers {
+    for server in running.pages.into_iter().chain([running.provider]) {
         let _ = timeout(web::SHUTDOWN_TIMEOUT, server.stop(true)).await;
     }
     if let Some(audit_sink) = running.audit_sink {
