@@ -65,11 +65,17 @@ impl Server {
 
 impl Response {
     #[track_caller]
-    pub(super) fn json(mut self, status: u16) -> Value {
+    pub(super) fn text(&mut self, status: u16) -> String {
         let mut bytes = Vec::new();
         drop(self.body.read_to_end(&mut bytes));
         let text = String::from_utf8(bytes).unwrap();
         assert_eq!(self.status, status, "{text}");
+        text
+    }
+
+    #[track_caller]
+    pub(super) fn json(mut self, status: u16) -> Value {
+        let text = self.text(status);
         assert!(self.head.contains(JSON), "{}", self.head);
         serde_json::from_str(&text).unwrap()
     }

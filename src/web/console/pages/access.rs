@@ -111,10 +111,15 @@ pub(in crate::web::console) async fn set_roles(visit: &Visit) -> Outcome {
         .field(Field::new("principal", "Principal", principal).hint(PRINCIPAL_HINT).required())
         .field(Field::new("roles", "Roles", &roles).hint(hint).required())
         .run("Set the roles", async {
-            let roles: Vec<String> = match visit.get("roles").trim() {
-                "none" => Vec::new(),
-                list => list.split([',', ' ']).filter(|it| !it.is_empty()).map(str::to_owned).collect(),
+            let names = visit.get("roles").split([',', ' ']).filter(|it| !it.is_empty());
+            let roles = match names.map(str::to_owned).collect::<Vec<_>>() {
+                names if names.is_empty() => return Err(Status::invalid_argument("enter a role, or the word none")),
+                names if names == ["none"] => Vec::new(),
+                names => names,
             };
+            if principal.ends_with(':') {
+                return Err(Status::invalid_argument("the principal has no name after the colon"));
+            }
             let now = if roles.is_empty() { "no role".to_owned() } else { roles.join(", ") };
             let request =
                 ModifyRoleBindingRequest { resource: Some(server()), principal: principal.to_owned(), roles };

@@ -137,13 +137,16 @@ async fn change(visit: &Visit, request: SetAttributesRequest) -> Result<(), Stat
     visit.fleet().set_attributes(request).await.map(drop)
 }
 
-fn parse_labels(text: &str) -> Result<BTreeMap<String, String>, Status> {
+pub(super) fn parse_labels(text: &str) -> Result<BTreeMap<String, String>, Status> {
     let lines = text.split(['\n', ',']).map(str::trim).filter(|line| !line.is_empty());
-    let labels = lines.map(|line| match line.split_once('=') {
-        Some((key, value)) => Ok((key.trim().to_owned(), value.trim().to_owned())),
-        None => {
-            Err(Status::invalid_argument(format!("the label {line} is not of the form key=value")))
+    let mut labels = BTreeMap::new();
+    for line in lines {
+        let invalid = |problem| Status::invalid_argument(format!("the label {line} {problem}"));
+        let (key, value) =
+            line.split_once('=').ok_or_else(|| invalid("is not of the form key=value"))?;
+        if labels.insert(key.trim().to_owned(), value.trim().to_owned()).is_some() {
+            return Err(invalid("repeats a key"));
         }
-    });
-    labels.collect()
+    }
+    Ok(labels)
 }

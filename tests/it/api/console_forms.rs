@@ -1,0 +1,87 @@
+//! What the console's forms do with wrong and outdated input. `tests/login/console` uses a browser.
+
+use serde_json::{Value, json};
+
+use super::json_client::{Response, Server};
+use crate::support::auth::{ROOT_TOKEN, activate_auth, create_robot_token, set_roles};
+
+struct Visitor<'a> {
+    server: &'a Server,
+    cookie: String,
+    form_token: String,
+}
+
+fn between<'a>(text: &'a str, start: &str, end: char) -> &'a str {
+    text.split_once(start).unwrap().1.split_once(end).unwrap().0
+}
+
+impl<'a> Visitor<'a> {
+    fn sign_in(server: &'a Server, token: &str) -> Visitor<'a> {
+        let mut visitor = Visitor { server, cookie: String::new(), form_token: String::new() };
+        let mut page = server.send("GET /console/sign-in", &[], "");
+        visitor.remember(&page.head.clone(), &page.text(200));
+        let session = visitor.post("/sign-in", &format!("token={token}")).head;
+        between(&session, "set-cookie: ", ';').clone_into(&mut visitor.cookie);
+        let page = visitor.get("/no-such-page").text(404);
+        visitor.remember(&session, &page);
+        visitor
+    }
+
+    fn remember(&mut self, head: &str, page: &str) {
+        between(head, "set-cookie: ", ';').clone_into(&mut self.cookie);
+        between(page, r#"name="form-token" value=""#, '"').clone_into(&mut self.form_token);
+    }
+
+    fn get(&self, path: &str) -> Response {
+        self.server.send(&format!("GET /console{path}"), &[&format!("cookie: {}", self.cookie)], "")
+    }
+
+    fn post(&self, path: &str, form: &str) -> Response {
+        let (start, cookie) = (format!("POST /console{path}"), format!("cookie: {}", self.cookie));
+        self.server.send(&start, &[&cookie], &format!("form-token={}&{form}", self.form_token))
+    }
+}
+
+#[tokio::test]
+async fn forms_change_only_what_the_user_meant() {
+    let server = Server::start(&[]);
+    let client = server.replicas.client(0);
+    activate_auth(&client).await;
+    let call = |rpc: &str, request: Value| server.ok(rpc, ROOT_TOKEN, &request.to_string());
+    call("license_v2.API/AddCluster", json!({"id": "a", "address": "grpc://127.0.0.1:1"}));
+    let cluster = || call("muster.v1.Fleet/Describe", json!({"id": "a"}))["cluster"].clone();
+    let viewer = create_robot_token(&client, "viewer", 0).await;
+    set_roles(&client, ROOT_TOKEN, "robot:viewer", &["fleetViewer"]).await.unwrap();
+    let root = Visitor::sign_in(&server, ROOT_TOKEN);
+
+    // Another user has set these since the form was shown.
+    let change = json!({"filter": {"ids": ["a"]}, "region": "eu", "setLabels": {"team": "data"}});
+    call("muster.v1.Fleet/SetAttributes", change);
+    root.post("/cluster/edit?id=a", "region=&tier=test&labels=env%3Ddev").text(303);
+    let edited = cluster();
+    assert_eq!((&edited["region"], &edited["tier"]), (&json!("eu"), &json!("test")));
+    assert_eq!(edited["labels"], json!({"env": "dev", "team": "data"}));
+
+    let large = format!("labels={}", "a".repeat(65 << 10));
+    for (path, form, status, text) in [
+        ("/cluster/edit?id=a", "labels=a%3D1%0Aa%3D2", 400, "a=2 repeats a key"),
+        ("/cluster/edit?id=a", &large, 413, "at most 64 KiB"),
+        ("/cluster/mute?id=a", "seconds=soon", 400, "Choose a duration"),
+        ("/maintenance/start", "name=m&seconds=3600&selector=%2C", 400, "Either enter a selector"),
+        ("/access/roles", "principal=robot:viewer&roles=%2C", 400, "Enter a role"),
+        ("/access/roles", "principal=user:&roles=fleetViewer", 400, "no name after the colon"),
+    ] {
+        let page = root.post(path, form).text(status);
+        assert!(page.contains(text), "{path}: {page}");
+    }
+    for field in ["labels", "muted", "maintenanceUntil"] {
+        assert_eq!(cluster()[field], edited[field]);
+    }
+
+    let page =
+        Visitor::sign_in(&server, &viewer).post("/cluster/mute?id=a", "seconds=3600").text(403);
+    assert!(page.contains("You need the role licenseAdmin."), "{page}");
+    let nobody = create_robot_token(&client, "nobody", 0).await;
+    let page = Visitor::sign_in(&server, &nobody).get("/clusters").text(403);
+    assert!(page.contains("You need the role fleetViewer."), "{page}");
+}
