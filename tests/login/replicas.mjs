@@ -137,7 +137,7 @@ export class Group {
       AUTH_ROOT_TOKEN: ROOT.replaceAll(' ', '-'),
       ...environment,
     };
-    this.members.forEach((member) => this.launch(member));
+    for (const member of this.members) this.launch(member);
     for (const member of this.members) await this.waitReady(member);
   }
 

@@ -94,6 +94,7 @@ export function findings(page) {
 async function assertBrand(page, { name }) {
   assert.ok((await page.title()).endsWith(` · ${name ?? 'Muster'}`));
   const shown = await page.evaluate(() => ({
+    // biome-ignore lint/performance/useDomNodeTextContent: only visible text counts.
     name: document.querySelector('header')?.innerText.trim(),
     hasLogo: document.querySelector('header img')?.naturalWidth > 0,
     help: document.querySelector('footer a')?.href,

@@ -1,5 +1,6 @@
 // @ts-check
 // What the console adds if it has JavaScript: live updates, copying of commands, and the key "/".
+// biome-ignore lint/suspicious/noRedundantUseStrict: this is no module.
 'use strict';
 
 const RECONNECT_MS = 2000;
