@@ -1,6 +1,7 @@
 """Renders charts with Helm, and finds things in the result."""
 
 import base64
+import functools
 import json
 import os
 import subprocess
@@ -12,7 +13,8 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 CHART = ROOT / "deploy/helm/muster"
 HELM_3 = os.environ.get("HELM_3", "helm")
-CRD_APIS = ["--api-versions", "cert-manager.io/v1", "--api-versions", "monitoring.coreos.com/v1"]
+CUSTOM_APIS = ("cert-manager.io/v1", "monitoring.coreos.com/v1", "gateway.networking.k8s.io/v1")
+CRD_APIS = ["--api-versions", ",".join([*CUSTOM_APIS, "gateway.networking.k8s.io/v1/TLSRoute"])]
 
 
 class RenderError(Exception):
@@ -37,6 +39,12 @@ def render(values, helm="helm", version="1.34", chart=CHART, flags=CRD_APIS):
     objects = {f"{it['kind']}/{it['metadata']['name']}": it for it in documents}
     assert chart != CHART or len(objects) == len(documents), "two objects have the same name"
     return objects
+
+
+@functools.cache
+def rendered(name, version="1.34"):
+    """The objects for a file in values/."""
+    return render(VALUES[name], version=version)
 
 
 def server_pod(objects):

@@ -15,6 +15,7 @@ from cloudcoil.models.prometheus_operator.v1 import PrometheusRule, ServiceMonit
 from pachyderm_facts import FILE, facts
 from rendering import (
     CHART,
+    CUSTOM_APIS,
     HELM_3,
     HERE,
     PACHYDERM_VALUES,
@@ -24,6 +25,7 @@ from rendering import (
     content,
     load,
     render,
+    rendered,
     variables,
 )
 
@@ -40,11 +42,6 @@ ACCEPTED_FINDINGS = {
     "CKV_K8S_43": "the digest is a value",
     "CKV2_K8S_6": "the pod of helm test has no ports and no network policy",
 }
-
-
-@functools.cache
-def rendered(name, version="1.34"):
-    return render(VALUES[name], version=version)
 
 
 def run(*command, **options):
@@ -88,9 +85,9 @@ def validator(version):
 @pytest.mark.parametrize("version", KUBERNETES_VERSIONS)
 def test_kubernetes_schemas(version):
     validate = validator(version)
-    # The templates distinguish only 1.29 from later versions.
+    # The templates render other fields only for 1.29.
     objects = [it for name in VALUES for it in rendered(name, "1.29" if version == "1.29" else "1.34").values()]
-    for text in {json.dumps(it) for it in objects if it["kind"] not in CUSTOM_RESOURCES}:
+    for text in {json.dumps(it) for it in objects if it["apiVersion"] not in CUSTOM_APIS}:
         validate(json.loads(text))
     with pytest.raises(jsonschema.ValidationError):
         validate({"apiVersion": "v1", "kind": "Service", "spec": {"prots": []}})
@@ -123,7 +120,10 @@ def leaves(values, path=()):
 
 
 def test_every_value_changes_the_result():
-    for path, default in leaves(load((CHART / "values.yaml").read_text())):
+    defaults = load((CHART / "values.yaml").read_text())
+    # These are tested in test_gitops.py.
+    del defaults["enabled"], defaults["serviceAccount"]
+    for path, default in leaves(defaults):
         for name in VALUES.keys() - set(PACHYDERM_VALUES):
             values = copy.deepcopy(VALUES[name])
             if functools.reduce(lambda it, key: it.get(key, {}), path[:-1], values).pop(path[-1], default) == default:
@@ -150,6 +150,7 @@ def test_optional_variables_are_rendered_only_if_set():
         return {key: value for key, value in variables(rendered(name)).items() if key.startswith(optional)}
 
     assert of("default") == {}
+    assert of("platform")["MUSTER_BACKUP_KEEP"] == "0"
     assert of("observers") == {"MUSTER_REGION": "us", "MUSTER_ZONE": "us-1", "MUSTER_ROLE": "observer"}
     assert of("backup-s3") == {
         "MUSTER_BACKUP_SCHEDULE": "0 */6 * * *",

@@ -14,7 +14,7 @@ from control_plane import ControlPlane
 from network import Network, Sandbox, until
 from node import Node
 from release import MUSTER, Members, Release
-from rendering import HELM_3, ROOT, VALUES, load, render
+from rendering import CUSTOM_APIS, HELM_3, ROOT, VALUES, load, render
 from secrets_script import keep_installations_apart, renew_with_all_names
 
 RELEASED = os.environ.get("MUSTER_TEST_RELEASED")
@@ -22,7 +22,7 @@ GUIDE = ROOT / "docs/guides/kubernetes.md"
 
 
 def upgrade_and_drain(node):
-    """The defaults of the chart, from the previous release to this one."""
+    """From the previous release with the defaults of the chart to this one, with labels, an account and IPv6."""
     release = Release(node, "upgrade", "helm")
     release.create_secrets()
     licensing = {"key": {"value": release.license}, "publicKeys": [release.public_key]}
@@ -33,7 +33,8 @@ def upgrade_and_drain(node):
 
     # The hook moves the leadership away from the pod that is replaced first.
     release.attempt(*release.command("replica", "transfer-leader", "--to", "muster-2"))
-    release.start_upgrade(image={"tag": "current"})
+    policies = {key: VALUES["company"][key] for key in ("ipv6", "commonLabels", "commonAnnotations", "serviceAccount")}
+    release.start_upgrade(image={"tag": "current"}, **policies)
     if "transferred leadership to muster-0" not in release.log("muster-upgrade-check"):
         assert release.group()["leader"] == before["replicas"][0]["id"]
     release.wait_rollout()
@@ -147,8 +148,9 @@ def validate_all_values(node):
     release = Release(node, "enterprise", "helm")
     release.kubectl("label", "namespace", "enterprise", "pod-security.kubernetes.io/warn=restricted")
     until("the service account", lambda: release.kubectl("get", "serviceaccounts", "--output", "name"))
+    release.kubectl("create", "serviceaccount", VALUES["company"]["hooks"]["serviceAccountName"])
     objects = [it for values in VALUES.values() for it in render(values).values()]
-    builtin = {json.dumps(it) for it in objects if not it["apiVersion"].startswith(("cert-manager", "monitoring"))}
+    builtin = {json.dumps(it) for it in objects if it["apiVersion"] not in CUSTOM_APIS}
     release.kubectl("create", "--dry-run=server", "--warnings-as-errors", "-f", "-", text="\n".join(builtin))
 
     release.create_secrets()

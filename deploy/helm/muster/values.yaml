@@ -1,5 +1,8 @@
 # The values of the chart. Unknown keys are errors. Values of Pachyderm's chart are accepted as well, see
-# files/pachyderm-values.yaml.
+# files/pachyderm-values.yaml. A key without a value has its default, except that a switch is then off.
+
+# For the `condition` of a chart that has this one as a dependency.
+enabled: true
 
 # 1, 3, 5 or 7. Increase it at any time. Before you decrease it, run `muster replica remove`.
 replicas: 3
@@ -8,16 +11,18 @@ replicas: 3
 fullnameOverride: muster
 
 image:
+  # Set it to the repository to which you pushed the image.
   repository: muster
   # Default: the appVersion of the chart.
   tag: ""
   # sha256:…; takes precedence over the tag.
   digest: ""
   pullPolicy: IfNotPresent
-  # Names of Secrets.
+  # Names of Secrets. Those in global.imagePullSecrets are added.
   pullSecrets: []
 
-# The Secret with data-key, bootstrap-token and join-token; see ../create-secrets. Default: fullnameOverride.
+# The Secret with data-key, bootstrap-token and join-token, from create-secrets or from your secret store. Default:
+# fullnameOverride.
 existingSecret: ""
 # That Secret also has the key previous-data-key, for a rotation.
 previousDataKey: false
@@ -41,6 +46,8 @@ group:
   peerDomain: ""
 
 clusterDomain: cluster.local
+# Listen on IPv6 as well as IPv4. Required if the pods or Services have IPv6 as their first or only family.
+ipv6: false
 
 # The Service for pachctl, member clusters and browsers.
 service:
@@ -56,8 +63,18 @@ service:
   annotations: {}
   labels: {}
   loadBalancerSourceRanges: []
-  # PreferClose or PreferSameZone; rendered from Kubernetes 1.30 on.
+  loadBalancerClass: ""
+  loadBalancerIP: ""
+  # Cluster or Local. Local keeps the addresses of external clients, by which the rate limits count.
+  externalTrafficPolicy: ""
+  # SingleStack, PreferDualStack or RequireDualStack. The last two need ipv6.
+  ipFamilyPolicy: ""
+  # PreferClose or its newer name PreferSameZone; rendered from Kubernetes 1.30 on.
   trafficDistribution: ""
+
+# The networks of the proxies behind an Ingress or Gateway, whose x-forwarded-for is trusted. Without them, all users
+# of a proxy share one rate limit. Other pods in these networks can claim any address.
+trustedProxies: []
 
 # Routes /dex and /authorization-code/callback, but not gRPC. Most controllers need tls.plaintextLogin.
 ingress:
@@ -71,6 +88,21 @@ ingress:
   # Also route /console and /api. Both need auth, so license.key.
   webConsole: false
   jsonAPI: false
+
+# Routes for the Gateway API. With `helm template`, add --api-versions gateway.networking.k8s.io/v1.
+gateway:
+  enabled: false
+  # Required: the Gateways, each with a name, and optionally a namespace and a sectionName.
+  parentRefs: []
+  annotations: {}
+  # An HTTPRoute serves the logins at identity.host. These add /console and /api, and need auth, so license.key.
+  webConsole: false
+  jsonAPI: false
+  grpc:
+    # The host of the API, which differs from identity.host. It gets a TLSRoute, or a GRPCRoute without tls.enabled.
+    host: ""
+    # Default: gateway.parentRefs. A TLSRoute needs a listener with the TLS mode Passthrough.
+    parentRefs: []
 
 # Muster's console, at /console of the login port.
 webConsole:
@@ -100,7 +132,7 @@ tls:
     enabled: false
     # Required: name, and optionally kind and group.
     issuerRef: {}
-    # Default: the names of the Service.
+    # All names of the certificate. Default: the names of the Service.
     dnsNames: []
 
 # Mutual TLS between the replicas, which is always on.
@@ -165,7 +197,7 @@ identity:
 # For requests to identity providers and S3.
 outboundProxy:
   url: ""
-  # Separated by commas, as in no_proxy.
+  # Separated by commas, as in no_proxy. Include the address from which your cloud serves credentials to pods.
   exceptions: ""
 
 backup:
@@ -173,8 +205,8 @@ backup:
   schedule: ""
   # s3://BUCKET/PREFIX, or the folder at which existingClaim is mounted.
   to: ""
-  # Backups to keep; 0: the server's default.
-  keep: 0
+  # Backups to keep; 0 keeps all. Default: 30.
+  keep: null
   # A duration, such as 30d.
   maxAge: ""
   # A PersistentVolumeClaim with ReadWriteMany.
@@ -182,7 +214,7 @@ backup:
   s3:
     endpoint: ""
     region: ""
-    # Has AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. For workload identity, set serviceAccountName instead.
+    # Has AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY. For workload identity, set serviceAccount instead.
     existingSecret: ""
 
 # Further settings of `muster serve`, such as `log-level: debug`. They take precedence.
@@ -192,6 +224,8 @@ settings: {}
 persistence:
   size: 10Gi
   storageClass: ""
+  labels: {}
+  annotations: {}
 
 upgrade:
   # Before an upgrade or rollback, check that the group is healthy, and make pod 0 the leader.
@@ -238,8 +272,14 @@ monitoring:
 resources: {}
 # Run as user and group 65532. Use false where the platform assigns them, as OpenShift does.
 fixedUser: true
-# An existing account, for workload identity. Its token for the Kubernetes API is not mounted.
+# The account of the replicas. Its token for the Kubernetes API is not mounted. Default: fullnameOverride if the chart
+# creates the account, otherwise the default account of the namespace.
 serviceAccountName: ""
+serviceAccount:
+  # Default: true if there are annotations.
+  create: null
+  # For workload identity. A change restarts the replicas.
+  annotations: {}
 priorityClassName: ""
 nodeSelector: {}
 tolerations: []
@@ -249,8 +289,23 @@ affinity: {}
 zoneSpread: ScheduleAnyway
 # Replaces the constraint of zoneSpread.
 topologySpreadConstraints: []
+# For the replicas.
 podAnnotations: {}
 podLabels: {}
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []
+
+# For all pods and other objects, except for volume claims and extraObjects.
+commonLabels: {}
+commonAnnotations: {}
+
+# The pods of the upgrade check and of helm test.
+hooks:
+  podLabels: {}
+  podAnnotations: {}
+  # An account that exists before the upgrade starts. It needs no permissions.
+  serviceAccountName: ""
+
+# Further objects of the release. A map is rendered unchanged, and a string as a template.
+extraObjects: []

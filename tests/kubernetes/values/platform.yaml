@@ -14,7 +14,7 @@ topologySpreadConstraints:
   - {maxSkew: 1, topologyKey: rack, whenUnsatisfiable: DoNotSchedule, labelSelector: {matchLabels: {suite: pachyderm}}}
 podAnnotations: {sidecar.example/inject: "false"}
 podLabels: {team: platform}
-backup: {schedule: "@daily", to: /backups, existingClaim: backups}
+backup: {schedule: "@daily", to: /backups, keep: 0, existingClaim: backups}
 settings:
   log-format: text
   snapshot-bytes: 134217728

@@ -86,6 +86,7 @@ reasons:
   enterpriseServer.image: it names an image of pachd; set image.repository and image.tag
   enterpriseServer.service.s3GatewayPort: an enterprise server has no S3 gateway
   etcd: Muster needs no etcd; set persistence for its own volumes
+  externalService: it has no effect in Pachyderm's chart either; set service.type
   global.image: set image.repository, including the registry
   global.postgresql: Muster needs no database
   ingress.tls.newSecret: create the Secret of ingress.tls.secretName yourself

@@ -70,16 +70,45 @@ app: {{ include "muster.serviceName" . }}
 suite: pachyderm
 {{- end -}}
 
-{{/* Takes a list: the context, the name, and optionally maps of further labels. */}}
+{{/* Takes a list: the context, the name, and optionally further labels and then annotations. */}}
 {{- define "muster.metadata" -}}
 {{- $context := first . -}}
-{{- $labels := include "muster.labels" $context | fromYaml -}}
-{{- range slice . 2 -}}
-  {{- $labels = merge $labels . -}}
-{{- end -}}
+{{- $further := concat (slice . 2) (list dict dict) -}}
+{{- $labels := merge (include "muster.labels" $context | fromYaml) (first $further) -}}
 name: {{ index . 1 | quote }}
 namespace: {{ $context.Release.Namespace | quote }}
-labels: {{- toYaml $labels | nindent 2 }}
+{{ include "muster.labelsAndAnnotations" (list $context $labels (index $further 1)) }}
+{{- end -}}
+
+{{/* Takes a list: the context, labels and annotations. Both take precedence over the common ones. */}}
+{{- define "muster.labelsAndAnnotations" -}}
+{{- $values := (first .).Values -}}
+labels: {{- mergeOverwrite (deepCopy $values.commonLabels) (index . 1) | toYaml | nindent 2 }}
+{{- with mergeOverwrite (deepCopy $values.commonAnnotations) (index . 2) }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
+
+{{/* The paths that an Ingress or Gateway routes, each with its key in service.ports. Takes the values of either. */}}
+{{- define "muster.loginPaths" -}}
+/dex: identity
+/authorization-code/callback: login
+{{- if .webConsole }}
+/console: login
+{{- end }}
+{{- if .jsonAPI }}
+/api: login
+{{- end }}
+{{- end -}}
+
+{{- define "muster.createsServiceAccount" -}}
+{{- with .Values.serviceAccount -}}
+{{ if kindIs "bool" .create | ternary .create .annotations }}true{{ end }}
+{{- end -}}
+{{- end -}}
+
+{{- define "muster.serviceAccountName" -}}
+{{ .Values.serviceAccountName | default (and (include "muster.createsServiceAccount" .) (include "muster.name" .)) }}
 {{- end -}}
 
 {{/* Takes a list: the context, an API version, and the value that needs it. */}}
@@ -103,7 +132,11 @@ securityContext:
   {{- end }}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
-{{- with .Values.image.pullSecrets }}
+{{- $pullSecrets := list }}
+{{- range concat .Values.image.pullSecrets ((.Values.global).imagePullSecrets | default list) }}
+  {{- if kindIs "map" . }}{{ $pullSecrets = append $pullSecrets .name }}{{ else }}{{ $pullSecrets = append $pullSecrets . }}{{ end }}
+{{- end }}
+{{- with uniq $pullSecrets }}
 imagePullSecrets:
   {{- range . }}
   - name: {{ quote . }}
@@ -132,6 +165,9 @@ securityContext:
 {{- $arguments := last . -}}
 {{- with first . -}}
 restartPolicy: Never
+{{- with .Values.hooks.serviceAccountName }}
+serviceAccountName: {{ quote . }}
+{{- end }}
 {{ include "muster.podFields" . }}
 containers:
   - name: muster

@@ -113,6 +113,15 @@ auth:
 {{ with $bindings }}{{ toYaml . }}{{ end }}
 {{- end -}}
 
+{{/* The host of a proxy for logins, which may have a port. */}}
+{{- define "muster.loginHost" -}}
+{{ .Values.ingress.enabled | ternary .Values.ingress.host .Values.identity.host }}
+{{- end -}}
+
+{{- define "muster.loginHostname" -}}
+{{ regexReplaceAll ":[0-9]+$" (include "muster.loginHost" .) "" }}
+{{- end -}}
+
 {{/* The scheme of a proxy for logins. */}}
 {{- define "muster.proxyScheme" -}}
 {{ or .Values.identity.https .Values.ingress.tls.enabled | ternary "https" "http" }}
@@ -126,8 +135,7 @@ auth:
 {{/* The URL of the proxy for logins; without one, that of a host and port. Takes a list: context, host and port. */}}
 {{- define "muster.loginURL" -}}
 {{- $context := first . -}}
-{{- $values := $context.Values -}}
-{{- with $values.ingress.enabled | ternary $values.ingress.host $values.identity.host -}}
+{{- with include "muster.loginHost" $context -}}
 {{ include "muster.proxyScheme" $context }}://{{ . }}
 {{- else -}}
 {{ include "muster.loginScheme" $context }}://{{ index . 1 }}:{{ last . }}

@@ -1,13 +1,15 @@
 {{/* The settings of `muster serve` by name, as YAML. Empty ones are not rendered. */}}
 {{- define "muster.settings" -}}
 data: /var/lib/muster/data
-grpc-listen: 0.0.0.0:1650
-ops-listen: 0.0.0.0:1656
-login-listen: 0.0.0.0:1657
-identity-listen: 0.0.0.0:1658
-peer-listen: 0.0.0.0:31659
+{{- $anywhere := .Values.ipv6 | ternary "[::]" "0.0.0.0" }}
+grpc-listen: "{{ $anywhere }}:1650"
+ops-listen: "{{ $anywhere }}:1656"
+login-listen: "{{ $anywhere }}:1657"
+identity-listen: "{{ $anywhere }}:1658"
+peer-listen: "{{ $anywhere }}:31659"
 peer-address: $(MUSTER_NAME).{{ include "muster.peerDomain" . }}:31659
 own-address: {{ include "muster.address" . }}
+trusted-proxy: {{ toJson .Values.trustedProxies }}
 log-format: json
 region: {{ .Values.region | quote }}
 zone: {{ .Values.zone | quote }}
@@ -52,7 +54,9 @@ allow-mock-connectors: true
 
 backup-schedule: {{ .Values.backup.schedule | quote }}
 backup-to: {{ .Values.backup.to | quote }}
-backup-keep: {{ .Values.backup.keep | int }}
+{{- if not (kindIs "invalid" .Values.backup.keep) }}
+backup-keep: {{ .Values.backup.keep | int | quote }}
+{{- end }}
 backup-max-age: {{ .Values.backup.maxAge | quote }}
 {{- end -}}
 

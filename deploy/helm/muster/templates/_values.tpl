@@ -6,6 +6,11 @@ Converts Pachyderm's values, fills in defaults that depend on other values, and 
 {{- if not (hasKey .Values "resolved") -}}
   {{- $values := .Values -}}
   {{- $_ := set $values "resolved" (dict "ignored" list) -}}
+  {{- if eq (toString $values.enabled) "false" -}}
+    {{- fail "enabled: false has an effect only if a parent chart names it as the condition of this dependency" -}}
+  {{- end -}}
+  {{- $chartDefaults := .Files.Get "files/defaults.yaml" | fromYaml -}}
+  {{- include "muster.fillEmptyKeys" (list $values $chartDefaults) -}}
   {{- $defaults := dict "tls.enabled" true "tls.plaintextLogin" false -}}
   {{- if or $values.enterpriseServer $values.pachd $values.oidc -}}
     {{- if or (not ($values.enterpriseServer).enabled) ($values.pachd).enabled -}}
@@ -21,6 +26,7 @@ Converts Pachyderm's values, fills in defaults that depend on other values, and 
     {{- range $key, $block := $blocks -}}
       {{- include "muster.convertValue" (dict "values" $values "table" $table "path" $key "value" $block) -}}
     {{- end -}}
+    {{- include "muster.fillEmptyKeys" (list $values $chartDefaults) -}}
   {{- end -}}
   {{- range $path, $default := $defaults -}}
     {{- if kindIs "invalid" (index $values.tls (trimPrefix "tls." $path)) -}}
@@ -28,6 +34,26 @@ Converts Pachyderm's values, fills in defaults that depend on other values, and 
     {{- end -}}
   {{- end -}}
   {{- include "muster.validateValues" $values -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+Helm drops the default of a key without a value, and `--reuse-values` lacks the keys that are new. Templates cannot read
+values.yaml, so the defaults come from a copy. Takes a list: a map of values and its defaults.
+*/}}
+{{- define "muster.fillEmptyKeys" -}}
+{{- $values := first . -}}
+{{- range $key, $default := last . -}}
+  {{- $value := index $values $key -}}
+  {{- if kindIs "invalid" $value -}}
+    {{- $_ := set $values $key (kindIs "bool" $default | ternary false $default) -}}
+  {{- else if kindIs "map" $value -}}
+    {{- range $name, $child := $value -}}
+      {{- if kindIs "invalid" $child }}{{ $_ := unset $value $name }}{{ end -}}
+    {{- end -}}
+    {{- /* null removes a default label. */ -}}
+    {{- if ne $key "labels" }}{{ include "muster.fillEmptyKeys" (list $value $default) }}{{ end -}}
+  {{- end -}}
 {{- end -}}
 {{- end -}}
 
@@ -75,13 +101,37 @@ Converts Pachyderm's values, fills in defaults that depend on other values, and 
 {{- if and .ingress.enabled (not .ingress.host) -}}
   {{- fail "ingress.enabled needs ingress.host" -}}
 {{- end -}}
-{{- if and (or .ingress.webConsole .ingress.jsonAPI) (not (include "muster.hasAuth" (dict "Values" .))) -}}
-  {{- fail "ingress.webConsole and ingress.jsonAPI need license.key and auth.enabled: without auth, everybody is an administrator" -}}
+{{- range $key, $routes := pick . "ingress" "gateway" -}}
+  {{- if and (or $routes.webConsole $routes.jsonAPI) (not (include "muster.hasAuth" (dict "Values" $))) -}}
+    {{- fail (printf "%s.webConsole and %s.jsonAPI need license.key and auth.enabled: without auth, everybody is an administrator" $key $key) -}}
+  {{- end -}}
+{{- end -}}
+{{- if .gateway.enabled -}}
+  {{- include "muster.validateGateway" . -}}
+{{- end -}}
+{{- if and (hasSuffix "DualStack" .service.ipFamilyPolicy) (not .ipv6) -}}
+  {{- fail "a dual-stack service.ipFamilyPolicy needs ipv6: true" -}}
 {{- end -}}
 {{- if and .backup.schedule (not .backup.to) -}}
   {{- fail "backup.schedule needs backup.to" -}}
 {{- end -}}
 {{- if ne (hasPrefix "/" .backup.to) (not (empty .backup.existingClaim)) -}}
   {{- fail "a folder in backup.to and backup.existingClaim must be set together" -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "muster.validateGateway" -}}
+{{- $host := include "muster.loginHostname" (dict "Values" .) -}}
+{{- if not (and .gateway.parentRefs (or $host .gateway.grpc.host)) -}}
+  {{- fail "gateway.enabled needs gateway.parentRefs, and identity.host or gateway.grpc.host" -}}
+{{- end -}}
+{{- if and (or .gateway.webConsole .gateway.jsonAPI) (not $host) -}}
+  {{- fail "gateway.webConsole and gateway.jsonAPI need identity.host" -}}
+{{- end -}}
+{{- if eq $host .gateway.grpc.host -}}
+  {{- fail "gateway.grpc.host must differ from the host of the logins: a Gateway may reject one of two routes for a host" -}}
+{{- end -}}
+{{- if and $host .tls.enabled (not .tls.plaintextLogin) (not (contains "BackendTLSPolicy" (toJson .extraObjects))) -}}
+  {{- fail "a Gateway sends logins in plaintext: set tls.plaintextLogin, or add a BackendTLSPolicy to extraObjects" -}}
 {{- end -}}
 {{- end -}}

@@ -4,10 +4,7 @@
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
-  {{- include "muster.metadata" (list . (include "muster.name" .)) | nindent 2 }}
-  {{- with $ingress.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- include "muster.metadata" (list . (include "muster.name" .) dict $ingress.annotations) | nindent 2 }}
 spec:
   {{- with $ingress.className }}
   ingressClassName: {{ quote . }}
@@ -21,15 +18,13 @@ spec:
     - host: {{ quote $ingress.host }}
       http:
         paths:
-          {{- $ports := dict "/dex" "identity-port" "/authorization-code/callback" "oidc-port" }}
-          {{- if $ingress.webConsole }}{{ $_ := set $ports "/console" "oidc-port" }}{{ end }}
-          {{- if $ingress.jsonAPI }}{{ $_ := set $ports "/api" "oidc-port" }}{{ end }}
-          {{- range $path, $port := $ports }}
+          {{- $names := dict "identity" "identity-port" "login" "oidc-port" }}
+          {{- range $path, $port := include "muster.loginPaths" $ingress | fromYaml }}
           - path: {{ $path }}
             pathType: Prefix
             backend:
               service:
                 name: {{ include "muster.serviceName" $ }}
-                port: {name: {{ $port }}}
+                port: {name: {{ get $names $port }}}
           {{- end }}
 {{- end }}

@@ -30,7 +30,7 @@ spec:
 {{- $groups := list }}
 {{- range list "recording" "alerts" }}
   {{- $rules := $.Files.Get (printf "files/monitoring/%s.rules.yml" .) | replace $example $runbooks | fromYaml }}
-  {{- $groups = concat $groups (required "files/monitoring must be a link to deploy/monitoring" $rules.groups) }}
+  {{- $groups = concat $groups $rules.groups }}
 {{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1

@@ -2,21 +2,27 @@
 {{- $name := include "muster.name" . -}}
 {{- $service := .Values.service -}}
 {{- $type := .Values.sideBySide | ternary "ClusterIP" $service.type -}}
-{{- $labels := include "muster.pachydermLabels" . | fromYaml -}}
+{{- $labels := merge (include "muster.pachydermLabels" . | fromYaml) $service.labels -}}
+{{- $annotations := merge (deepCopy $service.annotations) (dict "prometheus.io/scrape" "true" "prometheus.io/port" "1656") -}}
+{{- $fields := list "ipFamilyPolicy" -}}
+{{- if ne $type "ClusterIP" }}{{ $fields = append $fields "externalTrafficPolicy" }}{{ end -}}
+{{- if eq $type "LoadBalancer" -}}
+  {{- $fields = concat $fields (list "loadBalancerSourceRanges" "loadBalancerClass" "loadBalancerIP") -}}
+{{- end -}}
 apiVersion: v1
 kind: Service
 metadata:
-  {{- include "muster.metadata" (list . (include "muster.serviceName" .) $labels $service.labels) | nindent 2 }}
-  annotations:
-    {{- $scrape := dict "prometheus.io/scrape" "true" "prometheus.io/port" "1656" }}
-    {{- merge (deepCopy $service.annotations) $scrape | toYaml | nindent 4 }}
+  {{- include "muster.metadata" (list . (include "muster.serviceName" .) $labels $annotations) | nindent 2 }}
 spec:
   type: {{ $type }}
-  {{- if and (eq $type "LoadBalancer") $service.loadBalancerSourceRanges }}
-  loadBalancerSourceRanges: {{ toJson $service.loadBalancerSourceRanges }}
+  {{- range $field := $fields }}
+  {{- with get $service $field }}
+  {{ $field }}: {{ toJson . }}
+  {{- end }}
   {{- end }}
   {{- if and $service.trafficDistribution (semverCompare ">=1.30.0-0" .Capabilities.KubeVersion.Version) }}
-  trafficDistribution: {{ $service.trafficDistribution }}
+  {{- /* Both mean the same. Older API servers reject PreferSameZone. */}}
+  trafficDistribution: {{ semverCompare ">=1.34.0-0" .Capabilities.KubeVersion.Version | ternary $service.trafficDistribution "PreferClose" }}
   {{- end }}
   selector:
     {{- include "muster.selectorLabels" . | nindent 4 }}
@@ -27,6 +33,9 @@ spec:
       protocol: TCP
       port: {{ get $service.ports . }}
       targetPort: {{ get $names . }}
+      {{- if and (eq . "api") $.Values.gateway.enabled $.Values.gateway.grpc.host (not $.Values.tls.enabled) }}
+      appProtocol: kubernetes.io/h2c
+      {{- end }}
       {{- if eq $type "NodePort" }}
       nodePort: {{ get $service.ports . }}
       {{- end }}

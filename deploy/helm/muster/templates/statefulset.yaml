@@ -23,17 +23,17 @@ spec:
       {{- include "muster.selectorLabels" . | nindent 6 }}
   template:
     metadata:
-      labels:
-        {{- $labels := printf "%s\n%s" (include "muster.selectorLabels" .) (include "muster.pachydermLabels" .) }}
-        {{- merge (fromYaml $labels) .Values.podLabels | toYaml | nindent 8 }}
-      annotations:
-        {{- /* What a replica reads only at its start. It reloads certificates while it runs. */}}
-        {{- $read := list (include "muster.pachydermSecrets" .) (include "muster.identityConfig" .) }}
-        {{- $read = concat $read (list .Values.license.publicKeys .Values.identity.caCertificates) }}
-        {{- merge (dict "checksum/config" (toJson $read | sha256sum)) .Values.podAnnotations | toYaml | nindent 8 }}
+      {{- $labels := printf "%s\n%s" (include "muster.selectorLabels" .) (include "muster.pachydermLabels" .) | fromYaml }}
+      {{- /* What a replica reads only at its start. It reloads certificates while it runs. */}}
+      {{- $read := list (include "muster.pachydermSecrets" .) (include "muster.identityConfig" .) }}
+      {{- $read = concat $read (list .Values.license.publicKeys .Values.identity.caCertificates) }}
+      {{- /* A workload identity is added to a pod when it is created. */}}
+      {{- with .Values.serviceAccount.annotations }}{{ $read = append $read . }}{{ end }}
+      {{- $annotations := merge (dict "checksum/config" (toJson $read | sha256sum)) .Values.podAnnotations }}
+      {{- include "muster.labelsAndAnnotations" (list . (merge $labels .Values.podLabels) $annotations) | nindent 6 }}
     spec:
       {{- include "muster.podFields" . | nindent 6 }}
-      {{- with .Values.serviceAccountName }}
+      {{- with include "muster.serviceAccountName" . }}
       serviceAccountName: {{ quote . }}
       {{- end }}
       # For the leadership transfer, the drain delay and requests in progress.
@@ -155,6 +155,12 @@ spec:
       kind: PersistentVolumeClaim
       metadata:
         name: data
+        {{- /* Without the common ones, because this template is immutable. */}}
+        {{- range $field := list "labels" "annotations" }}
+        {{- with get $.Values.persistence $field }}
+        {{ $field }}: {{ toJson . }}
+        {{- end }}
+        {{- end }}
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.persistence.storageClass }}

@@ -2,22 +2,19 @@
 {{- if .Values.upgrade.check -}}
 {{- $name := include "muster.name" . -}}
 {{- $arguments := list "upgrade" "prepare" "--statefulset" $name "--replicas" (toString .Values.replicas) -}}
+{{- /* After a failure, the Job is kept for its log. */ -}}
+{{- $hook := dict "helm.sh/hook" "pre-upgrade,pre-rollback" "helm.sh/hook-output-log-policy" "hook-failed" -}}
+{{- $_ := set $hook "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" -}}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- include "muster.metadata" (list . (printf "%s-upgrade-check" $name)) | nindent 2 }}
-  annotations:
-    helm.sh/hook: pre-upgrade,pre-rollback
-    # After a failure, the Job is kept for its log.
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-    helm.sh/hook-output-log-policy: hook-failed
+  {{- include "muster.metadata" (list . (printf "%s-upgrade-check" $name) dict $hook) | nindent 2 }}
 spec:
   backoffLimit: 0
   template:
     metadata:
-      labels:
-        {{- include "muster.releaseLabels" . | nindent 8 }}
-        app.kubernetes.io/component: upgrade-check
+      {{- $labels := set (include "muster.releaseLabels" . | fromYaml) "app.kubernetes.io/component" "upgrade-check" }}
+      {{- include "muster.labelsAndAnnotations" (list . (merge $labels .Values.hooks.podLabels) .Values.hooks.podAnnotations) | nindent 6 }}
     spec:
       {{- include "muster.commandPod" (list . (concat $arguments (list "--timeout" .Values.upgrade.timeout))) | nindent 6 }}
 {{- end }}

@@ -3,10 +3,8 @@
 apiVersion: v1
 kind: Pod
 metadata:
-  {{- $component := dict "app.kubernetes.io/component" "test" }}
-  {{- include "muster.metadata" (list . (printf "%s-test" (include "muster.name" .)) $component) | nindent 2 }}
-  annotations:
-    helm.sh/hook: test
-    helm.sh/hook-delete-policy: before-hook-creation
+  {{- $labels := merge (dict "app.kubernetes.io/component" "test") .Values.hooks.podLabels }}
+  {{- $hook := merge (dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation") .Values.hooks.podAnnotations }}
+  {{- include "muster.metadata" (list . (printf "%s-test" (include "muster.name" .)) $labels $hook) | nindent 2 }}
 spec:
   {{- include "muster.commandPod" (list . (list "status" "--wait" "4m" "--voters" (toString $voters))) | nindent 2 }}

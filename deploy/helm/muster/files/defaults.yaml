@@ -1,0 +1,175 @@
+# Generated from values.yaml by deploy/helm/copy-files.
+enabled: true
+replicas: 3
+fullnameOverride: muster
+image:
+  repository: muster
+  tag: ""
+  digest: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+existingSecret: ""
+previousDataKey: false
+sideBySide: false
+region: ""
+zone: ""
+role: ""
+group:
+  create: true
+  joinAddress: ""
+  peerDomain: ""
+clusterDomain: cluster.local
+ipv6: false
+service:
+  name: pach-enterprise
+  type: ClusterIP
+  ports:
+    api: 31650
+    metrics: 31656
+    login: 31657
+    identity: 31658
+  annotations: {}
+  labels: {}
+  loadBalancerSourceRanges: []
+  loadBalancerClass: ""
+  loadBalancerIP: ""
+  externalTrafficPolicy: ""
+  ipFamilyPolicy: ""
+  trafficDistribution: ""
+trustedProxies: []
+ingress:
+  enabled: false
+  className: ""
+  host: ""
+  annotations: {}
+  tls:
+    enabled: false
+    secretName: ""
+  webConsole: false
+  jsonAPI: false
+gateway:
+  enabled: false
+  parentRefs: []
+  annotations: {}
+  webConsole: false
+  jsonAPI: false
+  grpc:
+    host: ""
+    parentRefs: []
+webConsole:
+  enabled: true
+  url: ""
+jsonAPI:
+  enabled: true
+tls:
+  enabled: null
+  plaintextLogin: null
+  secretName: ""
+  certificate: ""
+  key: ""
+  trustForOutbound: false
+  certManager:
+    enabled: false
+    issuerRef: {}
+    dnsNames: []
+peerTLS:
+  secretName: ""
+  certManager:
+    enabled: false
+    issuerRef: {}
+deploymentID: ""
+license:
+  key: {value: "", existingSecret: ""}
+  enterpriseSecret: {value: "", existingSecret: ""}
+  publicKeys: []
+auth:
+  enabled: true
+  rootToken: {value: "", existingSecret: ""}
+  clientID: pachd
+  clientSecret: {value: "", existingSecret: ""}
+  redirectURI: ""
+  localhostIssuer: true
+  userAccessibleIssuerHost: ""
+  requireVerifiedEmail: false
+  trustedPeers: []
+  roleBindings: {}
+identity:
+  host: ""
+  https: false
+  issuer: ""
+  idTokenExpiry: 24h
+  rotationTokenExpiry: 48h
+  connectors: {value: [], existingSecret: ""}
+  clients: {value: [], existingSecret: ""}
+  mockConnector: false
+  caCertificates: ""
+outboundProxy:
+  url: ""
+  exceptions: ""
+backup:
+  schedule: ""
+  to: ""
+  keep: null
+  maxAge: ""
+  existingClaim: ""
+  s3:
+    endpoint: ""
+    region: ""
+    existingSecret: ""
+settings: {}
+persistence:
+  size: 10Gi
+  storageClass: ""
+  labels: {}
+  annotations: {}
+upgrade:
+  check: true
+  timeout: 1m
+  partition: 0
+  minReadySeconds: 10
+podDisruptionBudget:
+  enabled: true
+networkPolicy:
+  enabled: true
+  clients: []
+  monitoring: []
+  peers: []
+  egress:
+    enabled: false
+    rules: []
+monitoring:
+  serviceMonitor:
+    enabled: false
+    interval: 15s
+    labels: {}
+  prometheusRule:
+    enabled: false
+    labels: {}
+    runbookURL: ""
+  dashboards:
+    enabled: false
+    labels: {grafana_dashboard: "1"}
+resources: {}
+fixedUser: true
+serviceAccountName: ""
+serviceAccount:
+  create: null
+  annotations: {}
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+affinity: {}
+zoneSpread: ScheduleAnyway
+topologySpreadConstraints: []
+podAnnotations: {}
+podLabels: {}
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+commonLabels: {}
+commonAnnotations: {}
+hooks:
+  podLabels: {}
+  podAnnotations: {}
+  serviceAccountName: ""
+extraObjects: []

@@ -1,0 +1,194 @@
+"""The chart in a Git repository, in a parent chart and under the policies of a company."""
+
+import json
+import re
+import shutil
+import subprocess
+
+import pytest
+from rendering import CHART, HELM_3, ROOT, VALUES, RenderError, content, load, render, rendered, server_pod, variables
+
+GATEWAY = "gateway.networking.k8s.io"
+HELMS = [HELM_3, "helm"]
+
+
+def pods(objects):
+    """A replica, the upgrade check and the test."""
+    return [server_pod(objects), objects["Job/muster-upgrade-check"]["spec"]["template"], objects["Pod/muster-test"]]
+
+
+def notes(values):
+    command = ["helm", "install", "--dry-run=client", "test", CHART, "-f", "-"]
+    return subprocess.check_output(command, input=json.dumps(values), text=True).split("\nNOTES:\n")[1]
+
+
+def test_chart_has_no_links_and_current_copies():
+    assert [path for path in CHART.rglob("*") if path.is_symlink()] == []
+    remedy = "run deploy/helm/copy-files"
+    assert load((CHART / "files/defaults.yaml").read_text()) == load((CHART / "values.yaml").read_text()), remedy
+    originals = [*ROOT.glob("deploy/monitoring/*.rules.yml"), *ROOT.glob("deploy/monitoring/*.json")]
+    copies = {path.name: path.read_text() for path in CHART.glob("files/monitoring/*")}
+    assert copies == {path.name: path.read_text() for path in originals}, remedy
+
+
+@pytest.mark.parametrize("helm", HELMS)
+def test_empty_keys_have_their_defaults(helm):
+    def emptied(value, depth):
+        """Only the switches that are on keep their values."""
+        if depth and isinstance(value, dict):
+            return {key: emptied(it, depth - 1) for key, it in value.items()}
+        return value is True or None
+
+    defaults = load((CHART / "values.yaml").read_text())
+    for depth in (1, 2, 3):
+        assert render(emptied(defaults, depth), helm=helm) == rendered("default"), depth
+
+    pachyderm = load(
+        "enterpriseServer: {enabled: true, tolerations: , podLabels: {a: }, tls: }\npachd:\noidc:\nglobal:"
+    )
+    pachyderm["externalService"] = {"enabled": False}
+    assert render(pachyderm, helm=helm) == rendered("pachyderm-minimal")
+
+    values = (
+        "podDisruptionBudget: {enabled: }\nmonitoring: {dashboards: {enabled: true, labels: {grafana_dashboard: }}}"
+    )
+    objects = render(load(values), helm=helm)
+    assert "PodDisruptionBudget/muster" not in objects
+    assert "grafana_dashboard" not in objects["ConfigMap/muster-dashboards"]["metadata"]["labels"]
+
+
+@pytest.mark.parametrize("helm", HELMS)
+def test_as_a_dependency(helm, tmp_path):
+    shutil.copytree(CHART, tmp_path / "charts/muster", symlinks=True)
+    dependency = {"name": "muster", "version": "*", "condition": "muster.enabled"}
+    parent = {"apiVersion": "v2", "name": "parent", "version": "1.0.0", "dependencies": [dependency]}
+    (tmp_path / "Chart.yaml").write_text(json.dumps(parent))
+    values = {
+        "global": {"imagePullSecrets": ["a", {"name": "b"}], "proxy": {"http": "of another chart"}},
+        "muster": {"enabled": True, "image": {"pullSecrets": ["b", "c"]}, "service": None},
+    }
+    objects = render(values, helm=helm, chart=tmp_path)
+    assert objects.keys() == rendered("default").keys()
+    for pod in pods(objects):
+        assert [it["name"] for it in pod["spec"]["imagePullSecrets"]] == ["b", "c", "a"]
+    assert render({"muster": {"enabled": False}}, helm=helm, chart=tmp_path) == {}
+
+
+def test_labels_and_annotations_reach_all_pods_and_objects():
+    objects = rendered("company")
+    own = [it for name, it in objects.items() if name not in ("ConfigMap/unchanged", "ConfigMap/template")]
+    for metadata in (it["metadata"] for it in own + pods(objects)):
+        assert metadata["labels"].items() >= {"cost-center": "42", "app.kubernetes.io/name": "muster"}.items()
+        assert metadata["annotations"]["owner.example/team"] == "platform"
+    found = [
+        (it["metadata"]["labels"].get("task"), it["metadata"]["annotations"]["mesh.example/inject"])
+        for it in pods(objects)
+    ]
+    assert found == [(None, "true"), ("true", "false"), ("true", "false")]
+
+
+def test_an_upgrade_can_add_labels_and_annotations():
+    def immutable(objects):
+        spec = objects["StatefulSet/muster"]["spec"]
+        return [spec[it] for it in ("selector", "serviceName", "podManagementPolicy", "volumeClaimTemplates")]
+
+    assert immutable(render(VALUES["company"] | {"persistence": {}})) == immutable(rendered("default"))
+
+
+def test_service_account():
+    def accounts(objects):
+        created = [name for name in objects if name.startswith("ServiceAccount/")]
+        return created, [it["spec"].get("serviceAccountName") for it in pods(objects)]
+
+    assert accounts(rendered("default")) == ([], [None, None, None])
+    assert accounts(rendered("backup-s3")) == ([], ["backups", None, None])
+    assert accounts(rendered("company")) == (["ServiceAccount/muster"], ["muster", "hooks", "hooks"])
+    assert accounts(render({"serviceAccount": {"create": True}})) == (["ServiceAccount/muster"], ["muster", None, None])
+    objects = render({"serviceAccountName": "own", "serviceAccount": {"annotations": {"role": "a"}}})
+    assert accounts(objects) == (["ServiceAccount/own"], ["own", None, None])
+    assert objects["ServiceAccount/own"]["metadata"]["annotations"] == {"role": "a"}
+    assert server_pod(objects)["metadata"] != server_pod(rendered("default"))["metadata"], "the pods must restart"
+
+
+def test_only_extra_objects_in_strings_are_templates():
+    objects = rendered("company")
+    assert content(objects["ConfigMap/unchanged"]) == {"text": "{{ .token }}"}
+    assert content(objects["ConfigMap/template"]) == {"text": variables(objects)["MUSTER_OWN_ADDRESS"]}
+
+
+def test_addresses():
+    for name, host in [("default", "0.0.0.0"), ("company", "[::]")]:
+        listeners = [it for key, it in variables(rendered(name)).items() if key.endswith("_LISTEN")]
+        assert [it.rsplit(":", 1)[0] for it in listeners] == [host] * 5
+    assert variables(rendered("company"))["MUSTER_TRUSTED_PROXY"] == "10.1.0.0/24,2001:db8::/64"
+    for version, name in [("1.33", "PreferClose"), ("1.34", "PreferSameZone")]:
+        assert rendered("company", version)["Service/pach-enterprise"]["spec"]["trafficDistribution"] == name
+
+
+def test_gateway():
+    def routes(objects):
+        """The port for each path, by version, kind, host and Gateway."""
+        found = {}
+        for route in objects.values():
+            group, _, version = route["apiVersion"].partition("/")
+            if group == GATEWAY:
+                spec = route["spec"]
+                found[version, route["kind"], *spec["hostnames"], spec["parentRefs"][0]["name"]] = {
+                    rule["matches"][0]["path"]["value"] if "matches" in rule else "": rule["backendRefs"][0]["port"]
+                    for rule in spec["rules"]
+                }
+        return found
+
+    paths = {"/dex": 31658, "/authorization-code/callback": 31657, "/console": 31657, "/api": 31657}
+    assert routes(rendered("company")) == {
+        ("v1", "HTTPRoute", "login.example", "public"): paths,
+        ("v1", "TLSRoute", "enterprise.example", "internal"): {"": 31650},
+    }
+    assert routes(render(VALUES["company"] | {"sideBySide": True})) == {}
+
+    values = {"gateway": {"enabled": True, "parentRefs": [{"name": "a"}], "grpc": {"host": "b.example"}}}
+    older = render(values, flags=["--api-versions", f"{GATEWAY}/v1,{GATEWAY}/v1alpha2"])
+    assert routes(older) == {("v1alpha2", "TLSRoute", "b.example", "a"): {"": 31650}}
+    plaintext = render(values | {"tls": {"enabled": False}})
+    assert routes(plaintext) == {("v1", "GRPCRoute", "b.example", "a"): {"": 31650}}
+    assert plaintext["Service/pach-enterprise"]["spec"]["ports"][0]["appProtocol"] == "kubernetes.io/h2c"
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ("enabled: false", "condition of this dependency"),
+        ("service: {ipFamilyPolicy: RequireDualStack}", "needs ipv6"),
+        ("extraObjects: [{kind: ConfigMap}]", "apiVersion"),
+        ("{enterpriseServer: {enabled: true}, global: {proxy: {http: a}}}", "global.proxy"),
+        ("gateway: {enabled: true, parentRefs: [{name: a}]}", "identity.host or gateway.grpc.host"),
+        ("gateway: {webConsole: true}", "everybody is an administrator"),
+        ("{identity: {host: a}, gateway: {enabled: true, parentRefs: [{name: a}]}}", "tls.plaintextLogin"),
+        ("{identity: {host: a}, gateway: {enabled: true, parentRefs: [{name: a}], grpc: {host: a}}}", "must differ"),
+        ("gateway: {enabled: true, parentRefs: [{name: a}], grpc: {host: a}}", f"needs the API {GATEWAY}/v1"),
+    ],
+)
+def test_wrong_values_are_rejected(values, message):
+    with pytest.raises(RenderError, match=message):
+        render(load(values), flags=[])
+
+
+def test_warnings():
+    values = {"ingress": {"enabled": True, "host": "login.example"}}
+    assert re.findall("WARNING: (all users|the image)", notes(values)) == ["all users", "the image"]
+    assert "WARNING" not in notes(values | {"trustedProxies": ["10.1.0.0/24"], "image": {"repository": "a.example/b"}})
+
+
+def test_the_guide_provides_all_secrets_without_the_script():
+    guide = (ROOT / "docs/guides/kubernetes.md").read_text().split("### Use an external secret store")[1]
+    values = load(re.search(r"```yaml\n(.*?)```", guide, re.DOTALL)[1])
+    objects = render(values | {"license": {"key": {"value": "a-code"}}})
+    pod = server_pod(objects)["spec"]
+    volumes = {it["secret"]["secretName"]: it["secret"] for it in pod["volumes"] if "secret" in it}
+    issued = {it["spec"]["secretName"] for it in objects.values() if it["kind"] == "Certificate"}
+    assert volumes.keys() - issued == {objects["ExternalSecret/muster"]["spec"]["target"]["name"]}
+
+    sources = [it.get("valueFrom", {}).get("secretKeyRef") for it in pod["containers"][0]["env"]]
+    keys = {it["key"] for it in sources if it and f"Secret/{it['name']}" not in objects}
+    keys |= {it["key"] for it in volumes["muster"]["items"]}
+    assert keys == set(re.findall(r"^\| `([a-z-]+)` \|", guide.split("\n## ")[0], re.MULTILINE))
