@@ -4,6 +4,7 @@
 pub mod display;
 pub mod gauges;
 pub mod heartbeat_metadata;
+pub mod management_display;
 pub mod notifications;
 pub mod recurrence;
 pub mod schedule;

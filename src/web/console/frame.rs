@@ -27,8 +27,11 @@ pub(super) static NAVIGATION: [(&str, &[Entry]); 3] = [
         entry("/console/events", "Events", "M3 12h4l3-7 4 14 3-7h4"),
         entry("/console/maintenance", "Maintenance", "M4 6h16v14H4zM4 11h16M8 3v5M16 3v5"),
         entry("/console/notifications", "Notifications", "M4 17h16l-2-3v-4a6 6 0 0 0-12 0v4zM10 21h4"),
+        entry("/console/enrollment", "Enrollment", "M4 4h16v16H4zM12 8v8M8 12h8"),
     ]),
     ("Access", &[
+        entry("/console/policies", "Policies", "M3 7l2 2 3-4M12 7h9M3 17l2 2 3-4M12 17h9"),
+        entry("/console/locks", "Locks", "M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4"),
         entry("/console/identity", "Identity", "M12 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8M4 21c1-7 15-7 16 0"),
         entry("/console/access", "Roles and tokens", "M8 12a4 4 0 1 0 0 8 4 4 0 0 0 0-8M11 13l9-9M17 7l3 3"),
         entry("/console/audit", "Audit log", "M6 3h9l4 4v14H6zM10 12h5M10 16h5"),

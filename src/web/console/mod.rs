@@ -24,6 +24,9 @@ use futures::future::LocalBoxFuture;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
+use self::pages::management::{
+    self, enrollment, enrollment_tokens, lock_actions, locks, policies, policy_actions, user_access,
+};
 use self::pages::{
     access, audit, backups, cluster, cluster_actions, clusters, events, identity, incidents,
     license, maintenance, notifications, overview, replicas,
@@ -81,6 +84,7 @@ static ROUTES: &[Route] = routes! {
     Form "/cluster/mute" => cluster_actions::mute,
     Form "/cluster/unmute" => cluster_actions::unmute,
     Form "/cluster/delete" => cluster_actions::delete,
+    Form "/cluster/rotate" => management::cluster::rotate,
     Page "/incidents" => incidents::page,
     Form "/incidents/acknowledge" => incidents::acknowledge,
     Page "/incidents/{id}" => incidents::describe,
@@ -93,6 +97,20 @@ static ROUTES: &[Route] = routes! {
     Form "/notifications/test" => notifications::test,
     Form "/notifications/retry" => notifications::retry,
     Form "/notifications/remove" => notifications::remove,
+    Page "/enrollment" => enrollment::page,
+    Form "/enrollment/token" => enrollment_tokens::create,
+    Form "/enrollment/revoke" => enrollment_tokens::revoke,
+    Page "/policies" => policies::page,
+    Page "/policies/policy" => policies::describe,
+    Page "/policies/access" => user_access::page,
+    Form "/policies/edit" => policy_actions::edit,
+    Form "/policies/remove" => policy_actions::remove,
+    Form "/policies/confirm" => policy_actions::confirm,
+    Page "/locks" => locks::page,
+    Page "/locks/user" => locks::describe,
+    Form "/locks/new" => lock_actions::choose,
+    Form "/locks/lock" => lock_actions::lock,
+    Form "/locks/unlock" => lock_actions::unlock,
     Page "/identity" => identity::page,
     Form "/identity/end-sessions" => identity::end_sessions,
     Page "/access" => access::page,
@@ -128,7 +146,7 @@ pub(super) fn configure(app: &mut ServiceConfig, server: &'static ServerContext,
         let methods = guard::Any(guard::Get()).or(guard::Head());
         let methods = if route.kind == Kind::Page { methods } else { methods.or(guard::Post()) };
         let api = api.clone();
-        let handler = move |request: HttpRequest, body: web::Bytes| {
+        let handler = move |request: HttpRequest, body: actix_web::Result<web::Bytes>| {
             Box::pin(handle(server, api.clone(), route, request, body))
         };
         scope = scope.route(route.path, web::route().guard(methods).to(handler));
@@ -148,11 +166,16 @@ async fn handle(
     api: LocalApi,
     route: &'static Route,
     request: HttpRequest,
-    body: web::Bytes,
+    body: actix_web::Result<web::Bytes>,
 ) -> HttpResponse {
     if let Err(text) = cross_site::check(server, &request) {
         return problem::bare(&Message::new(StatusCode::FORBIDDEN, "Not allowed", text, ""));
     }
+    let Ok(body) = body else {
+        let (title, text) = ("The form is too large", "A form can have at most 64 KiB.");
+        let advice = "Nothing was changed. Go back and shorten the text.";
+        return problem::bare(&Message::new(StatusCode::PAYLOAD_TOO_LARGE, title, text, advice));
+    };
     let visit = Visit::new(server, &api, request, &body).await;
     let outcome = if route.kind != Kind::Public && visit.needs_sign_in() {
         Ok(sign_in::demand(&visit))

@@ -10,7 +10,10 @@ import { MARKUP, button, enterToken } from './site.mjs';
 const LAPTOP = { width: 1280, height: 720 };
 const NARROW = { '200 % zoom': { width: 640, height: 360 }, '320 px': { width: 320, height: 720 } };
 /// The crawl must find at least these.
-const EXPECTED = ['/cluster', '/cluster/delete', '/cluster/unmute', '/incidents/N', '/incidents/acknowledge', '/maintenance/start', '/audit'];
+const EXPECTED = [
+  '/cluster', '/cluster/delete', '/cluster/unmute', '/cluster/rotate', '/incidents/N', '/incidents/acknowledge', '/maintenance/start', '/audit',
+  '/policies/edit', '/policies/remove', '/locks/user', '/locks/lock', '/locks/unlock', '/enrollment/revoke',
+];
 
 /// Pages that differ only in their query or in a number are of one kind.
 const kindOf = (url) => new URL(url).pathname.replace(/^\/console/, '').replace(/\d+/g, 'N');
@@ -24,9 +27,11 @@ async function populate(site) {
   await admin(`notification add webhook ops ${site.otherUrl}/hook`);
   await site.addRobot('backup', 'fleetViewer');
   await site.addIncident('failing');
+  await site.addManagement('managed');
 }
 
-async function check(page, name, pictures) {
+/// Returns what is wrong with the current page.
+export async function check(page, name, pictures) {
   const found = [];
   const picture = (variant) => pictures
     && page.screenshot({ path: `${pictures}/${`console${name} ${variant}`.replace(/\W+/g, '-')}.png`, fullPage: true, caret: 'initial' });
@@ -60,7 +65,10 @@ export function crawlScenarios(site, pictures) {
 
       // The iteration includes what is added meanwhile.
       const cluster = (id) => `${site.url}/cluster?${new URLSearchParams({ id })}`;
-      const queue = new Map([['', site.url], ['/cluster', cluster(MARKUP)], ['/cluster, muted', cluster('muted')]]);
+      const queue = new Map([
+        ['', site.url], ['/cluster', cluster(MARKUP)], ['/cluster, muted', cluster('muted')], ['/cluster, managed', cluster('managed')],
+        ['/policies/access', `${site.url}/policies/access?principal=managed@example.org`],
+      ]);
       for (const [kind, url] of queue) {
         const status = (await page.goto(url)).status();
         if (status !== 200) found.push(`${url}: status ${status}`);

@@ -42,8 +42,13 @@ export function guardScenarios(site) {
   return {
     async 'console: a fleetViewer sees pages but no actions'() {
       const incident = await site.addIncident('watched');
-      const actions = /^(Acknowledge|Delete|Edit|Mute|Start maintenance)/;
-      const paths = ['', '/cluster?id=watched', '/incidents', `/incidents/${incident.id}`];
+      await site.addManagement('watched-too');
+      const actions = /^(Acknowledge|Create|Delete|Edit|Lock |Mute|Remove|Revoke|Rotate|Start maintenance|Unlock)/;
+      const paths = [
+        '', '/cluster?id=watched', '/incidents', `/incidents/${incident.id}`, '/cluster?id=watched-too', '/policies',
+        '/policies/policy?name=watched-too', '/policies/access?principal=watched-too@example.org', '/locks',
+        '/locks/user?user=locked-watched-too@example.org', '/enrollment',
+      ];
       const withActions = async (page) => {
         const found = [];
         for (const path of paths) {
@@ -57,7 +62,11 @@ export function guardScenarios(site) {
       await site.visit({ scripts: false, token: await site.addRobot('viewer', 'fleetViewer') }, async (page) => {
         assert.deepEqual(await withActions(page), []);
         const form = { 'form-token': await formToken(page), confirmation: 'watched' };
-        for (const url of [deletion('watched'), `${site.url}/incidents/acknowledge?id=${incident.id}`]) {
+        const others = [
+          `/incidents/acknowledge?id=${incident.id}`, '/policies/remove?name=watched-too', '/locks/lock?user=watched',
+          '/enrollment/token?seconds=60&uses=1',
+        ];
+        for (const url of [deletion('watched'), ...others.map((it) => site.url + it)]) {
           await assertRefused(await page.request.post(url, { form }), /You need the role/, 'watched');
         }
         assert.equal((await site.incident('watched')).acknowledgement, undefined);

@@ -9,6 +9,7 @@ import { runScenarios } from '../scenarios.mjs';
 import { crawlScenarios } from './crawl.mjs';
 import { guardScenarios } from './guards.mjs';
 import { liveScenarios } from './live.mjs';
+import { managementScenarios } from './management.mjs';
 import { sessionScenarios } from './sessions.mjs';
 import { Site } from './site.mjs';
 import { taskScenarios } from './tasks.mjs';
@@ -29,6 +30,7 @@ await site.start();
 await runScenarios({
   ...sessionScenarios(site),
   ...taskScenarios(site),
+  ...managementScenarios(site, pictures),
   ...crawlScenarios(site, pictures),
   ...liveScenarios(site),
   // The last of them turns auth off.

@@ -12,6 +12,8 @@ export const MARKUP = `=1+1,"><img src=x id=injected>'&amp;${'W'.repeat(40)}`;
 /// The user of the connector `mockPassword`.
 export const USER = 'user:kilgore@kilgore.trout';
 
+const agentSecret = (id) => `the-secret-of-the-agent-of-${id}`;
+
 export class Site {
   constructor(group, browser, [consolePort, providerPort, otherPort]) {
     Object.assign(this, { group, browser, otherPort });
@@ -39,10 +41,10 @@ export class Site {
     await this.grant(USER, 'fleetViewer');
   }
 
-  /// Calls the JSON API as root, and returns the response.
-  send(method, request = {}) {
+  /// Calls the JSON API as root, or with another token or none, and returns the response.
+  send(method, request = {}, token = this.root) {
     const { login } = this.group.members.find((it) => it.process);
-    const headers = { 'content-type': 'application/json', authorization: `Bearer ${this.root}` };
+    const headers = { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${token}` }) };
     return fetch(`http://127.0.0.1:${login}/api/${method}`, { method: 'POST', headers, body: JSON.stringify(request) });
   }
 
@@ -69,6 +71,34 @@ export class Site {
     const { secret } = await this.call('license_v2.API/AddCluster', { id, address: `grpcs://127.0.0.1:${this.otherPort}` });
     this.secrets.set(id, secret);
     await this.call('license_v2.API/Heartbeat', { id, secret, version: '2.11.0' });
+  }
+
+  /// The request that enrolls a cluster.
+  enrollment(id) {
+    return { id, address: `grpcs://127.0.0.1:${this.otherPort}`, agentSecret: agentSecret(id) };
+  }
+
+  enroll(id, labels = {}) {
+    return this.call('muster.v1.Management/Enroll', { ...this.enrollment(id), labels });
+  }
+
+  /// Reports as the agent of an enrolled cluster that it has applied everything, except for what `report` says.
+  async sync(id, report = {}) {
+    const agent = { id, secret: agentSecret(id) };
+    const { revisions } = await this.call('muster.v1.Agent/Sync', { ...agent, report: {} });
+    const { policies, locks, license } = revisions;
+    await this.call('muster.v1.Agent/Sync', { ...agent, received: revisions, report: { policies, locks, license, ...report } });
+  }
+
+  /// Adds a managed cluster with drift, and a policy, a lock and an enrollment token that are named after it.
+  async addManagement(id) {
+    const manage = (method, request) => this.call(`muster.v1.Management/${method}`, request);
+    const [principal, role] = [`user:${id}@example.org`, 'repoReader'];
+    await this.enroll(id);
+    await manage('SetPolicy', { policy: { name: id, principals: [principal], roles: [role], project: 'images' } });
+    await manage('LockUser', { user: `locked-${id}@example.org`, reason: MARKUP });
+    await manage('CreateEnrollmentToken', { token: { description: id } });
+    await this.sync(id, { drift: [{ kind: 'DRIFT_KIND_MISSING_PROJECT', policy: id, project: 'images', principal, role }] });
   }
 
   async hasCluster(id) {

@@ -9,6 +9,8 @@ use tonic::Status;
 
 use super::events::EventList;
 use super::incidents::IncidentList;
+use super::management::cluster::{ManagementCard, drift};
+use super::section::Section;
 use super::verdict::Verdict;
 use crate::fleet::display::{flags, interval_text};
 use crate::web::console::Outcome;
@@ -37,6 +39,8 @@ struct Cluster<'a> {
     registered: Time,
     facts: Vec<(&'static str, String)>,
     labels: Vec<String>,
+    management: Option<ManagementCard>,
+    drift: Option<Section>,
     incidents: IncidentList,
     events: EventList,
 }
@@ -79,6 +83,8 @@ pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
         registered: Time::exact(cluster.created_at),
         facts: facts(&cluster),
         labels: cluster.labels.iter().map(|(key, value)| format!("{key}={value}")).collect(),
+        management: ManagementCard::of(visit, &cluster),
+        drift: drift(visit, &cluster),
         incidents: IncidentList::new(visit, &incidents?.get_ref().incidents),
         events: EventList::new(visit, &described.events).without_links(),
     }))

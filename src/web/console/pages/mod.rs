@@ -12,6 +12,7 @@ pub(super) mod identity;
 pub(super) mod incidents;
 pub(super) mod license;
 pub(super) mod maintenance;
+pub(super) mod management;
 pub(super) mod notifications;
 pub(super) mod overview;
 pub(super) mod replicas;

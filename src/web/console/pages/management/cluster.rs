@@ -1,0 +1,93 @@
+//! The management of one cluster: what its page shows of it, and the rotation of its secrets.
+
+use askama::Template;
+use muster_proto::muster::v1::{ClusterFilter, FleetCluster, PolicyDrift, RotateSecretsRequest};
+use tonic::Status;
+
+use super::{api, facts, may, total};
+use crate::fleet::display::is_managed;
+use crate::fleet::management_display::{drift_name, management_fields, resource_text};
+use crate::web::console::Outcome;
+use crate::web::console::command::muster;
+use crate::web::console::form::Form;
+use crate::web::console::pages::cluster::describe;
+use crate::web::console::pages::section::{Cell, Row, Section, column, optional};
+use crate::web::console::text::{cluster_url, or_dash};
+use crate::web::console::visit::{Visit, url};
+
+#[derive(Template)]
+#[template(path = "console/cluster_management.html")]
+pub(in crate::web::console::pages) struct ManagementCard {
+    /// Empty if the cluster was never enrolled.
+    facts: Vec<(String, String)>,
+    enroll_command: String,
+    rotate_url: Option<String>,
+}
+
+impl ManagementCard {
+    /// None for an enterprise server.
+    pub(in crate::web::console::pages) fn of(
+        visit: &Visit,
+        cluster: &FleetCluster,
+    ) -> Option<ManagementCard> {
+        let ago = |time: Option<_>| match time {
+            None => "never".to_owned(),
+            Some(_) => visit.relative(time).text().to_owned(),
+        };
+        let fields = cluster.management.iter().flat_map(|it| management_fields(it, ago));
+        let enroll = muster("fleet enroll --cluster PACHD_ADDRESS").argument(&cluster.id);
+        (!cluster.enterprise_server).then(|| ManagementCard {
+            facts: facts(fields),
+            enroll_command: enroll.to_string(),
+            rotate_url: (is_managed(cluster) && may(visit, "RotateSecrets"))
+                .then(|| url("/console/cluster/rotate", &[("id", &cluster.id)])),
+        })
+    }
+}
+
+/// None without drift.
+pub(in crate::web::console::pages) fn drift(
+    visit: &Visit,
+    cluster: &FleetCluster,
+) -> Option<Section> {
+    let drift = &cluster.management.as_ref()?.drift;
+    let row = |it: &PolicyDrift| {
+        let separator = if it.detail.is_empty() { "" } else { ": " };
+        Row {
+            name: or_dash(&it.policy),
+            cells: vec![
+                Cell::Text(format!(
+                    "{} for {} on {}",
+                    it.role,
+                    it.principal,
+                    resource_text(&it.project)
+                )),
+                Cell::Text(format!("{}{separator}{}", drift_name(it), it.detail)),
+                Cell::Time(visit.relative(it.since)),
+            ],
+        }
+    };
+    (!drift.is_empty()).then(|| Section {
+        title: "Policy drift",
+        columns: vec![column("Policy"), column("Role"), column("Drift"), optional("Since")],
+        rows: drift.iter().map(row).collect(),
+        summary: "The agent reports these differences between policies and the cluster.".to_owned(),
+        ..Section::default()
+    })
+}
+
+pub(in crate::web::console) async fn rotate(visit: &Visit) -> Outcome {
+    let id = describe(visit).await?.cluster.unwrap_or_default().id;
+    let command = muster("fleet rotate-secrets").argument(&id);
+    Form::new(visit, &format!("Rotate the secrets of {id}"), command, &cluster_url(&id))
+        .effect("The agent replaces the secret of pachd's heartbeats and that of its OIDC client. Muster accepts the previous ones until pachd has the new ones, so no heartbeat or login fails.")
+        .run("Rotate the secrets", async {
+            let filter = Some(ClusterFilter { ids: vec![id.clone()], ..ClusterFilter::default() });
+            let request = RotateSecretsRequest { filter, all: false, dry_run: false };
+            match total(api(visit).rotate_secrets(request).await?.get_ref().requested.as_ref()) {
+                0 => Err(Status::failed_precondition("the cluster has no agent: enroll it first")),
+                _ => Ok("The rotation is requested.".to_owned()),
+            }
+        })
+        .await
+}

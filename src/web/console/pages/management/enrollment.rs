@@ -1,0 +1,91 @@
+//! How to enroll a cluster, and the clusters that lack an agent or the current license.
+
+use muster_proto::muster::v1::{GetLicenseDeliveryRequest, ListRequest};
+use tonic::Status;
+
+use super::{Instructions, Page, api, cluster_row, enrollment_tokens, listed, total};
+use crate::fleet::display::is_managed;
+use crate::web::console::Outcome;
+use crate::web::console::command::muster;
+use crate::web::console::pages::section::{Cell, Section, column, page_size};
+use crate::web::console::text::{count, number};
+use crate::web::console::visit::Visit;
+
+pub(super) const PATH: &str = "/console/enrollment";
+
+/// The API has no filter for clusters without an agent, so the page reads the list, up to this limit.
+const SEARCHED_PAGES_MAX: u32 = 10;
+const SEARCHED_PAGE_SIZE: u32 = 1000;
+
+pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+    let frame = visit.frame("Enrollment", muster("fleet enrollment-token list")).without_updates();
+    let mut page = Page::new(frame);
+    page.offer("CreateEnrollmentToken", "primary", "Create a token", "/console/enrollment/token");
+    page.instructions = Some(Instructions {
+        title: "Enroll a cluster",
+        steps: vec![
+            (
+                "Run this as an administrator, on a machine that reaches Muster and the cluster. Others need an enrollment token.",
+                muster("fleet enroll ID --cluster PACHD_ADDRESS").to_string(),
+            ),
+            (INSTALL_AGENT, String::new()),
+        ],
+    });
+    let (tokens, unmanaged, licenses) =
+        futures::try_join!(enrollment_tokens::section(visit), unmanaged(visit), licenses(visit))?;
+    page.sections = vec![tokens, unmanaged, licenses];
+    Ok(visit.show(&page))
+}
+
+pub(super) const INSTALL_AGENT: &str = "The command shows a plan and asks before it changes \
+    anything. It ends with the commands that install the agent, which applies policies and locks.";
+
+async fn unmanaged(visit: &Visit) -> Result<Section, Status> {
+    let mut request = ListRequest { page_size: SEARCHED_PAGE_SIZE, ..ListRequest::default() };
+    let mut rows = Vec::new();
+    for _ in 0..SEARCHED_PAGES_MAX {
+        let list = visit.fleet().list(request.clone()).await?.into_inner();
+        let clusters = list.clusters.iter().filter(|it| !it.enterprise_server && !is_managed(it));
+        rows.extend(clusters.map(|it| {
+            let step = if it.management.is_some() { "Install its agent" } else { "Enroll it" };
+            cluster_row(&it.id, Cell::text(step))
+        }));
+        request.page_token = list.next_page_token;
+        if request.page_token.is_empty() || rows.len() > page_size() {
+            break;
+        }
+    }
+    let mut section = Section {
+        title: "Clusters that are not managed",
+        columns: vec![column("Cluster"), column("Next step"), column("Action")],
+        empty: "No cluster lacks an agent.".to_owned(),
+        summary: count(u64::try_from(rows.len()).unwrap_or_default(), "cluster"),
+        ..Section::default()
+    };
+    if !request.page_token.is_empty() || rows.len() > page_size() {
+        let command = "muster fleet list --managed=false";
+        let searched = number((SEARCHED_PAGES_MAX * SEARCHED_PAGE_SIZE).into());
+        section.empty = format!("The first {searched} clusters are managed. Check all of them:");
+        section.first_step = command;
+        section.summary = format!("These are the first ones. To list all, run: {command}");
+        rows.truncate(page_size());
+    }
+    Ok(Section { rows, ..section })
+}
+
+async fn licenses(visit: &Visit) -> Result<Section, Status> {
+    let found = api(visit).get_license_delivery(GetLicenseDeliveryRequest {}).await?.into_inner();
+    let rows = found.pending.iter().flat_map(|it| &it.clusters).map(|it| {
+        let when = if it.managed { "When its agent reaches it" } else { "With its next heartbeat" };
+        cluster_row(&it.id, Cell::text(when))
+    });
+    let rows: Vec<_> = rows.collect();
+    Ok(Section {
+        title: "Clusters without the current license",
+        columns: vec![column("Cluster"), column("Gets it"), column("Action")],
+        summary: listed(rows.len(), total(found.pending.as_ref())),
+        rows,
+        empty: "No cluster is waiting for a new license.".to_owned(),
+        ..Section::default()
+    })
+}

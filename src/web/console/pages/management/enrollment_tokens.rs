@@ -1,0 +1,155 @@
+//! Enrollment tokens: their list, their creation and their revocation.
+
+use muster_proto::muster::v1::{
+    CreateEnrollmentTokenRequest, CreateEnrollmentTokenResponse, EnrollmentToken,
+    ListEnrollmentTokensRequest, RevokeEnrollmentTokenRequest,
+};
+use tonic::Status;
+
+use super::enrollment::{INSTALL_AGENT, PATH};
+use super::{Button, Instructions, Page, api, facts, may};
+use crate::fleet::management_display::attributes_text;
+use crate::web::console::Outcome;
+use crate::web::console::command::{Command, muster};
+use crate::web::console::form::{Field, Form};
+use crate::web::console::pages::cluster_actions::parse_labels;
+use crate::web::console::pages::section::{Cell, Section, column, optional};
+use crate::web::console::text::Time;
+use crate::web::console::visit::{Visit, url};
+
+const LIFETIMES: [(&str, &str); 4] =
+    [("900", "15 minutes"), ("3600", "1 hour"), ("86400", "1 day"), ("604800", "7 days")];
+
+fn uses(token: &EnrollmentToken) -> String {
+    format!("{} of {}", token.uses, token.max_uses)
+}
+
+fn scope(token: &EnrollmentToken) -> &str {
+    if token.cluster.is_empty() { "Any new cluster" } else { &token.cluster }
+}
+
+fn attributes(token: &EnrollmentToken) -> String {
+    attributes_text(&token.region, &token.tier, &token.labels)
+}
+
+pub(super) async fn section(visit: &Visit) -> Result<Section, Status> {
+    let found = api(visit).list_enrollment_tokens(ListEnrollmentTokensRequest {}).await?;
+    let mut section = Section {
+        title: "Enrollment tokens",
+        columns: vec![
+            column("ID"),
+            column("Used"),
+            optional("Expires"),
+            optional("For"),
+            optional("Attributes"),
+            optional("Description"),
+        ],
+        empty: "With an enrollment token, the owner of a cluster can enroll it without any role \
+                at Muster. There is none. An administrator can create one:"
+            .to_owned(),
+        first_step: "muster fleet enrollment-token create",
+        ..Section::default()
+    };
+    section.columns.extend(may(visit, "RevokeEnrollmentToken").then(|| column("Action")));
+    let tokens = found.into_inner().tokens.into_iter().map(|it| (it.id.clone(), it));
+    Ok(section.paged(visit, "after", tokens, |id, token| {
+        vec![
+            Cell::Text(uses(&token)),
+            Cell::Time(visit.relative(token.expires_at)),
+            Cell::text(scope(&token)),
+            Cell::text(&attributes(&token)),
+            Cell::text(&token.description),
+            Cell::Action("Revoke", url("/console/enrollment/revoke", &[("id", id)])),
+        ]
+    }))
+}
+
+/// The response to the form has the token, so that it is in no address and no cookie.
+pub(in crate::web::console) async fn create(visit: &Visit) -> Outcome {
+    let mut failure = Status::ok("");
+    if visit.is_post() {
+        match send(visit).await {
+            Ok(created) => return Ok(visit.show(&created_page(visit, created))),
+            Err(status) => failure = status,
+        }
+    }
+    let cluster = Field::new("cluster", "Cluster ID", "").hint(
+        "It may be registered already. Leave it empty to allow any ID that is not registered.",
+    );
+    Form::new(visit, "Create an enrollment token", muster("fleet enrollment-token create"), PATH)
+        .effect("Whoever has the token can enroll clusters, and nothing else. They get the attributes below, and the policies that select them.")
+        .field(Field::new("description", "Description", "").hint("For other administrators; optional."))
+        .field(Field::new("seconds", "Lifetime", "3600").options(&LIFETIMES))
+        .field(Field::new("uses", "Number of clusters", "1").hint("At most 1000.").required())
+        .field(cluster)
+        .field(Field::new("region", "Region", ""))
+        .field(Field::new("tier", "Tier", ""))
+        .field(Field::new("labels", "Labels", "").hint("Such as team=data,env=test."))
+        .run("Create the token", async { Err(failure) })
+        .await
+}
+
+async fn send(visit: &Visit) -> Result<CreateEnrollmentTokenResponse, Status> {
+    let text = |name| visit.get(name).trim().to_owned();
+    let seconds =
+        text("seconds").parse().map_err(|_| Status::invalid_argument("choose a lifetime"))?;
+    let max_uses = text("uses").parse().ok().filter(|it| *it > 0);
+    let token = EnrollmentToken {
+        description: text("description"),
+        cluster: text("cluster"),
+        region: text("region"),
+        tier: text("tier"),
+        labels: parse_labels(visit.get("labels"))?,
+        max_uses: max_uses
+            .ok_or_else(|| Status::invalid_argument("the number of clusters must be 1 to 1000"))?,
+        ..EnrollmentToken::default()
+    };
+    let ttl = Some(prost_types::Duration { seconds, nanos: 0 });
+    let request = CreateEnrollmentTokenRequest { token: Some(token), ttl };
+    Ok(api(visit).create_enrollment_token(request).await?.into_inner())
+}
+
+fn created_page(visit: &Visit, created: CreateEnrollmentTokenResponse) -> Page<'_> {
+    let token = created.token.unwrap_or_default();
+    let title = format!("Enrollment token {}", token.id);
+    let mut page = Page::new(visit.frame(&title, Command::default()).without_updates());
+    page.buttons.push(Button { text: "Done", url: PATH.to_owned(), class: "" });
+    page.banners.push(("warn", "Copy the token now. It is not shown again.".to_owned()));
+    page.facts = facts([
+        ("for", scope(&token).to_owned()),
+        ("used", uses(&token)),
+        ("expires", Time::exact(token.expires_at).text().to_owned()),
+        ("attributes", attributes(&token)),
+    ]);
+    let enroll =
+        muster("fleet enroll --address MUSTER_ADDRESS --cluster PACHD_ADDRESS --enrollment-token-file token")
+            .argument(if token.cluster.is_empty() { "ID" } else { &token.cluster });
+    page.instructions = Some(Instructions {
+        title: "Enroll a cluster with it",
+        steps: vec![
+            ("Store the token in a file with the name token:", created.secret),
+            ("Run this on a machine that reaches Muster and the cluster:", enroll.to_string()),
+            (INSTALL_AGENT, String::new()),
+        ],
+    });
+    page
+}
+
+pub(in crate::web::console) async fn revoke(visit: &Visit) -> Outcome {
+    let id = visit.get("id");
+    if id.is_empty() {
+        return Err(Status::invalid_argument("the address names no token"));
+    }
+    let command = muster("fleet enrollment-token revoke").argument(id);
+    Form::new(visit, &format!("Revoke the enrollment token {id}"), command, PATH)
+        .effect(
+            "The token stops working immediately. The clusters that it has enrolled stay enrolled.",
+        )
+        .destructive()
+        .run("Revoke the token", async {
+            let request = RevokeEnrollmentTokenRequest { id: id.to_owned() };
+            let revoked = api(visit).revoke_enrollment_token(request).await;
+            revoked.map(|_| format!("The enrollment token {id} is revoked."))
+        })
+        .await
+}

@@ -1,0 +1,84 @@
+//! Locking and unlocking a user.
+
+use muster_proto::muster::v1::{
+    GetAccessRequest, GetAccessResponse, LockUserRequest, UnlockUserRequest,
+};
+use tonic::Status;
+
+use super::api;
+use super::locks::{PATH, lock_url};
+use crate::state::auth::principal::USER_PREFIX;
+use crate::web::console::Outcome;
+use crate::web::console::command::muster;
+use crate::web::console::form::{Field, Form};
+use crate::web::console::text::count;
+use crate::web::console::visit::{Visit, url};
+
+pub(super) const LOCK_PATH: &str = "/console/locks/lock";
+
+/// What Muster knows about the user in the parameter `user`.
+async fn find_user(visit: &Visit) -> Result<GetAccessResponse, Status> {
+    let principal = visit.get("user").trim().to_owned();
+    if principal.is_empty() {
+        return Err(Status::invalid_argument("the address names no user"));
+    }
+    let user = api(visit).get_access(GetAccessRequest { principal, filter: None }).await?;
+    if !user.get_ref().principal.starts_with(USER_PREFIX) {
+        return Err(Status::invalid_argument("only users can be locked: enter an e-mail address"));
+    }
+    Ok(user.into_inner())
+}
+
+pub(in crate::web::console) async fn choose(visit: &Visit) -> Outcome {
+    let next = url(LOCK_PATH, &[("user", visit.get("user").trim())]);
+    Form::new(visit, "Lock a user", muster("auth lock USER"), PATH)
+        .effect("The next page states what the lock does, and asks you to confirm it.")
+        .field(Field::new("user", "E-mail address", "").hint("In any case.").required())
+        .run_then("Continue", &next, async { find_user(visit).await.map(|_| String::new()) })
+        .await
+}
+
+pub(in crate::web::console) async fn lock(visit: &Visit) -> Outcome {
+    let found = find_user(visit).await?;
+    let user = found.principal.as_str();
+    let address = user.strip_prefix(USER_PREFIX).unwrap_or(user);
+    let command = muster("auth lock").argument(address);
+    let mut form = Form::new(visit, &format!("Lock {address}"), command, PATH)
+        .effect("The user can no longer sign in, and their sessions end. Every managed cluster revokes their tokens; an unreachable one does so when it returns. Programs that use these tokens fail.")
+        .effect("In clusters without an agent, the tokens stay valid. The user's roles and data remain.");
+    if found.groups_seen_at.is_none() {
+        form = form.effect("Check the spelling: Muster also locks an address that no one has.");
+    }
+    if visit.principal.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(user)) {
+        form = form.effect("This is your own account. Only another administrator can unlock it.");
+    }
+    form.field(Field::new("reason", "Reason", "").hint("For other administrators; optional."))
+        .confirm_name(address)
+        .run_then("Lock the user", &lock_url(user), async {
+            let reason = visit.get("reason").trim().to_owned();
+            let request = LockUserRequest { user: user.to_owned(), reason };
+            let done = api(visit).lock_user(request).await?.into_inner();
+            let warning = if done.known { "" } else { " Muster knows no login of this user." };
+            Ok(format!(
+                "{address} is locked. At Muster, {}, {} and {} have ended.{warning}",
+                count(done.tokens, "token"),
+                count(done.refresh_tokens, "refresh token"),
+                count(done.sessions, "session")
+            ))
+        })
+        .await
+}
+
+pub(in crate::web::console) async fn unlock(visit: &Visit) -> Outcome {
+    let user = find_user(visit).await?.principal;
+    let address = user.strip_prefix(USER_PREFIX).unwrap_or(&user);
+    let command = muster("auth unlock").argument(address);
+    Form::new(visit, &format!("Unlock {address}"), command, &lock_url(&user))
+        .effect("The user can sign in again, and has the same roles as before. Revoked tokens stay revoked.")
+        .run_then("Unlock the user", PATH, async {
+            let done = api(visit).unlock_user(UnlockUserRequest { user: user.clone() }).await?;
+            let state = if done.get_ref().was_locked { "is unlocked" } else { "was not locked" };
+            Ok(format!("{address} {state}."))
+        })
+        .await
+}

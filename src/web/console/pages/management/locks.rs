@@ -1,0 +1,182 @@
+//! The locked users, and which clusters have confirmed each lock.
+
+use muster_proto::muster::v1::{
+    ClusterLock, DescribeLockRequest, ListLocksRequest, LockState, LockStatus,
+};
+
+use super::lock_actions::LOCK_PATH;
+use super::{Button, Instructions, NOT_MANAGED, Page, api, facts, listed, user_access};
+use crate::web::console::Outcome;
+use crate::web::console::command::{Command, muster};
+use crate::web::console::pages::section::{Cell, Row, Section, column, optional};
+use crate::web::console::pages::verdict::Verdict;
+use crate::web::console::text::{Badge, Time, cluster_url, count, number, sentence};
+use crate::web::console::visit::{Visit, url};
+
+pub(super) const PATH: &str = "/console/locks";
+
+const UNREACHABLE: Badge = Badge::new("warn", "Unreachable");
+const PENDING: Badge = Badge::new("info", "Pending");
+const CONFIRMED: Badge = Badge::new("good", "Confirmed");
+
+pub(super) fn lock_url(user: &str) -> String {
+    url("/console/locks/user", &[("user", user)])
+}
+
+/// The clusters that are in one state.
+struct Group {
+    state: LockState,
+    badge: Badge,
+    clusters: u64,
+    meaning: &'static str,
+}
+
+/// Those that need attention first.
+fn groups(status: &LockStatus) -> Vec<Group> {
+    let is_locked = status.lock.as_ref().is_some_and(|it| it.unlocked_at.is_none());
+    let group = |state, badge, clusters, meaning| Group { state, badge, clusters, meaning };
+    let (unmanaged, confirmed) = if is_locked {
+        (
+            (Badge { tone: "warn", ..NOT_MANAGED }, "The user's tokens stay valid there."),
+            "They have revoked the user's tokens.",
+        )
+    } else {
+        ((NOT_MANAGED, "They have no agent."), "The user can work there again.")
+    };
+    vec![
+        group(
+            LockState::Unreachable,
+            UNREACHABLE,
+            status.unreachable,
+            "They catch up when they return.",
+        ),
+        group(
+            LockState::Pending,
+            PENDING,
+            status.pending,
+            "Their agents are expected to confirm soon.",
+        ),
+        group(LockState::Unmanaged, unmanaged.0, status.unmanaged, unmanaged.1),
+        group(LockState::Confirmed, CONFIRMED, status.confirmed, confirmed),
+    ]
+}
+
+pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+    let include_unlocked = !visit.get("all").is_empty();
+    let request = ListLocksRequest { page_token: visit.get("after").to_owned(), include_unlocked };
+    let found = api(visit).list_locks(request).await?.into_inner();
+    let (words, text, all) = if include_unlocked {
+        ("auth list-locks --all", "Hide unlocked users", "")
+    } else {
+        ("auth list-locks", "Show unlocked users", "1")
+    };
+    let mut page = Page::new(visit.frame("Locks", muster(words)));
+    page.buttons.push(Button { text, url: url(PATH, &[("all", all)]), class: "" });
+    page.offer("LockUser", "primary", "Lock a user", "/console/locks/new");
+    if !found.lost.is_empty() {
+        let text = format!(
+            "A restore has lost the locks of these users, so they can sign in. Lock them again: {}",
+            found.lost.join(", ")
+        );
+        page.banners.push(("bad", text));
+    }
+    let page_url = |token: &str| visit.url_with(PATH, &[("after", token)]);
+    page.sections.push(Section {
+        title: "Users",
+        columns: vec![
+            column("User"),
+            column("Clusters"),
+            optional("State"),
+            optional("Reason"),
+            column("Action"),
+        ],
+        rows: found.locks.iter().map(|it| row(visit, it)).collect(),
+        empty: "No user is locked. A lock blocks the logins of someone who has left, and revokes \
+                their tokens in all managed clusters:"
+            .to_owned(),
+        first_step: "muster auth lock USER",
+        summary: count(u64::try_from(found.locks.len()).unwrap_or_default(), "user"),
+        first_url: (!visit.get("after").is_empty()).then(|| page_url("")),
+        next_url: (!found.next_page_token.is_empty()).then(|| page_url(&found.next_page_token)),
+    });
+    Ok(visit.show(&page))
+}
+
+fn row(visit: &Visit, status: &LockStatus) -> Row {
+    let lock = status.lock.clone().unwrap_or_default();
+    let groups = groups(status);
+    let all = count(groups.iter().map(|it| it.clusters).sum(), "cluster");
+    let clusters = groups.iter().find(|it| it.clusters > 0).map_or_else(
+        || Cell::text(""),
+        |it| Cell::State(it.badge, format!("{} of {all}", number(it.clusters))),
+    );
+    let state = match lock.unlocked_at {
+        None => format!("Locked {}", visit.relative(lock.locked_at).text()),
+        unlocked => format!("Unlocked {}", visit.relative(unlocked).text()),
+    };
+    let details = Cell::Action("Details", lock_url(&lock.user));
+    Row {
+        name: lock.user,
+        cells: vec![clusters, Cell::Text(state), Cell::text(&lock.reason), details],
+    }
+}
+
+pub(in crate::web::console) async fn describe(visit: &Visit) -> Outcome {
+    let request = DescribeLockRequest { user: visit.get("user").to_owned() };
+    let found = api(visit).describe_lock(request).await?.into_inner();
+    let status = found.status.unwrap_or_default();
+    let lock = status.lock.clone().unwrap_or_default();
+    let user = lock.user.as_str();
+    let mut page = Page::new(visit.frame(user, muster("auth describe-lock").argument(user)));
+    let access = url(user_access::PATH, &[("principal", user)]);
+    page.buttons.push(Button { text: "See the roles", url: access, class: "" });
+    let exact = |time| Time::exact(time).text().to_owned();
+    let mut fields = vec![
+        ("locked", exact(lock.locked_at)),
+        ("locked by", lock.locked_by.clone()),
+        ("reason", lock.reason.clone()),
+    ];
+    if lock.unlocked_at.is_some() {
+        page.offer("LockUser", "danger", "Lock again", &url(LOCK_PATH, &[("user", user)]));
+        page.banners.push(("idle", "The user is no longer locked.".to_owned()));
+        fields.push(("unlocked", exact(lock.unlocked_at)));
+    } else {
+        page.offer("UnlockUser", "", "Unlock", &url("/console/locks/unlock", &[("user", user)]));
+        fields.push(("ID tokens expire", exact(lock.id_tokens_expire_at)));
+        let revoke = format!("pachctl auth revoke --user{}", Command::default().argument(user));
+        page.instructions = (status.unmanaged > 0).then(|| Instructions {
+            title: "Revoke the remaining tokens",
+            steps: vec![("Run this in each cluster that is not managed, or enroll it:", revoke)],
+        });
+    }
+    page.facts = facts(fields);
+    let groups = groups(&status);
+    page.verdicts = groups.iter().map(verdict).collect();
+    let groups = groups.iter().filter(|it| it.clusters > 0);
+    page.sections = groups.map(|it| section(visit, it, &found.clusters)).collect();
+    Ok(visit.show(&page))
+}
+
+fn verdict(group: &Group) -> Verdict {
+    let (tone, headline, detail) = match group.clusters {
+        0 => ("idle", "None".to_owned(), ""),
+        clusters => (group.badge.tone, count(clusters, "cluster"), group.meaning),
+    };
+    Verdict { subject: group.badge.text, url: "", tone, headline, detail: detail.to_owned() }
+}
+
+fn section(visit: &Visit, group: &Group, all: &[ClusterLock]) -> Section {
+    let clusters = all.iter().filter(|it| it.state() == group.state);
+    let summary = listed(clusters.clone().count(), group.clusters);
+    let section = Section {
+        title: group.badge.text,
+        columns: vec![column("Cluster"), column("State"), column("Action")],
+        ..Section::default()
+    };
+    let after = format!("after-{}", i32::from(group.state));
+    let clusters = clusters.map(|it| (it.id.clone(), sentence(&it.reason)));
+    let section = section.paged(visit, &after, clusters, |id, reason| {
+        vec![Cell::State(group.badge, reason), Cell::Action("Details", cluster_url(id))]
+    });
+    Section { summary, ..section }
+}

@@ -1,0 +1,130 @@
+//! The pages that administer all clusters at once, and the parts that they share.
+
+pub(in crate::web::console) mod cluster;
+pub(in crate::web::console) mod enrollment;
+pub(in crate::web::console) mod enrollment_tokens;
+pub(in crate::web::console) mod lock_actions;
+pub(in crate::web::console) mod locks;
+pub(in crate::web::console) mod policies;
+pub(in crate::web::console) mod policy_actions;
+pub(in crate::web::console) mod user_access;
+
+use askama::Template;
+use muster_proto::muster::v1::ClusterSample;
+use muster_proto::muster::v1::management_client::ManagementClient;
+
+use super::section::{Cell, Filter, Row, Section};
+use super::verdict::Verdict;
+use crate::api::LocalChannel;
+use crate::web::console::frame::Frame;
+use crate::web::console::text::{Badge, cluster_url, count, number, or_dash};
+use crate::web::console::visit::Visit;
+
+const NOT_MANAGED: Badge = Badge::new("idle", "Not managed");
+
+fn api(visit: &Visit) -> ManagementClient<LocalChannel> {
+    ManagementClient::new(visit.channel())
+}
+
+/// Whether the visitor may call this method of `muster.v1.Management`.
+fn may(visit: &Visit, method: &str) -> bool {
+    visit.may(&format!("/muster.v1.Management/{method}"))
+}
+
+/// A page with those of these parts that are not empty, in this order.
+#[derive(Template)]
+#[template(path = "console/management.html")]
+struct Page<'a> {
+    frame: Frame<'a>,
+    buttons: Vec<Button>,
+    /// Tone and text.
+    banners: Vec<(&'static str, String)>,
+    filters: &'static [Filter],
+    verdicts: Vec<Verdict>,
+    facts: Vec<(String, String)>,
+    instructions: Option<Instructions>,
+    sections: Vec<Section>,
+    confirmation: Option<Confirmation>,
+}
+
+struct Button {
+    text: &'static str,
+    url: String,
+    /// `primary`, `danger` or empty.
+    class: &'static str,
+}
+
+struct Instructions {
+    title: &'static str,
+    /// What to do, each with a text to copy, which may be empty.
+    steps: Vec<(&'static str, String)>,
+}
+
+/// A form that sends hidden fields to the page's own address.
+struct Confirmation {
+    fields: Vec<(&'static str, String)>,
+    button: &'static str,
+    /// As in [`Button`].
+    class: &'static str,
+    /// Text and URL.
+    links: Vec<(&'static str, String)>,
+}
+
+impl<'a> Page<'a> {
+    fn new(frame: Frame<'a>) -> Page<'a> {
+        Page {
+            frame,
+            buttons: Vec::new(),
+            banners: Vec::new(),
+            filters: &[],
+            verdicts: Vec::new(),
+            facts: Vec::new(),
+            instructions: None,
+            sections: Vec::new(),
+            confirmation: None,
+        }
+    }
+
+    /// Adds a button if the visitor may call the method that it leads to.
+    fn offer(&mut self, method: &str, class: &'static str, text: &'static str, url: &str) {
+        if may(self.frame.visit, method) {
+            self.buttons.push(Button { text, url: url.to_owned(), class });
+        }
+    }
+}
+
+/// Names and values as a list of facts shows them.
+fn facts(fields: impl IntoIterator<Item = (&'static str, String)>) -> Vec<(String, String)> {
+    let capitalized = |name: &str| {
+        let mut letters = name.chars();
+        letters.next().map(|it| it.to_ascii_uppercase()).into_iter().chain(letters).collect()
+    };
+    fields.into_iter().map(|(name, value)| (capitalized(name), or_dash(&value))).collect()
+}
+
+/// A row that ends with a link to the cluster.
+fn cluster_row(id: &str, cell: Cell) -> Row {
+    Row { name: id.to_owned(), cells: vec![cell, Cell::Action("Details", cluster_url(id))] }
+}
+
+fn total(sample: Option<&ClusterSample>) -> u64 {
+    sample.map_or(0, |it| it.total)
+}
+
+/// Such as `3 clusters (1 not managed)`.
+fn sample_text(sample: Option<&ClusterSample>) -> String {
+    let clusters = count(total(sample), "cluster");
+    match sample.map_or(0, |it| it.unmanaged) {
+        0 => clusters,
+        unmanaged => format!("{clusters} ({} not managed)", number(unmanaged)),
+    }
+}
+
+/// The summary of a table that may have only some of its clusters.
+fn listed(rows: usize, total: u64) -> String {
+    let all = count(total, "cluster");
+    match u64::try_from(rows) {
+        Ok(rows) if rows < total => format!("{} of {all} are listed", number(rows)),
+        _ => all,
+    }
+}

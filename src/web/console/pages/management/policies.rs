@@ -1,0 +1,156 @@
+//! The access policies, and how far their clusters have applied them.
+
+use std::collections::BTreeSet;
+
+use muster_proto::muster::v1::{ClusterSample, ListPoliciesRequest, PolicyStatus};
+use tonic::Status;
+
+use super::{
+    Button, NOT_MANAGED, Page, api, cluster_row, facts, listed, sample_text, total, user_access,
+};
+use crate::fleet::management_display::{policy_fields, resource_text, selector_text};
+use crate::web::console::Outcome;
+use crate::web::console::command::muster;
+use crate::web::console::pages::section::{Cell, Section, column, optional};
+use crate::web::console::text::{Badge, Time, count};
+use crate::web::console::visit::{Visit, url};
+
+pub(super) const PATH: &str = "/console/policies";
+pub(super) const EDIT_PATH: &str = "/console/policies/edit";
+
+const APPLIED: Badge = Badge::new("good", "Applied");
+const PENDING: Badge = Badge::new("info", "Pending");
+const DRIFT: Badge = Badge::new("warn", "Drift");
+
+pub(super) fn policy_url(name: &str) -> String {
+    url("/console/policies/policy", &[("name", name)])
+}
+
+pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+    let found = api(visit).list_policies(ListPoliciesRequest::default()).await?.into_inner();
+    let mut page = Page::new(visit.frame("Policies", muster("fleet policy list")));
+    let newer = total(found.newer_state.as_ref());
+    if newer > 0 {
+        let text = format!(
+            "Policies or locks that a restore has lost are in force in {}. Set them again, or \
+             confirm the restored policies.",
+            count(newer, "cluster")
+        );
+        page.banners.push(("warn", text));
+        page.offer("ConfirmPolicies", "", "Confirm the policies", "/console/policies/confirm");
+    }
+    let url = user_access::PATH.to_owned();
+    page.buttons.push(Button { text: "Look up a user", url, class: "" });
+    page.offer("SetPolicy", "primary", "Create a policy", EDIT_PATH);
+    let section = Section {
+        title: "Access policies",
+        columns: vec![
+            column("Policy"),
+            column("State"),
+            optional("Selector"),
+            optional("Principals"),
+            optional("Roles"),
+            column("Action"),
+        ],
+        empty: "A policy gives users and groups roles in all managed clusters with certain \
+                labels. There is none yet. An administrator can create one:"
+            .to_owned(),
+        first_step: "muster fleet policy set NAME --all --principal group:data --role repoReader",
+        ..Section::default()
+    };
+    let name = |it: &PolicyStatus| it.policy.as_ref().map(|it| it.name.clone()).unwrap_or_default();
+    let policies = found.policies.iter().map(|it| (name(it), it));
+    page.sections.push(section.paged(visit, "after", policies, |name, status| {
+        let policy = status.policy.clone().unwrap_or_default();
+        let principals = match policy.principals.as_slice() {
+            [first, second, rest @ ..] if rest.len() > 1 => {
+                format!("{first}, {second} and {} more", rest.len())
+            }
+            few => few.join(", "),
+        };
+        vec![
+            state(status),
+            Cell::text(selector_text(&policy)),
+            Cell::Text(principals),
+            Cell::Text(format!(
+                "{} on {}",
+                policy.roles.join(", "),
+                resource_text(&policy.project)
+            )),
+            Cell::Action("Details", policy_url(name)),
+        ]
+    }));
+    Ok(visit.show(&page))
+}
+
+fn state(status: &PolicyStatus) -> Cell {
+    let (all, unmanaged) = status.clusters.as_ref().map_or((0, 0), |it| (it.total, it.unmanaged));
+    let among = |badge, some| Cell::State(badge, format!("in {}", count(some, "cluster")));
+    match (total(status.drifted.as_ref()), total(status.pending.as_ref())) {
+        (0, 0) if all == unmanaged => {
+            Cell::State(Badge::new("idle", "No effect"), sample_text(status.clusters.as_ref()))
+        }
+        (0, 0) if unmanaged > 0 => {
+            let text = format!("in {} of {}", all - unmanaged, count(all, "cluster"));
+            Cell::State(APPLIED, text)
+        }
+        (0, 0) => among(APPLIED, all),
+        (0, pending) => among(PENDING, pending),
+        (drifted, _) => among(DRIFT, drifted),
+    }
+}
+
+pub(super) async fn find(visit: &Visit, name: &str) -> Result<PolicyStatus, Status> {
+    if name.is_empty() {
+        return Err(Status::invalid_argument("the address names no policy"));
+    }
+    let request = ListPoliciesRequest { name: name.to_owned(), definitions_only: false };
+    Ok(api(visit).list_policies(request).await?.into_inner().policies.pop().unwrap_or_default())
+}
+
+pub(in crate::web::console) async fn describe(visit: &Visit) -> Outcome {
+    let status = find(visit, visit.get("name")).await?;
+    let policy = status.policy.clone().unwrap_or_default();
+    let name = policy.name.as_str();
+    let command = muster("fleet policy describe").argument(name);
+    let mut page = Page::new(visit.frame(&format!("Policy {name}"), command));
+    page.offer("SetPolicy", "", "Edit", &url(EDIT_PATH, &[("policy", name)]));
+    let remove = url("/console/policies/remove", &[("name", name)]);
+    page.offer("RemovePolicy", "danger", "Remove", &remove);
+    page.facts = facts(policy_fields(&policy).into_iter().chain([
+        ("selects", sample_text(status.clusters.as_ref())),
+        ("changed", Time::exact(status.updated_at).text().to_owned()),
+        ("changed by", status.updated_by.clone()),
+    ]));
+    page.sections.push(clusters(&status));
+    Ok(visit.show(&page))
+}
+
+/// Those that need attention first.
+fn clusters(status: &PolicyStatus) -> Section {
+    let samples: [(Badge, Option<&ClusterSample>); 3] = [
+        (DRIFT, status.drifted.as_ref()),
+        (PENDING, status.pending.as_ref()),
+        (APPLIED, status.clusters.as_ref()),
+    ];
+    let (mut seen, mut rows) = (BTreeSet::new(), Vec::new());
+    for (badge, sample) in samples {
+        for cluster in sample.into_iter().flat_map(|it| &it.clusters) {
+            if seen.insert(&cluster.id) {
+                let badge = if cluster.managed { badge } else { NOT_MANAGED };
+                rows.push(cluster_row(&cluster.id, Cell::State(badge, String::new())));
+            }
+        }
+    }
+    Section {
+        title: "Clusters",
+        columns: vec![column("Cluster"), column("State"), column("Action")],
+        summary: listed(rows.len(), total(status.clusters.as_ref())),
+        rows,
+        empty: "The policy selects no cluster. Labels that only an agent reports do not count. \
+                Give a cluster a label:"
+            .to_owned(),
+        first_step: "muster fleet label ID team=data",
+        ..Section::default()
+    }
+}

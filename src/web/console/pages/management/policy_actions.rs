@@ -1,0 +1,225 @@
+//! Changes of access policies. Each one shows its plan before it is confirmed.
+
+use muster_proto::muster::v1::{
+    AccessPolicy, ConfirmPoliciesRequest, ListPoliciesRequest, PolicyPlan, RemovePolicyRequest,
+    SetPolicyRequest,
+};
+use tonic::Status;
+
+use super::policies::{EDIT_PATH, PATH, find, policy_url};
+use super::{Confirmation, NOT_MANAGED, Page, api, cluster_row, facts, listed, sample_text, total};
+use crate::fleet::management_display::policy_fields;
+use crate::web::console::Outcome;
+use crate::web::console::command::{Command, muster};
+use crate::web::console::form::{Field, Form};
+use crate::web::console::pages::section::{Cell, Section, column};
+use crate::web::console::text::{Badge, count, or_dash};
+use crate::web::console::visit::{Visit, url};
+
+/// The fields of the form, which the plan sends again.
+const FIELDS: [&str; 7] =
+    ["name", "scope", "selector", "principals", "roles", "project", "description"];
+const SCOPES: [(&str, &str); 2] =
+    [("selector", "Those that match the selector"), ("all", "All clusters")];
+
+/// Creates a policy, or changes the one in the parameter `policy`. Sending the form shows the plan,
+/// which sends the fields again with `confirmed`.
+pub(in crate::web::console) async fn edit(visit: &Visit) -> Outcome {
+    if !visit.is_post() {
+        return form(visit, &shown(visit).await?).run("Show the plan", save(visit)).await;
+    }
+    let form = form(visit, &entered(visit));
+    if !visit.get("confirmed").is_empty() {
+        let next = policy_url(visit.get("name").trim());
+        return form.run_then("Show the plan", &next, save(visit)).await;
+    }
+    let plan = match set(visit, true).await {
+        Ok(plan) => plan,
+        Err(status) => return form.run("Show the plan", async { Err(status) }).await,
+    };
+    let policy = plan.current.clone().unwrap_or_default();
+    let verb = if plan.previous.is_some() { "Change" } else { "Create" };
+    let title = format!("{verb} the policy {}", policy.name);
+    let mut page = plan_page(visit, &title, command(&policy), &plan);
+    let fields: Vec<_> =
+        FIELDS.into_iter().map(|name| (name, visit.get(name).to_owned())).collect();
+    let mut query: Vec<_> = fields.iter().map(|it| (it.0, it.1.as_str())).collect();
+    query.push(("policy", visit.get("policy")));
+    let links = vec![("Edit again", url(EDIT_PATH, &query)), ("Cancel", back(visit))];
+    page.confirmation =
+        Some(Confirmation { fields, button: "Save the policy", class: "primary", links });
+    Ok(visit.show(&page))
+}
+
+fn back(visit: &Visit) -> String {
+    if visit.get("policy").is_empty() { PATH.to_owned() } else { policy_url(visit.get("policy")) }
+}
+
+/// The stored policy, unless the address has the fields.
+async fn shown(visit: &Visit) -> Result<AccessPolicy, Status> {
+    let name = visit.get("policy");
+    if name.is_empty() || !visit.get("name").is_empty() {
+        return Ok(entered(visit));
+    }
+    Ok(find(visit, name).await?.policy.unwrap_or_default())
+}
+
+fn entered(visit: &Visit) -> AccessPolicy {
+    let text = |name| visit.get(name).trim().to_owned();
+    let list = |name, separators: &[char]| {
+        let items = visit.get(name).split(separators).map(str::trim);
+        items.filter(|it| !it.is_empty()).map(str::to_owned).collect()
+    };
+    AccessPolicy {
+        name: text("name"),
+        selector: text("selector"),
+        // The names of groups may contain commas and spaces.
+        principals: list("principals", &['\n']),
+        roles: list("roles", &[',', ' ']),
+        project: text("project"),
+        description: text("description"),
+    }
+}
+
+fn is_for_all(policy: &AccessPolicy) -> bool {
+    !policy.name.is_empty() && policy.selector.is_empty()
+}
+
+fn form<'a>(visit: &'a Visit, policy: &AccessPolicy) -> Form<'a> {
+    let (title, name) = match visit.get("policy") {
+        "" => {
+            let name = Field::new("name", "Name", &policy.name).hint("Such as data-readers.");
+            ("Create a policy".to_owned(), name.required())
+        }
+        stored => (format!("Edit the policy {stored}"), Field::hidden("name", stored)),
+    };
+    let scope = if is_for_all(policy) { "all" } else { "selector" };
+    let principals = Field::new("principals", "Principals", &policy.principals.join("\n"))
+        .hint("One in each line: user:EMAIL, group:NAME, robot:NAME or allClusterUsers.");
+    let roles = Field::new("roles", "Roles", &policy.roles.join(", "))
+        .hint("Roles of Pachyderm, such as repoReader, projectViewer.");
+    let project = Field::new("project", "Project", &policy.project)
+        .hint("Leave it empty to bind the roles on the whole cluster.");
+    Form::new(visit, &title, command(policy), &back(visit))
+        .effect("Agents bind the roles in the selected clusters and keep them in force. The next page shows the affected clusters before anything changes.")
+        .field(name)
+        .field(Field::new("scope", "Clusters", scope).options(&SCOPES))
+        .field(Field::new("selector", "Selector", &policy.selector).hint("Such as region=eu,team=data."))
+        .field(principals.multiline().required())
+        .field(roles.required())
+        .field(project)
+        .field(Field::new("description", "Description", &policy.description).hint("For other administrators; optional."))
+}
+
+fn command(policy: &AccessPolicy) -> Command {
+    if policy.name.is_empty() {
+        return muster(
+            "fleet policy set --selector SELECTOR --principal PRINCIPAL --role ROLE NAME",
+        );
+    }
+    let start = if is_for_all(policy) { "fleet policy set --all" } else { "fleet policy set" };
+    let start = muster(start).flag("--selector", &policy.selector);
+    let command = policy.principals.iter().fold(start, |line, it| line.flag("--principal", it));
+    command
+        .flag("--role", &policy.roles.join(","))
+        .flag("--project", &policy.project)
+        .flag("--description", &policy.description)
+        .argument(&policy.name)
+}
+
+async fn set(visit: &Visit, dry_run: bool) -> Result<PolicyPlan, Status> {
+    let policy = entered(visit);
+    let is_empty = policy.selector.split(',').all(|term| term.trim().is_empty());
+    if is_empty != (visit.get("scope") == "all") {
+        return Err(Status::invalid_argument("either enter a selector, or choose all clusters"));
+    }
+    let request = SetPolicyRequest { policy: Some(policy), dry_run };
+    Ok(api(visit).set_policy(request).await?.into_inner())
+}
+
+async fn save(visit: &Visit) -> Result<String, Status> {
+    let is_changed = set(visit, false).await?.changed;
+    Ok(if is_changed { "The policy is saved." } else { "Nothing was changed." }.to_owned())
+}
+
+pub(in crate::web::console) async fn remove(visit: &Visit) -> Outcome {
+    let name = visit.get("name");
+    let request = RemovePolicyRequest { name: name.to_owned(), dry_run: !visit.is_post() };
+    let plan = api(visit).remove_policy(request).await?.into_inner();
+    if visit.is_post() {
+        return Ok(visit.done(PATH, &format!("The policy {name} is removed.")));
+    }
+    let command = muster("fleet policy remove").argument(name);
+    let mut page = plan_page(visit, &format!("Remove the policy {name}"), command, &plan);
+    page.confirmation = Some(Confirmation {
+        fields: Vec::new(),
+        button: "Remove the policy",
+        class: "danger",
+        links: vec![("Cancel", policy_url(name))],
+    });
+    Ok(visit.show(&page))
+}
+
+fn plan_page<'a>(visit: &'a Visit, title: &str, command: Command, plan: &PolicyPlan) -> Page<'a> {
+    let mut page = Page::new(visit.frame(title, command).without_updates());
+    let changes = [
+        ("Roles are granted", "The roles are granted in", plan.added.as_ref()),
+        ("Roles change", "The roles change in", plan.updated.as_ref()),
+        ("Roles end", "The roles end in", plan.removed.as_ref()),
+    ];
+    let mut effects = vec!["Nothing has changed yet.".to_owned()];
+    for (title, effect, sample) in changes.into_iter().filter(|it| total(it.2) > 0) {
+        effects.push(format!("{effect} {}.", sample_text(sample)));
+        let rows = sample.into_iter().flat_map(|it| &it.clusters).map(|it| {
+            let state = if it.managed {
+                Cell::State(Badge::new("good", "Managed"), String::new())
+            } else {
+                Cell::State(NOT_MANAGED, "No effect until it has an agent.".to_owned())
+            };
+            cluster_row(&it.id, state)
+        });
+        let rows: Vec<_> = rows.collect();
+        page.sections.push(Section {
+            title,
+            columns: vec![column("Cluster"), column("State"), column("Action")],
+            summary: listed(rows.len(), total(sample)),
+            rows,
+            ..Section::default()
+        });
+    }
+    if page.sections.is_empty() {
+        effects.push("No cluster is affected.".to_owned());
+    } else if plan.previous.is_some() {
+        effects.push("Agents remove only roles that they have bound.".to_owned());
+    }
+    page.banners.push(("info", effects.join(" ")));
+    let [previous, current] =
+        [&plan.previous, &plan.current].map(|it| it.as_ref().map(policy_fields));
+    page.facts = match (previous, current) {
+        (Some(previous), Some(current)) => {
+            facts(previous.into_iter().zip(current).map(|((name, old), (_, new))| {
+                let change = format!("{} → {}", or_dash(&old), or_dash(&new));
+                (name, if old == new { new } else { change })
+            }))
+        }
+        (previous, current) => facts(previous.or(current).into_iter().flatten()),
+    };
+    page
+}
+
+pub(in crate::web::console) async fn confirm(visit: &Visit) -> Outcome {
+    let found = api(visit).list_policies(ListPoliciesRequest::default()).await?.into_inner();
+    let clusters = count(total(found.newer_state.as_ref()), "cluster");
+    Form::new(visit, "Confirm the policies", muster("fleet policy confirm"), PATH)
+        .effect(format!(
+            "In {clusters}, agents give up the policies from after the backup and apply the \
+             restored ones. That can end roles, and bring back roles that were removed."
+        ))
+        .effect("The page Locks then no longer lists the locks that the restore has lost, so lock these users first.")
+        .destructive()
+        .run("Confirm the policies", async {
+            let confirmed = api(visit).confirm_policies(ConfirmPoliciesRequest {}).await;
+            confirmed.map(|_| "The policies are confirmed.".to_owned())
+        })
+        .await
+}

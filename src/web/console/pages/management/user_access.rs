@@ -1,0 +1,148 @@
+//! Where a user has which roles, and why.
+
+use std::collections::BTreeMap;
+
+use muster_proto::muster::v1::{AccessGrant, ClusterFilter, GetAccessRequest, GetAccessResponse};
+use tonic::Code;
+
+use super::lock_actions::LOCK_PATH;
+use super::locks::lock_url;
+use super::policies::policy_url;
+use super::{Button, NOT_MANAGED, Page, api, facts, sample_text};
+use crate::fleet::management_display::resource_text;
+use crate::state::auth::principal::USER_PREFIX;
+use crate::web::console::Outcome;
+use crate::web::console::command::muster;
+use crate::web::console::pages::section::{Cell, Filter, Row, Section, column, optional};
+use crate::web::console::text::{cluster_url, or_dash, sentence};
+use crate::web::console::visit::{Visit, url};
+
+pub(super) const PATH: &str = "/console/policies/access";
+const FILTERS: &[Filter] = &[
+    Filter { name: "principal", label: "User or group", example: "ada@example.com or group:data" },
+    Filter { name: "cluster", label: "Only in the cluster", example: "ID" },
+];
+
+pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+    let (principal, cluster) = (visit.get("principal").trim(), visit.get("cluster").trim());
+    let command = muster("fleet access")
+        .flag("--cluster", cluster)
+        .argument(if principal.is_empty() { "USER" } else { principal });
+    let mut page = Page { filters: FILTERS, ..Page::new(visit.frame("Access of a user", command)) };
+    if principal.is_empty() {
+        let text = "Enter a user or a group to see in which clusters it has roles, and why.";
+        page.banners.push(("idle", text.to_owned()));
+        return Ok(visit.show(&page));
+    }
+    let ids = (!cluster.is_empty()).then(|| cluster.to_owned()).into_iter().collect();
+    let filter = Some(ClusterFilter { ids, ..ClusterFilter::default() });
+    let request = GetAccessRequest { principal: principal.to_owned(), filter };
+    match api(visit).get_access(request).await {
+        Ok(access) => describe(&mut page, access.get_ref()),
+        Err(status) if status.code() == Code::InvalidArgument => {
+            page.banners.push(("bad", sentence(status.message())));
+        }
+        Err(status) => return Err(status),
+    }
+    Ok(visit.show(&page))
+}
+
+fn describe(page: &mut Page<'_>, access: &GetAccessResponse) {
+    let (visit, principal) = (page.frame.visit, &access.principal);
+    let mut fields = vec![("principal", principal.clone())];
+    if principal.starts_with(USER_PREFIX) {
+        let groups = match access.groups_seen_at {
+            None => "Not known, so policies for the user's groups are not listed.".to_owned(),
+            seen => {
+                let groups = or_dash(&access.groups.join(", "));
+                format!("{groups} (seen {})", visit.relative(seen).text())
+            }
+        };
+        fields.push(("groups", groups));
+        if access.lock.is_some() {
+            let text = "The user is locked. The roles apply again after an unlock.";
+            page.banners.push(("warn", text.to_owned()));
+            page.buttons.push(Button { text: "See the lock", url: lock_url(principal), class: "" });
+        } else {
+            let lock = url(LOCK_PATH, &[("user", principal)]);
+            page.offer("LockUser", "danger", "Lock the user", &lock);
+        }
+    }
+    page.facts = facts(fields);
+    page.sections.push(reasons(&access.grants));
+    if !access.grants.is_empty() {
+        page.sections.push(clusters(visit, &access.grants));
+    }
+}
+
+fn roles(grant: &AccessGrant) -> String {
+    let policy = grant.policy.as_ref();
+    let text =
+        policy.map(|it| format!("{} on {}", it.roles.join(", "), resource_text(&it.project)));
+    text.unwrap_or_default()
+}
+
+fn policy_name(grant: &AccessGrant) -> &str {
+    grant.policy.as_ref().map_or("", |it| &it.name)
+}
+
+fn reasons(grants: &[AccessGrant]) -> Section {
+    let note = "Roles that were bound in a cluster itself are not listed.";
+    let row = |grant: &AccessGrant| Row {
+        name: policy_name(grant).to_owned(),
+        cells: vec![
+            Cell::Text(grant.through.join(", ")),
+            Cell::Text(roles(grant)),
+            Cell::Text(sample_text(grant.clusters.as_ref())),
+            Cell::Action("Details", policy_url(policy_name(grant))),
+        ],
+    };
+    Section {
+        title: "Policies that apply",
+        columns: vec![
+            column("Policy"),
+            column("Through"),
+            optional("Roles"),
+            optional("In"),
+            column("Action"),
+        ],
+        rows: grants.iter().map(row).collect(),
+        empty: format!("No policy grants a role. {note}"),
+        summary: note.to_owned(),
+        ..Section::default()
+    }
+}
+
+/// A grant names only its first clusters, so later ones would lack some of their roles.
+fn clusters(visit: &Visit, grants: &[AccessGrant]) -> Section {
+    let samples = grants.iter().filter_map(|it| it.clusters.as_ref());
+    let cut = samples.filter(|it| u64::try_from(it.clusters.len()).is_ok_and(|len| len < it.total));
+    let last = cut.filter_map(|it| it.clusters.last()).map(|it| &it.id).min();
+    let mut found: BTreeMap<String, (bool, Vec<String>)> = BTreeMap::new();
+    for grant in grants {
+        let clusters = grant.clusters.iter().flat_map(|it| &it.clusters);
+        for cluster in clusters.filter(|it| last.is_none_or(|last| it.id <= *last)) {
+            let entry = found.entry(cluster.id.clone()).or_insert((cluster.managed, Vec::new()));
+            entry.1.push(format!("{} ({})", roles(grant), policy_name(grant)));
+        }
+    }
+    let section = Section {
+        title: "Clusters",
+        columns: vec![column("Cluster"), column("Roles"), column("Action")],
+        ..Section::default()
+    };
+    let mut section = section.paged(visit, "after", found, |id, (is_managed, roles)| {
+        let roles = roles.join("; ");
+        let roles = if is_managed {
+            Cell::Text(roles)
+        } else {
+            Cell::State(NOT_MANAGED, format!("Once it has an agent: {roles}"))
+        };
+        vec![roles, Cell::Action("Details", cluster_url(id))]
+    });
+    if last.is_some() {
+        "Only the first clusters are listed. For another one, enter its ID above."
+            .clone_into(&mut section.summary);
+    }
+    section
+}

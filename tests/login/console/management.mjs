@@ -1,0 +1,139 @@
+// Policies, locks and enrollment. The tests take the part of the agents.
+
+import assert from 'node:assert/strict';
+
+import { check } from './crawl.mjs';
+import { MARKUP, button, link, sees } from './site.mjs';
+
+const text = (page) => page.locator('main').innerText();
+const row = (page, name) => page.getByRole('row').filter({ has: page.getByRole('rowheader', { name, exact: true }) });
+const field = (page, name) => page.locator(`#field-${name}`);
+
+/// Clicks, and waits for the next page.
+const follow = (page, element) => Promise.all([page.waitForEvent('load'), element.click()]);
+
+async function fill(page, values) {
+  for (const [name, value] of Object.entries(values)) await field(page, name).fill(value);
+}
+
+export function managementScenarios(site, pictures) {
+  const visit = (scripts, flow) => site.visit({ scripts, token: site.root }, flow);
+  const manage = (method, request) => site.call(`muster.v1.Management/${method}`, request);
+  const policy = async (name) => (await manage('ListPolicies')).policies.find((it) => it.policy.name === name)?.policy;
+  const isLocked = async (user) => Boolean((await manage('GetAccess', { principal: user })).lock);
+
+  return {
+    'console: a policy is created, changed and removed after its plan, without scripts': () => visit(false, async (page) => {
+      await site.enroll('lab-1', { team: 'lab' });
+      await site.sync('lab-1');
+      await site.enroll('lab-2', { team: 'lab' });
+      await follow(page, link(page, 'Policies'));
+      await follow(page, link(page, 'Create a policy'));
+      await fill(page, { name: 'lab', principals: 'user:ada@example.com\ngroup:R, D', roles: 'repoReader', description: MARKUP });
+      await follow(page, button(page, 'Show the plan'));
+      assert.match(await page.getByRole('alert').innerText(), /Either enter a selector, or choose all clusters/);
+      await fill(page, { selector: 'team=lab' });
+      await follow(page, button(page, 'Show the plan'));
+      await follow(page, link(page, 'Edit again'));
+      await follow(page, button(page, 'Show the plan'));
+      assert.match(await text(page), /The roles are granted in 2 clusters \(1 not managed\)/);
+      assert.match(await row(page, 'lab-2').innerText(), /No effect until it has an agent/);
+      assert.equal(await policy('lab'), undefined);
+      await follow(page, button(page, 'Save the policy'));
+      const { principals, description } = await policy('lab');
+      assert.deepEqual([principals, description], [['group:R, D', 'user:ada@example.com'], MARKUP]);
+      assert.equal(await page.locator('#injected').count(), 0);
+      assert.match(await row(page, 'lab-1').innerText(), /Pending/);
+      await site.sync('lab-1');
+      await page.reload();
+      assert.match(await row(page, 'lab-1').innerText(), /Applied/);
+      assert.match(await row(page, 'lab-2').innerText(), /Not managed/);
+
+      await site.sync('lab-1', { drift: [{ kind: 'DRIFT_KIND_REFUSED', policy: 'lab', principal: 'group:R, D', role: 'repoReader', detail: 'no' }] });
+      await follow(page, link(page, 'Details of lab-1'));
+      assert.match(await row(page, 'lab').innerText(), /repoReader for group:R, D on cluster\s+refused: no/);
+      await follow(page, link(page, 'Rotate secrets'));
+      await follow(page, button(page, 'Rotate the secrets'));
+      assert.match(await page.locator('#management').innerText(), /lab \(applied\).*unfinished, requested/s);
+
+      await page.goto(`${site.url}/policies/access`);
+      await page.getByLabel('User or group').fill('Ada@example.com');
+      await follow(page, button(page, 'Look up'));
+      assert.match(await row(page, 'lab').innerText(), /user:ada@example.com\s+repoReader on cluster/);
+      assert.match(await row(page, 'lab-1').innerText(), /repoReader on cluster \(lab\)/);
+      await follow(page, link(page, 'Details of lab'));
+      await follow(page, link(page, 'Edit'));
+      await fill(page, { roles: 'repoWriter' });
+      await follow(page, button(page, 'Show the plan'));
+      assert.match(await text(page), /The roles change in 2 clusters.*repoReader → repoWriter/s);
+      await follow(page, link(page, 'Cancel'));
+      await follow(page, link(page, 'Remove'));
+      assert.match(await text(page), /The roles end in 2 clusters/);
+      assert.deepEqual((await policy('lab')).roles, ['repoReader']);
+      await follow(page, button(page, 'Remove the policy'));
+      assert.equal(await page.getByRole('status').innerText(), 'The policy lab is removed.');
+      assert.equal(await policy('lab'), undefined);
+    }),
+
+    'console: a lock needs a confirmation, and its page follows the clusters': () => visit(true, async (page) => {
+      const user = 'eve@example.com';
+      for (const id of ['near', 'away', 'alone']) await site.enroll(id);
+      await site.sync('near');
+      await site.sync('away', { problem: 'cannot revoke tokens' });
+      await follow(page, link(page, 'Locks'));
+      await follow(page, link(page, 'Lock a user'));
+      await fill(page, { user: 'robot:ci' });
+      await follow(page, button(page, 'Continue'));
+      assert.match(await page.getByRole('alert').innerText(), /Only users can be locked/);
+      await fill(page, { user });
+      await follow(page, button(page, 'Continue'));
+      assert.match(await text(page), /Every managed cluster revokes.*Check the spelling/s);
+      await fill(page, { reason: 'has left', confirmation: 'eve' });
+      await follow(page, button(page, 'Lock the user'));
+      assert.ok(!await isLocked(user));
+      await fill(page, { confirmation: user });
+      await follow(page, button(page, 'Lock the user'));
+      await sees(page, `user:${user}`);
+      assert.ok(await isLocked(user));
+      assert.match(await page.getByRole('status').innerText(), /is locked.*knows no login of this user/);
+      assert.match(await row(page, 'near').innerText(), /Pending/);
+      assert.match(await row(page, 'away').innerText(), /Unreachable\s+Cannot revoke tokens/);
+      assert.match(await row(page, 'alone').innerText(), /Not managed/);
+      assert.match(await text(page), /has left.*pachctl auth revoke --user user:eve@example.com/s);
+      await site.sync('near');
+      await row(page, 'near').getByText('Confirmed').waitFor();
+
+      await follow(page, link(page, 'Unlock'));
+      await follow(page, button(page, 'Unlock the user'));
+      assert.ok(!await isLocked(user));
+      assert.equal(await row(page, `user:${user}`).count(), 0);
+      await follow(page, link(page, 'Show unlocked users'));
+      assert.match(await row(page, `user:${user}`).innerText(), /Unlocked/);
+    }),
+
+    'console: an enrollment token is shown once, and works until it is revoked': () => visit(true, async (page) => {
+      await follow(page, link(page, 'Enrollment'));
+      await follow(page, link(page, 'Create a token'));
+      await fill(page, { uses: '0', labels: 'team=guests' });
+      await follow(page, button(page, 'Create the token'));
+      assert.match(await page.getByRole('alert').innerText(), /must be 1 to 1000/);
+      await fill(page, { uses: '2' });
+      await follow(page, button(page, 'Create the token'));
+      const enrollmentToken = await page.locator('#instructions code').first().innerText();
+      assert.deepEqual(await check(page, '/enrollment/token, created', pictures), []);
+      const enroll = (id) => site.send('muster.v1.Management/Enroll', { ...site.enrollment(id), enrollmentToken }, '');
+      assert.deepEqual((await (await enroll('guest-1')).json()).labels, { team: 'guests' });
+
+      await follow(page, link(page, 'Done'));
+      assert.ok(!(await page.content()).includes(enrollmentToken));
+      assert.match(await row(page, 'guest-1').innerText(), /Install its agent/);
+      assert.equal(await row(page, 'localhost').count(), 0);
+      await follow(page, page.getByRole('row').filter({ hasText: '1 of 2' }).getByRole('link'));
+      await follow(page, button(page, 'Revoke the token'));
+      assert.equal((await enroll('guest-2')).status, 401);
+      await site.sync('guest-1');
+      await page.reload();
+      assert.equal(await row(page, 'guest-1').count(), 0);
+    }),
+  };
+}
