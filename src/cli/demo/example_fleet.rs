@@ -15,7 +15,7 @@ use super::setup::retry_on_replicas;
 use super::simulated_clusters::ID_NOT_UNIQUE;
 use crate::output::Failure;
 
-/// Only the clusters of this file have this label.
+/// The demo's receivers ignore clusters with this label.
 pub(super) const TEAM: &str = "team";
 const MAINTENANCE_SECONDS: i64 = 4 * 60 * 60;
 

@@ -18,7 +18,7 @@ use super::receivers::{self, NOTIFY, NotifyFlags, TIER};
 use super::replicas::{Replicas, RootChannel};
 use super::setup::retry_on_replicas;
 use super::simulated_clusters::SimulatedClusters;
-use super::{INTERVAL, RETRY_PAUSE};
+use super::{INTERVAL, RETRY_PAUSE, print_step};
 use crate::output::{self, Failure};
 
 /// LOST takes ten times the grace period of the replicas, and a receiver may take 15 s to fail.
@@ -212,7 +212,7 @@ impl IncidentDemo<'_> {
         };
         let mut lines = vec![heading];
         lines.extend(text.lines().filter(|line| self.printed.insert((*line).to_owned())));
-        self.print(&lines.join("\n         | "));
+        print_step(self.started, &lines);
         if self.delivery == Some(Ok(())) {
             self.delivery = Some(self.wait_for_delivery(incident).await?.map_or(Ok(()), Err));
         }
@@ -244,7 +244,6 @@ impl IncidentDemo<'_> {
     }
 
     fn print(&self, text: &str) {
-        // The demo continues without a reader.
-        drop(output::data(&format!("{:>5.1} s  {text}\n", self.started.elapsed().as_secs_f64())));
+        print_step(self.started, &[text]);
     }
 }

@@ -24,13 +24,16 @@ mod example_fleet;
 mod failover_test;
 mod inbox;
 mod incident;
+mod management;
 mod receivers;
 mod replicas;
 mod setup;
 mod simulated_clusters;
+mod stand_in;
 
 use example_fleet::ExampleFleet;
 use incident::Clients;
+use management::ManagementDemo;
 use receivers::NotifyFlags;
 use replicas::Replicas;
 use simulated_clusters::SimulatedClusters;
@@ -45,7 +48,8 @@ const ONCE_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Start three local replicas and a simulated fleet. The replicas get a self-issued license, and
 /// the clusters send heartbeats. One cluster stops for a while, to show an incident with its
-/// notifications. A link opens the web console.
+/// notifications. Then two stand-ins for clusters are enrolled, and a user is locked in both. A link
+/// opens the web console.
 #[derive(Debug, Args)]
 pub(super) struct Demo {
     /// Directory for the data, which the next run reuses. Default: a temporary directory.
@@ -91,7 +95,7 @@ impl Demo {
             interrupted = shutdown_signal() => return Err(interrupted),
         };
         if self.once {
-            let steps = run_once(&mut replicas, &mut fleet, &until, &self.notify);
+            let steps = Box::pin(run_once(&mut replicas, &mut fleet, folder, &until, &self.notify));
             let result = tokio::select! {
                 done = tokio::time::timeout_at(end, steps) => {
                     let late = format!("not completed within {} s", ONCE_TIMEOUT.as_secs());
@@ -110,18 +114,19 @@ impl Demo {
             let link = console_link(&replicas).await?;
             self.print_instructions(folder, &config, &replicas, &until, &link)?;
             let clients = Clients::of(&replicas);
-            let show_incident = async {
-                let incident = async {
-                    if let Err(failure) = incident::run(&clients, &fleet, &self.notify).await {
-                        output::write_stderr_line(&failure.summary());
-                    }
+            let mut management = ManagementDemo::new(&replicas, folder)?;
+            let show = async {
+                let report = |failure: Failure| output::write_stderr_line(&failure.summary());
+                let steps = async {
+                    incident::run(&clients, &fleet, &self.notify).await.unwrap_or_else(report);
+                    management.run().await.unwrap_or_else(report);
                 };
-                tokio::join!(incident, examples.send_heartbeats());
+                tokio::join!(steps, examples.send_heartbeats());
                 std::future::pending().await
             };
             tokio::select! {
                 failure = restart_killed(&mut replicas) => Err(failure),
-                never = show_incident => never,
+                never = show => never,
             }
         });
         // Ctrl-C also stops the replicas, which is no failure.
@@ -209,15 +214,28 @@ async fn console_link(replicas: &Replicas) -> Result<String, Failure> {
 /// Writes a config file whose active contexts are the demo with its root token, and returns the
 /// absolute path. The name is not `config.json`, because `--data` may be the user's `.pachyderm`.
 fn write_config(folder: &Path, replicas: &Replicas) -> io::Result<PathBuf> {
-    let address = format!("grpc://{}", replicas.addresses().next().unwrap_or_default());
+    let address = replicas.addresses().next().unwrap_or_default();
+    let path = std::path::absolute(folder.join("demo-config.json"))?;
+    write_secret(&path, &config_text(&address, replicas.root_token()))?;
+    Ok(path)
+}
+
+/// A config file for the server at `HOST:PORT`.
+fn config_text(address: &str, token: &str) -> String {
+    let address = format!("grpc://{address}");
     let config = json!({ "v2": {
         "active_context": "demo",
         "active_enterprise_context": "demo",
-        "contexts": { "demo": { "pachd_address": address, "session_token": replicas.root_token() } },
+        "contexts": { "demo": { "pachd_address": address, "session_token": token } },
     }});
-    let path = std::path::absolute(folder.join("demo-config.json"))?;
-    write_secret(&path, &format!("{config:#}\n"))?;
-    Ok(path)
+    format!("{config:#}\n")
+}
+
+/// Prints a step with its time, and below it the further lines as its output.
+fn print_step(started: Instant, lines: &[&str]) {
+    let (seconds, text) = (started.elapsed().as_secs_f64(), lines.join("\n         | "));
+    // The demo continues without a reader.
+    drop(output::data(&format!("{seconds:>5.1} s  {text}\n")));
 }
 
 /// Quotes a text for a POSIX shell, if necessary.
@@ -226,16 +244,18 @@ fn shell_word(text: &str) -> String {
     if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
-/// Tests a failover, then shows an incident.
+/// Tests a failover, then shows an incident, an enrollment and a lock.
 async fn run_once(
     replicas: &mut Replicas,
     fleet: &mut SimulatedClusters,
+    folder: &Path,
     until: &str,
     notify: &NotifyFlags,
 ) -> Result<(), Failure> {
     failover_test::run(replicas, fleet, until).await?;
     fleet.start_heartbeats(INTERVAL);
-    incident::run(&Clients::of(replicas), fleet, notify).await
+    incident::run(&Clients::of(replicas), fleet, notify).await?;
+    ManagementDemo::new(replicas, folder)?.run().await
 }
 
 /// The keys and tokens in the data directory, which the next run reuses.

@@ -111,6 +111,12 @@ impl Replicas {
         self.all.iter().map(|replica| format!("127.0.0.1:{}", replica.grpc_port + OPS_PORT_OFFSET))
     }
 
+    /// The URL of the first replica's login port.
+    pub(super) fn login_url(&self) -> String {
+        let port = self.all.first().map_or(GRPC_PORT, |replica| replica.grpc_port);
+        format!("http://127.0.0.1:{}/", port + LOGIN_PORT_OFFSET)
+    }
+
     pub(super) fn licenses(&self) -> Vec<LicenseClient<RootChannel>> {
         self.channels().map(LicenseClient::new).collect()
     }
@@ -143,7 +149,7 @@ impl Replicas {
         self.channels().map(NotificationClient::new).collect()
     }
 
-    fn channels(&self) -> impl Iterator<Item = RootChannel> {
+    pub(super) fn channels(&self) -> impl Iterator<Item = RootChannel> {
         let channels = self.all.iter().map(|replica| replica.channel.clone());
         channels.map(|channel| InterceptedService::new(channel, self.root.clone()))
     }

@@ -57,6 +57,16 @@ fn demo_loses_no_acknowledged_write_at_a_failover_and_sends_an_incident() {
         "| Muster: [acknowledged] lost: demo-0\n",
         "| Muster: [resolved] lost: demo-0\n",
         "the receiver of --notify has accepted all notifications\n",
+        "Each cluster is a small stand-in",
+        "muster fleet enroll lab-eu ",
+        "| Muster: create the OIDC client lab-eu",
+        "| cluster lab-us is enrolled\n",
+        "has a token of lab-us: muster auth whoami\n         | You are \"user:ada@example.com\"\n",
+        "muster auth lock ada@example.com",
+        "2 confirmed, 0 pending, 0 unreachable, 9 unmanaged\n",
+        "lab-eu refuses the token",
+        "lab-us refuses the token",
+        "(try logging in again)",
     ] {
         rest = rest.split_once(text).unwrap_or_else(|| panic!("{text}:\n{shown}")).1;
     }
@@ -151,6 +161,10 @@ fn demo_suggests_working_commands_and_continues_after_a_failed_delivery() {
     assert!(receiver.requests(Some(403))[0].text.contains("AdaptiveCard"));
     assert!(!receiver.requests(Some(403)).iter().any(|it| it.text.contains("payroll")));
     assert!(!run("muster notification list").contains("demo"));
+    wait::until("the lock", || {
+        fs::read_to_string(&log).ok().filter(|text| text.contains("lab-us refuses the token"))
+    });
+    assert!(run("muster fleet list --managed").contains("lab-eu"));
 
     let config = fs::metadata(user.home().join(data).join("demo-config.json")).unwrap();
     assert_eq!(config.permissions().mode() & 0o777, 0o600);
