@@ -110,7 +110,7 @@ pub(super) fn select(
     command: &SetClusterAttributes,
 ) -> Result<Vec<String>, Status> {
     let change = AttributeChange::new(command).map_err(CallError::Rejected)?;
-    let clusters = search.scan(state.fleet().iter());
+    let clusters = search.scan(query.candidates(state));
     let matching = clusters.filter(|(id, cluster)| query.matches(id, cluster, now));
     let ends_maintenance = command.maintenance_until_us.is_some_and(|until| until <= now.0);
     let has_only_windows =

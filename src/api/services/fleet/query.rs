@@ -82,6 +82,15 @@ impl Query {
             && self.silent_for_us == 0
     }
 
+    /// The clusters that can match: without a scan if the filter has IDs.
+    pub(super) fn candidates<'a>(
+        &'a self,
+        state: &'a State,
+    ) -> impl Iterator<Item = (&'a str, &'a Cluster)> {
+        let named = self.ids.iter().filter_map(|id| Some((id.as_str(), state.fleet().get(id)?)));
+        named.chain(self.ids.is_empty().then(|| state.fleet().iter()).into_iter().flatten())
+    }
+
     pub(crate) fn matches(&self, id: &str, cluster: &Cluster, now: LogTime) -> bool {
         let is_in = |set: &BTreeSet<String>, value: &str| set.is_empty() || set.contains(value);
         id.starts_with(&self.id_prefix)
@@ -287,10 +296,11 @@ fn counts(state: &State) -> Vec<ClusterCount> {
 pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryResponse {
     let fleet = state.fleet();
     let monitoring = fleet.monitoring();
-    let count = |is_counted: &dyn Fn(&Cluster) -> bool| {
-        let clusters = search.scan(fleet.iter()).filter(|(_, cluster)| is_counted(cluster)).count();
-        u64::try_from(clusters).unwrap_or(u64::MAX)
-    };
+    let in_maintenance = search.scan(fleet.iter()).map(|(_, cluster)| cluster);
+    let in_maintenance =
+        in_maintenance.map(|it| u64::from(monitoring.maintenance_end(it, now).is_some())).sum();
+    let silent = search.scan(fleet.counts().unhealthy_after(None));
+    let silent = silent.take_while(|(status, _)| *status >= Health::Missing);
     let problems = fleet.counts().unhealthy_after(None);
     let problems = problems.take_while(|(status, _)| *status >= Health::Late).take(SUMMARY_MAX);
     let kinds = [IncidentKind::FleetDisrupted, IncidentKind::RegionDisrupted];
@@ -310,13 +320,19 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
             .scan(state.management().clusters().iter())
             .map(|it| u64::from(it.report.is_some()))
             .sum(),
-        in_maintenance: count(&|it| monitoring.maintenance_end(it, now).is_some()),
-        suppressed: count(&|it| it.health.status >= Health::Missing && !it.health.alerted),
+        in_maintenance,
+        suppressed: silent
+            .filter_map(|(_, id)| fleet.get(id))
+            .map(|it| u64::from(!it.health.alerted))
+            .sum(),
         disruptions: disruptions
             .map(|it| Disruption { region: it.subject.clone(), since: it.opened().to_proto() })
             .collect(),
         maintenance: windows.map(|it| window_message(&it.window, now)).collect(),
-        cluster_maintenance: single_cluster_messages(search, state, now),
+        cluster_maintenance: match in_maintenance {
+            0 => Vec::new(),
+            _ => single_cluster_messages(search, state, now),
+        },
         outages: outages
             .into_iter()
             .filter(|(_, outage)| is_known(outage))
