@@ -10,6 +10,7 @@ use crate::support::authority::code;
 use crate::support::cli::{Cli, CommandOutput};
 use crate::support::identity_admin::setup_with_data_key;
 use crate::support::replicas::{Replicas, Setup};
+use crate::support::test_pachd::TestPachd;
 use crate::support::webhook_server::WebhookServer;
 
 /// All secrets contain `hush`.
@@ -32,6 +33,7 @@ maintenance:
   over: {clusters: [b], end: 2020-01-01}
 ---
 role_bindings:
+  allClusterUsers: [projectCreator]
   robot:ci: [clusterAdmin]
   user:ann@example.com: [licenseAdmin, debugger]
 connectors:
@@ -62,7 +64,7 @@ fn add_clusters(cli: &Cli) {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn all_kinds_are_applied_exported_and_pruned() {
     let (_key, setup) = setup_with_data_key();
     let replicas = start_setup_with_auth(1, setup).await;
@@ -84,19 +86,85 @@ async fn all_kinds_are_applied_exported_and_pruned() {
     // What an interrupted command has done is not repeated.
     run(&cli, "apply -f -", "clusters: {a: {region: eu}, b: {muted: true, mute_reason: lab}}", 0);
     let rest = run(&cli, "apply -f config", "", 0).out;
-    assert!(rest.contains("Plan: 9 to create, 1 to update, 0 to delete, 1 unchanged"), "{rest}");
+    assert!(rest.contains("Plan: 9 to create, 1 to update, 0 to delete, 2 unchanged"), "{rest}");
     run(&cli, "diff -f config --prune", "", 0);
     assert!(cli.ok(&["idp", "get-connector", "mock"]).contains("hush 2"));
 
     let exported = run(&cli, "export", "", 0).out;
     let origin = chat.url.split('/').take(3).collect::<Vec<_>>().join("/");
-    expect![[""]].assert_eq(&exported.replace(&origin, "CHAT"));
-    assert_eq!(run(&cli, "apply --prune -f -", &exported, 0).out, "No changes: 11 unchanged.\n");
+    expect![[r#"
+        clusters:
+          a:
+            region: eu
+            tier: production
+            labels:
+              cost: "0123"
+              team: data
+            interval: 1h30m
+          b:
+            muted: true
+            mute_reason: lab
+        policies:
+          readers:
+            selector: team=data
+            principals:
+              - group:a
+              - group:b
+            roles:
+              - repoReader
+        receivers:
+          chat:
+            kind: slack
+            urls:
+              - CHAT/(secret)
+            selector: team=nobody
+            repeat: 0s
+            bearer_token: stored
+        maintenance:
+          move:
+            clusters:
+              - b
+            start: "2098-01-01T00:00:00Z"
+            end: "2098-01-02T10:00:00Z"
+          weekly:
+            selector: ""
+            schedule: 0 2 * * SAT
+            duration: 2h
+            time_zone: Europe/Berlin
+        role_bindings:
+          allClusterUsers:
+            - projectCreator
+          "robot:ci":
+            - clusterAdmin
+          "user:ann@example.com":
+            - debugger
+            - licenseAdmin
+        connectors:
+          mock:
+            name: Mock
+            type: mockPassword
+            config:
+              password: stored
+              username: "007"
+        clients:
+          app:
+            name: App
+            secret: stored
+            redirect_uris:
+              - https://app.example/cb
+          tool:
+            name: Tool
+            public: true
+            device_flow: true
+    "#]]
+    .assert_eq(&exported.replace(&origin, "CHAT"));
+    assert_eq!(run(&cli, "apply --prune -f -", &exported, 0).out, "No changes: 12 unchanged.\n");
 
     secrets_are_kept_and_replaced(&cli, &exported);
     the_servers_objections_change_nothing(&cli);
     use_token(&cli, &create_robot_token(&replicas.client(0), "ci", 0).await);
     pruning_keeps_what_logins_need(&cli, replicas.replica(0).identity);
+    the_clients_of_clusters_are_protected(&cli, &TestPachd::start(12).await);
 }
 
 fn secrets_are_kept_and_replaced(cli: &Cli, exported: &str) {
@@ -111,7 +179,19 @@ fn secrets_are_kept_and_replaced(cli: &Cli, exported: &str) {
     write(cli, "config/password", "hush-5");
     let json: Value = serde_json::from_str(&run(cli, "diff -f config -o json", "", 1).out).unwrap();
     assert_eq!(json["changes"][0]["fields"][0]["field"], "urls");
-    expect![[""]].assert_eq(&run(cli, "apply -f config", "", 0).out);
+    expect![[r#"
+        ~ receiver chat
+            ~ urls: (secret) -> (secret)
+            ~ credentials: (secret) -> (secret)
+        ~ connector mock
+            ~ config.password: (secret) -> (secret)
+        ~ client app
+            ~ secret: (secret) -> (secret)
+        ! maintenance over is skipped: its end is in the past
+        Plan: 0 to create, 3 to update, 0 to delete, 9 unchanged.
+        All changes are applied.
+    "#]]
+    .assert_eq(&run(cli, "apply -f config", "", 0).out);
     assert!(cli.ok(&["idp", "get-client", "app"]).contains("hush-4"));
     run(cli, "diff -f config", "", 0);
 }
@@ -143,7 +223,20 @@ clients:
   new: {name: New, secret: stored}
 ";
     let before = run(cli, "export", "", 0).out;
-    expect![[""]].assert_eq(&run(cli, "apply -f -", file, 2).err);
+    expect![[r#"
+        error: the files have 11 problems, nothing was changed
+          cause: standard input:4: cluster b: invalid tier: it must have at most 63 letters, digits, '-', '_' and '.', and start and end with a letter or digit
+          cause: standard input:5: cluster c: it is not registered: run muster fleet enroll first
+          cause: standard input:7: policy p: unknown role "king"
+          cause: standard input:9: receiver hook: secret: the server has no such secret: give {file: PATH} or {env: NAME}
+          cause: standard input:10: receiver chat: urls: cannot read the variable NOT_SET: it is not set
+          cause: standard input:12: maintenance m: invalid schedule: it must be a cron expression such as 0 2 * * SAT, of days that exist
+          cause: standard input:14: role binding ann: the principal must be user:EMAIL, group:NAME, robot:NAME or allClusterUsers
+          cause: standard input:15: role binding user:bob: there is no role "king"
+          cause: standard input:21: connector mock: config.password: a secret must be {file: PATH}, {env: NAME} or stored
+          cause: standard input:22: connector other: unknown connector type "unknown"
+          cause: standard input:24: client new: secret: the server has no such secret: give {file: PATH} or {env: NAME}
+    "#]].assert_eq(&run(cli, "apply -f -", file, 2).err);
     assert_eq!(run(cli, "export", "", 0).out, before);
 }
 
@@ -156,18 +249,47 @@ fn pruning_keeps_what_logins_need(cli: &Cli, identity_port: u16) {
     });
     cli.ok_with(&["auth", "set-config"], &login.to_string());
     let refused = "role_bindings: {'robot:ci': [debugger]}\nclients: {app: {name: App}}";
-    expect![[""]].assert_eq(&run(cli, "apply -f -", refused, 2).err);
+    expect![[r#"
+        error: the files have 2 problems, nothing was changed
+          cause: standard input:1: role binding robot:ci: it would take roles from you: let another administrator apply it
+          cause: standard input:2: client app: redirect_uris: logins to this server would fail: first change muster auth set-config
+    "#]].assert_eq(&run(cli, "apply -f -", refused, 2).err);
 
     let nothing = "clusters: {a: {labels: {team: data}}}\npolicies: {}\nmaintenance:\n\
                    role_bindings: {}\nconnectors: {}\nclients: {}";
     run(cli, "diff -f -", nothing, 0);
     assert!(run(cli, "apply --prune -f -", nothing, 2).err.contains("confirmation required"));
-    expect![[""]].assert_eq(&run(cli, "apply --prune --yes -f -", nothing, 0).out);
+    expect![[r#"
+        ~ cluster a
+            - labels.cost: 0123
+        - policy readers
+            # ends in a (1 in all, 1 without an agent)
+        - maintenance move
+        - maintenance weekly
+        - role binding user:ann@example.com
+        - connector mock
+        - client tool
+        ! role binding allClusterUsers is skipped: you would lose its roles
+        ! role binding robot:ci is skipped: you would lose its roles
+        ! client app is skipped: logins to this server use it
+        Plan: 0 to create, 1 to update, 6 to delete, 0 unchanged.
+        All changes are applied.
+    "#]]
+    .assert_eq(&run(cli, "apply --prune --yes -f -", nothing, 0).out);
     run(cli, "diff --prune -f -", nothing, 0);
     let rest = run(cli, "export", "", 0).out;
     for kept in ["chat:", "robot:ci", "app:", "mute_reason"] {
         assert!(rest.contains(kept), "{kept}: {rest}");
     }
+}
+
+fn the_clients_of_clusters_are_protected(cli: &Cli, pachd: &TestPachd) {
+    cli.ok(&["fleet", "enroll", "lab", "--cluster", &pachd.address, "--yes"]);
+    let pruned = run(cli, "apply --prune --yes -f -", "clients: {}", 0).out;
+    assert!(pruned.contains("is skipped: the cluster lab uses it\nNo changes"), "{pruned}");
+    let edited = run(cli, "export clients", "", 0).out.replace("stored", "{file: config/token}");
+    let plan = run(cli, "diff -f -", &edited, 1).out;
+    assert!(plan.contains("# logins to the cluster lab fail until it has this secret"), "{plan}");
 }
 
 #[tokio::test]
@@ -179,7 +301,16 @@ async fn attributes_come_from_spreadsheets() {
     add_clusters(&cli);
     let plain = "id,region,label:team,muted\na,eu,data,no\nb,,007,yes\n";
     let plan = run(&cli, "diff -f -", plain, 1).out;
-    expect![[""]].assert_eq(&plan);
+    expect![[r#"
+        ~ cluster a
+            + labels.team: data
+            + region: eu
+        ~ cluster b
+            + labels.team: 007
+            + muted: true
+        Plan: 0 to create, 2 to update, 0 to delete, 0 unchanged.
+    "#]]
+    .assert_eq(&plan);
     let excel = "\u{feff}sep=;\r\nClusters, 2030;;;\r\n;;;\r\n;Cluster ID;REGION;Label: Team;Muted;Owner\r\n\
                  ; a ;eu;\"data\";FALSE;\"x;y\"\r\n\r\n;b;;=\"007\";TRUE\r\n;;;;\r\n";
     let utf16 = format!("\u{feff}{}", plain.replace(',', "\t"));
@@ -189,9 +320,28 @@ async fn attributes_come_from_spreadsheets() {
         assert_eq!(run(&cli, "diff -f Fleet.CSV", "", 1).out, plan);
     }
     run(&cli, "apply -f Fleet.CSV", "", 0);
-    run(&cli, "diff --prune -f -", &cli.ok(&["fleet", "list", "-o", "csv"]), 0);
+    for muting in [["--for=1h", "--reason=short"], ["--reason=lab", "--region="]] {
+        cli.ok(&[["fleet", "set", "b", "--mute"].as_slice(), &muting].concat());
+        run(&cli, "diff --prune -f -", &cli.ok(&["fleet", "list", "-o", "csv"]), 0);
+    }
+    let invalid = run(&cli, "apply -f -", "id,tier,label:costCenter\na,x,1\nb,x,1 2\n", 2).err;
+    assert!(invalid.contains("input:3: cluster b: labels.costCenter: it must have"), "{invalid}");
     run(&cli, "apply -f -", "id,region,label:team,tier\na,-,-,test\nb,,,test\n", 0);
-    expect![[""]].assert_eq(&run(&cli, "export", "", 0).out);
+    expect![[r#"
+        clusters:
+          a:
+            tier: test
+          b:
+            tier: test
+            labels:
+              team: "007"
+            muted: true
+            mute_reason: lab
+        policies: {}
+        receivers: {}
+        maintenance: {}
+    "#]]
+    .assert_eq(&run(&cli, "export", "", 0).out);
 }
 
 #[test]
@@ -217,7 +367,22 @@ clients: {a: [
     write(&cli, "files/b.json", "{\n\t\"clusters\": {\"x\": {},\n\t\"x\": {}}\n}");
     write(&cli, "files/sub/c.csv", "Title\n\nid;muted\n\nb;no\nc;perhaps\n;yes\nd;no;more\n");
     write(&cli, "files/.hidden.yaml", "[");
-    expect![[""]].assert_eq(&run(&cli, "diff -R -f files", "", 2).err);
+    expect![[r#"
+        error: the files have 13 problems, nothing was changed
+          cause: files/a.yaml:3: cluster a: regoin: unknown field, expected one of `region`, `tier`, `labels`, `interval`, `muted`, `mute_reason`
+          cause: files/a.yaml:4: cluster a: interval: expected a duration with a unit, such as 30s, 1h30m or 7d
+          cause: files/a.yaml:6: unknown section `reciever`, expected one of the sections clusters, policies, receivers, maintenance, role_bindings, connectors, clients
+          cause: files/a.yaml:10: receiver r: kind: expected one of `webhook`, `alertmanager`, `slack`, `teams`, `pagerduty`, `email`, `watchdog`
+          cause: files/a.yaml:11: receiver r: password: a secret must be {file: PATH}, {env: NAME} or stored
+          cause: files/a.yaml:12: receiver s: missing field `kind`
+          cause: files/a.yaml:13: policies must have each name as a key, with its settings
+          cause: files/a.yaml:15: unclosed bracket '['
+          cause: files/b.json:3: duplicate key
+          cause: files/sub/c.csv:5: cluster b: it is also defined at files/a.yaml:5
+          cause: files/sub/c.csv:6: cluster c: muted: "perhaps" must be yes or no
+          cause: files/sub/c.csv:7: the row has no ID
+          cause: files/sub/c.csv:8: cluster d: the row has more cells than the header: put cells with the delimiter in quotes
+    "#]].assert_eq(&run(&cli, "diff -R -f files", "", 2).err);
     assert!(!run(&cli, "apply -f files", "", 2).err.contains("c.csv"));
     assert!(run(&cli, "apply -f -", "# nothing", 2).err.contains("no sections"));
     assert!(run(&cli, "apply -f missing.yaml", "", 2).err.contains("cannot read missing.yaml"));

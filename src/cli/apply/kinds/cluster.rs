@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster::state::limits;
+use muster::state::monitoring::attributes::check_report;
+use muster_proto::muster::log::v1::{AgentReport, Label};
 use muster_proto::muster::v1::{
     ClusterFilter, FleetCluster, IntervalSource, ListRequest, SetAttributesRequest,
 };
@@ -97,6 +99,7 @@ impl Kind for Cluster {
             return Err(Problem::new("labels", text));
         }
         let request = new.request(&old);
+        request.set_labels.iter().try_for_each(|(key, value)| check_label(key, value))?;
         if new != old && !context.checked_attributes.borrow().contains(&request.encode_to_vec()) {
             let filter = ClusterFilter { ids: vec![stored.id.clone()], ..ClusterFilter::default() };
             let check =
@@ -185,6 +188,42 @@ impl Cluster {
     }
 }
 
+/// The server's error would not say which label it is.
+fn check_label(key: &str, value: &str) -> Result<(), Problem> {
+    let labels = vec![Label { key: key.to_owned(), value: value.to_owned() }];
+    check_report(&AgentReport { labels, ..AgentReport::default() }).map_err(|rejection| {
+        Problem::new(&format!("labels.{key}"), rejection.subject.trim_start_matches("label: "))
+    })
+}
+
 fn if_set<T: Default + PartialEq>(value: T) -> Option<T> {
     (!is_default(&value)).then_some(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+    use std::rc::Rc;
+
+    use super::*;
+    use crate::apply::problem::Source;
+
+    #[test]
+    fn too_many_regions_are_found_before_the_first_change() {
+        let source = Rc::new(Source { name: "f".to_owned(), directory: PathBuf::new() });
+        let ids = || (0..=limits::REGION_TIERS_MAX).map(|number| format!("{number:04}"));
+        let stored = ids().map(|id| (id, FleetCluster::default())).collect();
+        let check = |region: fn(&str) -> &str| {
+            let entries = ids().map(|id| {
+                let entry = Cluster { region: Some(region(&id).to_owned()), ..Cluster::default() };
+                (id, (entry, Place::new(&source, 7)))
+            });
+            let mut problems = Problems::default();
+            Cluster::check_together(&entries.collect(), &stored, &mut problems);
+            problems.into_result()
+        };
+        check(|id| id.max("0001")).unwrap();
+        let text = format!("{:?}", check(|id| id).unwrap_err());
+        assert!(text.contains("f:7: cluster 0500: there would be 501 combinations"), "{text}");
+    }
 }

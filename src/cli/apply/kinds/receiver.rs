@@ -77,7 +77,7 @@ pub(in crate::apply) struct Receiver {
 
 /// A URL, or where it is. One that ends with `/(secret)` means the stored one.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
-#[serde(untagged, expecting = "expected a URL, {{file: PATH}} or {{env: NAME}}")]
+#[serde(untagged, expecting = "expected a URL, {file: PATH} or {env: NAME}")]
 enum Url {
     Text(String),
     Secret(Secret),
