@@ -18,6 +18,7 @@ use muster_proto::license_v2::{
 };
 use tonic::{Code, Status};
 
+use super::progress::Progress;
 use super::server_data::ServerData;
 use crate::client::connect::Server;
 use crate::client::failures::is_auth_inactive;
@@ -27,6 +28,7 @@ use crate::output::Failure;
 /// Everything except the secrets of clusters, the tokens of root and of users, and the groups of
 /// users. `token_hint` says which token is needed.
 pub(super) async fn read(server: &Server, token_hint: &str) -> Result<ServerData, Failure> {
+    let _progress = Progress::start("reading from the server");
     let mut data = ServerData::default();
     let read = async {
         read_licensing(server, &mut data).await?;

@@ -9,7 +9,9 @@ use muster_proto::enterprise_v2::LicenseRecord;
 use muster_text::file_name;
 
 use super::connector_settings::{self, ConnectorFile};
+use super::group_settings::GroupSettings;
 use super::plan::{Plan, PlanError, Target};
+use super::progress::Progress;
 use super::server_data::ServerData;
 use super::{api_reader, import, plan_format};
 use crate::arguments::confirm;
@@ -79,7 +81,9 @@ impl Destination {
         if self.dry_run {
             return Ok(());
         }
+        let progress = Progress::start("writing the snapshot");
         let written = super::snapshot::write_snapshot(plan.state, file);
+        drop(progress);
         written.map_err(|error| cannot_write().caused_by(&error))?;
         print_root_token(plan.generated_root_token.as_deref());
         output::write_stderr_line(&format!(
@@ -96,11 +100,11 @@ impl Destination {
         invocation: &Invocation,
     ) -> Result<(), Failure> {
         let mut server = self.remote.connect(invocation).await?;
-        import::require_muster(&server).await?;
+        let settings = Box::pin(GroupSettings::read(&server)).await?;
         let hint = "--token-file, or the enterprise context, needs the token of a clusterAdmin";
         let group = api_reader::read(&server, hint).await?;
         let is_auth_on = group.roles.is_some();
-        let plan = self.print_plan(source, Target::Group(Box::new(group)))?;
+        let plan = self.print_plan(source, Target::Group(Box::new(group), settings))?;
         if self.dry_run {
             return Ok(());
         }
@@ -117,7 +121,10 @@ impl Destination {
     }
 
     fn print_plan(&self, source: ServerData, target: Target) -> Result<Plan, Failure> {
-        let mut plan = Plan::new(source, target).map_err(|error| {
+        let progress = Progress::start("making the plan");
+        let plan = Plan::new(source, target);
+        drop(progress);
+        let mut plan = plan.map_err(|error| {
             let failure = Failure::new("cannot migrate").caused_by(&error);
             match error {
                 PlanError::Essential { .. } => failure,

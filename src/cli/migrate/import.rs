@@ -2,30 +2,26 @@
 
 use std::time::Duration;
 
+use muster::runtime::clock::{self, Clock as _, SystemClock};
 use muster::secrets::entropy;
 use muster_proto::auth_v2::{self, TokenInfo};
-use muster_proto::muster::v1::StatusRequest;
 use muster_proto::{enterprise_v2, identity_v2, license_v2};
 use tonic::{Code, Request, Status};
 
 use super::api_reader::cluster_resource;
+use super::progress::Progress;
 use super::step::Step;
 use crate::client::connect::Server;
-use crate::client::remote::request_failure;
 use crate::format::go_format;
-use crate::output::Failure;
+use crate::output::{self, Failure};
 
 /// Together with the delay, enough for an election.
 const ATTEMPTS_MAX: u32 = 20;
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 const TOKEN_EXISTS: &str = "cannot overwrite existing token with same hash";
+const TOKEN_REVOKED: &str = "this token was revoked";
+const USER_LOCKED: &str = "this user is locked";
 const REPEAT_HINT: &str = "correct the cause and repeat the command: it skips what was imported";
-
-/// The enterprise context may still be that of the previous server, which must not be changed.
-pub(super) async fn require_muster(server: &Server) -> Result<(), Failure> {
-    let response = server.call(server.replica().status(StatusRequest {})).await;
-    response.map(drop).map_err(|status| request_failure(server, "cannot import into", &status))
-}
 
 /// Continues after a rejected step unless others depend on it, and then reports all of them.
 pub(super) async fn execute(
@@ -37,7 +33,9 @@ pub(super) async fn execute(
     let what = format!("the import into {} is incomplete", server.address);
     let mut causes = Vec::new();
     let mut temporary_token = None;
-    for step in steps {
+    let progress = Progress::start("importing");
+    for (number, step) in (1_usize..).zip(steps) {
+        progress.show(&format!("importing {number} of {}", steps.len()));
         let mut result = Ok(());
         if matches!(step, Step::Auth(_)) && !is_auth_on {
             // Only the hash of the previous root token is known, and the import needs a token.
@@ -50,13 +48,18 @@ pub(super) async fn execute(
             result = retry(async |id| send(server, step, id).await).await;
         }
         let Err(status) = result else { continue };
+        let activates_auth = matches!(step, Step::Auth(_)) && !is_auth_on;
+        if !activates_auth && let Some(reason) = why_token_has_ended(step, &status) {
+            output::write_stderr_line(&format!("not migrated: {}: {reason}", step.describe()));
+            continue;
+        }
         causes.push(format!("{}: {}", step.describe(), status.message()));
         // Without the previous root token, it is the only way to administer the group.
         if let Some(token) = temporary_token.take_if(|_| matches!(step, Step::Auth(_))) {
             causes.push(format!("if auth was activated, its root token is {token}"));
         }
-        let is_essential = matches!(step, Step::License(_) | Step::OwnRegistration(_))
-            || (matches!(step, Step::Auth(_)) && !is_auth_on);
+        let is_essential =
+            activates_auth || matches!(step, Step::License(_) | Step::OwnRegistration(_));
         if is_essential || is_temporary(&status) {
             break;
         }
@@ -95,9 +98,27 @@ async fn retry<T>(attempt: impl AsyncFn(&str) -> Result<T, Status>) -> Result<T,
     attempt(&id).await
 }
 
+/// A limit of the license or of the state is also `RESOURCE_EXHAUSTED`, but concerns only one step.
 fn is_temporary(status: &Status) -> bool {
-    [Code::Unavailable, Code::DeadlineExceeded, Code::ResourceExhausted].contains(&status.code())
+    [Code::Unavailable, Code::DeadlineExceeded].contains(&status.code())
+        || status.metadata().contains_key("retry-after")
+        || status.message().starts_with("the disk is almost full")
         || status.message() == "transport error"
+}
+
+/// The plan cannot know which tokens the group has ended, and repeating the import would not help.
+fn why_token_has_ended(step: &Step, status: &Status) -> Option<&'static str> {
+    let (Step::Auth(token) | Step::Token { token, .. }) = step else { return None };
+    let end = token.expiration.as_ref().and_then(clock::from_message);
+    if status.message().starts_with(TOKEN_REVOKED) {
+        Some("the group has revoked it")
+    } else if status.message().starts_with(USER_LOCKED) {
+        Some("the group has locked its user")
+    } else if !is_temporary(status) && end.is_some_and(|end| end.0 <= SystemClock.now().0) {
+        Some("it has expired")
+    } else {
+        None
+    }
 }
 
 fn with_id<T>(message: T, id: &str) -> Request<T> {

@@ -7,10 +7,12 @@
 mod api_reader;
 mod connector_settings;
 mod destination;
+mod group_settings;
 mod import;
 mod plan;
 mod plan_format;
 mod postgres;
+mod progress;
 mod server_data;
 mod snapshot;
 mod sources;

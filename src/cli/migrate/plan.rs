@@ -11,9 +11,11 @@ use muster::state::auth::roles;
 use muster::state::fleet::OWN_ID;
 use muster::state::secret::token_digest;
 use muster_proto::auth_v2::{RoleBinding, TokenInfo};
+use muster_proto::enterprise_v2::LicenseRecord;
 use muster_proto::license_v2::AddClusterRequest;
 use muster_proto::muster::log::v1::LicenseState;
 
+use super::group_settings::{GroupSettings, is_mock};
 use super::server_data::ServerData;
 use super::state_builder::StateBuilder;
 use super::step::{Existing, Step, roles_of};
@@ -27,7 +29,7 @@ pub(crate) enum Target {
     /// for the plan.
     Snapshot(Option<DataKey>),
     /// A running group with this data, which is never replaced.
-    Group(Box<ServerData>),
+    Group(Box<ServerData>, GroupSettings),
 }
 
 /// Something that is not migrated.
@@ -71,9 +73,9 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) fn new(mut source: ServerData, target: Target) -> Result<Plan, PlanError> {
-        let (key, mut group) = match target {
-            Target::Snapshot(key) => (key, None),
-            Target::Group(group) => (None, Some(*group)),
+        let (key, mut group, settings) = match target {
+            Target::Snapshot(key) => (key, None, GroupSettings::default()),
+            Target::Group(group, settings) => (None, Some(*group), settings),
         };
         if let Some(group) = &mut group {
             group.clusters.sort_by(|one, other| one.id.cmp(&other.id));
@@ -82,9 +84,11 @@ impl Plan {
         let key = key.or_else(|| DataKey::from_text(&entropy::client_secret()));
         let builder = key.ok_or_else(|| "it is too short".to_owned()).and_then(StateBuilder::new);
         let builder = builder.map_err(essential("data key"))?;
-        let plan = Plan { omissions: take(&mut source.omissions), ..Plan::default() };
-        let mut planner = Planner { builder, group, plan };
-        planner.license(&mut source)?;
+        let (omissions, notes) = (take(&mut source.omissions), settings.notes().collect());
+        let plan = Plan { omissions, notes, ..Plan::default() };
+        let mut planner = Planner { builder, group, settings, plan };
+        planner.license(source.license.take())?;
+        planner.own_registration(&mut source)?;
         planner.server_ids(&mut source)?;
         if let Some(binding) = source.roles.take() {
             planner.root_token(&mut source.tokens)?;
@@ -105,6 +109,7 @@ struct Planner {
     builder: StateBuilder,
     /// `None` for a snapshot.
     group: Option<ServerData>,
+    settings: GroupSettings,
     plan: Plan,
 }
 
@@ -117,15 +122,16 @@ impl Planner {
         }
     }
 
-    fn add_essential(&mut self, step: Step) -> Result<(), PlanError> {
-        self.builder.execute(&step).map_err(essential(step.kind()))?;
-        self.add_executed(step);
-        Ok(())
+    fn existing(&self, step: &Step) -> Existing {
+        self.group.as_ref().map_or(Existing::None, |group| step.existing_in(group))
     }
 
     fn add_executed(&mut self, step: Step) {
-        match self.group.as_ref().map_or(Existing::None, |group| step.existing_in(group)) {
-            Existing::None => self.plan.steps.push(step),
+        match self.existing(&step) {
+            Existing::None => match self.settings.refusal(&step) {
+                Some(reason) => self.omit_step(&step, reason),
+                None => self.plan.steps.push(step),
+            },
             Existing::Same => self.plan.unchanged.push(step),
             Existing::Different => {
                 self.omit_step(&step, "the group has a different one, which is kept");
@@ -142,15 +148,28 @@ impl Planner {
         self.plan.omissions.push(Omission { what: what.into(), reason: reason.into() });
     }
 
-    /// The license, and the registration that makes the server itself licensed.
-    fn license(&mut self, source: &mut ServerData) -> Result<(), PlanError> {
-        let license = Step::License(source.license.take().ok_or(PlanError::NoLicense)?);
-        self.builder.execute(&license).map_err(PlanError::LicenseInvalid)?;
+    /// A group keeps its license, so that one decides what can be migrated.
+    fn license(&mut self, given: Option<LicenseRecord>) -> Result<(), PlanError> {
+        let given = given.map(Step::License);
+        let kept = self.group.as_ref().and_then(|it| it.license.clone()).map(Step::License);
+        let license = kept.as_ref().or(given.as_ref()).ok_or(PlanError::NoLicense)?;
+        self.builder.execute(license).map_err(PlanError::LicenseInvalid)?;
         if self.builder.state().license_state(self.builder.now()) != LicenseState::Active {
-            return Err(PlanError::LicenseExpired);
+            return Err(if kept.is_some() {
+                let reason = "it has expired: run muster license activate".to_owned();
+                PlanError::Essential { what: "the license of the group".to_owned(), reason }
+            } else {
+                PlanError::LicenseExpired
+            });
         }
-        self.add_executed(license);
+        if let Some(given) = given {
+            self.add_executed(given);
+        }
+        Ok(())
+    }
 
+    /// The registration that makes the server itself licensed.
+    fn own_registration(&mut self, source: &mut ServerData) -> Result<(), PlanError> {
         let id = source.own_id.take().unwrap_or_else(|| OWN_ID.to_owned());
         let at = source.clusters.iter().position(|cluster| cluster.id == id);
         let mut own = at.map(|at| source.clusters.remove(at)).unwrap_or_default();
@@ -159,8 +178,21 @@ impl Planner {
         if own.secret.is_empty() {
             own.secret = entropy::client_secret();
         }
-        let own = AddClusterRequest { id, enterprise_server: true, ..own };
-        self.add_essential(Step::OwnRegistration(own))
+        let mut step =
+            Step::OwnRegistration(AddClusterRequest { id, enterprise_server: true, ..own });
+        if let Err(reason) = self.builder.execute(&step) {
+            self.omit_step(&step, format!("{reason}; it is replaced by a new one"));
+            step = Step::OwnRegistration(AddClusterRequest {
+                id: OWN_ID.to_owned(),
+                address: OWN_ADDRESS.to_owned(),
+                secret: entropy::client_secret(),
+                enterprise_server: true,
+                ..AddClusterRequest::default()
+            });
+            self.builder.execute(&step).map_err(essential(step.kind()))?;
+        }
+        self.add_executed(step);
+        Ok(())
     }
 
     fn server_ids(&mut self, source: &mut ServerData) -> Result<(), PlanError> {
@@ -169,21 +201,28 @@ impl Planner {
         if differs && !deployment.is_empty() {
             self.omit(
                 format!("deployment ID {deployment}"),
-                "pachctl rejects a server with another one: start the replicas with --deployment-id",
+                "pachctl before 2.5 may reject another one: start the replicas with --deployment-id",
             );
         }
         let cluster = Some(take(&mut source.cluster_id)).filter(|id| !id.is_empty());
         let cluster = cluster.unwrap_or_else(entropy::uuid);
-        self.builder.set_ids(cluster, deployment).map_err(essential("deployment ID"))
+        let Err(reason) = self.builder.set_ids(cluster, deployment) else { return Ok(()) };
+        self.omit("deployment ID", reason);
+        self.builder.set_ids(entropy::uuid(), String::new()).map_err(essential("cluster ID"))
     }
 
     fn root_token(&mut self, tokens: &mut Vec<TokenInfo>) -> Result<(), PlanError> {
         let has_root = self.group.as_ref().is_some_and(|group| group.roles.is_some());
         if let Some(at) = tokens.iter().position(|token| token.subject == ROOT) {
-            if has_root {
-                self.plan.notes.push("the group's own root token stays valid, too".to_owned());
+            let step = Step::Auth(tokens.remove(at));
+            // A damaged one is as good as unknown.
+            if self.builder.execute(&step).is_ok() {
+                if has_root {
+                    self.plan.notes.push("the group's own root token stays valid, too".to_owned());
+                }
+                self.add_executed(step);
+                return Ok(());
             }
-            return self.add_essential(Step::Auth(tokens.remove(at)));
         }
         let token = entropy::client_secret();
         let root = Step::Auth(TokenInfo {
@@ -252,14 +291,14 @@ impl Planner {
             let reason = "a cluster is PENDING, with an unknown version, until its next heartbeat";
             self.omit("last heartbeats", reason);
         }
+        self.count_clusters_of_group();
         for cluster in clusters {
             let has_secret = !cluster.secret.is_empty();
             let step = Step::Cluster(cluster);
-            let exists = |group: &ServerData| step.existing_in(group) == Existing::Same;
-            if has_secret {
+            if self.existing(&step) != Existing::None {
+                self.add_executed(step);
+            } else if has_secret {
                 self.add(step);
-            } else if self.group.as_ref().is_some_and(exists) {
-                self.plan.unchanged.push(step);
             } else {
                 let reason = "its secret is unknown: use --cluster-secrets, or register it again";
                 self.omit_step(&step, reason);
@@ -267,11 +306,17 @@ impl Planner {
         }
     }
 
-    fn identity_provider(&mut self, source: ServerData) {
-        let is_mock = |kind: &str| kind.starts_with("mock");
-        if source.connectors.iter().any(|connector| is_mock(&connector.r#type)) {
-            self.plan.notes.push("mock connectors need --allow-mock-connectors".to_owned());
+    /// They use up the limit of the license, too.
+    fn count_clusters_of_group(&mut self) {
+        let Some(group) = &self.group else { return };
+        for cluster in group.clusters.iter().filter(|it| Some(&it.id) != group.own_id.as_ref()) {
+            let cluster = AddClusterRequest { secret: entropy::client_secret(), ..cluster.clone() };
+            // The group may be above its limit already.
+            drop(self.builder.execute(&Step::Cluster(cluster)));
         }
+    }
+
+    fn identity_provider(&mut self, source: ServerData) {
         if let Some(provider) = &source.provider {
             self.omit(
                 "signing keys, refresh tokens",
@@ -300,6 +345,9 @@ impl Planner {
     }
 
     fn connector_notes(&mut self) {
+        if self.plan.steps.iter().any(is_mock) {
+            self.plan.notes.push("mock connectors need --allow-mock-connectors".to_owned());
+        }
         for step in &self.plan.steps {
             let Step::Connector(connector) = step else { continue };
             let mut notes = self.builder.connector_warnings(connector);

@@ -12,6 +12,7 @@ use muster_text::file_name;
 use super::api_reader;
 use super::destination::{Destination, read_file};
 use super::postgres::{self, Connector, PostgresError, PostgresOptions};
+use super::progress::Progress;
 use super::server_data::ServerData;
 use crate::client::connect::Invocation;
 use crate::client::remote::{Connection, request_failure};
@@ -23,7 +24,7 @@ pub(crate) struct FromDatabase {
     /// and database are `pachyderm`. libpq's variables, such as PGSSLMODE, apply. Nothing is written
     /// there.
     #[arg(long, value_name = "URL")]
-    postgres: String,
+    postgres: Option<String>,
     /// File with the password. Default: the variable PGPASSWORD, or `~/.pgpass`.
     #[arg(long, value_name = "FILE")]
     postgres_password_file: Option<PathBuf>,
@@ -59,7 +60,7 @@ pub(crate) struct FromApi {
 impl FromDatabase {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let options = PostgresOptions {
-            connection: self.postgres,
+            connection: self.postgres.unwrap_or_default(),
             variables: invocation.environment.postgres.clone(),
             home: invocation.environment.home.clone(),
             password: self.postgres_password_file.as_deref().map(read_file).transpose()?,
@@ -70,7 +71,9 @@ impl FromDatabase {
         for warning in &connector.warnings {
             output::write_stderr_line(&format!("warning: {warning}"));
         }
+        let progress = Progress::start("reading the databases");
         let data = postgres::read(&connector, &self.dex_database).await;
+        drop(progress);
         let data = data.map_err(|error| postgres_failure(&error))?;
         self.destination.migrate(data, invocation).await
     }
@@ -92,7 +95,7 @@ fn postgres_failure(error: &PostgresError) -> Failure {
         PostgresError::OtherSchema { .. } => {
             failure.hint(format!("check the names of the databases. If they are right, {UPGRADE}"))
         }
-        PostgresError::Query(_) | PostgresError::Damaged(_) => failure,
+        PostgresError::Query(_) => failure,
     }
 }
 

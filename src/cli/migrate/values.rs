@@ -61,6 +61,9 @@ impl Values {
             muster_text::read(&self.file)
         };
         let text = text.map_err(|error| failed().caused_by(&error))?;
+        let text = only_document(&text).ok_or_else(|| {
+            failed().cause("it has several YAML documents").hint("merge them into one")
+        })?;
         let table: Table = serde_saphyr::from_str(TABLE)
             .map_err(|error| failed().cause(parse_error::yaml(&error)))?;
         // Like Helm, this reads `yes` and `no` without quotes as booleans.
@@ -133,6 +136,28 @@ impl Table {
         let parent = || path.rsplit_once('.').map(|(parent, _)| self.reason(parent));
         self.reasons.get(path).map(String::as_str).or_else(parent).unwrap_or("unknown setting")
     }
+}
+
+/// The text without empty documents and their markers; the lines keep their numbers. `None` if more
+/// than one document has content.
+fn only_document(text: &str) -> Option<String> {
+    let is_blank = |text: &str| text.trim().is_empty() || text.trim().starts_with('#');
+    let (mut kept, mut has_content, mut has_ended) = (String::new(), false, false);
+    for line in text.split_inclusive('\n') {
+        let after_marker = line.strip_prefix("---").or_else(|| line.strip_prefix("..."));
+        if after_marker.is_some_and(is_blank) || line.starts_with("%YAML") {
+            has_ended = has_content;
+            kept.push_str(if has_ended { "" } else { "\n" });
+        } else if is_blank(line) {
+            kept.push_str(if has_ended { "" } else { line });
+        } else if has_ended || (has_content && line.starts_with("--- ")) {
+            return None;
+        } else {
+            has_content = true;
+            kept.push_str(line);
+        }
+    }
+    Some(kept)
 }
 
 /// What Pachyderm's chart did by default, and Muster's does not.

@@ -19,6 +19,16 @@ hostnossl all plain 127.0.0.1/32 scram-sha-256
 hostssl all client 127.0.0.1/32 cert
 host all pachyderm,broken 127.0.0.1/32 scram-sha-256
 ";
+const SERVICES: &str = "[plain]
+# The variables have the rest.
+user=plain
+sslmode=disable
+[strict]
+user=plain
+sslmode=require
+[wrong]
+sslmod=require
+";
 const SERVER_SERIAL: u64 = 7;
 
 type Ca = CertifiedIssuer<'static, KeyPair>;
@@ -86,6 +96,7 @@ impl Server {
             ("revoked", others.clone() + &revocation_list(&trusted, SERVER_SERIAL)),
             ("valid", others + &revocation_list(&trusted, 9)),
             ("pass", format!("*:1:*:*:wrong\n127.0.0.1:*:*:pachyderm:{POSTGRES_PASSWORD}\n")),
+            ("pg_service.conf", SERVICES.to_owned()),
             ("wrong", "*:*:*:*:wrong\n".to_owned()),
         ];
         Some(Server { postgres, files })
@@ -115,7 +126,10 @@ impl Server {
             }
         }
         let connection = connection.join(" ");
-        cli.run(&[&["migrate", "database", "--postgres", &connection], &flags[..]].concat())
+        if !connection.is_empty() {
+            flags.extend(["--postgres", connection.as_str()]);
+        }
+        cli.run(&[&["migrate", "database"], &flags[..]].concat())
     }
 
     /// Each case has its exit code and a part of the output.
@@ -179,7 +193,14 @@ fn tls_parameters_are_honoured_or_refused() {
         ("ssl_max_protocol_version=TLSv1.2 PGSSLMINPROTOCOLVERSION=TLSv1.3", 2, "is above"),
         ("sslnegotiation=direct", 2, "sslnegotiation is direct"),
         ("PGGSSENCMODE=require", 2, "PGGSSENCMODE supports only"),
-        ("PGSERVICE=a", 2, "PGSERVICE is not supported"),
+        ("PGREQUIREPEER=a", 2, "PGREQUIREPEER is not supported"),
+        ("PGCLIENTENCODING=LATIN1 sslcompression=1 target_session_attrs=primary", 0, PLAN),
+        ("target_session_attrs=standby", 1, "not read only"),
+        ("PGSERVICE=plain PGUSER=nobody .pg_service.conf<pg_service.conf", 0, PLAN),
+        ("service=plain sslmode=require PGSERVICEFILE=pg_service.conf", 1, "SSL encryption"),
+        ("service=strict PGSSLMODE=disable PGSYSCONFDIR=.", 1, "SSL encryption"),
+        ("service=wrong PGSYSCONFDIR=.", 2, "line 9 is not a parameter"),
+        ("PGSERVICE=a PGSYSCONFDIR=.", 2, "is not defined"),
     ]);
 }
 

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::process::{Command, Stdio};
 
 use expect_test::expect;
 use muster_proto::auth_v2::{AuthenticateRequest, GetGroupsRequest, Groups};
@@ -10,8 +11,8 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::support::auth::{
-    ROOT_TOKEN, create_robot_token, root_cli, set_roles, start_setup_with_auth, use_token,
-    who_am_i, with_token,
+    ROOT_TOKEN, create_robot_token, environment, root_cli, set_roles, start_setup_with_auth,
+    use_token, who_am_i, with_token,
 };
 use crate::support::authority::{Authority, PAST_EXPIRY};
 use crate::support::cli::{Cli, CommandOutput};
@@ -22,7 +23,7 @@ use crate::support::provider::{
     wait_for_keys,
 };
 use crate::support::replicas::{Replicas, Setup};
-use crate::support::{http, ports, wait};
+use crate::support::{http, ports, skip, wait};
 
 const USER_TOKEN: &str = "a-token-of-a-user-who-logged-in";
 /// Parts of all secrets in the databases.
@@ -57,6 +58,12 @@ fn migrate(cli: &Cli, postgres: &Postgres, flags: &[&str]) -> CommandOutput {
 #[track_caller]
 fn assert_fails(ran: &CommandOutput, code: i32, text: &str) {
     assert!(ran.code == code && ran.err.contains(text), "{ran:?}");
+}
+
+#[track_caller]
+fn assert_listed(ran: &CommandOutput, what: &str, reason: &str) {
+    let is_listed = ran.out.lines().any(|line| line.starts_with(what) && line.contains(reason));
+    assert!(ran.code == 0 && is_listed, "{what}: {ran:?}");
 }
 
 /// Starts a replica from the file `migrated.snap`.
@@ -342,7 +349,10 @@ async fn the_databases_are_imported_into_a_running_group() {
 
     // Without a data key, the group rejects the secrets of the identity provider.
     let partial = migrate(&cli, &postgres, &["--import", "--yes", &address]);
-    assert_fails(&partial, 1, "OIDC client emea: ");
+    assert_fails(&partial, 0, "imported into");
+    for what in ["OIDC client emea", "connector hub", "login configuration"] {
+        assert_listed(&partial, what, "the group has no data key");
+    }
     for at in 0..3 {
         replicas.kill(at);
         let mut command = replicas.command(at);
@@ -368,6 +378,54 @@ async fn the_databases_are_imported_into_a_running_group() {
     let snapshot = cli.ok(&["snapshot", "save", "saved.snap", &address, &token, "-o=json"]);
     let tokens = serde_json::from_str::<Value>(&snapshot).unwrap()["tokens"].clone();
     assert_eq!(tokens, 3 + u8::from(directory.is_some()), "no temporary root token remains");
+}
+
+/// The group is configured like one from the chart, and has a license for two clusters.
+#[tokio::test]
+async fn an_import_lists_what_the_group_does_not_accept() {
+    let Some(postgres) = Postgres::start() else { return };
+    postgres.execute("pachyderm", "DELETE FROM collections.license");
+    let mock = r#"'test', 'mockPassword', 'Test', '1', '{"username": "a", "password": "b"}'"#;
+    let columns = "id, type, name, resource_version, config";
+    postgres.execute("dex", &format!("INSERT INTO connector ({columns}) VALUES ({mock})"));
+    let claims = json!({ "expiry": "2099-01-01T00:00:00Z", "max_clusters": 2 });
+    let license = Authority::trusted().issue_with_claims(&claims);
+    let env = environment(&[("LICENSE_KEY", license.as_str()), ("IDP_CONNECTORS", "[]")]);
+    let cli = operator();
+    let group = Replicas::start_with(1, Setup { env, ..setup(&cli, &[]) });
+    let admin = root_cli(&group, 0);
+    let add = ["license", "add-cluster", "--id=lab", "--address=grpc://lab.example:30650"];
+    wait::until("auth", || (admin.run(&["auth", "whoami"]).code == 0).then_some(()));
+    admin.ok(&add);
+    fs::write(cli.home().join("root"), ROOT_TOKEN).unwrap();
+    let address = format!("--address={}", group.pachd_address(0));
+    let flags = ["--import", "--yes", &address, "--token-file=root"];
+
+    let ran = migrate(&cli, &postgres, &flags);
+    assert_listed(&ran, "connector test", "the group allows no mock connectors");
+    assert_listed(&ran, "connector directory", "IDP_CONNECTORS: add it there");
+    assert_listed(&ran, "cluster emea", "the license allows 2 clusters");
+    assert_listed(&ran, "note: the group has AUTH_ROOT_TOKEN", "deletes other root tokens");
+    assert!(!ran.out.contains("--allow-mock-connectors"), "{ran:?}");
+    assert!(!ran.err.contains("importing"), "progress is only for terminals: {ran:?}");
+    group.client(0).heartbeat("apac", "secret-of-apac", "2.11.6").await.unwrap();
+    assert!(admin.ok(&["auth", "get-config"]).contains(r#""client_id": "pachd""#));
+
+    admin.ok(&["auth", "revoke", "--token", &upstream_text("robot-token")]);
+    let revoked = "not migrated: token robot:ci: the group has revoked it";
+    assert_fails(&migrate(&cli, &postgres, &flags), 0, revoked);
+
+    let (muster, url) = (env!("CARGO_BIN_EXE_muster"), postgres.url());
+    let line = format!("'{muster}' migrate database --postgres '{url}' {}", flags.join(" "));
+    let mut script = Command::new("script");
+    script.args(["-qec", line.as_str(), "/dev/null"]).current_dir(cli.home()).stdin(Stdio::null());
+    script.env_clear().env("PATH", std::env::var_os("PATH").unwrap_or_default());
+    script.env("HOME", cli.home()).env("PGPASSWORD", POSTGRES_PASSWORD);
+    let Ok(terminal) = script.output() else { return skip("install util-linux for script") };
+    let shown = String::from_utf8_lossy(&terminal.stdout);
+    for text in ["reading the databases\x1b[K\r", "importing 1 of ", "\x1b[K\rimported into"] {
+        assert!(shown.contains(text), "{text:?} is missing in {shown:?}");
+    }
 }
 
 #[tokio::test]
@@ -399,8 +457,35 @@ async fn unusable_databases_are_reported_with_a_remedy() {
     let plan = migrate(&cli, &postgres, &["--license-file=limited"]).out;
     assert!(plan.contains("the license allows 2 clusters") && plan.contains("(1) lose"), "{plan}");
 
-    postgres.execute("pachyderm", "UPDATE collections.role_bindings SET proto = '\\xff'");
-    fails(&[], "a row of collections.role_bindings is damaged");
+    postgres.execute(
+        "pachyderm",
+        "UPDATE collections.role_bindings SET proto = '\\xff'; \
+         UPDATE auth.auth_tokens SET token_hash = 'short' WHERE subject = 'pach:root'; \
+         UPDATE auth.auth_tokens SET expiration = 'infinity' WHERE subject = 'robot:ci'; \
+         UPDATE license.clusters SET cluster_deployment_id = '', user_address = E'a\\nb' \
+         WHERE id = 'localhost'",
+    );
+    postgres.execute(
+        "dex",
+        "UPDATE client SET redirect_uris = '[' WHERE id = 'emea'; \
+         UPDATE client SET trusted_peers = '' WHERE id = 'pachd'; \
+         UPDATE connector SET config = '\\xff' WHERE id = 'hub'",
+    );
+    let plan = migrate(&cli, &postgres, &["--license-file=limited"]);
+    for (what, text) in [
+        ("CLUSTER: in collections.role_bindings", "is damaged"),
+        ("OIDC client emea", "is damaged"),
+        ("connector hub", "is damaged"),
+        ("previous root token", "a new one is printed"),
+        ("own registration localhost", "replaced by a new one"),
+        ("deployment ID", "CLUSTER_DEPLOYMENT_ID"),
+        ("root token ", "pach:root"),
+        ("token ", "robot:ci"),
+        ("OIDC client ", "pachd"),
+        ("connector ", "directory"),
+    ] {
+        assert_listed(&plan, what, text);
+    }
     postgres.execute("pachyderm", "ALTER TABLE collections.enterpriseconfig RENAME TO other");
     fails(&[], "upgrade the enterprise server to Pachyderm 2.11");
     postgres.execute("pachyderm", "DELETE FROM migrations WHERE id > 20");

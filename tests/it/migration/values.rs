@@ -57,12 +57,24 @@ colour: blue
 }
 
 #[test]
+fn empty_documents_are_ignored() {
+    let convert = |text: &str| Cli::new().ok_with(&["migrate", "values", "-"], text);
+    let values = "enterpriseServer: {enabled: true, priorityClassName: high}\n";
+    assert!(convert(values).contains("priorityClassName: high"));
+    for (before, after) in [("---\n", "---"), ("---\r\n# a\n--- # b\n", "...\n---\n\n# c\n")] {
+        assert_eq!(convert(&format!("{before}{values}{after}")), convert(values));
+    }
+}
+
+#[test]
 fn other_files_are_rejected_without_their_content() {
     for (given, reason) in [
         ("", "enterpriseServer.enabled: true"),
         ("- a-password", "enterpriseServer.enabled: true"),
         ("pachd: {rootToken: a-password}", "member clusters"),
         ("enterpriseServer: {enabled: true}\npachd: {enabled: true}", "no pachd"),
+        ("a: a-password\n---\nb: 1", "several YAML documents"),
+        ("a: a-password\n--- {b: 1}", "several YAML documents"),
         ("pachd:\n  rootToken: \"a-password\n x: [", "line"),
     ] {
         let ran = Cli::new().run_with(&["migrate", "values", "-"], given);

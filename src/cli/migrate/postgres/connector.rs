@@ -46,7 +46,8 @@ pub(crate) struct Connector {
 impl Connector {
     /// Checks all settings and reads their files, without connecting.
     pub(crate) fn new(options: &PostgresOptions) -> Result<Connector, SettingError> {
-        let parameters = Parameters::read(&options.connection, &options.variables)?;
+        let home = options.home.as_deref();
+        let parameters = Parameters::read(&options.connection, &options.variables, home)?;
         let mut config = parameters.driver_config()?;
         config.user(parameters.text("user").unwrap_or(PACHYDERM));
         config.dbname(parameters.text("dbname").unwrap_or(PACHYDERM));
@@ -54,7 +55,6 @@ impl Connector {
             let name = parameters.text("fallback_application_name");
             config.application_name(name.unwrap_or("muster migrate"));
         }
-        let home = options.home.as_deref();
         let tls = Tls::new(&parameters, options.ca_certificates.as_deref(), home)?;
         let mut passwords = match (parameters.get("password"), &options.password) {
             (Some(given), _) if !given.is_variable => vec![given.bytes.clone()],

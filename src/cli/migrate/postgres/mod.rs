@@ -5,6 +5,7 @@ mod connection_string;
 mod connector;
 mod parameters;
 mod password_file;
+mod service_file;
 mod tls;
 
 use muster_cluster::types::Timestamp;
@@ -24,6 +25,7 @@ use muster::runtime::clock;
 const SCHEMA_VERSION_MIN: i64 = 22;
 /// The key of the role binding of the server itself.
 const CLUSTER_BINDING: &str = "CLUSTER:";
+const DAMAGED: &str = "its row in the database is damaged";
 
 /// An invalid or unsupported setting. The text names it, and never contains its value.
 #[derive(Debug, thiserror::Error)]
@@ -45,8 +47,6 @@ pub(crate) enum PostgresError {
     OtherSchema { database: String, what: String },
     #[error(transparent)]
     Query(#[from] tokio_postgres::Error),
-    #[error("a row of {0} is damaged")]
-    Damaged(&'static str),
 }
 
 pub(crate) async fn read(
@@ -61,6 +61,12 @@ pub(crate) async fn read(
         return Err(PostgresError::OldSchema(version));
     }
     read_licensing(&pachyderm, &mut data).await?;
+    if data.deployment_id.is_empty() {
+        data.omit(
+            "deployment ID",
+            "the databases lack it: start the replicas with the server's CLUSTER_DEPLOYMENT_ID",
+        );
+    }
     read_auth(&pachyderm, &mut data).await?;
     read_provider_settings(&pachyderm, &mut data).await?;
     let dex = Database::open(connector, dex_database).await?;
@@ -96,27 +102,37 @@ impl Database {
         })
     }
 
-    /// The keys and messages of one of Pachyderm's collections.
+    /// The keys and messages of one of Pachyderm's collections. A damaged message is `None`, and an
+    /// omission in `data`.
     async fn collection<M: Message + Default>(
         &self,
-        table: &'static str,
-    ) -> Result<Vec<(String, M)>, PostgresError> {
-        let rows = self.query(&format!("SELECT key, proto FROM {table} ORDER BY key")).await?;
-        let decode = |row: &Row| {
-            let bytes: Option<&[u8]> = row.try_get("proto")?;
-            let message = M::decode(bytes.unwrap_or_default());
-            Ok((text(row, "key")?, message.map_err(|_| PostgresError::Damaged(table))?))
-        };
-        rows.iter().map(decode).collect()
+        table: &str,
+        data: &mut ServerData,
+    ) -> Result<Vec<(String, Option<M>)>, PostgresError> {
+        let mut all = Vec::new();
+        for row in self.query(&format!("SELECT key, proto FROM {table} ORDER BY key")).await? {
+            let (key, message) = (text(&row, "key")?, M::decode(bytes(&row, "proto")?).ok());
+            if message.is_none() {
+                data.omit(format!("{key} in {table}"), DAMAGED);
+            }
+            all.push((key, message));
+        }
+        Ok(all)
     }
 
     /// The message of a collection that has at most one.
     async fn single<M: Message + Default>(
         &self,
-        table: &'static str,
+        table: &str,
+        data: &mut ServerData,
     ) -> Result<Option<M>, PostgresError> {
-        Ok(self.collection(table).await?.pop().map(|(_, message)| message))
+        Ok(self.collection(table, data).await?.pop().and_then(|(_, message)| message))
     }
+}
+
+/// NULL is empty.
+fn bytes<'a>(row: &'a Row, column: &str) -> Result<&'a [u8], PostgresError> {
+    Ok(row.try_get::<_, Option<&[u8]>>(column)?.unwrap_or_default())
 }
 
 /// NULL is the empty text.
@@ -125,7 +141,7 @@ fn text(row: &Row, column: &str) -> Result<String, PostgresError> {
 }
 
 async fn read_licensing(database: &Database, data: &mut ServerData) -> Result<(), PostgresError> {
-    data.license = database.single("collections.license").await?;
+    data.license = database.single("collections.license", data).await?;
     let sql = "SELECT id, address, secret, user_address, cluster_deployment_id, \
                is_enterprise_server IS TRUE AS is_server FROM license.clusters ORDER BY id";
     for row in database.query(sql).await? {
@@ -138,7 +154,8 @@ async fn read_licensing(database: &Database, data: &mut ServerData) -> Result<()
             enterprise_server: row.try_get("is_server")?,
         });
     }
-    let config: Option<EnterpriseConfig> = database.single("collections.enterpriseconfig").await?;
+    let config: Option<EnterpriseConfig> =
+        database.single("collections.enterpriseconfig", data).await?;
     let Some(config) = config else { return Ok(()) };
     match data.clusters.iter().find(|it| it.id == config.id && it.secret == config.secret) {
         Some(own) => {
@@ -155,16 +172,19 @@ async fn read_licensing(database: &Database, data: &mut ServerData) -> Result<()
 
 async fn read_auth(database: &Database, data: &mut ServerData) -> Result<(), PostgresError> {
     for (resource, binding) in
-        database.collection::<RoleBinding>("collections.role_bindings").await?
+        database.collection::<RoleBinding>("collections.role_bindings", data).await?
     {
         if resource == CLUSTER_BINDING {
-            data.roles = Some(binding);
+            // Auth stays on if the binding is damaged. Only root has a role then.
+            data.roles = Some(binding.unwrap_or_default());
         } else {
             data.omit(format!("roles on {resource}"), "Muster has no projects and repos");
         }
     }
     // The column has no time zone, and Pachyderm writes UTC.
-    let sql = "SELECT token_hash, subject, (extract(epoch FROM expiration) * 1000000)::bigint AS micros \
+    let sql = "SELECT token_hash, subject, CASE WHEN expiration = '-infinity' THEN 0 \
+               WHEN isfinite(expiration) THEN (extract(epoch FROM expiration) * 1000000)::bigint \
+               END AS micros \
                FROM auth.auth_tokens ORDER BY subject, token_hash";
     for row in database.query(sql).await? {
         let micros: Option<i64> = row.try_get("micros")?;
@@ -175,10 +195,10 @@ async fn read_auth(database: &Database, data: &mut ServerData) -> Result<(), Pos
             hashed_token: text(&row, "token_hash")?,
         });
     }
-    for (principal, member) in database.collection::<Groups>("collections.members").await? {
-        data.groups.insert(principal, member.groups.into_keys().collect());
+    for (principal, member) in database.collection::<Groups>("collections.members", data).await? {
+        data.groups.insert(principal, member.unwrap_or_default().groups.into_keys().collect());
     }
-    let login: Option<OidcConfig> = database.single("collections.auth_config").await?;
+    let login: Option<OidcConfig> = database.single("collections.auth_config", data).await?;
     data.login = login.filter(|login| !login.issuer.is_empty());
     Ok(())
 }
@@ -200,22 +220,22 @@ async fn read_provider_settings(
 }
 
 async fn read_clients(dex: &Database, data: &mut ServerData) -> Result<(), PostgresError> {
-    let sql = "SELECT id, name, secret, redirect_uris, trusted_peers, public FROM public.client \
-               ORDER BY id";
+    let sql = "SELECT id, name, secret, redirect_uris, trusted_peers, public IS TRUE AS public \
+               FROM public.client ORDER BY id";
     for row in dex.query(sql).await? {
-        let list = |column: &str| -> Result<Vec<String>, PostgresError> {
-            let list: Result<Option<Vec<String>>, _> = serde_json::from_slice(row.try_get(column)?);
-            Ok(list.map_err(|_| PostgresError::Damaged("client"))?.unwrap_or_default())
+        let id = text(&row, "id")?;
+        let lists = (list(bytes(&row, "redirect_uris")?), list(bytes(&row, "trusted_peers")?));
+        let (Some(redirect_uris), Some(trusted_peers)) = lists else {
+            data.omit(format!("OIDC client {id}"), DAMAGED);
+            continue;
         };
-        let client = OidcClient {
-            id: text(&row, "id")?,
-            name: text(&row, "name")?,
-            secret: text(&row, "secret")?,
-            redirect_uris: list("redirect_uris")?,
-            trusted_peers: list("trusted_peers")?,
-        };
+        let (name, secret) = (text(&row, "name")?, text(&row, "secret")?);
+        let client = OidcClient { id, redirect_uris, trusted_peers, name, secret };
         if row.try_get::<_, bool>("public")? || client.secret.is_empty() {
-            data.omit(format!("OIDC client {}", client.id), "Muster has no public clients");
+            data.omit(
+                format!("OIDC client {}", client.id),
+                "it is public: create it again in Muster",
+            );
         } else {
             data.clients.push(client);
         }
@@ -223,17 +243,28 @@ async fn read_clients(dex: &Database, data: &mut ServerData) -> Result<(), Postg
     Ok(())
 }
 
+/// A list in JSON; `None` if it is damaged.
+fn list(json: &[u8]) -> Option<Vec<String>> {
+    if json.is_empty() {
+        return Some(Vec::new());
+    }
+    serde_json::from_slice::<Option<Vec<String>>>(json).ok().map(Option::unwrap_or_default)
+}
+
 async fn read_connectors(dex: &Database, data: &mut ServerData) -> Result<(), PostgresError> {
     let sql = "SELECT id, type, name, resource_version, config FROM public.connector ORDER BY id";
     for row in dex.query(sql).await? {
-        let config: Option<Vec<u8>> = row.try_get("config")?;
-        let config = String::from_utf8(config.unwrap_or_default());
+        let id = text(&row, "id")?;
+        let Ok(config) = str::from_utf8(bytes(&row, "config")?) else {
+            data.omit(format!("connector {id}"), DAMAGED);
+            continue;
+        };
         data.connectors.push(IdpConnector {
-            id: text(&row, "id")?,
+            id,
             name: text(&row, "name")?,
             r#type: text(&row, "type")?,
             config_version: text(&row, "resource_version")?.parse().unwrap_or(0),
-            json_config: config.map_err(|_| PostgresError::Damaged("connector"))?,
+            json_config: config.to_owned(),
             config: None,
         });
     }

@@ -2,11 +2,12 @@
 //! supported, or refused by its name.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use tokio_postgres::Config;
 
-use self::Support::{Driver, Only, Own};
-use super::{SettingError, connection_string};
+use self::Support::{Driver, Ignored, Only, Own};
+use super::{SettingError, connection_string, service_file};
 
 #[derive(Clone, Copy)]
 enum Support {
@@ -14,6 +15,8 @@ enum Support {
     Driver,
     /// Muster implements it.
     Own,
+    /// It changes neither the data that is read nor the protection of the connection.
+    Ignored,
     /// All other values are refused.
     Only(&'static [&'static str]),
 }
@@ -31,11 +34,11 @@ const PARAMETERS: &[(&str, &str, Support)] = &[
     ("user", "PGUSER", Own),
     ("password", "PGPASSWORD", Own),
     ("passfile", "PGPASSFILE", Own),
-    ("service", "PGSERVICE", NONE),
+    ("service", "PGSERVICE", Own),
     ("options", "PGOPTIONS", Driver),
     ("application_name", "PGAPPNAME", Driver),
     ("fallback_application_name", "", Own),
-    ("client_encoding", "PGCLIENTENCODING", Only(&["UTF8", "UTF-8", "utf8", "utf-8", "auto"])),
+    ("client_encoding", "PGCLIENTENCODING", Ignored),
     ("connect_timeout", "PGCONNECT_TIMEOUT", Driver),
     ("tcp_user_timeout", "", Driver),
     ("keepalives", "", Driver),
@@ -59,7 +62,7 @@ const PARAMETERS: &[(&str, &str, Support)] = &[
     ("sslpassword", "", NONE),
     ("sslcertmode", "PGSSLCERTMODE", Only(&["disable", "allow"])),
     ("sslsni", "PGSSLSNI", Only(&["0", "1"])),
-    ("sslcompression", "PGSSLCOMPRESSION", Only(&["0"])),
+    ("sslcompression", "PGSSLCOMPRESSION", Ignored),
     ("sslkeylogfile", "", NONE),
     ("ssl_min_protocol_version", "PGSSLMINPROTOCOLVERSION", Only(&TLS_VERSIONS)),
     ("ssl_max_protocol_version", "PGSSLMAXPROTOCOLVERSION", Only(&["TLSv1.2", "TLSv1.3"])),
@@ -67,9 +70,9 @@ const PARAMETERS: &[(&str, &str, Support)] = &[
     ("require_auth", "PGREQUIREAUTH", NONE),
     ("requirepeer", "PGREQUIREPEER", NONE),
     ("gssencmode", "PGGSSENCMODE", Only(&["disable", "prefer"])),
-    ("gssdelegation", "PGGSSDELEGATION", Only(&["0"])),
-    ("gsslib", "PGGSSLIB", NONE),
-    ("krbsrvname", "PGKRBSRVNAME", NONE),
+    ("gssdelegation", "PGGSSDELEGATION", Ignored),
+    ("gsslib", "PGGSSLIB", Ignored),
+    ("krbsrvname", "PGKRBSRVNAME", Ignored),
     ("scram_client_key", "", NONE),
     ("scram_server_key", "", NONE),
     ("oauth_issuer", "", NONE),
@@ -103,12 +106,19 @@ impl Parameter {
 pub(super) struct Parameters(BTreeMap<&'static str, Parameter>);
 
 impl Parameters {
-    /// The connection string overrides the variables. Empty values mean the default.
+    /// The connection string overrides the service, which overrides the variables. Empty values mean
+    /// the default.
     pub(super) fn read(
         connection: &str,
         variables: &BTreeMap<String, Vec<u8>>,
+        home: Option<&Path>,
     ) -> Result<Parameters, SettingError> {
         let mut options = connection_string::parse(connection)?;
+        let service = options.get("service").or_else(|| variables.get("PGSERVICE"));
+        if let Some(service) = service.filter(|name| !name.is_empty()) {
+            let defaults = service_file::read(service, variables, home)?;
+            options = defaults.into_iter().chain(options).collect();
+        }
         let mut all = BTreeMap::new();
         for &(name, variable, support) in PARAMETERS {
             let parameter = match (options.remove(name), variables.get(variable)) {
@@ -133,7 +143,7 @@ impl Parameters {
                 Driver if driver_pair(name, &parameter).parse::<Config>().is_err() => {
                     return Err(parameter.error("has an invalid or unsupported value"));
                 }
-                Driver | Own | Only(_) => all.insert(name, parameter),
+                Driver | Own | Ignored | Only(_) => all.insert(name, parameter),
             };
         }
         Ok(Parameters(all))
@@ -163,7 +173,14 @@ impl Parameters {
 
 fn driver_pair(name: &str, parameter: &Parameter) -> String {
     let name = if name == "keepalives_count" { "keepalives_retries" } else { name };
-    format!("{name}='{}' ", parameter.text().replace('\\', r"\\").replace('\'', r"\'"))
+    // The driver tells primary and standby servers apart only by whether they can write.
+    let value = match (name, parameter.text()) {
+        ("target_session_attrs", "primary") => "read-write",
+        ("target_session_attrs", "standby") => "read-only",
+        ("target_session_attrs", "prefer-standby") => "any",
+        (_, value) => value,
+    };
+    format!("{name}='{}' ", value.replace('\\', r"\\").replace('\'', r"\'"))
 }
 
 #[cfg(test)]
@@ -171,7 +188,7 @@ mod tests {
     use super::*;
 
     fn read(connection: &str, variable: &str, value: &str) -> Result<Parameters, SettingError> {
-        Parameters::read(connection, &[(variable.to_owned(), value.into())].into())
+        Parameters::read(connection, &[(variable.to_owned(), value.into())].into(), None)
     }
 
     #[test]
@@ -190,7 +207,7 @@ mod tests {
     fn unsupported_values_are_refused_by_name_and_not_shown() {
         let free = ["host", "options", "application_name"];
         for (name, variable, support) in PARAMETERS {
-            if matches!(support, Own) || free.contains(name) {
+            if matches!(support, Own | Ignored) || free.contains(name) {
                 continue;
             }
             let error = read(&format!("{name}=hush"), "PGOTHER", "").err().unwrap().0;
