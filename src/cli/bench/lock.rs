@@ -12,8 +12,9 @@ use muster_proto::muster::v1::{
 };
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 use tonic::transport::Channel;
+use tonic::{Code, Response, Status};
 
 use super::load::{Load, Measurement, in_parallel};
 use super::session::{read_token, request_failure, signed};
@@ -79,11 +80,7 @@ impl Lock {
             let lock = LockUserRequest { user: name.clone(), reason: "benchmark".to_owned() };
             let locked = management.lock_user(signed(lock, &token)).await;
             locked.map_err(|status| request_failure("lock a user", &status))?;
-            for missing in (1..=count).rev() {
-                timeout(CONFIRMATION_TIMEOUT, confirmed.recv()).await.map_err(|_| {
-                    Failure::new(format!("{missing} agents have not confirmed a lock in time"))
-                })?;
-            }
+            wait_for_agents(count, &mut confirmed, &mut measured).await?;
             let elapsed = started.elapsed();
             let unlocked =
                 management.unlock_user(signed(UnlockUserRequest { user: name }, &token)).await;
@@ -102,25 +99,46 @@ impl Lock {
     }
 }
 
+/// Also counts the failed requests of the agents.
+async fn wait_for_agents(
+    mut missing: u32,
+    confirmed: &mut mpsc::Receiver<Result<(), Code>>,
+    measured: &mut Measurement,
+) -> Result<(), Failure> {
+    let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
+    while missing > 0 {
+        match timeout_at(deadline, confirmed.recv()).await {
+            Ok(Some(Ok(()))) => missing -= 1,
+            Ok(Some(Err(code))) => *measured.errors.entry(format!("{code:?}")).or_default() += 1,
+            Ok(None) | Err(_) => {
+                let what = format!("{missing} agents have not confirmed a lock in time");
+                return Err(Failure::new(what));
+            }
+        }
+    }
+    Ok(())
+}
+
 /// Sends the requests of a real agent, and a confirmation once the server has stored that the lock of
 /// `user` is applied.
 async fn run_agent(
     channel: Channel,
     mut request: SyncRequest,
     user: watch::Receiver<String>,
-    confirmations: mpsc::Sender<()>,
+    confirmations: mpsc::Sender<Result<(), Code>>,
 ) {
     let mut client = AgentClient::new(channel);
     let mut has_lock = false;
-    while !confirmations.is_closed() {
-        let Ok(response) = client.sync(request.clone()).await else {
+    loop {
+        let response = client.sync(request.clone()).await;
+        let outcome = response.as_ref().map(|_| ()).map_err(Status::code);
+        if (has_lock || outcome.is_err()) && confirmations.send(outcome).await.is_err() {
+            return;
+        }
+        let Ok(response) = response.map(Response::into_inner) else {
             sleep(ERROR_PAUSE).await;
             continue;
         };
-        if has_lock && confirmations.send(()).await.is_err() {
-            return;
-        }
-        let response = response.into_inner();
         has_lock = response.locks.iter().any(|it| !it.unlocked && it.user == *user.borrow());
         let SyncRevisions { policies, locks, license, .. } = response.revisions.unwrap_or_default();
         let report = Some(SyncReport { policies, locks, license, ..SyncReport::default() });

@@ -181,6 +181,10 @@ fn millis(latency: Duration) -> f64 {
 }
 
 fn format_latency(latency: Duration) -> String {
+    // Four digits of milliseconds would not fit into a column.
+    if latency.as_secs() > 0 {
+        return format!("{:.2}s", latency.as_secs_f64());
+    }
     format!("{:.2}ms", millis(latency))
 }
 
