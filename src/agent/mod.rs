@@ -16,6 +16,7 @@ mod registration;
 mod report;
 mod service;
 
+use std::fs::File;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -105,7 +106,8 @@ pub struct Agent {
     options: AgentOptions,
     enterprise_state: Arc<EnterpriseState>,
     deployment_id: String,
-    manager: Option<Manager>,
+    /// With the lock on its record.
+    manager: Option<(Manager, File)>,
 }
 
 impl Agent {
@@ -127,7 +129,8 @@ impl Agent {
             let AgentCredentials { server, id, secret, .. } = credentials.clone();
             record.tie = Some(LicenseServerCredentials { license_server: server, id, secret });
             let (path, clock) = (&options.record, Arc::clone(&clock));
-            manager = Some(Manager::open(credentials, path, &options.roots, pachd, clock)?);
+            let lock = file.lock()?;
+            manager = Some((Manager::open(credentials, path, &options.roots, pachd, clock)?, lock));
         }
         let deployment_id =
             options.deployment_id.clone().unwrap_or_else(|| record.deployment_id.clone());
@@ -197,7 +200,7 @@ impl Agent {
                 let registrar = Registrar { registration, options, enterprise_state };
                 registrar.register_until_successful().await;
             }
-            if let Some(manager) = &self.manager {
+            if let Some((manager, _)) = &self.manager {
                 Box::pin(manager.run(self.options.interval)).await;
             }
             // The registration must not end the `select!` below.

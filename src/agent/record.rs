@@ -149,12 +149,14 @@ pub enum RecordError {
     #[error("cannot {operation} the agent's state {path}: {source}")]
     Io {
         path: PathBuf,
-        /// `read` or `write`.
+        /// `read`, `write` or `lock`.
         operation: &'static str,
         source: io::Error,
     },
     #[error("the agent's state {path} is damaged: {reason}")]
     Damaged { path: PathBuf, reason: String },
+    #[error("the agent's state {path} is in use by another agent")]
+    InUse { path: PathBuf },
 }
 
 /// The content of the file, with a checksum.
@@ -210,6 +212,21 @@ impl<R: Clone + Serialize + DeserializeOwned> RecordFile<R> {
         let sealed: ChecksummedRecord<R> =
             serde_json::from_slice(&text).map_err(|error| damaged(parse_error::json(&error)))?;
         sealed.verify().map(Some).map_err(damaged)
+    }
+
+    /// Keeps other agents out until the result is dropped. The record itself is replaced by each
+    /// write, so the lock is on a file beside it.
+    pub(super) fn lock(&self) -> Result<fs::File, RecordError> {
+        let failed =
+            |source| RecordError::Io { path: self.path.clone(), operation: "lock", source };
+        let file = fs::File::create(self.path.with_added_extension("lock")).map_err(failed)?;
+        match file.try_lock() {
+            Ok(()) => Ok(file),
+            Err(fs::TryLockError::WouldBlock) => {
+                Err(RecordError::InUse { path: self.path.clone() })
+            }
+            Err(fs::TryLockError::Error(source)) => Err(failed(source)),
+        }
     }
 
     /// Replaces the file atomically and durably.

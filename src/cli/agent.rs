@@ -173,6 +173,9 @@ fn agent_failure(error: &AgentError) -> Failure {
         AgentError::Record(RecordError::Io { .. }) => {
             failure.exit(Exit::Internal).hint("set --record to a file in a writable folder")
         }
+        AgentError::Record(RecordError::InUse { .. }) => {
+            failure.exit(Exit::Start).hint("stop the other agent: a cluster has only one")
+        }
         AgentError::Serve(_) | AgentError::Reflection(_) => failure.exit(Exit::Internal),
     }
 }

@@ -1,5 +1,6 @@
 //! Decides whose tokens must be revoked. No IO.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_cluster::types::Timestamp;
@@ -15,6 +16,9 @@ const MARGIN_US: u64 = 5 * 60 * 1_000_000;
 /// A finished lock is kept as long as the server keeps an unlocked user, so that receiving it again
 /// does not sign that user out.
 const RETENTION_US: u64 = 90 * 24 * 3600 * 1_000_000;
+
+/// The server reads no more users from a report.
+const REPORTED_MAX: usize = 200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Progress {
@@ -44,6 +48,16 @@ fn micros(time: Option<prost_types::Timestamp>) -> Option<u64> {
     time.as_ref().and_then(clock::from_message).map(|time| time.0)
 }
 
+/// When pachd has stopped accepting the ID tokens that expire at `expiry`, by the agent's clock.
+pub(super) fn repeat_until_us(
+    expiry: Option<prost_types::Timestamp>,
+    server_time: Option<prost_types::Timestamp>,
+    now: Timestamp,
+) -> u64 {
+    let ahead = now.0.saturating_sub(micros(server_time).unwrap_or(now.0));
+    micros(expiry).unwrap_or_default().saturating_add(ahead).saturating_add(MARGIN_US)
+}
+
 impl Locks {
     pub(super) fn receive(
         &mut self,
@@ -58,16 +72,15 @@ impl Locks {
         if known.is_some_and(|lock| lock.locked_at_us > locked_at_us) {
             return;
         }
+        // Otherwise a token from after the last repetition would outlast the lock.
         let is_done = known.is_some_and(|lock| {
-            lock.locked_at_us == locked_at_us && lock.progress != Progress::New
+            lock.locked_at_us == locked_at_us && lock.progress == Progress::Finished
         });
-        let ahead = now.0.saturating_sub(micros(server_time).unwrap_or(now.0));
-        let expiry = micros(change.id_tokens_expire_at).unwrap_or_default();
         let lock = Lock {
             revision,
             spellings: change.spellings,
             locked_at_us,
-            repeat_until_us: expiry.saturating_add(ahead).saturating_add(MARGIN_US),
+            repeat_until_us: repeat_until_us(change.id_tokens_expire_at, server_time, now),
             is_unlocked: change.unlocked,
             progress: if is_done { Progress::Finished } else { Progress::New },
         };
@@ -87,6 +100,13 @@ impl Locks {
         let progress = if has_new { Progress::New } else { Progress::Repeating };
         let due = self.0.iter().filter(|(_, lock)| lock.progress == progress);
         Locks(due.map(|(user, lock)| (user.clone(), lock.clone())).collect())
+    }
+
+    /// The users who are still locked, newest lock first.
+    pub(super) fn newest(&self) -> Vec<String> {
+        let mut locked: Vec<_> = self.0.iter().filter(|(_, lock)| !lock.is_unlocked).collect();
+        locked.sort_by_key(|(_, lock)| Reverse(lock.locked_at_us));
+        locked.into_iter().take(REPORTED_MAX).map(|(user, _)| user.clone()).collect()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -150,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unlocked_user_is_revoked_only_if_the_lock_was_missed() {
+    fn an_unlocked_user_is_revoked_a_last_time() {
         let mut locks = Locks::default();
         receive(&mut locks, 1, true, 0);
         assert_eq!([2, 3].map(|hour| apply(&mut locks, hour)), [true, false]);
@@ -158,8 +178,12 @@ mod tests {
         assert!(apply(&mut locks, 4));
         receive(&mut locks, 1, true, 0);
         assert!(apply(&mut locks, 5), "the end of an earlier lock has ended this one");
+        assert_eq!(locks.newest(), ["user:ann@x"]);
         receive(&mut locks, 4, true, 0);
-        assert!(!apply(&mut locks, 6));
+        assert!(apply(&mut locks, 6));
+        receive(&mut locks, 4, true, 0);
+        assert!(!apply(&mut locks, 7), "a repeated message has signed the user out");
+        assert!(locks.newest().is_empty());
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod interfaces;
 mod locks;
 mod policies;
 mod record;
+mod roles;
 mod schedule;
 
 use std::collections::BTreeMap;
@@ -167,15 +168,18 @@ impl Manager {
         self.note(Task::Locks, &self.revoke_tokens().await)
     }
 
-    /// Applies everything but locks. Returns whether all of it succeeded.
+    /// Applies everything but locks. Returns whether all of it is finished.
     pub async fn apply_settings(&self) -> bool {
         let results = [
             self.note(Task::Groups, &self.set_groups().await),
-            self.note(Task::Policies, &self.bind_roles().await),
             self.note(Task::License, &self.fetch_license().await),
             self.note(Task::Rotation, &self.rotate_secrets().await),
+            // Last, because it can take long.
+            self.note(Task::Policies, &self.bind_roles().await),
         ];
-        !results.contains(&false)
+        let record = self.record();
+        let is_rotating = record.rotating_clients.is_some() && record.new_secrets.is_some();
+        !results.contains(&false) && !is_rotating
     }
 
     fn record(&self) -> Arc<ManagementRecord> {

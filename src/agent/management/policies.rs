@@ -141,25 +141,29 @@ impl Policies {
                 }
             }
         }
+        self.0.retain(|_, tracked| *tracked != Tracked::default());
     }
 
-    /// Wanted ones first, so that nobody is without a role while one policy replaces another.
-    pub(super) fn grants(&self) -> Vec<Grant> {
-        let mut grants: Vec<_> = self.0.iter().collect();
-        grants.sort_by_key(|(_, tracked)| tracked.policy.is_none());
-        grants.into_iter().map(|(grant, _)| grant.clone()).collect()
+    /// Those with drift last, so that what pachd keeps refusing does not delay the others.
+    pub(super) fn grants(&self) -> Vec<(Grant, Tracked)> {
+        let mut grants: Vec<(Grant, Tracked)> = self.clone().into();
+        grants.sort_by_key(|(_, tracked)| tracked.drift.is_some());
+        grants
     }
 
-    pub(super) fn get(&self, grant: &Grant) -> Tracked {
-        self.0.get(grant).cloned().unwrap_or_default()
-    }
-
-    pub(super) fn change(&mut self, grant: &Grant, change: impl FnOnce(&mut Tracked)) {
-        let tracked = self.0.entry(grant.clone()).or_default();
-        change(tracked);
-        if *tracked == Tracked::default() {
-            self.0.remove(grant);
+    pub(super) fn claim<'a>(&mut self, grants: impl Iterator<Item = &'a Grant>) {
+        for grant in grants {
+            self.0.entry(grant.clone()).or_default().origin = Some(Origin::Claimed);
         }
+    }
+
+    /// Takes over origin and drift. The policies may have been replaced in the meantime.
+    pub(super) fn update(&mut self, grants: Vec<(Grant, Tracked)>) {
+        for (grant, Tracked { origin, drift, .. }) in grants {
+            let tracked = self.0.entry(grant).or_default();
+            (tracked.origin, tracked.drift) = (origin, drift);
+        }
+        self.0.retain(|_, tracked| *tracked != Tracked::default());
     }
 
     /// What still differs comes before what was repaired.
@@ -198,6 +202,20 @@ mod tests {
         assert_eq!(step("group:ops", "user:ann@x"), Step::Remove);
         assert_eq!(step(ROBOT, "user:ann@x"), Step::Keep);
         assert_eq!(step("allClusterUsers", "pach:root"), Step::Remove);
+    }
+
+    #[test]
+    fn grants_are_forgotten_with_their_policy_unless_they_may_be_bound() {
+        let roles = vec!["debugger".to_owned(), "repoReader".to_owned()];
+        let principals = vec!["group:ops".to_owned()];
+        let mut policies = Policies::default();
+        policies.replace(vec![AccessPolicy { principals, roles, ..AccessPolicy::default() }]);
+        let (grant, unclaimed) = policies.grants().remove(0);
+        policies.claim([&grant].into_iter());
+        policies.replace(Vec::new());
+        assert_eq!(policies.0.keys().collect::<Vec<_>>(), [&grant]);
+        policies.update(vec![(grant, unclaimed)]);
+        assert_eq!(policies, Policies::default());
     }
 
     #[test]

@@ -6,7 +6,7 @@ use muster_cluster::types::Timestamp;
 use muster_proto::muster::v1::{SyncReport, SyncResponse, SyncRevisions};
 use serde::{Deserialize, Serialize};
 
-use super::locks::Locks;
+use super::locks::{Locks, repeat_until_us};
 use super::policies::Policies;
 
 /// [`SyncRevisions`] in the file.
@@ -18,6 +18,13 @@ pub(super) struct Revisions {
     pub(super) groups: u64,
     pub(super) license: u64,
     pub(super) rotation: u64,
+}
+
+impl Revisions {
+    /// All but the locks, which have a loop of their own.
+    pub(super) fn settings(self) -> Revisions {
+        Revisions { locks: 0, ..self }
+    }
 }
 
 impl From<SyncRevisions> for Revisions {
@@ -32,6 +39,12 @@ impl From<Revisions> for SyncRevisions {
         let Revisions { policies, policies_time, locks, groups, license, rotation } = it;
         SyncRevisions { policies, policies_time, locks, groups, license, rotation }
     }
+}
+
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Groups {
+    pub(super) names: Vec<String>,
+    pub(super) repeat_until_us: u64,
 }
 
 /// The secrets of an unfinished rotation. Empty ones are not replaced.
@@ -53,11 +66,13 @@ pub struct ManagementRecord {
     pub(super) applied: Revisions,
     pub(super) policies: Policies,
     pub(super) locks: Locks,
-    /// By user: the groups that pachd does not have yet.
-    pub(super) groups: BTreeMap<String, Vec<String>>,
+    /// By user: the groups that pachd does not have yet, or that an earlier ID token can replace.
+    pub(super) groups: BTreeMap<String, Groups>,
     /// While a rotation is requested: the OIDC clients of the cluster.
     pub(super) rotating_clients: Option<Vec<String>>,
     pub(super) new_secrets: Option<NewSecrets>,
+    /// A restore of the server has lost some of the policies or locks.
+    has_newer_state: bool,
 }
 
 impl ManagementRecord {
@@ -80,12 +95,18 @@ impl ManagementRecord {
             self.locks.receive(change, self.received.locks, response.time, now);
         }
         self.locks.forget_old(now);
-        self.groups.extend(response.groups.into_iter().map(|it| (it.user, it.groups)));
+        for change in response.groups {
+            let repeat_until_us = repeat_until_us(change.id_tokens_expire_at, response.time, now);
+            self.groups.insert(change.user, Groups { names: change.groups, repeat_until_us });
+        }
         self.rotating_clients = response.rotation.map(|rotation| rotation.clients);
+        self.has_newer_state = response.has_newer_state;
     }
 
     pub(super) fn report(&self, problem: String) -> SyncReport {
         let Revisions { policies, locks, license, rotation, .. } = self.applied;
-        SyncReport { policies, locks, license, rotation, problem, drift: self.policies.drift() }
+        let drift = self.policies.drift();
+        let locked_users = if self.has_newer_state { self.locks.newest() } else { Vec::new() };
+        SyncReport { policies, locks, license, rotation, problem, drift, locked_users }
     }
 }

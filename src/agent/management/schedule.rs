@@ -7,7 +7,7 @@ use tonic::Code;
 use tracing::{info, warn};
 
 use super::Manager;
-use super::record::{ManagementRecord, Revisions};
+use super::record::ManagementRecord;
 use crate::agent::heartbeat::random_fraction;
 use crate::runtime::backoff::Backoff;
 
@@ -32,7 +32,7 @@ impl Manager {
     pub(in crate::agent) async fn run(&self, interval: Option<Duration>) {
         let at_most = |limit: Duration| interval.map_or(limit, |interval| interval.min(limit));
         let locks = |record: &ManagementRecord| record.received.locks;
-        let settings = |record: &ManagementRecord| Revisions { locks: 0, ..record.received };
+        let settings = |record: &ManagementRecord| record.received.settings();
         tokio::join!(
             self.keep_syncing(),
             self.repeat(at_most(LOCK_INTERVAL), locks, || self.apply_locks()),
@@ -40,7 +40,7 @@ impl Manager {
         );
     }
 
-    /// Runs `apply` regularly, when its `input` changes, and sooner after a failure.
+    /// Runs `apply` regularly, when its `input` changes, and sooner if it has not finished.
     async fn repeat<T: PartialEq, F: Future<Output = bool>>(
         &self,
         interval: Duration,

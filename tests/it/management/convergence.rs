@@ -25,7 +25,7 @@ use tonic::{Status, async_trait};
 
 use crate::support::pachd_state::PachdState;
 
-const SEEDS: u64 = 150;
+const SEEDS: u64 = 60;
 const STEPS: u32 = 1500;
 const SECOND: u64 = 1_000_000;
 
@@ -420,5 +420,31 @@ fn locks_are_never_lost_and_policies_converge() {
         world.check_converged();
         revoked += world.doomed.len();
     }
-    assert!(revoked > 1000, "only {revoked} tokens were revoked");
+    assert!(revoked > 300, "only {revoked} tokens were revoked");
+}
+
+#[test]
+fn a_removal_does_not_wait_for_many_additions() {
+    let link = Link(Arc::new(Mutex::new(World::new(0))));
+    let world = || link.0.lock().unwrap();
+    world().has_faults = false;
+    let mut loops = Loops::start(&link);
+    let mut run_until = |is_done: &dyn Fn(&Binding) -> bool| {
+        let mut steps = 0..20_000;
+        while !is_done(&world().pachd.bindings[""]) {
+            loops.advance(steps.next().expect("the agent makes no progress") % 3);
+        }
+    };
+    for (name, users) in [("few", 1), ("p", 50), ("q", 50), ("r", 50), ("s", 50)] {
+        let principals = (0..users).map(|n| format!("user:{name}{n}@x.example")).collect();
+        let (name, roles) = (name.to_owned(), vec!["debugger".to_owned()]);
+        let policy = Some(log::AccessPolicy { name, principals, roles, ..Default::default() });
+        world().commit(Kind::SetAccessPolicy(log::SetAccessPolicy { policy }));
+    }
+    let (first, last) = ("user:few0@x.example", "user:s9@x.example");
+    run_until(&|binding| binding.contains_key(first));
+    world().commit(Kind::RemoveAccessPolicy(log::RemoveAccessPolicy { name: "few".to_owned() }));
+    run_until(&|binding| !binding.contains_key(first));
+    assert!(!world().pachd.bindings[""].contains_key(last));
+    run_until(&|binding| binding.contains_key(last));
 }

@@ -1,8 +1,13 @@
 //! Central management of clusters: enrollment, policies, locks and rotation.
 
+mod administrator;
 mod agent;
 mod apply;
 mod convergence;
+mod enroll;
+mod locks;
+mod policies;
+mod rotation;
 mod server;
 
 use std::path::{Path, PathBuf};
@@ -20,15 +25,25 @@ struct RunningAgent {
     folder: TempDir,
     credentials: PathBuf,
     cluster: String,
+    interval: &'static str,
 }
 
 impl RunningAgent {
     fn start(credentials: &Path, pachd: &TestPachd) -> RunningAgent {
+        RunningAgent::with_interval(credentials, pachd, "500ms")
+    }
+
+    fn with_interval(
+        credentials: &Path,
+        pachd: &TestPachd,
+        interval: &'static str,
+    ) -> RunningAgent {
         let mut agent = RunningAgent {
             process: None,
             folder: tempfile::tempdir().unwrap(),
             credentials: credentials.to_owned(),
             cluster: pachd.address.clone(),
+            interval,
         };
         agent.launch();
         agent
@@ -37,7 +52,7 @@ impl RunningAgent {
     fn launch(&mut self) {
         let mut command = muster();
         command
-            .args(["agent", "--listen", "127.0.0.1:0", "--interval", "500ms"])
+            .args(["agent", "--listen", "127.0.0.1:0", "--interval", self.interval])
             .args(["--cluster", &self.cluster])
             .arg("--credentials")
             .arg(&self.credentials)

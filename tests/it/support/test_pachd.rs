@@ -18,6 +18,8 @@ pub(crate) enum Fault {
     Before,
     /// The response is lost.
     After,
+    /// All requests are lost until [`TestPachd::repair`].
+    Always,
 }
 
 #[derive(Default)]
@@ -55,6 +57,10 @@ impl TestPachd {
     /// Fails one request to `package.API/Name`.
     pub(crate) fn fail_next(&self, method: &str, fault: Fault) {
         self.shared.faults.lock().unwrap().push((method.to_owned(), fault));
+    }
+
+    pub(crate) fn repair(&self) {
+        self.shared.faults.lock().unwrap().clear();
     }
 
     /// Method and token of each request since the previous call.
@@ -95,10 +101,13 @@ impl Shared {
         let fault = {
             let mut faults = self.faults.lock().unwrap();
             let found = faults.iter().position(|(method, _)| *method == request.path);
-            found.map(|at| faults.remove(at).1)
+            found.map(|at| match faults[at].1 {
+                Fault::Always => Fault::Always,
+                Fault::Before | Fault::After => faults.remove(at).1,
+            })
         };
         let lost = || Status::unavailable("the connection to pachd was interrupted");
-        if fault == Some(Fault::Before) {
+        if matches!(fault, Some(Fault::Before | Fault::Always)) {
             return Err(lost());
         }
         let response = self.call(request).await;

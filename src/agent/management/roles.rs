@@ -1,0 +1,130 @@
+//! Makes the role bindings of the cluster match the policies.
+
+use std::collections::BTreeMap;
+
+use muster_proto::muster::v1::DriftKind;
+use tonic::{Code, Status};
+use tracing::info;
+
+use super::policies::{Grant, Origin, Step, Tracked};
+use super::{Binding, Manager};
+use crate::agent::pachd::limit_text;
+
+/// Roles that are bound, and as many that are removed, between two writes of the record. Other
+/// changes wait no longer than that.
+const BATCH: usize = 50;
+
+/// Bytes of the detail of a drift that the server stores.
+const DETAIL_BYTES_MAX: usize = 256;
+
+/// Parts of the errors with which pachd refuses a change of roles, all without a status code.
+const REFUSALS: [(&str, DriftKind); 5] = [
+    ("no role binding exists for", DriftKind::MissingProject),
+    // Before 2.5, there are no projects.
+    ("unknown resource type", DriftKind::MissingProject),
+    ("unknown role", DriftKind::Refused),
+    ("subject has", DriftKind::Refused),
+    ("cannot modify cluster role bindings", DriftKind::Refused),
+];
+
+impl Manager {
+    /// Stops early if something new has arrived, which starts the next round.
+    pub(super) async fn bind_roles(&self) -> Result<(), Status> {
+        let record = self.record();
+        // Needs an administrator, so that a useless token is reported before a lock depends on it.
+        self.cluster.login_config().await?;
+        let mut bindings = BTreeMap::<String, Binding>::new();
+        let (mut missing, mut unwanted, mut settled) = (Vec::new(), Vec::new(), Vec::new());
+        for (grant, mut tracked) in record.policies.grants() {
+            if !bindings.contains_key(&grant.project) {
+                bindings.insert(grant.project.clone(), self.cluster.binding(&grant.project).await?);
+            }
+            let Some(binding) = bindings.get(&grant.project) else { continue };
+            match tracked.step(&grant, binding) {
+                Step::Add => missing.push((grant, tracked)),
+                Step::Remove | Step::Keep => unwanted.push((grant, tracked)),
+                Step::Settle(origin) => {
+                    tracked.settle(origin, self.clock.now());
+                    settled.push((grant, tracked));
+                }
+            }
+        }
+        self.change(|it| it.policies.update(settled)).await?;
+
+        let mut result = Ok(());
+        while !missing.is_empty() || !unwanted.is_empty() {
+            // Additions first, so that nobody is without a role while one policy replaces another.
+            let mut batch: Vec<_> = missing.drain(..BATCH.min(missing.len())).collect();
+            self.change(|it| it.policies.claim(batch.iter().map(|(grant, _)| grant))).await?;
+            batch.extend(unwanted.drain(..BATCH.min(unwanted.len())));
+            let mut failure = None;
+            for (grant, tracked) in &mut batch {
+                match self.reconcile(grant, tracked).await {
+                    Ok(()) => (),
+                    // An error of pachd that concerns one role must not hold up the others.
+                    Err(status) if status.code() == Code::Unknown => result = Err(status),
+                    Err(status) => {
+                        failure = Some(status);
+                        break;
+                    }
+                }
+            }
+            // Also gives up the claims that were not used.
+            self.change(|it| it.policies.update(batch)).await?;
+            failure.map_or(Ok(()), Err)?;
+            if self.record().received.settings() != record.received.settings() {
+                return result;
+            }
+        }
+        result?;
+        self.change(|it| it.applied.policies = record.received.policies).await
+    }
+
+    /// pachd can only replace all roles of a principal, so they are read again just before.
+    async fn reconcile(&self, grant: &Grant, tracked: &mut Tracked) -> Result<(), Status> {
+        let Grant { project, principal, role } = grant;
+        let binding = self.cluster.binding(project).await?;
+        let (origin, now) = (tracked.origin, self.clock.now());
+        let mut roles = binding.get(principal).cloned().unwrap_or_default();
+        let is_added = match tracked.step(grant, &binding) {
+            Step::Settle(origin) => {
+                tracked.settle(origin, now);
+                return Ok(());
+            }
+            Step::Keep => {
+                let detail = "the cluster would have no other administrator".to_owned();
+                tracked.drifted(DriftKind::Kept, detail, now);
+                return Ok(());
+            }
+            Step::Add => {
+                tracked.origin = Some(Origin::Claimed);
+                roles.insert(role.clone());
+                true
+            }
+            Step::Remove => {
+                roles.remove(role);
+                false
+            }
+        };
+        if let Err(status) = self.cluster.set_roles(project, principal, Vec::from_iter(roles)).await
+        {
+            let refusal = REFUSALS.iter().find(|(text, _)| status.message().contains(text));
+            let Some(&(_, kind)) = refusal else { return Err(status) };
+            // If the role appears later, someone else has bound it.
+            tracked.origin.take_if(|_| is_added);
+            tracked.drifted(kind, limit_text(status.message(), DETAIL_BYTES_MAX), now);
+            return Ok(());
+        }
+        let is_repair = is_added && matches!(origin, Some(Origin::Bound | Origin::Found));
+        if is_added {
+            info!(project, principal, role, is_repair, "role bound");
+        } else {
+            info!(project, principal, role, "role removed");
+        }
+        tracked.settle(is_added.then_some(Origin::Bound), now);
+        if is_repair {
+            tracked.drifted(DriftKind::Repaired, String::new(), now);
+        }
+        Ok(())
+    }
+}
