@@ -1,13 +1,14 @@
 //! `muster fleet access`.
 
 use clap::Args;
+use muster::fleet::management_display::resource_text;
 use muster::state::auth::principal::USER_PREFIX;
 use muster_proto::muster::v1::{AccessGrant, ClusterFilter, GetAccessRequest, GetAccessResponse};
 use serde_json::{Value, json};
 
 use super::cluster::time_json;
 use super::filter::Filter;
-use super::policy_format::{policy_json, resource_text};
+use super::policy_format::policy_json;
 use super::{fleet_failure, sample};
 use crate::client::connect::Invocation;
 use crate::client::remote::{Format, Remote};
@@ -73,7 +74,7 @@ fn row(grant: &AccessGrant) -> [String; 5] {
     let policy = grant.policy.clone().unwrap_or_default();
     [
         policy.roles.join(", "),
-        resource_text(&policy),
+        resource_text(&policy.project),
         policy.name,
         grant.through.join(", "),
         sample::text(grant.clusters.as_ref()),

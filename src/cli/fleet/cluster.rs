@@ -19,7 +19,7 @@ pub(super) fn urgency_rank(cluster: &FleetCluster) -> u8 {
     if cluster.muted { 2 } else { u8::from(!is_critical) }
 }
 
-pub(super) fn time_json(time: Option<&Timestamp>) -> Option<String> {
+pub(crate) fn time_json(time: Option<&Timestamp>) -> Option<String> {
     time.map(|time| go_format::rfc3339_or_nil(Some(time)))
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
+use muster::fleet::management_display::attributes_text;
 use muster_proto::muster::v1::{
     CreateEnrollmentTokenRequest, EnrollmentToken, ListEnrollmentTokensRequest,
     RevokeEnrollmentTokenRequest,
@@ -134,7 +135,7 @@ fn row(token: &EnrollmentToken, now: Option<&Timestamp>) -> [String; 7] {
         format!("{} of {}", token.uses, token.max_uses),
         in_future(token.expires_at.as_ref(), now),
         or_dash(&token.cluster),
-        Attributes::text(&token.region, &token.tier, &token.labels),
+        or_dash(&attributes_text(&token.region, &token.tier, &token.labels)),
         or_dash(&token.created_by),
         or_dash(&token.description),
     ]

@@ -249,11 +249,11 @@ mod tests {
         check(
             FleetFormat::Wide,
             expect![[r#"
-                ID       STATE    MISSED  LAST BEAT   DUE                REGION  VERSION  TIER        LABELS              INTERVAL         MAINTENANCE    AUTH  ADDRESS               REASON
-                lab      LOST     5       6h04m ago   -                  -       2.11.6   -           -                   1h00m (default)  -              off   grpc://lab:30650      5 heartbeats are missing
-                payroll  LATE     1       1h21m ago   MISSING in 54m00s  eu      2.11.6   production  env=prod,team=data  1h00m (learned)  ends in 2h00m  off   grpc://payroll:30650  1 heartbeat is missing, in maintenance
-                web      HEALTHY  0       10m00s ago  LATE in 1h05m      -       2.11.6   -           -                   1h00m (default)  -              off   grpc://web:30650      -
-                =new     -        0       -           -                  -       -        -           -                   -                -              off                         -
+                ID       STATE    MISSED  LAST BEAT   DUE                REGION  VERSION  TIER        LABELS              INTERVAL         MAINTENANCE    AUTH  MANAGED  ADDRESS               REASON
+                lab      LOST     5       6h04m ago   -                  -       2.11.6   -           -                   1h00m (default)  -              off   no       grpc://lab:30650      5 heartbeats are missing
+                payroll  LATE     1       1h21m ago   MISSING in 54m00s  eu      2.11.6   production  env=prod,team=data  1h00m (learned)  ends in 2h00m  off   no       grpc://payroll:30650  1 heartbeat is missing, in maintenance
+                web      HEALTHY  0       10m00s ago  LATE in 1h05m      -       2.11.6   -           -                   1h00m (default)  -              off   no       grpc://web:30650      -
+                =new     -        0       -           -                  -       -        -           -                   -                -              off   no                             -
                 4 of 7 clusters
             "#]],
         );
@@ -283,9 +283,12 @@ mod tests {
                         "team": "data"
                       },
                       "last_heartbeat": "2021-05-21T18:19:00Z",
+                      "license_pending": false,
                       "maintenance_name": "",
                       "maintenance_reason": "",
                       "maintenance_until": "2021-05-21T21:40:00Z",
+                      "managed": false,
+                      "management": null,
                       "missed": 1,
                       "mute_reason": "",
                       "muted": false,
@@ -330,9 +333,12 @@ mod tests {
                     env: prod
                     team: data
                   last_heartbeat: "2021-05-21T18:19:00Z"
+                  license_pending: false
                   maintenance_name: ""
                   maintenance_reason: ""
                   maintenance_until: "2021-05-21T21:40:00Z"
+                  managed: false
+                  management: null
                   missed: 1
                   mute_reason: ""
                   muted: false
@@ -371,12 +377,12 @@ mod tests {
         check(
             FleetFormat::Csv,
             expect![[r#"
-            id,state,state_since,missed,last_heartbeat,next_state,next_state_at,region,tier,labels,version,auth_enabled,address,interval_ms,interval_source,maintenance_until,muted,reason
-            lab,LOST,2021-05-21T16:51:00Z,5,2021-05-21T13:36:00Z,,,,,,2.11.6,false,grpc://lab:30650,3600000,default,,false,5 heartbeats are missing
-            payroll,LATE,2021-05-21T19:34:00Z,1,2021-05-21T18:19:00Z,MISSING,2021-05-21T20:34:00Z,eu,production,"env=prod,team=data",2.11.6,false,grpc://payroll:30650,3600000,learned,2021-05-21T21:40:00Z,false,"1 heartbeat is missing, in maintenance"
-            web,HEALTHY,2021-05-20T18:40:00Z,0,2021-05-21T19:30:00Z,LATE,2021-05-21T20:45:00Z,,,,2.11.6,false,grpc://web:30650,3600000,default,,false,
-            '=new,,,0,,,,,,,,false,,,default,,false,
-        "#]],
+                id,state,state_since,missed,last_heartbeat,next_state,next_state_at,region,tier,labels,version,auth_enabled,address,interval_ms,interval_source,maintenance_until,muted,reason,managed
+                lab,LOST,2021-05-21T16:51:00Z,5,2021-05-21T13:36:00Z,,,,,,2.11.6,false,grpc://lab:30650,3600000,default,,false,5 heartbeats are missing,false
+                payroll,LATE,2021-05-21T19:34:00Z,1,2021-05-21T18:19:00Z,MISSING,2021-05-21T20:34:00Z,eu,production,"env=prod,team=data",2.11.6,false,grpc://payroll:30650,3600000,learned,2021-05-21T21:40:00Z,false,"1 heartbeat is missing, in maintenance",false
+                web,HEALTHY,2021-05-20T18:40:00Z,0,2021-05-21T19:30:00Z,LATE,2021-05-21T20:45:00Z,,,,2.11.6,false,grpc://web:30650,3600000,default,,false,,false
+                '=new,,,0,,,,,,,,false,,,default,,false,,false
+            "#]],
         );
     }
 }

@@ -1,6 +1,7 @@
 //! Texts and JSON about the management of one cluster.
 
-use muster_proto::muster::v1::{ClusterManagement, DriftKind, FleetCluster, PolicyDrift};
+use muster::fleet::management_display::{drift_name, management_fields};
+use muster_proto::muster::v1::{ClusterManagement, FleetCluster, PolicyDrift};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -18,24 +19,8 @@ pub(super) fn lines(
     now: Option<&Timestamp>,
 ) -> Vec<(&'static str, String)> {
     let Some(it) = &cluster.management else { return vec![("managed", "no".to_owned())] };
-    let managed = match it.problem.as_str() {
-        _ if !it.managed => "no: it is enrolled, but its agent has not connected".to_owned(),
-        "" => "yes".to_owned(),
-        problem => format!("yes, but its agent reports: {problem}"),
-    };
-    let applied = |is_applied| if is_applied { "applied" } else { "not applied yet" };
-    let policies = if it.policies.is_empty() { "none".to_owned() } else { it.policies.join(", ") };
-    let rotation = match it.rotation_requested_at.as_ref() {
-        None => ago(it.rotated_at.as_ref(), now),
-        requested => format!("unfinished, requested {}", ago(requested, now)),
-    };
-    vec![
-        ("managed", managed),
-        ("linked clients", or_dash(&it.clients.join(", "))),
-        ("policies", format!("{policies} ({})", applied(it.policies_applied))),
-        ("locks", applied(it.locks_applied).to_owned()),
-        ("secrets rotated", rotation),
-    ]
+    let fields = management_fields(it, |time| ago(time.as_ref(), now));
+    fields.map(|(name, value)| (name, or_dash(&value))).into()
 }
 
 /// None without drift.
@@ -43,7 +28,7 @@ pub(super) fn drift_table(cluster: &FleetCluster, now: Option<&Timestamp>) -> Op
     let drift = &cluster.management.as_ref()?.drift;
     let row = |it: &PolicyDrift| {
         [
-            kind_name(it).to_owned(),
+            drift_name(it).to_owned(),
             or_dash(&it.policy),
             or_dash(&it.project),
             or_dash(&it.principal),
@@ -56,20 +41,10 @@ pub(super) fn drift_table(cluster: &FleetCluster, now: Option<&Timestamp>) -> Op
     (!drift.is_empty()).then(|| table(header, &drift.iter().map(row).collect::<Vec<_>>()))
 }
 
-fn kind_name(drift: &PolicyDrift) -> &'static str {
-    match drift.kind() {
-        DriftKind::Unspecified => "unknown",
-        DriftKind::Repaired => "repaired",
-        DriftKind::MissingProject => "missing-project",
-        DriftKind::Refused => "refused",
-        DriftKind::Kept => "kept",
-    }
-}
-
 pub(super) fn management_json(management: &ClusterManagement) -> Value {
     let drift = management.drift.iter().map(|it| {
         json!({
-            "kind": kind_name(it),
+            "kind": drift_name(it),
             "policy": it.policy,
             "project": it.project,
             "principal": it.principal,

@@ -11,7 +11,7 @@ pub(super) mod event;
 mod events;
 mod filter;
 mod follow;
-pub(crate) mod format;
+mod format;
 mod label;
 mod list;
 mod maintenance;

@@ -2,13 +2,16 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
+use muster::state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, ROBOT_PREFIX, USER_PREFIX};
 use muster_proto::muster::v1::{
     AccessPolicy, ConfirmPoliciesRequest, ListPoliciesRequest, ListPoliciesResponse, PolicyPlan,
     RemovePolicyRequest, SetPolicyRequest,
 };
 use serde_json::json;
 
-use super::policy_format::{describe, list_json, list_table, plan_json, plan_text, status_json};
+use super::policy_format::{
+    confirmation_plan, describe, list_json, list_table, plan_json, plan_text, status_json,
+};
 use super::{fleet_failure, sample};
 use crate::arguments::confirm::ConfirmOptions;
 use crate::client::connect::{Invocation, Server};
@@ -51,7 +54,8 @@ pub(crate) struct Set {
     /// All clusters.
     #[arg(long)]
     all: bool,
-    /// `user:EMAIL`, `group:NAME`, `robot:NAME` or `allClusterUsers`. Can be repeated.
+    /// `user:EMAIL`, `group:NAME`, `robot:NAME` or `allClusterUsers`. Can be repeated, or be a list
+    /// with commas.
     #[arg(long, required = true)]
     principal: Vec<String>,
     /// Roles of Pachyderm, such as `repoReader,projectViewer`.
@@ -76,7 +80,7 @@ impl Policy {
                 let policy = AccessPolicy {
                     name: name.clone(),
                     selector: selector.unwrap_or_default(),
-                    principals: principal,
+                    principals: principal.iter().flat_map(|it| split_principals(it)).collect(),
                     roles: role,
                     project: project.unwrap_or_default(),
                     description,
@@ -102,6 +106,21 @@ impl Policy {
             Policy::Confirm(options) => confirm(&options, invocation).await,
         }
     }
+}
+
+/// Splits only before a principal: the name of a group can contain commas, as in `cn=a,ou=b`.
+fn split_principals(list: &str) -> Vec<String> {
+    let mut principals: Vec<String> = Vec::new();
+    for part in list.split(',') {
+        let name = part.trim_start();
+        let is_next = name == ALL_CLUSTER_USERS
+            || [USER_PREFIX, GROUP_PREFIX, ROBOT_PREFIX].iter().any(|it| name.starts_with(it));
+        match principals.last_mut().filter(|_| !is_next) {
+            Some(last) => last.extend([",", part]),
+            None => principals.push(name.to_owned()),
+        }
+    }
+    principals
 }
 
 /// Sets a policy, or removes it if there is none.
@@ -156,7 +175,7 @@ async fn list(server: &Server, name: String) -> Result<ListPoliciesResponse, Fai
 async fn confirm(options: &ConfirmOptions, invocation: &Invocation) -> Result<(), Failure> {
     let server = options.remote.connect(invocation).await?;
     let response = list(&server, String::new()).await?;
-    options.show_plan(&list_table(&response))?;
+    options.show_plan(&confirmation_plan(&response))?;
     if !options.dry_run {
         options.confirm("These policies replace the newer ones of all agents")?;
         let mut client = server.management();
@@ -172,4 +191,15 @@ async fn confirm(options: &ConfirmOptions, invocation: &Invocation) -> Result<()
         Format::Table if options.dry_run => String::new(),
         Format::Table => "the policies are confirmed\n".to_owned(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commas_separate_principals_but_stay_in_their_names() {
+        let split = split_principals("user:a@x, group:cn=b,ou=c,allClusterUsers");
+        assert_eq!(split, ["user:a@x", "group:cn=b,ou=c", "allClusterUsers"]);
+    }
 }

@@ -1,5 +1,6 @@
 //! Texts and JSON about access policies.
 
+use muster::fleet::management_display::{policy_fields, resource_text, selector_text};
 use muster_proto::muster::v1::{AccessPolicy, ListPoliciesResponse, PolicyPlan, PolicyStatus};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
@@ -9,25 +10,8 @@ use super::sample;
 use crate::format::relative_time::ago;
 use crate::format::table::{or_dash, properties, table};
 
-fn selector_text(policy: &AccessPolicy) -> String {
-    if policy.selector.is_empty() { "all clusters".to_owned() } else { policy.selector.clone() }
-}
-
-pub(super) fn resource_text(policy: &AccessPolicy) -> String {
-    match policy.project.as_str() {
-        "" => "cluster".to_owned(),
-        project => format!("project {project}"),
-    }
-}
-
 fn fields(policy: &AccessPolicy) -> [(&'static str, String); 5] {
-    [
-        ("selector", selector_text(policy)),
-        ("principals", policy.principals.join(", ")),
-        ("roles", policy.roles.join(", ")),
-        ("on", resource_text(policy)),
-        ("description", or_dash(&policy.description)),
-    ]
+    policy_fields(policy).map(|(name, value)| (name, or_dash(&value)))
 }
 
 pub(super) fn plan_text(name: &str, plan: &PolicyPlan) -> String {
@@ -54,18 +38,22 @@ pub(super) fn plan_text(name: &str, plan: &PolicyPlan) -> String {
     if lines.len() == before {
         lines.push(("affects", "no cluster".to_owned()));
     }
+    let is_admin = |it: &AccessPolicy| it.roles.iter().any(|role| role == "clusterAdmin");
+    if sample::total(plan.removed.as_ref()) > 0 && plan.previous.as_ref().is_some_and(is_admin) {
+        lines.push(("note", "a cluster keeps its last administrator, shown as drift".to_owned()));
+    }
     format!("plan: {action} the policy {name}\n{}", properties(&lines))
 }
 
-pub(super) fn list_table(response: &ListPoliciesResponse) -> String {
+fn policy_table(response: &ListPoliciesResponse) -> String {
     let row = |status: &PolicyStatus| {
         let policy = status.policy.clone().unwrap_or_default();
         [
             policy.name.clone(),
-            selector_text(&policy),
+            selector_text(&policy).to_owned(),
             policy.principals.join(", "),
             policy.roles.join(", "),
-            resource_text(&policy),
+            resource_text(&policy.project),
             sample::total(status.clusters.as_ref()).to_string(),
             status.clusters.as_ref().map_or(0, |it| it.unmanaged).to_string(),
             sample::total(status.pending.as_ref()).to_string(),
@@ -84,7 +72,24 @@ pub(super) fn list_table(response: &ListPoliciesResponse) -> String {
         "DRIFT",
     ];
     let rows: Vec<_> = response.policies.iter().map(row).collect();
-    let text = if rows.is_empty() { "no policies\n".to_owned() } else { table(header, &rows) };
+    if rows.is_empty() { "no policies\n".to_owned() } else { table(header, &rows) }
+}
+
+pub(super) fn confirmation_plan(response: &ListPoliciesResponse) -> String {
+    let (text, newer) = (policy_table(response), response.newer_state.as_ref());
+    if sample::total(newer) == 0 {
+        return format!("{text}\nplan: no agent reports newer policies\n");
+    }
+    format!(
+        "{text}\nplan: these policies replace the newer ones in {}\n\
+         Roles that policies have granted since the backup end, and those that they have removed \
+         return.\n",
+        sample::text(newer)
+    )
+}
+
+pub(super) fn list_table(response: &ListPoliciesResponse) -> String {
+    let text = policy_table(response);
     let newer = response.newer_state.as_ref();
     if sample::total(newer) == 0 {
         return text;

@@ -3,8 +3,7 @@
 use clap::Args;
 use muster_proto::identity_v2::DeleteOidcClientRequest;
 use muster_proto::license_v2::DeleteClusterRequest;
-use muster_proto::muster::v1::DescribeRequest;
-use tonic::Code;
+use muster_proto::muster::v1::{DescribeRequest, FleetCluster};
 
 use crate::arguments::confirm;
 use crate::client::connect::Server;
@@ -27,42 +26,63 @@ pub(crate) struct DeleteCluster {
 
 impl DeleteCluster {
     pub(super) async fn run(self, server: &Server) -> Result<(), Failure> {
-        let clients = self.linked_clients(server).await?;
+        let cluster = self.describe(server).await?;
+        let is_enrolled = cluster.management.is_some();
+        let clients = cluster.management.unwrap_or_default().clients;
         let names = clients.join(", ");
         let question = format!("Also delete its OIDC clients ({names}), which ends its logins?");
         let is_kept = !clients.is_empty() && !self.delete_clients && !confirm::ask(&question)?;
-        // The clients first: after a failure, the cluster still names the remaining ones.
+        // The cluster first: if that is refused, its logins must continue to work.
+        let request = DeleteClusterRequest { id: self.id };
+        let deleted = server.call(server.license().delete_cluster(request)).await;
+        deleted.map_err(|status| failure_without_code(&status))?;
+        if is_enrolled {
+            output::write_stderr_line(
+                "warning: up to Pachyderm 2.11, the cluster loses its license at its next \
+                 heartbeat, and then only its administrators can use it",
+            );
+        }
         for id in clients.iter().filter(|_| !is_kept) {
             let request = DeleteOidcClientRequest { id: id.clone() };
             let deleted = server.call(server.identity().delete_oidc_client(request)).await;
             deleted.map_err(|status| {
-                failure_without_code(&status).context(&format!("cannot delete the client {id}"))
+                Failure::new(format!("the cluster is deleted, but not its OIDC client {id}"))
+                    .cause(status.message())
+                    .hint(format!("muster idp delete-client, for what remains of {names}"))
             })?;
             output::write_stderr_line(&format!("deleted the OIDC client {id}"));
         }
-        let request = DeleteClusterRequest { id: self.id };
-        let deleted = server.call(server.license().delete_cluster(request)).await;
-        deleted.map_err(|status| failure_without_code(&status))?;
         if is_kept {
             output::write_stderr_line(&format!(
                 "warning: users can still log in at the cluster: delete its OIDC clients \
                  ({names}) with muster idp delete-client"
             ));
         }
+        // Only the cluster's heartbeats name it, so it may belong to another one.
+        let reported = cluster.client_id;
+        if !reported.is_empty() && !cluster.enterprise_server && !clients.contains(&reported) {
+            output::write_stderr_line(&format!(
+                "warning: the OIDC client {reported} is kept, as it is not linked to the cluster: \
+                 if nothing else uses it, delete it with muster idp delete-client"
+            ));
+        }
         Ok(())
     }
 
-    async fn linked_clients(&self, server: &Server) -> Result<Vec<String>, Failure> {
+    /// Empty if its clients are of no interest, or cannot be known.
+    async fn describe(&self, server: &Server) -> Result<FleetCluster, Failure> {
         if self.keep_clients {
-            return Ok(Vec::new());
+            return Ok(FleetCluster::default());
         }
         match server.call(server.fleet().describe(DescribeRequest { id: self.id.clone() })).await {
-            Ok(it) => Ok(it.cluster.and_then(|it| it.management).unwrap_or_default().clients),
-            Err(status) if self.delete_clients && status.code() != Code::NotFound => {
-                Err(failure_without_code(&status).context("cannot find the cluster's clients"))
+            Ok(it) => Ok(it.cluster.unwrap_or_default()),
+            Err(status) if self.delete_clients => {
+                Err(Failure::new("cannot find the cluster's OIDC clients")
+                    .cause(status.message())
+                    .hint("muster idp list-client, then muster idp delete-client"))
             }
             // Such as Pachyderm's enterprise server, which links no clients.
-            Err(_) => Ok(Vec::new()),
+            Err(_) => Ok(FleetCluster::default()),
         }
     }
 }

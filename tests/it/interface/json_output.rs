@@ -11,6 +11,7 @@ use crate::support::cli::Cli;
 use crate::support::operator::join_command;
 use crate::support::process::Process;
 use crate::support::replicas::{Replicas, Setup, muster};
+use crate::support::test_pachd::TestPachd;
 use crate::support::wait;
 use crate::support::webhook_server::WebhookServer;
 
@@ -89,7 +90,7 @@ impl Recorder {
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn keys_of_json_output_stay() {
     let folder = tempfile::tempdir().unwrap();
     let key_file = folder.path().join("data-key");
@@ -104,6 +105,7 @@ async fn keys_of_json_output_stay() {
 
     record_fleet(&mut recorder, &replicas).await;
     record_administration(&mut recorder, &replicas);
+    record_management(&mut recorder).await;
     record_membership(&mut recorder, &mut replicas);
     record_recovery(&mut recorder, &mut replicas).await;
     // With another key, the output also lists secrets that cannot be decrypted.
@@ -221,6 +223,37 @@ fn record_administration(recorder: &mut Recorder, replicas: &Replicas) {
     recorder.record_plain("bench login", &format!("{load} --target={address}"));
     recorder.record("auth session list", "");
     recorder.record("auth session revoke", "--user=kilgore@kilgore.trout");
+}
+
+/// A managed cluster has a policy for a project that it lacks.
+async fn record_management(recorder: &mut Recorder) {
+    recorder.record("fleet enrollment-token create", "");
+    recorder.record("fleet enrollment-token list", "");
+    let pachd = TestPachd::start(12).await;
+    recorder.record("fleet enroll", &format!("lab --cluster={} --yes", pachd.address));
+    let (mut command, home) = (muster(), recorder.cli.home());
+    command.current_dir(home.join("muster-lab")).args(["agent", "--listen=127.0.0.1:0"]);
+    command.args(["--credentials=credentials.json", "--cluster", &pachd.address]);
+    let _agent = Process::spawn("agent", &mut command, &home.join("agent.log"));
+    let policy = "p --all --principal=user:ann@x.example --role=repoReader --project=lab --yes";
+    recorder.record("fleet policy set", policy);
+    recorder.record("fleet policy set", &format!("{policy} --description=changed"));
+    recorder.record_with("fleet describe", "lab", &["/management/drift/0"]);
+    recorder.record("fleet policy list", "");
+    recorder.record("fleet policy describe", "p");
+    recorder.record("fleet policy confirm", "--yes");
+    recorder.record("fleet rotate-secrets", "lab --wait=0s");
+    recorder.record("auth lock", "ann@x.example --wait=0s");
+    recorder.record("auth describe-lock", "ann@x.example --wait=0s");
+    recorder.record("auth list-locks", "");
+    recorder.record("fleet access", "ann@x.example");
+    recorder.record("auth unlock", "ann@x.example --wait=0s");
+    recorder.record("fleet policy remove", "p --yes");
+    let file =
+        "clusters: {lab: {tier: test}}\nmaintenance: {over: {selector: a=b, end: 2020-01-01}}";
+    fs::write(home.join("f.yaml"), file).unwrap();
+    recorder.record("diff", "-f f.yaml");
+    recorder.record("apply", "-f f.yaml");
 }
 
 fn record_membership(recorder: &mut Recorder, replicas: &mut Replicas) {

@@ -1,13 +1,14 @@
 //! The plan and the result of an enrollment, as text and as JSON.
 
 use muster::agent::ROBOT;
+use muster::fleet::management_display::attributes_text;
 use muster_proto::enterprise_v2::State;
 use muster_proto::muster::v1::EnrollAction;
 use serde_json::{Value, json};
 
+use super::Enrollment;
 use super::folder::{CA, CONSOLE_SECRET, CREDENTIALS, ROOT_TOKEN};
 use super::plan::EnrollPlan;
-use super::{Attributes, Enrollment};
 use crate::format::table::{or_dash, properties};
 use crate::output;
 
@@ -35,8 +36,13 @@ impl Enrollment<'_> {
             Some(State::None | State::HeartbeatFailed) | None => "",
         };
         let login = plan.login.as_ref().map(|new| {
-            let old =
-                facts.login.as_ref().map(|it| format!(", instead of client {}", it.client_id));
+            let old = facts.login.as_ref().map(|old| {
+                if (&old.issuer, &old.client_id) == (&new.issuer, &new.client_id) {
+                    format!(", redirecting to {} instead of {}", new.redirect_uri, old.redirect_uri)
+                } else {
+                    format!(", instead of at {} as client {}", old.issuer, old.client_id)
+                }
+            });
             let old = old.unwrap_or_default();
             format!("log users in at {} as client {}{old}", new.issuer, new.client_id)
         });
@@ -60,7 +66,10 @@ impl Enrollment<'_> {
         let preview = &plan.preview;
         let head = properties(&[
             ("cluster", format!("{} at {}", self.args.id, self.pachd.0.address)),
-            ("attributes", Attributes::text(&preview.region, &preview.tier, &preview.labels)),
+            (
+                "attributes",
+                or_dash(&attributes_text(&preview.region, &preview.tier, &preview.labels)),
+            ),
             ("policies", or_dash(&preview.policies.join(", "))),
         ]);
         if changes.is_empty() {
@@ -81,7 +90,11 @@ impl Enrollment<'_> {
         if plan.preview.policies.is_empty() {
             lines.push("No policy selects it: give roles with muster fleet policy set.".to_owned());
         }
-        lines.push("\nInstall its agent in the namespace of pachd:".to_owned());
+        if plan.keeps_agent {
+            return output::lines(lines);
+        }
+        let image = "adding --set image.repository=… for your image of Muster";
+        lines.push(format!("\nInstall its agent in the namespace of pachd, {image}:"));
         lines.extend(self.kubernetes_commands().map(|it| format!("  {it}")));
         lines.push(format!("Or run it without Kubernetes:\n  {}", self.agent_command()));
         output::lines(lines)

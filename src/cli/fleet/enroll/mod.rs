@@ -6,7 +6,6 @@ mod format;
 mod pachd;
 mod plan;
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -17,6 +16,7 @@ use muster::net::dial::TrustedCertificates;
 use muster_proto::enterprise_v2::ActivateRequest;
 use muster_proto::muster::v1::{EnrollRequest, EnrollResponse};
 use tonic::Code;
+use tonic::transport::Uri;
 
 use self::folder::{CA, CLUSTER_CA, CONSOLE_SECRET, CREDENTIALS, Folder, ROOT_TOKEN};
 use self::pachd::Pachd;
@@ -26,7 +26,6 @@ use crate::arguments::confirm::ConfirmOptions;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, read_roots, read_token};
 use crate::client::target::{Target, target};
-use crate::format::table::or_dash;
 use crate::output::{self, Failure};
 use crate::pachctl::auth::activate::activate_repos_and_pipelines;
 use crate::pachctl::config::{ConfigFile, ContextKind};
@@ -63,7 +62,8 @@ pub(crate) struct Enroll {
     #[command(flatten)]
     login: LoginArgs,
     /// Enroll although the ID or the folder belongs to another deployment ID, as after a
-    /// reinstallation. Another cluster with this ID loses its registration.
+    /// reinstallation, the cluster has another ID already, or the folder's credentials were
+    /// replaced. Another cluster with this ID loses its registration.
     #[arg(long)]
     force: bool,
     /// Folder for the secrets, which a repetition needs. Default: `muster-ID`.
@@ -77,13 +77,13 @@ pub(crate) struct Enroll {
 struct LoginArgs {
     /// Redirect URI of the cluster's login. Default: unchanged, at first
     /// `/authorization-code/callback` on port 30657 of the address for users.
-    #[arg(long, value_name = "URI")]
+    #[arg(long, value_name = "URI", value_parser = redirect_uri)]
     redirect: Option<String>,
     /// ID of the cluster's OIDC client. Default: unchanged, at first the ID of the cluster.
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
     /// Also create the OIDC client `ID-console` for Pachyderm's Console, with this redirect URI.
-    #[arg(long, value_name = "URI")]
+    #[arg(long, value_name = "URI", value_parser = redirect_uri)]
     console_redirect: Option<String>,
     /// Replace a login that uses another identity provider or another OIDC client.
     #[arg(long)]
@@ -107,18 +107,18 @@ pub(super) struct Attributes {
     pub(super) label: Vec<(String, String)>,
 }
 
+fn redirect_uri(text: &str) -> Result<String, &'static str> {
+    let is_web = |uri: Uri| {
+        matches!(uri.scheme_str(), Some("http" | "https"))
+            && uri.host().is_some_and(|host| !host.is_empty())
+    };
+    let is_valid = text.parse::<Uri>().is_ok_and(is_web);
+    is_valid.then(|| text.to_owned()).ok_or("must be a URL that starts with https:// or http://")
+}
+
 fn label(text: &str) -> Result<(String, String), &'static str> {
     let (key, value) = text.split_once('=').ok_or("must be like team=data")?;
     Ok((key.to_owned(), value.to_owned()))
-}
-
-impl Attributes {
-    /// Such as `region=eu,team=data`.
-    pub(super) fn text(region: &str, tier: &str, labels: &BTreeMap<String, String>) -> String {
-        let set = [("region", region), ("tier", tier)].into_iter().filter(|it| !it.1.is_empty());
-        let all = set.chain(labels.iter().map(|(key, value)| (key.as_str(), value.as_str())));
-        or_dash(&all.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(","))
-    }
 }
 
 /// Both sides of an enrollment, and its secrets.
@@ -147,6 +147,7 @@ impl Enroll {
             if !changes.is_empty() {
                 options.confirm(&format!("This will enroll the cluster {}", self.id))?;
             }
+            enrollment.folder.save(&plan.progress)?;
             Box::pin(enrollment.apply(&mut plan)).await.map_err(|failure| {
                 let folder = enrollment.folder.0.display();
                 failure.hint(format!("repeat the command: it continues with the files in {folder}"))
@@ -210,9 +211,9 @@ impl Enrollment<'_> {
         })
     }
 
+    /// The progress of the plan must be stored.
     async fn apply(&mut self, plan: &mut EnrollPlan) -> Result<(), Failure> {
         let progress = &mut plan.progress;
-        self.folder.save(progress)?;
         if let Some(secret) = &plan.console_secret {
             self.folder.write(CONSOLE_SECRET, secret)?;
         }

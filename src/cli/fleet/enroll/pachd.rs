@@ -7,11 +7,12 @@ use muster_proto::auth_v2::{
     SetConfigurationRequest, WhoAmIRequest,
 };
 use muster_proto::enterprise_v2::{self as enterprise, GetStateRequest, HeartbeatRequest, State};
+use muster_proto::muster::v1::ListEnrollmentTokensRequest;
 use tonic::{Code, Status};
 
 use crate::client::connect::Server;
 use crate::client::failures::is_auth_inactive;
-use crate::output::Failure;
+use crate::output::{Exit, Failure};
 use crate::pachctl::auth::if_implemented;
 use crate::pachctl::auth::login_setup::current_login;
 
@@ -44,6 +45,20 @@ impl Pachd {
             self.failure("inspect the cluster", &status)
                 .hint("check that --cluster is the gRPC address of pachd, with grpcs:// for TLS")
         })
+    }
+
+    /// Without `--cluster`, the active context is easily that of Muster. Addresses do not tell, and
+    /// a migrated Muster can have the deployment ID of a cluster.
+    pub(super) async fn check_is_not_muster(&self) -> Result<(), Failure> {
+        let request = ListEnrollmentTokensRequest {};
+        match self.0.call(self.0.management().list_enrollment_tokens(request)).await {
+            Err(status) if !is_refusal(&status) => Ok(()),
+            Ok(_) | Err(_) => {
+                Err(Failure::new(format!("{} is Muster itself, not a cluster", self.0.address))
+                    .hint("set --cluster to the address of pachd")
+                    .exit(Exit::Usage))
+            }
+        }
     }
 
     /// With auth on, continues with the first of `tokens` that is an administrator's.

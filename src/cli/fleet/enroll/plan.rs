@@ -1,11 +1,13 @@
 //! Finds what an enrollment has to change, without changing anything.
 
+use muster::fleet::display::is_managed;
 use muster::net::address::Address;
 use muster::secrets::entropy;
 use muster_proto::auth_v2::OidcConfig;
 use muster_proto::enterprise_v2::State;
 use muster_proto::muster::v1::{
-    DescribeRequest, EnrollAction, EnrollClient, EnrollRequest, EnrollResponse, FleetCluster,
+    ClusterFilter, DescribeRequest, EnrollAction, EnrollClient, EnrollRequest, EnrollResponse,
+    FleetCluster, ListRequest,
 };
 use tonic::Code;
 
@@ -14,9 +16,8 @@ use super::folder::{CONSOLE_SECRET, Progress, ROOT_TOKEN};
 use super::pachd::PachdFacts;
 use crate::client::remote::{read_token, request_failure};
 use crate::fleet::management::is_rotating;
-use crate::output::{Exit, Failure};
+use crate::output::Failure;
 use crate::pachctl::auth::login_setup::DEFAULT_SCOPES;
-use muster::fleet::display::is_managed;
 
 /// The port of pachd's login in Pachyderm's chart.
 const LOGIN_PORT: u16 = 30657;
@@ -35,6 +36,8 @@ pub(super) struct EnrollPlan {
     pub(super) login: Option<OidcConfig>,
     pub(super) console_secret: Option<String>,
     pub(super) warnings: Vec<String>,
+    /// An agent manages the cluster, and its credentials stay the same.
+    pub(super) keeps_agent: bool,
 }
 
 fn fill(secret: &mut String, generate: fn() -> String) {
@@ -47,15 +50,14 @@ impl Enrollment<'_> {
     /// `token` is the caller's token for pachd.
     pub(super) async fn plan(&mut self, token: &str) -> Result<EnrollPlan, Failure> {
         let deployment_id = self.pachd.deployment_id().await?;
-        self.check_is_not_muster(&deployment_id)?;
+        self.pachd.check_is_not_muster().await?;
         let (stored, registered) = (self.folder.progress()?, self.registered().await?);
         let is_taken_over =
             self.check_deployment(&deployment_id, stored.as_ref(), registered.as_ref())?;
-        let mut plan = EnrollPlan::default();
-        if stored.is_none() && registered.as_ref().is_some_and(is_managed) {
-            let text = "the cluster's agent stops working until it gets the new credentials";
-            plan.warnings.push(text.to_owned());
+        if registered.is_none() {
+            self.check_has_no_other_id(&deployment_id).await?;
         }
+        let (mut plan, mut is_secret_new) = (EnrollPlan::default(), stored.is_none());
         plan.progress =
             Progress { id: self.args.id.clone(), deployment_id, ..stored.unwrap_or_default() };
         fill(&mut plan.progress.agent_secret, entropy::url_secret);
@@ -69,6 +71,15 @@ impl Enrollment<'_> {
 
         plan.request = self.request(&plan.progress)?;
         let found = self.send(&plan.request, true).await?;
+        if found.cluster() == EnrollAction::Update && !plan.progress.robot_token.is_empty() {
+            is_secret_new = self.check_is_not_replaced(&plan.request).await?;
+        }
+        let has_agent = registered.as_ref().is_some_and(is_managed);
+        plan.keeps_agent = has_agent && !is_secret_new && plan.facts.is_robot_token_valid;
+        if has_agent && !plan.keeps_agent {
+            let text = "the cluster's agent stops working until it gets the new credentials";
+            plan.warnings.push(text.to_owned());
+        }
         let is_new = is_taken_over || found.cluster() == EnrollAction::Create;
         if !is_new && self.args.pachd_address.is_none() {
             plan.request.address.clear();
@@ -89,15 +100,41 @@ impl Enrollment<'_> {
         Ok(plan)
     }
 
-    /// Without `--cluster`, the active context is easily that of Muster.
-    fn check_is_not_muster(&self, deployment_id: &str) -> Result<(), Failure> {
-        let own = &self.server.context.context.cluster_deployment_id;
-        if self.server.address != self.pachd.0.address && (own.is_empty() || own != deployment_id) {
+    /// The first ID would stay registered, and never confirm a lock again.
+    async fn check_has_no_other_id(&self, deployment_id: &str) -> Result<(), Failure> {
+        if self.args.force || deployment_id.is_empty() || self.args.enrollment_token_file.is_some()
+        {
             return Ok(());
         }
-        Err(Failure::new(format!("{} is Muster itself, not a cluster", self.pachd.0.address))
-            .hint("set --cluster to the address of pachd")
-            .exit(Exit::Usage))
+        let filter = ClusterFilter { text: deployment_id.to_owned(), ..ClusterFilter::default() };
+        let request = ListRequest { filter: Some(filter), ..ListRequest::default() };
+        // A caller who may not list clusters gets the refusal of the enrollment itself.
+        let found = self.server.call(self.server.fleet().list(request)).await.unwrap_or_default();
+        let is_same =
+            |it: &&FleetCluster| it.cluster_deployment_id == deployment_id && !it.enterprise_server;
+        let Some(other) = found.clusters.iter().find(is_same) else { return Ok(()) };
+        Err(Failure::new(format!("this cluster is already registered as {}", other.id))
+            .cause(format!("both have the deployment ID {deployment_id}"))
+            .hint("use that ID; if they are different clusters, set --force"))
+    }
+
+    /// For the folder of a finished enrollment. Returns whether `--force` brings back a secret that
+    /// Muster no longer has.
+    async fn check_is_not_replaced(&self, request: &EnrollRequest) -> Result<bool, Failure> {
+        let only_secret = EnrollRequest {
+            id: request.id.clone(),
+            agent_secret: request.agent_secret.clone(),
+            enrollment_token: request.enrollment_token.clone(),
+            ..EnrollRequest::default()
+        };
+        let is_replaced = self.send(&only_secret, true).await?.cluster() == EnrollAction::Update;
+        if !is_replaced || self.args.force {
+            return Ok(is_replaced);
+        }
+        let folder = self.folder.0.display();
+        Err(Failure::new(format!("the credentials in {folder} have been replaced"))
+            .cause("the cluster was enrolled again with another folder, or Muster was restored")
+            .hint("set --out to the newest folder; after a restore, set --force"))
     }
 
     /// None also if the caller may not see it. Muster then protects registered clusters itself.

@@ -10,6 +10,7 @@ use muster_proto::muster::v1::{
 use muster_text::go_duration;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
+use tokio::time::Instant;
 
 use crate::client::connect::{Invocation, Server};
 use crate::client::poll::Poll;
@@ -23,8 +24,12 @@ use crate::output::{self, Exit, Failure};
 /// Clusters of each state in the table.
 const SHOWN_MAX: usize = 20;
 
+/// How long a change also waits for unreachable clusters. Their agents may confirm all the same, for
+/// example just after a restart of pachd.
+const UNREACHABLE_WAIT: Duration = Duration::from_secs(5);
+
 #[derive(Debug, Subcommand)]
-pub(crate) enum Locks {
+pub(crate) enum LockCommand {
     /// Block the logins of a user, and revoke the user's tokens in all managed clusters.
     ///
     /// The exit code is 0 if all clusters have confirmed, and 7 if the lock is stored but some have
@@ -72,16 +77,19 @@ pub(crate) struct UserArgs {
     remote: Remote,
 }
 
-impl Locks {
+impl LockCommand {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         match self {
-            Locks::Lock { user, reason } => user.lock(reason, invocation).await,
-            Locks::Unlock(user) => user.unlock(invocation).await,
-            Locks::DescribeLock(user) => {
+            LockCommand::Lock { user, reason } => user.lock(reason, invocation).await,
+            LockCommand::Unlock(user) => user.unlock(invocation).await,
+            LockCommand::DescribeLock(user) => {
                 let server = user.remote.connect(invocation).await?;
-                user.report(&user.wait(server, "cannot get the lock from", invocation).await?)
+                let failure = "cannot get the lock from";
+                user.report(&user.wait(server, failure, Duration::ZERO, invocation).await?)
             }
-            Locks::ListLocks { all, enterprise: _, remote } => list(all, &remote, invocation).await,
+            LockCommand::ListLocks { all, enterprise: _, remote } => {
+                list(all, &remote, invocation).await
+            }
         }
     }
 }
@@ -122,7 +130,7 @@ impl UserArgs {
 
     async fn follow_change(&self, server: Server, invocation: &Invocation) -> Result<(), Failure> {
         let failure = "the change is stored, but the confirmations cannot be read from";
-        let found = self.wait(server, failure, invocation).await;
+        let found = self.wait(server, failure, UNREACHABLE_WAIT, invocation).await;
         self.report(&found.map_err(|failure| failure.exit(Exit::Degraded))?)
     }
 
@@ -130,6 +138,7 @@ impl UserArgs {
         &self,
         server: Server,
         failure: &str,
+        unreachable_wait: Duration,
         invocation: &Invocation,
     ) -> Result<DescribeLockResponse, Failure> {
         let fetch = async |server: &Server| {
@@ -138,7 +147,11 @@ impl UserArgs {
         };
         let poll =
             Poll { connection: &self.remote.connection, invocation, limit: self.wait, failure };
-        poll.until(server, fetch, |it| it.status.as_ref().is_none_or(|it| it.pending == 0)).await
+        let started = Instant::now();
+        let is_done = |it: &LockStatus| {
+            it.pending == 0 && (it.unreachable == 0 || started.elapsed() >= unreachable_wait)
+        };
+        poll.until(server, fetch, |it| it.status.as_ref().is_none_or(is_done)).await
     }
 
     /// Prints the lock, and fails unless all clusters have confirmed it.
@@ -174,16 +187,23 @@ impl UserArgs {
 async fn list(all: bool, remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
     let server = remote.connect(invocation).await?;
     let mut request = ListLocksRequest { page_token: String::new(), include_unlocked: all };
-    let mut locks = Vec::new();
+    let (mut locks, mut lost) = (Vec::new(), Vec::new());
     let now = loop {
         let page = server.call(server.management().list_locks(request.clone())).await;
         let page = page.map_err(|it| fleet_failure(&server, "cannot list the locks of", &it))?;
         locks.extend(page.locks);
+        lost.extend(page.lost);
         if page.next_page_token.is_empty() {
             break page.time;
         }
         request.page_token = page.next_page_token;
     };
+    if !lost.is_empty() {
+        output::write_stderr_line(&format!(
+            "warning: a restore has lost the locks of {}: lock them again",
+            lost.join(", ")
+        ));
+    }
     output::data(&match remote.output {
         Format::Table if locks.is_empty() => "no locks\n".to_owned(),
         Format::Table => {
@@ -192,7 +212,7 @@ async fn list(all: bool, remote: &Remote, invocation: &Invocation) -> Result<(),
         }
         Format::Json => {
             let locks: Vec<Value> = locks.iter().map(status_json).collect();
-            format!("{:#}\n", json!({ "locks": locks }))
+            format!("{:#}\n", json!({ "locks": locks, "lost": lost }))
         }
     })
 }

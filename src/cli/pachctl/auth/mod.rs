@@ -60,7 +60,7 @@ pub(crate) enum Auth {
     /// This affects one server only. `muster auth lock` removes a user from all managed clusters.
     Revoke(tokens::Revoke),
     #[command(flatten)]
-    Locks(locks::Locks),
+    Locks(locks::LockCommand),
     #[command(subcommand)]
     Session(sessions::Session),
     /// Replace the root token.

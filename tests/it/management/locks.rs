@@ -1,0 +1,124 @@
+//! `muster auth lock` and its related commands, with clusters in each state.
+
+use expect_test::expect;
+use muster::agent::ROBOT;
+use serde_json::json;
+
+use super::administrator::Administrator;
+use crate::support::provider::{MOCK_EMAIL, authorization_query, sign_in};
+use crate::support::wait;
+
+/// Without the lines that have a time.
+fn without_times(text: &str) -> String {
+    let lines = text.split_inclusive('\n');
+    lines.filter(|line| !line.starts_with("state:") && !line.starts_with("ID tokens")).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn locks_report_each_cluster_until_all_have_confirmed() {
+    let mut admin = Administrator::start().await;
+    let (up, _agent) = admin.manage("up", 12, "").await;
+    let (stopped, mut stopped_agent) = admin.manage("stopped", 11, "").await;
+    let (broken, _agent) = admin.manage("broken", 0, "").await;
+    admin.ok("license add-cluster --id plain --address grpc://plain.example:30650");
+    let query = authorization_query("app", "openid email", &[]);
+    assert!(sign_in(&admin.replicas, &query).await.location.contains("code="));
+    let tokens = [&up, &stopped, &broken].map(|it| (it, it.sign_in("Kilgore@kilgore.trout", &[])));
+    let valid = || tokens.each_ref().map(|(pachd, token)| pachd.is_valid(token));
+    let of_bob = up.sign_in("bob@x.example", &[]);
+    stopped_agent.kill();
+    broken.set_roles("", ROBOT, &[]);
+    wait::until("the problem of an agent", || {
+        admin.ok("fleet describe broken").contains("but its agent reports").then_some(())
+    });
+
+    admin.fails("auth lock pach:root", 2, "it must be an e-mail address");
+    admin.fails(&format!("auth describe-lock {MOCK_EMAIL}"), 1, "this user has no lock");
+    admin.with_roles("licenseAdmin", || {
+        admin.fails(&format!("auth lock {MOCK_EMAIL}"), 1, "not authorized");
+    });
+    let lock = "auth lock KILGORE@kilgore.trout --reason left --wait 0s";
+    admin.fails(lock, 7, "user:kilgore@kilgore.trout is locked");
+    let describe = format!("auth describe-lock {MOCK_EMAIL}");
+    admin.wait_json(&format!("{describe} --wait 0s"), "/confirmed", 1);
+    assert_eq!((valid(), up.is_valid(&of_bob)), ([false, true, true], true));
+    assert_eq!(sign_in(&admin.replicas, &query).await.status, 403);
+    assert!(admin.run("status").out.contains("locks are not confirmed"));
+    let counts = "1 confirmed, 1 pending, 1 unreachable, 1 unmanaged  left";
+    assert!(admin.ok("auth list-locks").contains(counts));
+    assert_eq!(admin.json(&format!("fleet access {MOCK_EMAIL}"))["lock"]["reason"], "left");
+    let mut transcript = admin.transcript();
+    transcript.run(&format!("{describe} --wait 0s"));
+
+    broken.set_roles("", ROBOT, &["clusterAdmin"]);
+    stopped_agent.launch();
+    admin.wait_json(&describe, "/confirmed", 3);
+    assert_eq!(valid(), [false; 3]);
+    transcript.run(&describe);
+    expect![[r#"
+        $ auth describe-lock kilgore@kilgore.trout --wait 0s
+        user:             user:kilgore@kilgore.trout
+        locked by:        pach:root
+        reason:           left
+        clusters:         1 confirmed, 1 pending, 1 unreachable, 1 unmanaged
+
+        CLUSTER  STATE        REASON
+        stopped  pending      -
+        broken   unreachable  cannot revoke tokens: pachd does not accept the agent as its administrator: enroll the cluster again
+        plain    unmanaged    -
+        up       confirmed    -
+        2| error: the lock is stored, but 3 cluster(s) have not confirmed it
+        2|   cause: pending and unreachable clusters apply it as soon as they can
+        2|   cause: the user's tokens stay valid in unmanaged clusters
+        2|   try:   run pachctl auth revoke --user user:kilgore@kilgore.trout in each of them
+        exit 7
+        $ auth describe-lock kilgore@kilgore.trout
+        user:             user:kilgore@kilgore.trout
+        locked by:        pach:root
+        reason:           left
+        clusters:         3 confirmed, 0 pending, 0 unreachable, 1 unmanaged
+
+        CLUSTER  STATE      REASON
+        plain    unmanaged  -
+        broken   confirmed  -
+        stopped  confirmed  -
+        up       confirmed  -
+        2| error: the lock is stored, but 1 cluster(s) have not confirmed it
+        2|   cause: the user's tokens stay valid in unmanaged clusters
+        2|   try:   run pachctl auth revoke --user user:kilgore@kilgore.trout in each of them
+        exit 7
+    "#]].assert_eq(&without_times(&transcript.text));
+    admin.ok(&format!("{describe} --ignore-unmanaged"));
+
+    // With an ID token from before the lock.
+    let late = up.sign_in(MOCK_EMAIL, &[]);
+    wait::until("the repeated revocation", || (!up.is_valid(&late)).then_some(()));
+
+    admin.ok(&format!("auth unlock {MOCK_EMAIL}"));
+    assert!(sign_in(&admin.replicas, &query).await.location.contains("code="));
+    let unlocked = up.sign_in(MOCK_EMAIL, &[]);
+    assert_eq!(admin.json("auth list-locks")["locks"], json!([]));
+    assert!(admin.ok("auth list-locks --all").contains("unlocked"));
+    assert!(admin.ok(&format!("auth unlock {MOCK_EMAIL}")).ends_with("is not locked\n"));
+
+    admin.ok("snapshot save saved.snap");
+    // The command returns only after the revocation.
+    admin.fails("auth lock bob@x.example --ignore-unmanaged", 0, "check the spelling");
+    assert_eq!((up.is_valid(&of_bob), up.is_valid(&unlocked)), (false, true));
+    restore_loses_a_lock(&mut admin);
+}
+
+/// The snapshot is from before the lock of Bob.
+fn restore_loses_a_lock(admin: &mut Administrator) {
+    admin.replicas.kill(0);
+    admin.ok("snapshot restore saved.snap --data restored --name r0");
+    admin.replicas.set_data_folder(0, admin.cli.home().join("restored"));
+    admin.replicas.restart(0);
+    admin.wait_json("auth list-locks", "/lost", json!(["user:bob@x.example"]));
+    admin.fails("auth list-locks", 0, "a restore has lost the locks of user:bob@x.example");
+    assert!(admin.ok("fleet policy list").contains("a restore has lost are in force in"));
+    let plan = admin.ok("fleet policy confirm --dry-run");
+    assert!(plan.contains("replace the newer ones in") && !plan.contains("try:"), "{plan}");
+    admin.run("auth lock bob@x.example --wait 0s");
+    assert_eq!(admin.json("auth list-locks")["lost"], json!([]));
+}

@@ -1,0 +1,145 @@
+//! `muster fleet policy` and `muster fleet access`, with agents.
+
+use expect_test::expect;
+use serde_json::json;
+
+use super::administrator::Administrator;
+use crate::support::test_pachd::TestPachd;
+use crate::support::wait;
+
+const DATA: &str = "group:data";
+const SET: &str = "fleet policy set readers --principal group:data";
+
+fn wait_roles(pachd: &TestPachd, project: &str, roles: &[&str]) {
+    wait::until(&format!("the roles {roles:?}"), || {
+        (pachd.roles(project, DATA) == roles).then_some(())
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn policies_give_roles_in_the_clusters_of_their_plan() {
+    let admin = Administrator::start().await;
+    let (a, _agent) = admin.manage("a", 11, "--label team=data").await;
+    let (b, _agent) = admin.manage("b", 12, "--label team=web").await;
+    admin.ok("license add-cluster --id plain --address grpc://plain.example:30650");
+    admin.ok("fleet label plain team=data");
+    assert_eq!(admin.listed("--managed"), ["a", "b"]);
+    assert_eq!(admin.listed("--managed=false"), ["plain"]);
+    rejected_changes(&admin);
+
+    a.set_roles("", DATA, &["debugger"]);
+    let mut transcript = admin.transcript();
+    let first = format!("{SET} -l team=data --role repoReader,debugger");
+    transcript.run(&format!("{first} --dry-run")).run("fleet policy list");
+    transcript.run(&format!("{first} --yes")).run(&first);
+    wait_roles(&a, "", &["debugger", "repoReader"]);
+    admin.wait_json("fleet policy describe readers", "/pending/total", 0);
+    assert!(b.roles("", DATA).is_empty());
+    transcript.run("fleet policy list").run("fleet access group:data");
+    transcript.run("fleet access group:data --cluster b").run("fleet access ann@x.example");
+
+    // The role that was there before stays.
+    transcript.run(&format!("{SET} -l team=web --role projectViewer --project lab --yes"));
+    wait_roles(&a, "", &["debugger"]);
+    admin.wait_json("fleet describe b", "/management/drift/0/kind", "missing-project");
+    assert!(admin.ok("fleet describe b").contains("missing-project  readers  lab"));
+    assert!(admin.run("status").out.contains("policies have drift"));
+    b.create_project("lab");
+    wait_roles(&b, "lab", &["projectViewer"]);
+    admin.wait_json("fleet describe b", "/management/drift", json!([]));
+    b.set_roles("lab", DATA, &[]);
+    admin.wait_json("fleet describe b", "/management/drift/0/kind", "repaired");
+    assert_eq!(b.roles("lab", DATA), ["projectViewer"]);
+
+    transcript.run("fleet policy remove readers --yes").run("fleet policy confirm --yes");
+    wait_roles(&b, "lab", &[]);
+    expect![[r#"
+        $ fleet policy set readers --principal group:data -l team=data --role repoReader,debugger --dry-run
+        plan: create the policy readers
+        selector:    team=data
+        principals:  group:data
+        roles:       debugger, repoReader
+        on:          cluster
+        description: -
+        grants in:   2 clusters: a, plain (1 not managed)
+        $ fleet policy list
+        no policies
+        $ fleet policy set readers --principal group:data -l team=data --role repoReader,debugger --yes
+        plan: create the policy readers
+        selector:    team=data
+        principals:  group:data
+        roles:       debugger, repoReader
+        on:          cluster
+        description: -
+        grants in:   2 clusters: a, plain (1 not managed)
+        policy readers is set
+        $ fleet policy set readers --principal group:data -l team=data --role repoReader,debugger
+        policy readers is unchanged
+        $ fleet policy list
+        NAME     SELECTOR   PRINCIPALS  ROLES                 ON       CLUSTERS  UNMANAGED  PENDING  DRIFT
+        readers  team=data  group:data  debugger, repoReader  cluster  2         1          0        0
+        $ fleet access group:data
+        principal: group:data
+
+        ROLES                 ON       POLICY   THROUGH     IN
+        debugger, repoReader  cluster  readers  group:data  2 clusters: a, plain (1 not managed)
+
+        Roles that were bound in a cluster itself are not listed.
+        $ fleet access group:data --cluster b
+        principal: group:data
+
+        no policy grants a role
+
+        Roles that were bound in a cluster itself are not listed.
+        $ fleet access ann@x.example
+        principal: user:ann@x.example
+        groups:    not known, so policies for the user's groups are not listed
+
+        no policy grants a role
+
+        Roles that were bound in a cluster itself are not listed.
+        $ fleet policy set readers --principal group:data -l team=web --role projectViewer --project lab --yes
+        plan: change the policy readers
+        selector:    team=data -> team=web
+        principals:  group:data
+        roles:       debugger, repoReader -> projectViewer
+        on:          cluster -> project lab
+        description: -
+        grants in:   1 cluster: b
+        ends in:     2 clusters: a, plain (1 not managed)
+        policy readers is set
+        $ fleet policy remove readers --yes
+        plan: remove the policy readers
+        selector:    team=web
+        principals:  group:data
+        roles:       projectViewer
+        on:          project lab
+        description: -
+        ends in:     1 cluster: b
+        policy readers is removed
+        $ fleet policy confirm --yes
+        no policies
+
+        plan: no agent reports newer policies
+        the policies are confirmed
+    "#]].assert_eq(&transcript.text);
+}
+
+fn rejected_changes(admin: &Administrator) {
+    for (flags, text) in [
+        ("--all --role repoReader", "confirmation required"),
+        ("--role repoReader --yes", "--selector"),
+        ("--selector= --role repoReader --yes", "--selector"),
+        ("-l team=( --role repoReader --yes", "selector"),
+        ("--all --role reader --yes", "reader"),
+        ("--all --role repoReader --principal pach:root --yes", "principal"),
+    ] {
+        admin.fails(&format!("{SET} {flags}"), 2, text);
+    }
+    admin.fails("fleet policy remove readers --yes", 1, "there is no policy");
+    admin.fails("fleet policy describe readers", 1, "there is no policy");
+    admin.with_roles("licenseAdmin", || {
+        admin.fails(&format!("{SET} --all --role repoReader --yes"), 1, "not authorized");
+        assert_eq!(admin.ok("fleet policy list"), "no policies\n");
+    });
+}
