@@ -39,6 +39,7 @@ use crate::runtime::clock::{self, Clock as _, SystemClock};
 use crate::runtime::supervisor::Supervisor;
 use crate::runtime::watchdog::RuntimeWatchdog;
 use crate::state::restore::TIME_MARGIN_SECONDS;
+use crate::state::{State, license};
 
 /// The handle of this process's replica. Cheap to clone.
 #[derive(Clone)]
@@ -74,6 +75,14 @@ pub struct Expiry {
     pub name: &'static str,
     /// Zero or less if it has expired.
     pub seconds_left: i64,
+}
+
+impl Expiry {
+    /// `now` is in seconds since the Unix epoch.
+    pub fn of_license(state: &State, now: i64) -> Option<Expiry> {
+        let end = license::effective_expiry(state.licensing().record()?)?;
+        Some(Expiry { name: "the license", seconds_left: end.seconds - now })
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -148,6 +157,7 @@ impl Replica {
         let status = self.group.status();
         let local = self.group.local();
         let id = status.me.to_string();
+        let license = Expiry::of_license(&local.view, clock::to_message(self.time()).seconds);
         ReplicaInfo {
             id,
             name: self.identity.name.clone(),
@@ -173,7 +183,7 @@ impl Replica {
             election_timeout: status.election_timeout,
             heartbeat_interval: status.heartbeat_interval,
             api_port: self.identity.api_port,
-            expiries: self.expiries().clone(),
+            expiries: self.expiries().iter().copied().chain(license).collect(),
             members: status.members,
         }
     }

@@ -16,7 +16,6 @@ use crate::config::Config;
 use crate::context::ServerContext;
 use crate::replica::Expiry;
 use crate::runtime::clock::{Clock as _, SystemClock, to_message};
-use crate::state::license;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Between two log lines about the same expiry.
@@ -52,12 +51,8 @@ impl ExpiryMonitor {
             every.tick().await;
             let now = to_message(server.replica.time()).seconds;
             let mut expiries = self.certificates(now);
-            let end = server.reader.with_local(|state| {
-                state.licensing().record().and_then(|license| license::effective_expiry(license))
-            });
-            expiries.extend(
-                end.map(|end| Expiry { name: "the license", seconds_left: end.seconds - now }),
-            );
+            server.replica.set_expiries(expiries.clone());
+            expiries.extend(server.reader.with_local(|state| Expiry::of_license(state, now)));
             self.log(&expiries);
             for name in [API_CERTIFICATE, PEER_CERTIFICATE] {
                 let severity =
@@ -71,7 +66,6 @@ impl ExpiryMonitor {
                 let kind = FleetEventKind::CertificateExpiring;
                 server.monitor.notify(ServerEvent { kind, name: name.to_owned(), severity });
             }
-            server.replica.set_expiries(expiries);
         }
     }
 

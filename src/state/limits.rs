@@ -351,6 +351,9 @@ pub const ENROLLMENT_TOKEN_SECONDS_MAX: u64 = 7 * 24 * 60 * 60;
 /// OIDC clients of one cluster, such as those of pachd and of Console.
 pub const LINKED_CLIENTS_MAX: usize = 8;
 
+/// How long an unfinished rotation keeps the previous secrets valid, as pachd may still use them.
+pub const ROTATION_SECONDS_MAX: u64 = 365 * 24 * 60 * 60;
+
 /// Locks of users. Those that have ended make room for further ones.
 pub const LOCKS_MAX: usize = 100_000;
 /// Spellings of a locked user that agents get. They find further ones in their cluster.
@@ -364,8 +367,10 @@ pub const KNOWN_USERS_BYTES_MAX: usize = 32 << 20;
 /// Differences in the report of an agent, and the size of each of their texts.
 pub const DRIFT_MAX: usize = 20;
 pub const DRIFT_TEXT_BYTES_MAX: usize = 256;
-/// Fits a report with the maximum of drift.
-pub const SYNC_REPORT_BYTES_MAX: usize = 32 << 10;
+/// Lost locks in the report of an agent. Once their users are locked again, it has the next ones.
+pub const LOST_LOCKS_MAX: usize = 20;
+/// Fits a report with the maximum of drift and of lost locks.
+pub const SYNC_REPORT_BYTES_MAX: usize = 64 << 10;
 
 /// Restores without a change of the policies in between that are told apart.
 pub const LOST_TIMES_MAX: usize = 16;

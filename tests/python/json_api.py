@@ -28,6 +28,8 @@ EXCLUDED = [
     # These streams need not end.
     "Watch",
     "Fleet/Events",
+    # It waits for a change.
+    "Agent/Sync",
 ]
 CHECKS = [
     "not_a_server_error",

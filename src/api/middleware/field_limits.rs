@@ -57,6 +57,7 @@ const LISTS: &[(&str, usize, &str)] = &[
     (".muster.v1.SetAttributesRequest.remove_labels", 1024, "labels to remove"),
     (".muster.v1.SetAttributesRequest.set_labels", limits::LABELS_MAX, "labels"),
     (".muster.v1.SyncReport.drift", 1024, "differences in a report"),
+    (".muster.v1.SyncReport.locked_users", 1024, "locked users in a report"),
 ];
 
 /// Bytes of each text that has no row in [`TEXTS`]. Replicated rules have lower limits for the

@@ -23,11 +23,15 @@ use crate::state::level::Feature;
 use crate::state::secret::cluster_secret_digest;
 
 const CLUSTER_CONFLICT: &str = "cluster ID belongs to another cluster, which loses its license if \
-                                the registration is replaced: give each cluster its own ID, and a fixed deploymentID in its Helm values";
-const CLUSTER_TAKEN_OVER: &str =
-    "cluster registration taken over by another deployment: give each cluster its own ID";
+                                the registration is replaced: give each cluster its own ID; after \
+                                a Helm upgrade, set pachd.clusterDeploymentID";
+const CLUSTER_TAKEN_OVER: &str = "cluster registration taken over by another deployment: give each \
+                                  cluster its own ID; after a Helm upgrade, set \
+                                  pachd.clusterDeploymentID";
 const CLIENT_CONFLICT: &str = "OIDC client ID belongs to another application, whose logins fail if \
-                               the client is replaced: give each cluster its own client IDs, and fixed client secrets in its Helm values";
+                               the client is replaced: give each cluster its own client IDs; after \
+                               a Helm upgrade, set the values pachd.oauthClientSecret and \
+                               console.config.oauthClientSecret";
 
 /// The status of a failed registration, with a warning if another cluster has the ID. It tells an
 /// agent whether it can have a secret of its own.
@@ -116,7 +120,10 @@ fn has_other_deployment(known: &Cluster, new: &ClusterRegistration) -> Option<bo
     if new.by_agent && known.accepts_secret(&secret, known.last_heartbeat) {
         return Some(false);
     }
-    if !new.by_agent && *known.address == *new.address && is_unique(&new.address) {
+    let is_same_place = *known.address == *new.address
+        && (is_unique(&new.address)
+            || (*known.user_address == *new.user_address && is_unique(&new.user_address)));
+    if !new.by_agent && is_same_place {
         return Some(false);
     }
     let (known, new) = (known.deployment_id.as_ref(), new.deployment_id.as_str());

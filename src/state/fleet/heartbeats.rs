@@ -115,7 +115,7 @@ impl Fleet {
 
         self.monitoring.report_heartbeat(&self.counts, now);
         let cluster = Arc::make_mut(cluster);
-        cluster.use_secret(secret, self.has_agent_secrets && heartbeat.report.is_some());
+        cluster.use_secret(secret, self.has_agent_secrets && heartbeat.report.is_some(), now);
         let merged =
             self.has_agent_secrets.then(|| self.monitoring.merge_senders(cluster, heartbeat, now));
         let heartbeat = merged.as_deref().unwrap_or(heartbeat);

@@ -253,7 +253,7 @@ impl Fleet {
         self.monitoring.incidents.route_cluster_again(id);
     }
 
-    fn record_update(&mut self, id: &str, principal: &str, change: &str) {
+    pub(super) fn record_update(&mut self, id: &str, principal: &str, change: &str) {
         let Some(cluster) = self.get(id) else { return };
         let event = cluster_event(FleetEventKind::ClusterUpdated, id, cluster);
         let (principal, reason) = (principal.to_owned(), change.to_owned());

@@ -232,7 +232,13 @@ impl ReplicatedCommand for UpdateCluster {
             [] => None,
             bytes => Some(secret::read("secret_digest", bytes)?),
         };
-        let (id, _) = state.fleet.get_shared(&self.id).ok_or_else(|| cluster_unknown(&self.id))?;
+        let known = state.fleet.get_shared(&self.id).ok_or_else(|| cluster_unknown(&self.id));
+        let (id, is_other_agent) = known.map(|(id, known)| {
+            (id, self.by_agent && secret.is_some_and(|it| !known.is_agent_secret(&it)))
+        })?;
+        if is_other_agent {
+            state.check_removal_of_agent(caller, &id)?;
+        }
 
         let (now, has_agent_secrets) = (state.time, state.fleet.has_agent_secrets);
         let has_incidents = state.has(Feature::Incidents);
@@ -278,6 +284,8 @@ impl ReplicatedCommand for DeleteCluster {
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+        state.check_removal_of_agent(caller, &self.id)?;
+
         state.fleet.delete(&self.id, state.time, caller);
         state.management.clusters.remove(&self.id);
         Ok(DONE)

@@ -29,6 +29,13 @@ pub(in crate::state) struct PreviousSecret {
     pub(in crate::state) valid_until: LogTime,
 }
 
+impl PreviousSecret {
+    /// Whether an unfinished rotation keeps it: nothing else makes it valid for so long.
+    fn is_held(&self, now: LogTime) -> bool {
+        self.valid_until > now.plus_seconds(limits::PREVIOUS_SECRET_SECONDS_MAX)
+    }
+}
+
 impl OtherSecrets {
     /// As a cluster stores them: nothing if there are none.
     pub(in crate::state) fn boxed(self) -> Option<Box<OtherSecrets>> {
@@ -90,10 +97,32 @@ impl Cluster {
         self.change_other_secrets(|other| other.agent = Some(secret));
     }
 
+    /// Keeps the previous secret during a rotation, even after a heartbeat with the new one: pachd
+    /// tries a secret before it stores it.
+    pub(in crate::state) fn hold_previous_secret(&mut self, now: LogTime) {
+        if let Some(previous) = self.previous_secret_mut() {
+            previous.valid_until = now.plus_seconds(limits::ROTATION_SECONDS_MAX);
+        }
+    }
+
+    /// Lets the secret that a rotation has kept end after these seconds.
+    pub(in crate::state) fn release_previous_secret(&mut self, now: LogTime, seconds: u64) {
+        if let Some(previous) = self.previous_secret_mut().filter(|it| it.is_held(now)) {
+            previous.valid_until = now.plus_seconds(seconds);
+        }
+    }
+
+    fn previous_secret_mut(&mut self) -> Option<&mut PreviousSecret> {
+        self.other_secrets.as_mut()?.previous.as_mut()
+    }
+
     /// After an accepted heartbeat: the first use of a new secret ends the previous one.
-    pub(super) fn use_secret(&mut self, secret: &Digest, by_agent: bool) {
+    pub(super) fn use_secret(&mut self, secret: &Digest, by_agent: bool, now: LogTime) {
         let Some(other) = &self.other_secrets else { return };
-        if !secret::is_same(&self.secret, secret) || (by_agent && is(other.agent, secret)) {
+        if !secret::is_same(&self.secret, secret)
+            || (by_agent && is(other.agent, secret))
+            || other.previous.is_some_and(|it| it.is_held(now))
+        {
             return;
         }
         self.change_other_secrets(|other| {

@@ -4,8 +4,10 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use muster_proto::muster::log::v1::{ManagedCluster, SyncReport};
+use muster_proto::auth_v2::Permission;
+use muster_proto::muster::log::v1::{ManagedCluster, Rejection, SyncReport};
 
+use crate::state::auth::principal::Principal;
 use crate::state::{State, limits};
 
 #[derive(Clone, Debug, Default)]
@@ -85,6 +87,19 @@ impl ManagedClusters {
 }
 
 impl State {
+    /// Before a cluster is deleted, or the secret of its agent replaced. That keeps locks from the
+    /// cluster, so the `licenseAdmin` tokens that Pachyderm's chart needs must not allow it.
+    pub(in crate::state) fn check_removal_of_agent(
+        &self,
+        caller: &Principal,
+        id: &str,
+    ) -> Result<(), Rejection> {
+        if self.management.clusters.get(id).is_none() {
+            return Ok(());
+        }
+        self.require_permissions(caller, &[Permission::ClusterModifyBindings])
+    }
+
     /// Changes the row of a registered cluster, and lets those see it who watch the fleet.
     pub(super) fn modify_managed(&mut self, id: &str, change: impl FnOnce(&mut ManagedCluster)) {
         self.management.clusters.modify(id, change);

@@ -158,15 +158,16 @@ impl Enrollment<'_> {
                     .unwrap_or_default(),
                 ..unchanged.clone()
             };
-            let of_agent = (!known.is_agent_secret(&self.agent_secret)).then(|| UpdateCluster {
-                secret_digest: agent.clone(),
-                by_agent: true,
-                ..unchanged.clone()
-            });
-            for update in Some(of_cluster).filter(|it| *it != unchanged).into_iter().chain(of_agent)
-            {
-                update.check_names(state)?;
-                update.execute(state, &self.caller)?;
+            if of_cluster != unchanged {
+                of_cluster.check_names(state)?;
+                of_cluster.execute(state, &self.caller)?;
+            }
+            if !known.is_agent_secret(&self.agent_secret) {
+                if self.token.is_none() {
+                    state.check_removal_of_agent(&self.caller, id)?;
+                }
+                state.fleet.modify(id, |cluster| cluster.set_agent_secret(self.agent_secret));
+                state.fleet.record_update(id, self.caller.name(), "sets the secret of its agent");
             }
         } else {
             let registration = AddCluster {

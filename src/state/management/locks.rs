@@ -8,10 +8,11 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use muster_proto::auth_v2::Permission;
 use muster_proto::muster::log::v1::{
-    LockApplied, LockUser, Person, Rejection, RejectionKind, RevokeTokensOf, UnlockUser, UserLock,
-    reply,
+    FleetEventKind, LockApplied, LockUser, Person, Rejection, RejectionKind, RevokeTokensOf,
+    UnlockUser, UserLock, reply,
 };
 
+use super::policies::is_mistyped_user;
 use super::require_feature;
 use crate::state::access::AccessRule;
 use crate::state::auth::principal::{Principal, USER_PREFIX};
@@ -187,11 +188,15 @@ impl ReplicatedCommand for LockUser {
         let (user, known) =
             (self.user.to_ascii_lowercase(), state.management.locks.get(&self.user));
         let known = known.cloned();
+        let mut spellings = state.spellings_of(&user);
         if known.is_none() {
+            // Whoever has logged in can be locked, however odd the connector's address is.
+            if spellings.is_empty() && is_mistyped_user(&user) {
+                return Err(invalid("user", "it must be one e-mail address, without a name"));
+            }
             state.management.locks.make_room()?;
         }
 
-        let mut spellings = state.spellings_of(&user);
         let mut applied = LockApplied { is_known: !spellings.is_empty(), ..LockApplied::default() };
         spellings.extend([user.clone(), self.user.clone()]);
         spellings.extend(known.iter().flat_map(|it| it.spellings.clone()));
@@ -202,6 +207,9 @@ impl ReplicatedCommand for LockUser {
         spellings.remove(&user);
         let active = known.filter(|it| !it.is_unlocked);
         applied.was_locked = active.is_some();
+        if !applied.was_locked {
+            state.record_change(FleetEventKind::UserLocked, &user, caller);
+        }
         let mut lock = active.unwrap_or_else(|| UserLock {
             user,
             locked_by: caller.name().to_owned(),
@@ -231,15 +239,16 @@ impl ReplicatedCommand for UnlockUser {
         before.management.locks.is_locked(&self.user)
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         require_feature(state)?;
         check_user(&self.user)?;
 
-        let (management, now) = (&mut state.management, state.time);
-        if let Some(lock) = management.locks.get(&self.user).filter(|it| !it.is_unlocked).cloned() {
-            let revision = management.next_revision(now);
-            let lock = UserLock { is_unlocked: true, unlocked_us: now.0, revision, ..lock };
-            management.locks.set(lock);
+        let active = state.management.locks.get(&self.user).filter(|it| !it.is_unlocked);
+        if let Some(lock) = active.cloned() {
+            state.record_change(FleetEventKind::UserUnlocked, &lock.user, caller);
+            let revision = state.management.next_revision(state.time);
+            let lock = UserLock { is_unlocked: true, unlocked_us: state.time.0, revision, ..lock };
+            state.management.locks.set(lock);
         }
         Ok(DONE)
     }

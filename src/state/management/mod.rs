@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use muster_proto::auth_v2::Permission;
 use muster_proto::muster::log::v1::{
-    License, LostTime, ManagementCounters, Rejection, RejectionKind,
+    FleetEvent, FleetEventKind, License, LostTime, ManagementCounters, Rejection, RejectionKind,
 };
 
 use self::clusters::ManagedClusters;
@@ -111,6 +111,12 @@ impl State {
             let until = &mut self.management.counters.id_tokens_until_us;
             *until = self.time.plus_seconds(seconds).0.max(*until);
         }
+    }
+
+    fn record_change(&mut self, kind: FleetEventKind, subject: &str, caller: &Principal) {
+        let (subject, principal) = (subject.to_owned(), caller.name().to_owned());
+        let event = FleetEvent { kind: kind.into(), subject, principal, ..FleetEvent::default() };
+        self.fleet.monitoring.record_event(event);
     }
 
     /// For what a command needs in addition to its access rule. Passes while auth is off.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use muster_proto::auth_v2::{Permission, ResourceType};
 use muster_proto::muster::log::v1::{
-    AccessPolicy, PolicyRecord, Rejection, RejectionKind, RemoveAccessPolicy, SetAccessPolicy,
-    reply,
+    AccessPolicy, FleetEventKind, PolicyRecord, Rejection, RejectionKind, RemoveAccessPolicy,
+    SetAccessPolicy, reply,
 };
 use muster_proto::muster::v1;
 use prost::Message as _;
@@ -58,6 +58,12 @@ impl Policy {
             updated_us: record.updated_us,
             digest: Digest::default(),
         };
+        if policy.selector.is_empty() && !policy.definition.selector.is_empty() {
+            return Err(invalid(
+                "selector",
+                "it has no terms; leave it out to select all clusters",
+            ));
+        }
         policy.digest = Sha256::digest(policy.for_agents().encode_to_vec()).into();
         Ok(policy)
     }
@@ -119,7 +125,20 @@ fn check(policy: &AccessPolicy) -> Result<(), Rejection> {
     policy.principals.iter().try_for_each(|it| check_principal(it))?;
     let kind =
         if policy.project.is_empty() { ResourceType::Cluster } else { ResourceType::Project };
-    find_roles(&policy.roles, kind, false).map(drop)
+    find_roles(&policy.roles, kind, false).map(drop).map_err(|refused| {
+        if refused.kind() != RejectionKind::RoleNotBindable {
+            return refused;
+        }
+        let (role, kind) = (refused.subject, kind.as_str_name().to_ascii_lowercase());
+        let problem = format!("role: {role} cannot be bound to a {kind}");
+        rejection::with_subject(RejectionKind::FieldInvalid, &problem)
+    })
+}
+
+/// Whether a user is rather a list, a pattern, or an address with a name.
+pub(super) fn is_mistyped_user(principal: &str) -> bool {
+    let is_odd = |it: char| it.is_whitespace() || ",;<>*:".contains(it);
+    principal.strip_prefix(USER_PREFIX).is_some_and(|email| email.contains(is_odd))
 }
 
 /// Rejects what cannot get roles from a policy.
@@ -128,10 +147,18 @@ pub fn check_principal(principal: &str) -> Result<(), Rejection> {
     check_visible("principal", principal)?;
     let prefixes = [USER_PREFIX, GROUP_PREFIX, ROBOT_PREFIX];
     let name = prefixes.iter().find_map(|prefix| principal.strip_prefix(prefix));
-    if principal == ALL_CLUSTER_USERS || name.is_some_and(|it| !it.is_empty() && it.trim() == it) {
+    // The name of a group can have commas and spaces.
+    let is_list = prefixes.iter().any(|prefix| principal.contains(&format!(",{prefix}")));
+    let is_name = name.is_some_and(|it| !it.is_empty() && it.trim() == it);
+    if principal == ALL_CLUSTER_USERS || (is_name && !is_list && !is_mistyped_user(principal)) {
         return Ok(());
     }
-    Err(invalid("principal", "it must be user:EMAIL, group:NAME, robot:NAME or allClusterUsers"))
+    // Without spaces, it cannot be one of the texts that clients match.
+    let problem = format!(
+        "principal: {} must be one user:EMAIL, group:NAME, robot:NAME or allClusterUsers",
+        principal.replace(char::is_whitespace, "\u{2423}")
+    );
+    Err(rejection::with_subject(RejectionKind::FieldInvalid, &problem))
 }
 
 /// Identifies what these policies grant. Never 0, which an agent has before its first call.
@@ -223,7 +250,9 @@ impl ReplicatedCommand for SetAccessPolicy {
             return Err(rejection::too_many("policies", limits::POLICIES_MAX));
         }
 
+        let name = policy.definition.name.clone();
         policies.set(policy);
+        state.record_change(FleetEventKind::PolicyChanged, &name, caller);
         state.make_policies_current();
         Ok(DONE)
     }
@@ -237,12 +266,13 @@ impl ReplicatedCommand for RemoveAccessPolicy {
         Some(format!("policy:{}", self.name))
     }
 
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         require_feature(state)?;
         let policies = &mut state.management.policies;
         policies.get(&self.name).ok_or_else(|| policy_unknown(&self.name))?;
 
         policies.by_name.remove(&self.name);
+        state.record_change(FleetEventKind::PolicyRemoved, &self.name, caller);
         state.make_policies_current();
         Ok(DONE)
     }

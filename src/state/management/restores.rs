@@ -1,6 +1,8 @@
 //! A restore loses the changes after its backup, but agents have applied them. They must not go back
 //! to older policies unless an operator wants that.
 
+use std::collections::BTreeSet;
+
 use muster_proto::muster::log::v1::{ConfirmPolicies, LostTime, Rejection, reply};
 
 use super::{ADMINISTRATOR, Management, require_feature};
@@ -11,6 +13,14 @@ use crate::state::level::Feature;
 use crate::state::{LogTime, State, limits};
 
 impl Management {
+    /// The users that agents report as locked after a restore, and that are not locked here.
+    pub fn lost_locks(&self) -> BTreeSet<&str> {
+        let clusters = self.clusters.iter().take_while(|_| !self.lost.is_empty());
+        let reports = clusters.filter_map(|it| it.report.as_ref()).filter(|it| it.has_newer_state);
+        let users = reports.flat_map(|it| &it.lost_locks).map(String::as_str);
+        users.filter(|user| !self.locks.is_locked(user)).collect()
+    }
+
     /// Whether an agent can have this log time or revision only from a state that a restore has lost.
     pub(super) fn is_lost(&self, time: u64) -> bool {
         self.lost.iter().any(|it| it.after_us < time && time < it.until_us)

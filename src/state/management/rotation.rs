@@ -13,7 +13,7 @@ use crate::state::command::{DONE, ReplicatedCommand, changed_fields};
 use crate::state::monitoring::attributes::invalid;
 use crate::state::{State, limits, rejection, secret};
 
-/// How long the previous secret of a client outlasts a rotation, for requests that pachd has started.
+/// How long the previous secrets outlast a rotation, for requests that pachd has started.
 const FINISHED_SECONDS: u64 = 10;
 
 impl ReplicatedCommand for RequestRotation {
@@ -50,7 +50,8 @@ impl ReplicatedCommand for RequestRotation {
     }
 }
 
-fn agent_name(id: &str) -> String {
+/// The name of an agent in the audit log and in events.
+pub(super) fn agent_name(id: &str) -> String {
     format!("agent:{id}")
 }
 
@@ -71,7 +72,7 @@ impl ReplicatedCommand for SubmitSecrets {
 
     fn audited_user(&self, state: &State) -> Option<String> {
         let secret = secret::read("agent_secret_digest", &self.agent_secret_digest).ok()?;
-        state.authenticate_agent(&self.id, &secret, state.time).ok().map(|_| agent_name(&self.id))
+        state.authenticate_agent(&self.id, &secret).ok().map(|_| agent_name(&self.id))
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
@@ -83,14 +84,14 @@ impl ReplicatedCommand for SubmitSecrets {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         require_feature(state)?;
         let agent = secret::read("agent_secret_digest", &self.agent_secret_digest)?;
-        let cluster = state.authenticate_agent(&self.id, &agent, state.time)?;
+        let cluster = state.authenticate_agent(&self.id, &agent)?;
         let row = state.management.clusters.get(&self.id);
         let rotation = row.and_then(|it| it.rotation.as_ref());
         let rotation = rotation.filter(|it| it.revision == self.rotation);
         let mut rotation =
             rotation.ok_or_else(|| rejection::new(RejectionKind::RotationNotRequested))?.clone();
         // An agent with the secret of pachd would lock itself out.
-        if !cluster.is_agent_secret(&agent) || secret::is_same(&cluster.secret, &agent) {
+        if secret::is_same(&cluster.secret, &agent) {
             return Err(invalid("secret", "the agent needs one of its own: enroll the cluster"));
         }
         let caller = Principal::TokenOwner(agent_name(&self.id).into());
@@ -99,6 +100,7 @@ impl ReplicatedCommand for SubmitSecrets {
             let (id, secret_digest) = (self.id.clone(), self.secret_digest.clone());
             UpdateCluster { id, secret_digest, ..UpdateCluster::default() }
                 .execute(&mut next, &caller)?;
+            next.fleet.modify(&self.id, |cluster| cluster.hold_previous_secret(state.time));
         }
         if !self.client_id.is_empty() {
             if state.management.clusters.of_client(&self.client_id) != Some(self.id.as_str()) {
@@ -109,7 +111,7 @@ impl ReplicatedCommand for SubmitSecrets {
             let update = UpdateClient {
                 id: self.client_id.clone(),
                 secret_sealed: self.client_secret_sealed.clone(),
-                previous_secret_seconds: is_new.then_some(limits::PREVIOUS_SECRET_SECONDS_MAX),
+                previous_secret_seconds: is_new.then_some(limits::ROTATION_SECONDS_MAX),
                 ..UpdateClient::default()
             };
             update.execute(&mut next, &caller)?;
@@ -124,8 +126,7 @@ impl ReplicatedCommand for SubmitSecrets {
 }
 
 impl State {
-    /// After an agent has reported a rotation. The previous secret of the cluster has ended with the
-    /// first heartbeat that had the new one.
+    /// After an agent has reported a rotation.
     pub(super) fn finish_rotation(&mut self, id: &str, revision: u64) {
         let rotation = self.management.clusters.get(id).and_then(|it| it.rotation.clone());
         let Some(rotation) = rotation.filter(|it| it.revision == revision) else { return };
@@ -138,6 +139,8 @@ impl State {
             }
         }
         let now = self.time;
+        self.fleet.modify(id, |cluster| cluster.release_previous_secret(now, FINISHED_SECONDS));
         self.modify_managed(id, |cluster| (cluster.rotation, cluster.rotated_us) = (None, now.0));
+        self.fleet.record_update(id, &agent_name(id), "secrets rotated");
     }
 }

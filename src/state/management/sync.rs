@@ -10,6 +10,8 @@ use muster_proto::muster::v1::{
 };
 use prost::Message;
 
+use super::locks::check_user;
+use super::rotation::agent_name;
 use super::{Management, policies, require_feature};
 use crate::state::access::AccessRule;
 use crate::state::audit::command_records::sanitized;
@@ -23,15 +25,11 @@ use crate::state::{LogTime, State, limits, rejection};
 const CHANGES_BYTES_TARGET: usize = 64 << 10;
 
 impl State {
-    /// The cluster of an agent. The rejection never has the text that disables a cluster.
-    pub fn authenticate_agent(
-        &self,
-        id: &str,
-        secret: &Digest,
-        now: LogTime,
-    ) -> Result<&Cluster, Rejection> {
+    /// The cluster of an agent. The secret of pachd does not count, as a `licenseAdmin` can set it.
+    /// The rejection never has the text that disables a cluster.
+    pub fn authenticate_agent(&self, id: &str, secret: &Digest) -> Result<&Cluster, Rejection> {
         let cluster = self.fleet.get(id).filter(|it| !it.enterprise_server);
-        cluster.filter(|it| it.accepts_secret(secret, now)).ok_or_else(|| {
+        cluster.filter(|it| it.is_agent_secret(secret)).ok_or_else(|| {
             let is_restored = self.quarantine.is_active();
             rejection::new(if is_restored {
                 RejectionKind::Quarantined
@@ -74,7 +72,9 @@ impl State {
         // An agent that has lost its record must not end the sessions of unlocked users again.
         let confirmed = stored.map_or(0, |it| it.locks);
         let locks = locks.into_iter().filter(|it| !it.is_unlocked || it.revision > confirmed);
-        let users = page(management.users.after(revisions.groups));
+        // Other clusters get the groups of their users from another provider.
+        let has_login = row.is_some_and(|it| !it.clients.is_empty());
+        let users = page(management.users.after(revisions.groups).take_while(|_| has_login));
         revisions.groups = users.last().map_or(revisions.groups, |it| it.revision);
 
         let rotation = row.and_then(|row| Some((row.rotation.as_ref()?.revision, &row.clients)));
@@ -83,7 +83,7 @@ impl State {
             revisions: Some(revisions),
             policies,
             locks: locks.map(lock_change).collect(),
-            groups: users.into_iter().map(group_change).collect(),
+            groups: users.into_iter().map(|it| group_change(self, it)).collect(),
             rotation: rotation.map(|(_, clients)| SecretRotation { clients: clients.clone() }),
             has_newer_state: self.has_newer_state(id, received),
             time: now.max(self.time).to_proto(),
@@ -106,13 +106,19 @@ impl State {
             (request.report.clone().unwrap_or_default(), management.clusters.report(id));
         // An agent cannot confirm a lock in advance, and a confirmation is never taken back.
         let locks = management.known_revision(given.locks).min(management.locks.revision());
+        let has_newer_state = self.has_newer_state(id, &request.received.unwrap_or_default());
+        let is_lost = |user: &&String| {
+            has_newer_state && check_user(user).is_ok() && !management.locks.is_locked(user)
+        };
+        let lost_locks = given.locked_users.iter().filter(is_lost).take(limits::LOST_LOCKS_MAX);
         let report = SyncReport {
             policies: given.policies,
             locks: locks.max(stored.map_or(0, |it| it.locks)),
             license: given.license,
             problem: sanitized(&given.problem, limits::AGENT_PROBLEM_BYTES_MAX),
             drift: given.drift.iter().take(limits::DRIFT_MAX).map(drift_record).collect(),
-            has_newer_state: self.has_newer_state(id, &request.received.unwrap_or_default()),
+            has_newer_state,
+            lost_locks: lost_locks.cloned().collect(),
         };
         let rotation = management.clusters.get(id).and_then(|it| it.rotation.as_ref());
         let finishes = rotation.is_some_and(|it| it.revision == given.rotation);
@@ -152,9 +158,15 @@ fn lock_change(lock: &UserLock) -> LockChange {
     }
 }
 
-fn group_change(user: &KnownUser) -> GroupChange {
+fn group_change(state: &State, user: &KnownUser) -> GroupChange {
     let groups = user.groups.iter().map(|name| format!("{GROUP_PREFIX}{name}"));
-    GroupChange { user: user.user.clone(), groups: groups.collect() }
+    let expiry = LogTime(user.revision).plus_seconds(state.identity.id_token_seconds());
+    let expiry = expiry.max(LogTime(state.management.counters.id_tokens_until_us));
+    GroupChange {
+        user: user.user.clone(),
+        groups: groups.collect(),
+        id_tokens_expire_at: expiry.to_proto(),
+    }
 }
 
 fn drift_record(drift: &v1::PolicyDrift) -> PolicyDrift {
@@ -188,14 +200,17 @@ impl ReplicatedCommand for RecordSyncs {
         let now = state.time;
         for SyncRecord { id, secret_digest, report, rotation } in &self.records {
             let secret = secret::read("secret_digest", secret_digest);
-            if secret.and_then(|it| state.authenticate_agent(id, &it, now)).is_err() {
+            if secret.and_then(|it| state.authenticate_agent(id, &it)).is_err() {
                 continue;
             }
             let (management, mut report) = (&state.management, report.clone().unwrap_or_default());
+            let confirmed = management.clusters.report(id).map(|it| it.locks);
             // The report may have been computed from an earlier state, or be a late one.
-            report.locks =
-                report.locks.max(management.clusters.report(id).map_or(0, |it| it.locks));
+            report.locks = report.locks.max(confirmed.unwrap_or(0));
             report.has_newer_state &= !management.lost.is_empty();
+            if confirmed.is_none() {
+                state.fleet.record_update(id, &agent_name(id), "managed by its agent");
+            }
             state.modify_managed(id, |it| (it.report, it.reported_us) = (Some(report), now.0));
             state.finish_rotation(id, *rotation);
         }

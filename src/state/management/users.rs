@@ -38,6 +38,14 @@ impl KnownUsers {
         records.map(|(_, record)| record.as_ref()).collect()
     }
 
+    /// The spelling of the user's last login, if all logins had another one than this. Clusters
+    /// compare names exactly.
+    pub fn other_spelling(&self, user: &str) -> Option<&str> {
+        let known = self.spellings(user);
+        let last = known.iter().copied().max_by_key(|it| it.seen_us)?;
+        known.iter().all(|it| it.user != user).then_some(last.user.as_str())
+    }
+
     pub(super) fn iter(&self) -> impl Iterator<Item = &KnownUser> {
         self.by_name.values().map(Arc::as_ref)
     }
@@ -104,6 +112,16 @@ impl State {
             let groups = sorted(&person.groups);
             if user.groups_seen_us > 0 && user.groups != groups {
                 user.revision = management.next_revision(self.time);
+            }
+            // To a cluster, each spelling is another user. The others only lose groups.
+            let others = management.users.spellings(&user.user).into_iter();
+            let others = others.filter(|it| it.user != user.user);
+            let others = others.filter(|it| it.groups.iter().any(|name| !groups.contains(name)));
+            let others: Vec<KnownUser> = others.cloned().collect();
+            for mut other in others {
+                other.groups.retain(|name| groups.contains(name));
+                other.revision = management.next_revision(self.time);
+                management.users.set(other);
             }
             (user.groups, user.groups_seen_us) = (groups, self.time.0);
         }

@@ -205,6 +205,10 @@ impl ClusterHealth {
         self.irregular.take_if(|it| **it == Irregularities::default());
     }
 
+    pub(super) fn forget_gaps(&mut self) {
+        (self.gaps, self.regular_gaps) = ([ShortGap::default(); GAPS], 0);
+    }
+
     pub(super) fn reset_learned_interval(&mut self) {
         (self.learned_ms, self.regular_gaps) = (0, 0);
     }

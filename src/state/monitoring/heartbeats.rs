@@ -100,7 +100,7 @@ impl Monitoring {
             return has_changed.then(|| Box::new(HeartbeatChange::new(before, cluster)));
         }
         let is_first = cluster.last_heartbeat == LogTime::NEVER;
-        let mut change = None;
+        let (mut change, mut is_faster) = (None, false);
         let has_report = heartbeat.report.is_some() || cluster.report.is_some();
         if cluster.health.status != Status::Healthy
             || cluster.health.overdue
@@ -108,10 +108,14 @@ impl Monitoring {
             || *cluster.version != *heartbeat.version
             || cluster.auth_enabled != heartbeat.auth_enabled
         {
-            let before = cluster.counted_by();
+            let (before, interval) = (cluster.counted_by(), self.interval(cluster));
             change = self.observe_change(cluster, heartbeat, now, before);
+            is_faster = self.has_incidents && self.interval(cluster) < interval;
         }
-        if !is_first {
+        if is_faster {
+            // At the interval of a new agent, the earlier gaps would show as missed heartbeats.
+            cluster.health.forget_gaps();
+        } else if !is_first {
             let gap = now.0.saturating_sub(cluster.last_heartbeat.0);
             let was_available =
                 self.outages.is_available(cluster.region(), cluster.last_heartbeat, now);

@@ -142,6 +142,10 @@ pub fn event_sentence(event: &FleetEvent) -> String {
                 .to_owned()
         }
         Kind::RestoreConfirmed => "restore confirmed".to_owned(),
+        Kind::PolicyChanged => format!("policy {subject} changed"),
+        Kind::PolicyRemoved => format!("policy {subject} removed"),
+        Kind::UserLocked => format!("{subject} locked"),
+        Kind::UserUnlocked => format!("{subject} unlocked"),
         Kind::BackupSucceeded => format!("replica {subject} wrote the backup {current}"),
         Kind::BackupFailed => format!("replica {subject} cannot write a backup: see its log"),
         Kind::CertificateExpiring if subject.is_empty() => {

@@ -130,6 +130,8 @@ fn rpcs_accept_only_callers_with_access() {
         /license_v2.API/ListClusters: (off) clusterAdmin fleetViewer licenseAdmin root
         /license_v2.API/ListUserClusters: (off) every token
         /license_v2.API/UpdateCluster: (off) clusterAdmin licenseAdmin root
+        /muster.v1.Agent/SubmitSecrets: anonymous every token
+        /muster.v1.Agent/Sync: anonymous every token
         /muster.v1.Audit/Export: (off) clusterAdmin debugger pachdLogReader root
         /muster.v1.Audit/List: (off) clusterAdmin debugger pachdLogReader root
         /muster.v1.Backup/List: (off) clusterAdmin debugger fleetViewer root
@@ -147,6 +149,21 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Incident/Acknowledge: (off) clusterAdmin licenseAdmin root
         /muster.v1.Incident/Describe: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Incident/List: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/ConfirmPolicies: (off) clusterAdmin root
+        /muster.v1.Management/CreateEnrollmentToken: (off) clusterAdmin root
+        /muster.v1.Management/DescribeLock: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/Enroll: anonymous every token
+        /muster.v1.Management/GetAccess: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/GetLicenseDelivery: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/ListEnrollmentTokens: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/ListLocks: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/ListPolicies: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/LockUser: (off) clusterAdmin root
+        /muster.v1.Management/RemovePolicy: (off) clusterAdmin root
+        /muster.v1.Management/RevokeEnrollmentToken: (off) clusterAdmin root
+        /muster.v1.Management/RotateSecrets: (off) clusterAdmin root
+        /muster.v1.Management/SetPolicy: (off) clusterAdmin root
+        /muster.v1.Management/UnlockUser: (off) clusterAdmin root
         /muster.v1.Membership/Abandon: (off) clusterAdmin root
         /muster.v1.Membership/AcceptClock: (off) clusterAdmin root
         /muster.v1.Membership/Configure: (off) clusterAdmin root
@@ -158,6 +175,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Membership/Replace: (off) clusterAdmin root
         /muster.v1.Membership/SetLeaderPreference: (off) clusterAdmin root
         /muster.v1.Membership/SetTimeouts: (off) clusterAdmin root
+        /muster.v1.Notification/Check: (off) clusterAdmin root
         /muster.v1.Notification/List: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Notification/Remove: (off) clusterAdmin root
         /muster.v1.Notification/Retry: (off) clusterAdmin root

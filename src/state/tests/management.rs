@@ -14,6 +14,8 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::super::management::enrollment_tokens::id_of;
+use super::super::monitoring::sentences::event_sentence;
+use super::super::secret::cluster_secret_digest;
 use super::super::{LogTime, State, level};
 use super::auth_commands::AUTH_ON;
 use super::{ScriptLine, ScriptReplica, command, digest, format_reply, token_digest};
@@ -94,6 +96,8 @@ impl ScriptLine<'_> {
 struct World {
     replica: ScriptReplica,
     received: BTreeMap<String, SyncRevisions>,
+    /// What the agents report as locked.
+    locked_users: Vec<String>,
 }
 
 impl World {
@@ -107,7 +111,7 @@ impl World {
         for line in AUTH_ON.lines().chain(prepared.lines()).filter(|it| !it.trim().is_empty()) {
             assert!(!replica.run_line(line).starts_with("rejected"), "{line}");
         }
-        World { replica, received: BTreeMap::new() }
+        World { replica, received: BTreeMap::new(), locked_users: Vec::new() }
     }
 
     /// The call of an agent that has applied all that it has received.
@@ -118,7 +122,14 @@ impl World {
             id: id.to_owned(),
             secret: "a".to_owned(),
             received: Some(received),
-            report: Some(SyncReport { policies, locks, license, rotation, ..<_>::default() }),
+            report: Some(SyncReport {
+                policies,
+                locks,
+                license,
+                rotation,
+                locked_users: self.locked_users.clone(),
+                ..SyncReport::default()
+            }),
             wait: None,
         };
         if let Some(record) = self.replica.state.sync_record(&request) {
@@ -164,6 +175,22 @@ impl World {
                 let pending =
                     clusters.filter(|(id, it)| state.management().is_license_pending(id, it));
                 format!("[{}]", pending.map(|(id, _)| id).collect::<Vec<_>>().join(" "))
+            }
+            "lost-locks" => format!("{:?}", state.management().lost_locks()),
+            "agent" => {
+                let secret = cluster_secret_digest(line.words[1], line.words[2]);
+                let checked = state.authenticate_agent(line.words[1], &secret);
+                checked.map_or_else(|no| format!("{:?}", no.kind()), |_| "accepted".to_owned())
+            }
+            "history" => {
+                let cluster = state.fleet().get(line.words[1]).unwrap();
+                let heartbeats = state.fleet().monitoring().heartbeats(cluster, state.time());
+                format!("{:?}", heartbeats.into_iter().map(|it| it.1).collect::<Vec<_>>())
+            }
+            // The newest event.
+            "event" => {
+                let event = state.fleet().monitoring().events().after(0).next_back().unwrap();
+                format!("{} by {}", event_sentence(event), event.principal)
             }
             "client" => {
                 let client = state.identity().clients().get(line.words[1]).unwrap();
@@ -273,14 +300,58 @@ fn an_enrollment_token_is_limited_in_time_uses_clusters_and_attributes() {
 }
 
 #[test]
+fn a_license_administrator_cannot_take_the_place_of_an_agent() {
+    let denied =
+        "rejected: NOT_AUTHORIZED robot:member needs CLUSTER_MODIFY_BINDINGS on CLUSTER \"\"";
+    check(&format!(
+        "add c1 grpc://c1:1650 secret=p as=member => done
+         update c1 secret=b agent as=member => done
+         enroll c1 agent=a as=member => done
+         sync c1 => policies []
+         event => cluster c1 updated: managed by its agent by agent:c1
+         enroll c1 agent=a as=member => done
+         enroll c1 agent=b as=member => {denied}
+         update c1 secret=a agent as=member => done
+         update c1 secret=b agent as=member => {denied}
+         delete c1 as=member => {denied}
+         update c1 secret=q as=member => done
+         agent c1 q => AgentUnknown
+         agent c1 a => accepted
+         invite t for=c1 as=root => done
+         enroll c1 agent=b token=t => done
+         agent c1 a => AgentUnknown
+         update c1 secret=c agent as=root => done
+         agent c1 c => accepted
+         add c2 grpc://c2:1650 secret=p as=member => done
+         delete c2 as=member => done"
+    ));
+}
+
+#[test]
+fn a_new_agent_has_missed_no_heartbeats_before_its_start() {
+    check(
+        "configure-monitoring as=internal => done
+         evaluate as=internal => done
+         enroll c1 agent=a secret=p as=root => done
+         heartbeat c1/p => RECORDED license=Some(\"a\")
+         at=13 heartbeat c1/a every=5 => RECORDED license=Some(\"a\")
+         history c1 => [Received]
+         at=23 heartbeat c1/a every=5 => RECORDED license=Some(\"a\")
+         history c1 => [Received, Missed, Received]",
+    );
+}
+
+#[test]
 fn only_administrators_decide_which_policies_a_cluster_gets() {
     check(
         "enroll c1 agent=a as=member => done
          sync c1 => policies []
          policy eu where=region=eu for=group:eu roles=repoReader as=member => rejected: NOT_AUTHORIZED robot:member needs CLUSTER_MODIFY_BINDINGS on CLUSTER \"\"
-         policy eu for=pach:root roles=repoReader as=root => rejected: FIELD_INVALID principal: it must be user:EMAIL, group:NAME, robot:NAME or allClusterUsers
+         policy eu for=pach:root roles=repoReader as=root => rejected: FIELD_INVALID principal: pach:root must be one user:EMAIL, group:NAME, robot:NAME or allClusterUsers
+         policy eu for=user:<a@b> roles=repoReader as=root => rejected: FIELD_INVALID principal: user:<a@b> must be one user:EMAIL, group:NAME, robot:NAME or allClusterUsers
+         policy eu where=, for=group:eu roles=repoReader as=root => rejected: FIELD_INVALID selector: it has no terms; leave it out to select all clusters
          policy eu for=group:eu roles=fleetViewer as=root => rejected: ROLE_UNKNOWN fleetViewer
-         policy eu for=group:eu roles=clusterAdmin project=p as=root => rejected: ROLE_NOT_BINDABLE clusterAdmin on PROJECT \"\"
+         policy eu for=group:eu roles=clusterAdmin project=p as=root => rejected: FIELD_INVALID role: clusterAdmin cannot be bound to a project
          policy eu for=group:eu as=root => rejected: FIELD_EMPTY roles
          policy eu where=region=eu for=group:eu,robot:ci roles=repoReader as=root => done
          heartbeat c1/a every=60 region=eu => RECORDED license=Some(\"a\")
@@ -294,7 +365,9 @@ fn only_administrators_decide_which_policies_a_cluster_gets() {
          sync c1 => nothing
          policy eu where=region for=group:eu roles=repoReader as=root => done
          sync c1 => policies [eu]
+         event => policy eu changed by pach:root
          policy-remove eu as=root => done
+         event => policy eu removed by pach:root
          policy-remove eu as=root => rejected: POLICY_UNKNOWN eu
          sync c1 => policies []",
     );
@@ -313,6 +386,7 @@ fn a_lock_ends_and_blocks_every_login_in_every_spelling() {
          user-lock user:ann as=member => rejected: NOT_AUTHORIZED robot:member needs CLUSTER_AUTH_REVOKE_USER_TOKENS on CLUSTER \"\"
          user-lock pach:root as=root => rejected: FIELD_INVALID user: it must be an e-mail address, or user:EMAIL
          at=20 user-lock user:ann as=root => locked again=false tokens=1 refreshes=1 sessions=1 known=true
+         event => user:ann locked by pach:root
          sync c1 => policies [], lock user:ann [user:ANN user:Ann] until 86420
          revoke x as=t1 => rejected: TOKEN_UNKNOWN
          revoke x as=t2 => removed 0
@@ -324,11 +398,15 @@ fn a_lock_ends_and_blocks_every_login_in_every_spelling() {
          refresh a client=app with=1 as=internal => rejected: GRANT_INVALID refresh_token
          user-lock user:ann as=root => locked again=true tokens=0 refreshes=0 sessions=0 known=true
          user-unlock user:ANN as=root => done
+         event => user:ann unlocked by pach:root
          sync c1 => unlock user:ann [user:ANN user:Ann] until 86420
          revoke x as=t1 => rejected: TOKEN_UNKNOWN
          at=40 user user:aNN token=t3 iat=15 as=internal => rejected: TOKEN_REVOKED
          user user:aNN token=t3 iat=35 as=internal => token of user:aNN until=1040
          code-issue c client=app user=ANN as=internal => done
+         user-lock user:a@b,c@d as=root => rejected: FIELD_INVALID user: it must be one e-mail address, without a name
+         user user:a@b,c@d token=t5 as=internal => token of user:a@b,c@d until=1040
+         user-lock user:a@b,c@d as=root => locked again=false tokens=1 refreshes=0 sessions=0 known=true
          user-lock user:typo as=root => locked again=false tokens=0 refreshes=0 sessions=0 known=false",
     );
 }
@@ -354,7 +432,8 @@ fn a_lock_outlasts_id_tokens_from_before_a_shorter_lifetime() {
 #[test]
 fn agents_get_only_changes_of_groups_that_the_provider_has_verified() {
     check(
-        "enroll c1 agent=a as=root => done
+        "enroll c1 agent=a client=one/x as=root => done
+         enroll other-provider agent=a as=root => done
          sign-in ann b a => done
          sign-in ann a b => done
          sign-in ann scope=email => done
@@ -363,6 +442,13 @@ fn agents_get_only_changes_of_groups_that_the_provider_has_verified() {
          sign-in ann c => done
          sign-in ann a => done
          sync c1 => user:ann in group:a
+         sync other-provider => policies []
+         sign-in ann a c => done
+         sync c1 => user:ann in group:a group:c
+         sign-in Ann a c admins => done
+         sync c1 => nothing
+         sign-in Ann c admins => done
+         sync c1 => user:Ann in group:admins group:c, user:ann in group:c
          sync c1 => nothing",
     );
 }
@@ -399,16 +485,25 @@ fn both_secrets_are_valid_during_a_rotation() {
          at=10 rotation c1 as=root => done
          at=11 rotation c1 as=root => done
          submit c1 agent=b requested=10 secret=q => rejected: AGENT_UNKNOWN
-         submit c1 agent=p requested=10 secret=q => rejected: FIELD_INVALID secret: the agent needs one of its own: enroll the cluster
          submit c1 agent=a requested=10 secret=q client=two/y => rejected: FIELD_INVALID client_id: the client is not linked to this cluster
          submit c1 agent=a requested=10 secret=q client=one/y => done
          at=12 submit c1 agent=a requested=10 secret=q client=one/y => done
-         client one => b\"y\" of c1 previous until 604811
-         heartbeat c1/p c1/a c1/q c1/p => RECORDED RECORDED RECORDED ID_OR_SECRET_INVALID license=Some(\"a\")
+         client one => b\"y\" of c1 previous until 31536011
+         at=700000 heartbeat c1/p c1/a c1/q c1/p => RECORDED RECORDED RECORDED RECORDED license=Some(\"a\")
          sync c1 => rotate one
          sync c1 => nothing
-         client one => b\"y\" of c1 previous until 22
+         event => cluster c1 updated: secrets rotated by agent:c1
+         client one => b\"y\" of c1 previous until 700010
+         at=700010 heartbeat c1/p => RECORDED license=Some(\"a\")
+         at=700011 heartbeat c1/p c1/q => ID_OR_SECRET_INVALID RECORDED license=Some(\"a\")
          submit c1 agent=a requested=10 secret=r => rejected: ROTATION_NOT_REQUESTED",
+    );
+    check(
+        "add c1 grpc://c1:1650 secret=a as=root => done
+         enroll c1 agent=a as=root => done
+         sync c1 => policies []
+         at=10 rotation c1 as=root => done
+         submit c1 agent=a requested=10 secret=q => rejected: FIELD_INVALID secret: the agent needs one of its own: enroll the cluster",
     );
 }
 
@@ -442,6 +537,34 @@ fn agents_keep_policies_that_a_restore_has_lost_until_an_operator_decides() {
          policies-confirm as=root => done
          sync c1 => policies [old]",
     );
+}
+
+#[test]
+fn locks_that_a_restore_has_lost_are_listed_until_an_operator_decides() {
+    let mut world = World::at_level(level::NEWEST);
+    let locked = "locked again=false tokens=0 refreshes=0 sessions=0 known=false";
+    world.locked_users = ["user:c", "user:b", "user:a", "pach:root"].map(str::to_owned).into();
+    world.check(&format!(
+        "enroll c1 agent=a as=root => done
+         user-lock user:a as=root => {locked}"
+    ));
+    let backup = world.replica.state.clone();
+    world.check(&format!(
+        "at=10 user-lock user:b as=root => {locked}
+         user-lock user:c as=root => {locked}
+         sync c1 => policies [], lock user:a [] until 86401, lock user:b [] until 86410, lock user:c [] until 86410
+         lost-locks => {{}}"
+    ));
+    world.replica.state = backup;
+    world.check(&format!(
+        "at=20 restore-state => restored at=30
+         sync c1 => newer
+         lost-locks => {{\"user:b\", \"user:c\"}}
+         user-lock user:b as=root => {locked}
+         lost-locks => {{\"user:c\"}}
+         policies-confirm as=root => done
+         lost-locks => {{}}"
+    ));
 }
 
 #[test]
@@ -508,7 +631,9 @@ fn a_lock_is_never_lost() {
                 0..4 => {
                     world.run_line(&format!("user-lock {user} request=r{} as=root", step / 4));
                     if world.replica.state.management().locks().revision() != revision {
-                        agents.values_mut().for_each(|it| drop(it.owed.replace(user.clone())));
+                        for agent in agents.values_mut() {
+                            agent.owed.insert(user.clone());
+                        }
                     }
                 }
                 4..6 => drop(world.run_line(&format!("user-unlock {user} as=root"))),
@@ -523,11 +648,13 @@ fn a_lock_is_never_lost() {
                     let locks = world.replica.state.management().locks();
                     let locked = locks.iter_after("").filter(|it| !it.is_unlocked);
                     let locked: BTreeSet<String> = locked.map(|it| it.user.clone()).collect();
-                    agents.values_mut().for_each(|it| it.owed.clone_from(&locked));
+                    for agent in agents.values_mut() {
+                        agent.owed.clone_from(&locked);
+                    }
                 }
                 11 => {
                     world.replica.state =
-                        State::from_records(world.replica.state.records()).unwrap()
+                        State::from_records(world.replica.state.records()).unwrap();
                 }
                 12 => drop(world.run_line(&format!("user {user} token=t{step} as=internal"))),
                 _ => {

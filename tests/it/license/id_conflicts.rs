@@ -52,15 +52,20 @@ async fn a_warning_precedes_the_replacement_of_another_cluster() {
     assert_eq!(conflicts(), (Some(2), Some(1)));
     assert!(!replicas.log_text(0).contains("secret-of-"));
 
-    for deployment in ["installed", "upgraded"] {
-        let registration = AddClusterRequest {
-            id: "own".to_owned(),
-            address: "grpc://own.example:30650".to_owned(),
-            cluster_deployment_id: deployment.to_owned(),
-            ..AddClusterRequest::default()
-        };
-        let added = client.license.clone().add_cluster(with_token(registration, ROOT_TOKEN)).await;
-        assert_eq!(added.is_ok(), deployment == "installed");
+    let own = "grpc://own.example:30650";
+    for (id, address, user_address) in [("own", own, ""), ("proxied", "grpc://pachd:30650", own)] {
+        for deployment in ["installed", "upgraded"] {
+            let registration = AddClusterRequest {
+                id: id.to_owned(),
+                address: address.to_owned(),
+                user_address: user_address.to_owned(),
+                cluster_deployment_id: deployment.to_owned(),
+                ..AddClusterRequest::default()
+            };
+            let request = with_token(registration, ROOT_TOKEN);
+            let added = client.license.clone().add_cluster(request).await;
+            assert_eq!(added.is_ok(), deployment == "installed");
+        }
     }
     assert_eq!(conflicts(), (Some(2), Some(1)), "an upgrade at its own address is no conflict");
 

@@ -12,6 +12,7 @@ use muster_proto::muster::v1::{
 };
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
+use tonic::metadata::MetadataMap;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
@@ -177,10 +178,31 @@ async fn a_lock_wakes_agents_and_stops_the_logins_of_the_provider() {
         refused.status == 403 && refused.body.contains("Your account is locked"),
         "{refused:?}"
     );
+    let warning = |metadata: &MetadataMap| {
+        let bytes = metadata.get_bin("muster-warning-bin")?.to_bytes().unwrap();
+        Some(String::from_utf8(bytes.to_vec()).unwrap())
+    };
+    let misspelled = format!(
+        "user:{user} in policy upper has no effect: the provider spells it user:{MOCK_EMAIL}"
+    );
+    for (name, email, expected) in
+        [("exact", MOCK_EMAIL, None), ("upper", &*user, Some(&misspelled))]
+    {
+        let (principals, roles) = (vec![format!("user:{email}")], owned(&["repoReader"]));
+        let policy = AccessPolicy { name: name.to_owned(), principals, roles, ..<_>::default() };
+        let request = root(SetPolicyRequest { policy: Some(policy), dry_run: false });
+        let plan = management.set_policy(request).await.unwrap();
+        assert_eq!(warning(plan.metadata()).as_ref(), expected);
+    }
     let request = root(GetAccessRequest { principal: user.clone(), filter: None });
-    let access = management.get_access(request).await.unwrap().into_inner();
+    let access = management.get_access(request).await.unwrap();
+    assert_eq!(warning(access.metadata()), Some(misspelled));
+    let access = access.into_inner();
+    let through: Vec<_> = access.grants.iter().flat_map(|it| it.through.clone()).collect();
+    assert_eq!(through, [format!("user:{MOCK_EMAIL}")]);
     assert!(access.groups_seen_at.is_some(), "{access:?}");
     assert_eq!(access.lock.unwrap().reason, "left");
+    wait_audit_line(&replicas, &["LockUser", &format!("user:{MOCK_EMAIL}: left")]);
     let unlocked = management.unlock_user(root(UnlockUserRequest { user })).await.unwrap();
     assert!(unlocked.into_inner().was_locked);
     let renewed = refresh_tokens(&replicas, 0, "app", &tokens["refresh_token"]).await;

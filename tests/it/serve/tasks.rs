@@ -114,9 +114,8 @@ async fn each_actor_has_a_queue_length_and_a_handling_time() {
     // The read of a secret waits for its audit record.
     let cli = Cli::connected(&replicas.pachd_address(0));
     assert_eq!(cli.run(&["license", "get-state"]).code, 0);
-    for actor in
-        ["license", "session", "heartbeat", "identity", "audit", "monitor", "notifier", "backup"]
-    {
+    let actors = "license session heartbeat identity audit monitor management notifier backup";
+    for actor in actors.split(' ') {
         wait::until(actor, || metric("handling_seconds_count", actor).filter(|count| *count > 0));
         wait::until(actor, || metric("queue_length", actor).filter(|length| *length == 0));
     }

@@ -5,12 +5,13 @@ use tonic::Status;
 
 use super::View;
 use super::locks::{lock_message, with_prefix};
+use super::policies::spelling_warning;
 use crate::api::services::fleet::Query;
 use crate::api::status::required;
 use crate::replica::CallError;
-use crate::state::LogTime;
 use crate::state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, USER_PREFIX};
 use crate::state::management::policies::{Policy, check_principal};
+use crate::state::{LogTime, State};
 
 pub(super) fn of_principal(
     view: &View<'_>,
@@ -31,8 +32,8 @@ pub(super) fn of_principal(
 
     let is_user = principal.starts_with(USER_PREFIX);
     let applies = |name: &&String| {
-        **name == principal
-            || (is_user && name.eq_ignore_ascii_case(&principal))
+        let is_same = **name == principal || (is_user && name.eq_ignore_ascii_case(&principal));
+        (is_same && management.users().other_spelling(name).is_none())
             || *name == ALL_CLUSTER_USERS
             || groups.binary_search(name).is_ok()
     };
@@ -58,4 +59,14 @@ pub(super) fn of_principal(
         grants,
         time: view.now.to_proto(),
     })
+}
+
+/// The policies that name the user in a spelling without effect.
+pub(super) fn warnings(state: &State, access: &GetAccessResponse) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for policy in state.management().policies().iter().map(|it| &it.definition) {
+        let own = policy.principals.iter().filter(|it| it.eq_ignore_ascii_case(&access.principal));
+        warnings.extend(own.filter_map(|user| spelling_warning(state, &policy.name, user)));
+    }
+    warnings
 }

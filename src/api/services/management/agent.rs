@@ -136,7 +136,7 @@ impl AgentService {
             }
         };
         let digest = cluster_secret_digest(id, secret);
-        let checked = state.authenticate_agent(id, &digest, self.server.now()).map(drop);
+        let checked = state.authenticate_agent(id, &digest).map(drop);
         let is_valid = checked.is_ok();
         attempt.finish(if is_valid { AttemptOutcome::Accepted } else { AttemptOutcome::Failed });
         checked.map_err(CallError::Rejected)?;
@@ -148,7 +148,7 @@ impl AgentService {
         let (state, now, id) = (self.server.reader.local(), self.server.now(), &request.id);
         // The agent must see nothing that happened after its secret was replaced.
         let digest = cluster_secret_digest(id, &request.secret);
-        state.authenticate_agent(id, &digest, now).map_err(CallError::Rejected)?;
+        state.authenticate_agent(id, &digest).map_err(CallError::Rejected)?;
         let response = state.sync_response(id, &request.received.unwrap_or_default(), now);
         Ok(response.ok_or(CallError::UnexpectedReply)?)
     }

@@ -82,7 +82,11 @@ fn drift_message(drift: &log::PolicyDrift) -> PolicyDrift {
     PolicyDrift { kind, policy, project, principal, role, detail, since }
 }
 
-#[expect(clippy::unnecessary_wraps, reason = "all reads of the service have one signature")]
+#[expect(
+    clippy::unnecessary_wraps,
+    clippy::trivially_copy_pass_by_ref,
+    reason = "all reads of the service have one signature"
+)]
 pub(super) fn license_delivery(
     view: &View<'_>,
     &GetLicenseDeliveryRequest {}: &GetLicenseDeliveryRequest,

@@ -203,7 +203,11 @@ pub(super) async fn revoke_token(
     Ok(RevokeEnrollmentTokenResponse {})
 }
 
-#[expect(clippy::unnecessary_wraps, reason = "all reads of the service have one signature")]
+#[expect(
+    clippy::unnecessary_wraps,
+    clippy::trivially_copy_pass_by_ref,
+    reason = "all reads of the service have one signature"
+)]
 pub(super) fn list_tokens(
     view: &View<'_>,
     &ListEnrollmentTokensRequest {}: &ListEnrollmentTokensRequest,

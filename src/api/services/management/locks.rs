@@ -153,7 +153,9 @@ pub(super) fn list(
     let next_page_token = locks.next().and(page.last()).map(|it| it.user.clone());
     let confirmations =
         if page.is_empty() { Confirmations::default() } else { Confirmations::of(view) };
+    let lost = request.page_token.is_empty().then(|| view.state.management().lost_locks());
     Ok(ListLocksResponse {
+        lost: lost.into_iter().flatten().take(PAGE_MAX).map(str::to_owned).collect(),
         locks: page.into_iter().map(|it| confirmations.status(it)).collect(),
         next_page_token: next_page_token.unwrap_or_default(),
         time: view.now.to_proto(),

@@ -19,6 +19,7 @@ use muster_proto::muster::v1::{
     RotateSecretsResponse, SetPolicyRequest, UnlockUserRequest, UnlockUserResponse,
     management_server,
 };
+use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
 pub(crate) use self::agent::AgentService;
@@ -27,9 +28,15 @@ use crate::api::middleware::admission::RequestAdmission;
 use crate::api::search::Search;
 use crate::api::staleness::response_with_age;
 use crate::context::ServerContext;
+use crate::net::metadata::WARNINGS;
 use crate::replica::{Call, CallError, StateRead};
 use crate::state::level::Feature;
 use crate::state::{LogTime, State};
+
+/// Warnings of one response: clients limit the size of metadata.
+const WARNINGS_MAX: usize = 3;
+
+type Warnings<T> = fn(&State, &T) -> Vec<String>;
 
 #[derive(Clone)]
 pub(crate) struct ManagementService {
@@ -45,11 +52,11 @@ struct View<'a> {
 }
 
 /// Implements each RPC. The caller is checked before the handler sees the request. A change gets the
-/// current state; a read runs outside the API's threads.
+/// current state; a read runs outside the API's threads. A second function adds warnings.
 macro_rules! methods {
     (
-        changes { $($change:ident($asked:ident) -> $done:ident: $handler:path;)* }
-        reads { $($read:ident($question:ident) -> $answer:ident: $reader:path;)* }
+        changes { $($change:ident($asked:ident) -> $done:ident: $handler:path $(, $of_change:path)?;)* }
+        reads { $($read:ident($question:ident) -> $answer:ident: $reader:path $(, $of_read:path)?;)* }
     ) => {
         #[tonic::async_trait]
         impl management_server::Management for ManagementService {
@@ -57,7 +64,8 @@ macro_rules! methods {
                 let (_permit, call) = self.admission.admit(&request)?;
                 let (state, _) = self.admission.current_state(&call).await?;
                 require_management(&state)?;
-                $handler(self, call, state, request.into_inner()).await.map(Response::new)
+                let done = $handler(self, call, state, request.into_inner()).await?;
+                Ok(self.with_warnings(Response::new(done), &[$($of_change)?]))
             })*
 
             $(async fn $read(&self, request: Request<$question>) -> Result<Response<$answer>, Status> {
@@ -65,7 +73,7 @@ macro_rules! methods {
                 let StateRead { state, age } = self.admission.requested_state(&call).await?;
                 let request = request.into_inner();
                 let answer = self.search(&call, state, move |view| $reader(view, &request)).await?;
-                Ok(response_with_age(answer, age))
+                Ok(self.with_warnings(response_with_age(answer, age), &[$($of_read)?]))
             })*
         }
     };
@@ -76,7 +84,7 @@ methods! {
         enroll(EnrollRequest) -> EnrollResponse: enrollment::enroll;
         create_enrollment_token(CreateEnrollmentTokenRequest) -> CreateEnrollmentTokenResponse: enrollment::create_token;
         revoke_enrollment_token(RevokeEnrollmentTokenRequest) -> RevokeEnrollmentTokenResponse: enrollment::revoke_token;
-        set_policy(SetPolicyRequest) -> PolicyPlan: policies::set;
+        set_policy(SetPolicyRequest) -> PolicyPlan: policies::set, policies::warnings;
         remove_policy(RemovePolicyRequest) -> PolicyPlan: policies::remove;
         confirm_policies(ConfirmPoliciesRequest) -> ConfirmPoliciesResponse: policies::confirm;
         lock_user(LockUserRequest) -> LockUserResponse: locks::lock;
@@ -86,7 +94,7 @@ methods! {
     reads {
         list_enrollment_tokens(ListEnrollmentTokensRequest) -> ListEnrollmentTokensResponse: enrollment::list_tokens;
         list_policies(ListPoliciesRequest) -> ListPoliciesResponse: policies::list;
-        get_access(GetAccessRequest) -> GetAccessResponse: access::of_principal;
+        get_access(GetAccessRequest) -> GetAccessResponse: access::of_principal, access::warnings;
         describe_lock(DescribeLockRequest) -> DescribeLockResponse: locks::describe;
         list_locks(ListLocksRequest) -> ListLocksResponse: locks::list;
         get_license_delivery(GetLicenseDeliveryRequest) -> GetLicenseDeliveryResponse: clusters::license_delivery;
@@ -94,6 +102,17 @@ methods! {
 }
 
 impl ManagementService {
+    fn with_warnings<T>(&self, mut response: Response<T>, sources: &[Warnings<T>]) -> Response<T> {
+        for source in sources {
+            let warnings = source(&self.server.reader.local(), response.get_ref());
+            for warning in warnings.iter().take(WARNINGS_MAX) {
+                let value = MetadataValue::from_bytes(warning.as_bytes());
+                response.metadata_mut().append_bin(WARNINGS, value);
+            }
+        }
+        response
+    }
+
     async fn search<T: Send + 'static>(
         &self,
         call: &Call,
@@ -101,9 +120,8 @@ impl ManagementService {
         work: impl FnOnce(&View<'_>) -> Result<T, Status> + Send + 'static,
     ) -> Result<T, Status> {
         let now = state.time().max(self.server.now());
-        self.admission
-            .search(call, move |search| work(&View { search, state: &state, now }))
-            .await?
+        let work = move |search: &Search| work(&View { search, state: &state, now });
+        Box::pin(self.admission.search(call, work)).await?
     }
 }
 

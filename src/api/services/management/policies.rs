@@ -38,6 +38,18 @@ pub(super) async fn set(
     Ok(plan)
 }
 
+/// The users of a policy who get no roles, because they log in with another spelling.
+pub(super) fn warnings(state: &State, plan: &PolicyPlan) -> Vec<String> {
+    let Some(policy) = &plan.current else { return Vec::new() };
+    let users = policy.principals.iter();
+    users.filter_map(|user| spelling_warning(state, &policy.name, user)).collect()
+}
+
+pub(super) fn spelling_warning(state: &State, policy: &str, user: &str) -> Option<String> {
+    let other = state.management().users().other_spelling(user)?;
+    Some(format!("{user} in policy {policy} has no effect: the provider spells it {other}"))
+}
+
 pub(super) async fn remove(
     service: &ManagementService,
     call: Call,
