@@ -7,9 +7,13 @@ use std::collections::btree_map;
 use muster_text::escape::escape_line;
 use schemars::generate::SchemaSettings;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde_json::{Value, json};
 
 use super::kinds::{Client, Cluster, Connector, Kind, Maintenance, Policy, Receiver, RoleBinding};
 use super::problem::{Place, Problem, Problems};
+
+/// Tells editors where the schema of a JSON file is.
+pub(super) const SCHEMA_KEY: &str = "$schema";
 
 /// The configuration of a Muster server, for `muster apply`.
 #[derive(Debug, Default, JsonSchema)]
@@ -45,7 +49,11 @@ impl Document {
     /// In the draft that editors support best.
     pub(super) fn schema() -> String {
         let schema = SchemaSettings::draft07().into_generator().into_root_schema_for::<Document>();
-        format!("{:#}\n", schema.as_value())
+        let mut schema = schema.to_value();
+        if let Some(Value::Object(properties)) = schema.get_mut("properties") {
+            properties.insert(SCHEMA_KEY.to_owned(), json!({"type": "string"}));
+        }
+        format!("{schema:#}\n")
     }
 }
 

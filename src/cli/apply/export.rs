@@ -63,7 +63,7 @@ impl ExportArgs {
             Err(status)
                 if [Code::PermissionDenied, Code::Unimplemented].contains(&status.code()) =>
             {
-                let hint = "name the sections that you can read: muster export clusters receivers";
+                let hint = "name only the sections that you can read: muster export SECTION...";
                 return Err(read_failure::<K>(server, &status).hint(hint));
             }
             Err(status) => return Err(read_failure::<K>(server, &status)),

@@ -1,5 +1,6 @@
 //! Finds and reads the files of `--file`.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::{fs, io};
@@ -9,16 +10,21 @@ use muster_text::file_name;
 use super::document::Document;
 use super::problem::{Problems, Source};
 use super::{csv, yaml};
-use crate::output::{Exit, Failure};
+use crate::output::{self, Exit, Failure};
 
 const YAML_EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 const CSV_EXTENSIONS: [&str; 2] = ["csv", "tsv"];
+const SCHEMA_SUFFIX: &str = ".schema.json";
 
 /// Merges all files into one document, or fails with all their problems.
 pub(super) fn read(paths: &[PathBuf], is_recursive: bool) -> Result<Document, Failure> {
     let (mut document, mut problems) = (Document::default(), Problems::default());
+    let mut seen = BTreeSet::new();
     for path in paths {
         for file in files_at(path, is_recursive)? {
+            if !seen.insert(fs::canonicalize(&file).unwrap_or_else(|_| file.clone())) {
+                continue;
+            }
             let (name, text) = if file == Path::new("-") {
                 ("standard input".to_owned(), muster_text::read_from(io::stdin()))
             } else {
@@ -46,6 +52,19 @@ pub(super) fn read(paths: &[PathBuf], is_recursive: bool) -> Result<Document, Fa
     Ok(document)
 }
 
+/// For `--prune` without `--recursive`, which would delete what these files define.
+pub(super) fn warn_about_subdirectories(paths: &[PathBuf]) {
+    for path in paths.iter().filter(|it| it.is_dir()) {
+        let [own, all] = [false, true].map(|it| files_in(path, it).unwrap_or_default().len());
+        if all > own {
+            output::write_stderr_line(&format!(
+                "warning: the files in the subdirectories of {} are not read: add -R",
+                file_name(path)
+            ));
+        }
+    }
+}
+
 fn files_at(path: &Path, is_recursive: bool) -> Result<Vec<PathBuf>, Failure> {
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
@@ -58,13 +77,14 @@ fn files_at(path: &Path, is_recursive: bool) -> Result<Vec<PathBuf>, Failure> {
     Ok(files)
 }
 
-/// Ordered by name, without hidden files and the lock files of Excel.
+/// Ordered by name, without hidden files, the lock files of Excel, and schemas.
 fn files_in(directory: &Path, is_recursive: bool) -> io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let path = entry.path();
-        if entry.file_name().to_string_lossy().starts_with(['.', '~']) {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.starts_with(['.', '~']) || name.ends_with(SCHEMA_SUFFIX) {
             continue;
         }
         // Links to directories are not followed, as they can form a loop.

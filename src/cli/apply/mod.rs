@@ -75,6 +75,9 @@ struct Input {
 impl Input {
     async fn plan(&self, invocation: &Invocation) -> Result<(Server, Plan), Failure> {
         let document = files::read(&self.file, self.recursive)?;
+        if self.prune && !self.recursive {
+            files::warn_about_subdirectories(&self.file);
+        }
         let server = self.remote.connect(invocation).await?;
         let plan = Box::pin(Plan::new(&server, &document, self.prune)).await?;
         Ok((server, plan))

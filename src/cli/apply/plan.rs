@@ -13,6 +13,7 @@ use super::problem::{Problem, Problems};
 use super::request::{PARALLEL_REQUESTS, Request};
 use super::secret::HIDDEN;
 use crate::client::connect::Server;
+use crate::client::remote::request_failure;
 use crate::output::Failure;
 
 #[derive(Debug, Default)]
@@ -170,7 +171,7 @@ impl Planner<'_> {
         let context = &self.context;
         let failure = |status: &Status| read_failure::<K>(context.server, status);
         let all = K::list(context.server).await.map_err(|status| failure(&status))?;
-        let mut count = all.len();
+        let (mut count, mut last_new) = (all.len(), None);
         K::check_together(entries, &all, &mut self.problems);
         let outcomes = stream::iter(entries).map(|(name, (entry, place))| {
             let stored = all.get(name);
@@ -185,22 +186,25 @@ impl Planner<'_> {
             }
         });
         let mut outcomes = outcomes.buffered(PARALLEL_REQUESTS);
-        while let Some((name, place, stored, mut outcome)) = outcomes.next().await {
+        while let Some((name, place, stored, outcome)) = outcomes.next().await {
             if stored.is_none() && matches!(outcome, Ok(Outcome::Change(_))) {
                 count += 1;
-                if count > K::COUNT_MAX {
-                    let text = format!("the server can store at most {}", K::COUNT_MAX);
-                    outcome = Err(Problem::new("", text));
-                }
+                last_new = Some((name, place));
             }
             let action = if stored.is_some() { Action::Update } else { Action::Create };
             match outcome {
                 Ok(outcome) => self.plan.add::<K>(name, action, outcome),
                 Err(Problem::Server(status)) if !is_about_the_entry(&status) => {
-                    return Err(failure(&status));
+                    let what = format!("cannot check the {} ({place}) at", K::title(name));
+                    return Err(request_failure(context.server, &what, &status));
                 }
                 Err(problem) => self.problems.add_at(place, &K::title(name), &problem),
             }
+        }
+        if let Some((name, place)) = last_new.filter(|_| count > K::COUNT_MAX) {
+            let (section, limit) = (K::SECTION, K::COUNT_MAX);
+            let text = format!("{section} would have {count} entries, but the limit is {limit}");
+            self.problems.add_at(place, &K::title(name), &Problem::new("", text));
         }
         for (name, stored) in all.iter().filter(|it| context.prunes && !entries.contains_key(it.0))
         {
@@ -214,12 +218,13 @@ impl Planner<'_> {
 }
 
 fn is_about_the_entry(status: &Status) -> bool {
-    let of_the_connection = [
+    let of_the_caller = [
         Code::Unavailable,
         Code::DeadlineExceeded,
         Code::Cancelled,
         Code::Unauthenticated,
+        Code::PermissionDenied,
         Code::Unimplemented,
     ];
-    !of_the_connection.contains(&status.code()) && status.message() != "transport error"
+    !of_the_caller.contains(&status.code()) && status.message() != "transport error"
 }

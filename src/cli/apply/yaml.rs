@@ -13,7 +13,7 @@ use serde::de::{Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value, json};
 use serde_saphyr::Spanned;
 
-use super::document::{Document, Section};
+use super::document::{Document, SCHEMA_KEY, Section};
 use super::kinds::{Kind, SECTIONS};
 use super::problem::{Place, Problem, Problems, Source};
 
@@ -89,6 +89,7 @@ impl Reader<'_> {
                 "role_bindings" => self.section(value, outline, &mut into.role_bindings),
                 "connectors" => self.section(value, outline, &mut into.connectors),
                 "clients" => self.section(value, outline, &mut into.clients),
+                SCHEMA_KEY => (),
                 _ => self.add(outline.line, &format!("unknown section `{name}`, {expected}")),
             }
         }
@@ -96,6 +97,11 @@ impl Reader<'_> {
 
     fn section<K: Kind>(&mut self, value: Value, outline: &Outline, into: &mut Option<Section<K>>) {
         let section = into.get_or_insert_default();
+        // With `--prune`, a truncated file would delete all entries.
+        if value.is_null() {
+            let text = format!("{0} has no value: write {0}: {{}} for no entries", K::SECTION);
+            return self.add(outline.line, &text);
+        }
         let Some(entries) = as_map(value) else {
             let text = format!("{} must have each name as a key, with its settings", K::SECTION);
             return self.add(outline.line, &text);
@@ -116,7 +122,7 @@ impl Reader<'_> {
     }
 }
 
-/// A key without a value counts as an empty map.
+/// An empty document counts as an empty map.
 fn as_map(value: Value) -> Option<Map<String, Value>> {
     if let Value::Object(map) = value { Some(map) } else { value.is_null().then(Map::new) }
 }

@@ -3,6 +3,7 @@
 use std::fs;
 
 use expect_test::{expect, expect_file};
+use muster::state::limits;
 use serde_json::{Value, json};
 
 use crate::support::auth::{create_robot_token, root_cli, start_setup_with_auth, use_token};
@@ -162,6 +163,10 @@ async fn all_kinds_are_applied_exported_and_pruned() {
 
     secrets_are_kept_and_replaced(&cli, &exported);
     the_servers_objections_change_nothing(&cli);
+    run(&cli, "apply -f -", "role_bindings: {'robot:viewer': [fleetViewer]}", 0);
+    use_token(&cli, &create_robot_token(&replicas.client(0), "viewer", 0).await);
+    let denied = run(&cli, "apply -f -", "clusters: {a: {tier: x}, b: {tier: y}}", 1).err;
+    assert!(denied.contains("cannot check the cluster a (standard input:1)"), "{denied}");
     use_token(&cli, &create_robot_token(&replicas.client(0), "ci", 0).await);
     pruning_keeps_what_logins_need(&cli, replicas.replica(0).identity);
     the_clients_of_clusters_are_protected(&cli, &TestPachd::start(12).await);
@@ -237,6 +242,13 @@ clients:
           cause: standard input:22: connector other: unknown connector type "unknown"
           cause: standard input:24: client new: secret: the server has no such secret: give {file: PATH} or {env: NAME}
     "#]].assert_eq(&run(cli, "apply -f -", file, 2).err);
+    let nameless = "receivers: {m: {kind: email, password: {file: config/password}}}";
+    assert!(run(cli, "apply -f -", nameless, 2).err.contains("username: a password needs it"));
+    let many = (0..limits::CONNECTORS_MAX)
+        .map(|it| format!("c{it}: {{name: C, type: mockCallback, config: {{a: b}}}}"));
+    let many = format!("connectors: {{{}}}", many.collect::<Vec<_>>().join(", "));
+    let refused = run(cli, "apply -f -", &many, 2).err;
+    assert!(refused.contains("have a problem") && refused.contains("but the limit"), "{refused}");
     assert_eq!(run(cli, "export", "", 0).out, before);
 }
 
@@ -255,7 +267,7 @@ fn pruning_keeps_what_logins_need(cli: &Cli, identity_port: u16) {
           cause: standard input:2: client app: redirect_uris: logins to this server would fail: first change muster auth set-config
     "#]].assert_eq(&run(cli, "apply -f -", refused, 2).err);
 
-    let nothing = "clusters: {a: {labels: {team: data}}}\npolicies: {}\nmaintenance:\n\
+    let nothing = "clusters: {a: {labels: {team: data}}}\npolicies: {}\nmaintenance: {}\n\
                    role_bindings: {}\nconnectors: {}\nclients: {}";
     run(cli, "diff -f -", nothing, 0);
     assert!(run(cli, "apply --prune -f -", nothing, 2).err.contains("confirmation required"));
@@ -266,13 +278,14 @@ fn pruning_keeps_what_logins_need(cli: &Cli, identity_port: u16) {
             # ends in a (1 in all, 1 without an agent)
         - maintenance move
         - maintenance weekly
+        - role binding robot:viewer
         - role binding user:ann@example.com
         - connector mock
         - client tool
         ! role binding allClusterUsers is skipped: you would lose its roles
         ! role binding robot:ci is skipped: you would lose its roles
         ! client app is skipped: logins to this server use it
-        Plan: 0 to create, 1 to update, 6 to delete, 0 unchanged.
+        Plan: 0 to create, 1 to update, 7 to delete, 0 unchanged.
         All changes are applied.
     "#]]
     .assert_eq(&run(cli, "apply --prune --yes -f -", nothing, 0).out);
@@ -324,6 +337,8 @@ async fn attributes_come_from_spreadsheets() {
         cli.ok(&[["fleet", "set", "b", "--mute"].as_slice(), &muting].concat());
         run(&cli, "diff --prune -f -", &cli.ok(&["fleet", "list", "-o", "csv"]), 0);
     }
+    let capital = run(&cli, "diff -f -", "id,tier\na,Production\n", 1).out;
+    assert!(capital.contains("# only the tier production, in lower case, is"), "{capital}");
     let invalid = run(&cli, "apply -f -", "id,tier,label:costCenter\na,x,1\nb,x,1 2\n", 2).err;
     assert!(invalid.contains("input:3: cluster b: labels.costCenter: it must have"), "{invalid}");
     run(&cli, "apply -f -", "id,region,label:team,tier\na,-,-,test\nb,,,test\n", 0);
@@ -367,6 +382,8 @@ clients: {a: [
     write(&cli, "files/b.json", "{\n\t\"clusters\": {\"x\": {},\n\t\"x\": {}}\n}");
     write(&cli, "files/sub/c.csv", "Title\n\nid;muted\n\nb;no\nc;perhaps\n;yes\nd;no;more\n");
     write(&cli, "files/.hidden.yaml", "[");
+    write(&cli, "files/apply.schema.json", "[");
+    write(&cli, "files/c.json", r#"{"$schema": "apply.schema.json"}"#);
     expect![[r#"
         error: the files have 13 problems, nothing was changed
           cause: files/a.yaml:3: cluster a: regoin: unknown field, expected one of `region`, `tier`, `labels`, `interval`, `muted`, `mute_reason`
@@ -382,8 +399,13 @@ clients: {a: [
           cause: files/sub/c.csv:6: cluster c: muted: "perhaps" must be yes or no
           cause: files/sub/c.csv:7: the row has no ID
           cause: files/sub/c.csv:8: cluster d: the row has more cells than the header: put cells with the delimiter in quotes
-    "#]].assert_eq(&run(&cli, "diff -R -f files", "", 2).err);
+    "#]].assert_eq(&run(&cli, "diff -R -f files ./files/a.yaml", "", 2).err);
     assert!(!run(&cli, "apply -f files", "", 2).err.contains("c.csv"));
+    assert!(run(&cli, "apply -f -", "policies:\n", 2).err.contains("write policies: {} for no"));
+    write(&cli, "tree/a.yaml", "policies: {}");
+    write(&cli, "tree/more/b.yaml", "policies: {}");
+    assert!(run(&cli, "diff --prune -f tree", "", 2).err.contains("are not read: add -R"));
+    assert!(!run(&cli, "diff --prune -R -f tree", "", 2).err.contains("are not read"));
     assert!(run(&cli, "apply -f -", "# nothing", 2).err.contains("no sections"));
     assert!(run(&cli, "apply -f missing.yaml", "", 2).err.contains("cannot read missing.yaml"));
     // An error is not a difference: this command line has no server.

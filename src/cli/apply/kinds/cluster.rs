@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use muster::state::limits;
 use muster::state::monitoring::attributes::check_report;
+use muster::state::monitoring::evaluation::PRODUCTION;
 use muster_proto::muster::log::v1::{AgentReport, Label};
 use muster_proto::muster::v1::{
     ClusterFilter, FleetCluster, IntervalSource, ListRequest, SetAttributesRequest,
@@ -107,7 +108,12 @@ impl Kind for Cluster {
             context.server.call(context.server.fleet().set_attributes(check)).await?;
             context.checked_attributes.borrow_mut().insert(request.encode_to_vec());
         }
-        let change = Change::new(Request::SetAttributes(request)).compare(Some(&old), &new);
+        let tier = request.tier.as_deref().unwrap_or_default();
+        let is_misspelled = tier != PRODUCTION && tier.eq_ignore_ascii_case(PRODUCTION);
+        let mut change = Change::new(Request::SetAttributes(request)).compare(Some(&old), &new);
+        if is_misspelled {
+            change.notes.push(format!("only the tier {PRODUCTION}, in lower case, is critical"));
+        }
         Ok(Outcome::Change(Change { prunes: new != self.merged(&old, false), ..change }))
     }
 

@@ -174,6 +174,16 @@ impl Receiver {
         if self.kind == ReceiverKind::Webhook && secret.is_empty() && target.stored.is_none() {
             return Err(Problem::new("secret", NOT_STORED));
         }
+        let mistake = match (&self.password, self.username.is_empty()) {
+            (Some(Secret::Stored), false) => Some("remove it: it is stored with the password"),
+            (Some(Secret::File(_) | Secret::Env(_)), true) => {
+                Some("a password needs it; an export omits it, as it is stored with the password")
+            }
+            (Some(_) | None, _) => None,
+        };
+        if let Some(text) = mistake {
+            return Err(Problem::new("username", text));
+        }
         let urls = self.urls.iter().map(|url| match url {
             Url::Text(text) => Ok(text.clone()),
             Url::Secret(it) => read(Some(it), "urls", directory).map(|it| it.trim().to_owned()),
