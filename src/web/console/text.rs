@@ -9,6 +9,7 @@ use prost_types::Timestamp;
 
 use super::visit::{Visit, url};
 use crate::fleet::display::rfc3339;
+use crate::state::auth::principal::USER_PREFIX;
 
 /// A `<time>` element with the exact time as its title; a dash if there is no time.
 #[derive(Clone, Debug, Default)]
@@ -86,10 +87,11 @@ pub(super) fn count(value: u64, noun: &str) -> String {
     format!("{} {noun}{}", number(value), if value == 1 { "" } else { "s" })
 }
 
-/// A message of the API as a sentence.
+/// A message of the API as a sentence. A user at its start keeps the prefix `user:` as it is.
 pub(super) fn sentence(text: &str) -> String {
     let mut letters = text.chars();
-    let start = letters.next().into_iter().flat_map(char::to_uppercase);
+    let first = if text.starts_with(USER_PREFIX) { None } else { letters.next() };
+    let start = first.into_iter().flat_map(char::to_uppercase);
     let end = if text.is_empty() || text.ends_with('.') { "" } else { "." };
     start.chain(letters).chain(end.chars()).collect()
 }
@@ -147,6 +149,11 @@ impl Badge {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sentences_keep_the_names_of_users() {
+        assert_eq!(["user:a locked", "users"].map(sentence), ["user:a locked.", "Users."]);
+    }
 
     #[test]
     fn numbers_are_grouped() {

@@ -58,7 +58,7 @@ export function managementScenarios(site, pictures) {
 
       await page.goto(`${site.url}/policies/access`);
       await page.getByLabel('User or group').fill('Ada@example.com');
-      await follow(page, button(page, 'Look up'));
+      await follow(page, button(page, 'Search'));
       assert.match(await row(page, 'lab').innerText(), /user:ada@example.com\s+repoReader on cluster/);
       assert.match(await row(page, 'lab-1').innerText(), /repoReader on cluster \(lab\)/);
       await follow(page, link(page, 'Details of lab'));
@@ -66,6 +66,11 @@ export function managementScenarios(site, pictures) {
       await fill(page, { roles: 'repoWriter' });
       await follow(page, button(page, 'Show the plan'));
       assert.match(await text(page), /The roles change in 2 clusters.*repoReader → repoWriter/s);
+      await manage('SetPolicy', { policy: { ...await policy('lab'), project: 'images' } });
+      await follow(page, button(page, 'Save the policy'));
+      assert.match(await text(page), /has changed the policy meanwhile.*project images → cluster/s);
+      const form = { 'form-token': await page.locator('[name=form-token]').first().inputValue(), name: 'lab', scope: 'all', principals: 'group:a', roles: 'repoOwner' };
+      assert.match(await (await page.request.post(`${site.url}/policies/edit`, { form })).text(), /A policy with this name exists/);
       await follow(page, link(page, 'Cancel'));
       await follow(page, link(page, 'Remove'));
       assert.match(await text(page), /The roles end in 2 clusters/);
@@ -82,7 +87,7 @@ export function managementScenarios(site, pictures) {
       await site.sync('away', { problem: 'cannot revoke tokens' });
       await follow(page, link(page, 'Locks'));
       await follow(page, link(page, 'Lock a user'));
-      await fill(page, { user: 'robot:ci' });
+      await fill(page, { user: 'pach:root' });
       await follow(page, button(page, 'Continue'));
       assert.match(await page.getByRole('alert').innerText(), /Only users can be locked/);
       await fill(page, { user });
@@ -102,6 +107,11 @@ export function managementScenarios(site, pictures) {
       assert.match(await text(page), /has left.*pachctl auth revoke --user user:eve@example.com/s);
       await site.sync('near');
       await row(page, 'near').getByText('Confirmed').waitFor();
+
+      assert.match(await (await page.request.get(`${site.url}/locks/lock?user=${user}`)).text(), /locked already/);
+      for (const [part, expected] of [['EVE', /user:eve@.*1 result/s], ['bob', /Nothing matches/]]) {
+        assert.match(await (await page.request.get(`${site.url}/locks?text=${part}`)).text(), expected);
+      }
 
       await follow(page, link(page, 'Unlock'));
       await follow(page, button(page, 'Unlock the user'));

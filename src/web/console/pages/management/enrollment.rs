@@ -7,11 +7,13 @@ use super::{Instructions, Page, api, cluster_row, enrollment_tokens, listed, tot
 use crate::fleet::display::is_managed;
 use crate::web::console::Outcome;
 use crate::web::console::command::muster;
-use crate::web::console::pages::section::{Cell, Section, column, page_size};
+use crate::web::console::pages::section::{Cell, Filter, Section, column, page_size};
 use crate::web::console::text::{count, number};
 use crate::web::console::visit::Visit;
 
 pub(super) const PATH: &str = "/console/enrollment";
+
+const FILTERS: &[Filter] = &[Filter { name: "text", label: "Token", example: "Description or ID" }];
 
 /// The API has no filter for clusters without an agent, so the page reads the list, up to this limit.
 const SEARCHED_PAGES_MAX: u32 = 10;
@@ -19,7 +21,7 @@ const SEARCHED_PAGE_SIZE: u32 = 1000;
 
 pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
     let frame = visit.frame("Enrollment", muster("fleet enrollment-token list")).without_updates();
-    let mut page = Page::new(frame);
+    let mut page = Page { filters: FILTERS, ..Page::new(frame) };
     page.offer("CreateEnrollmentToken", "primary", "Create a token", "/console/enrollment/token");
     page.instructions = Some(Instructions {
         title: "Enroll a cluster",
@@ -37,7 +39,8 @@ pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
     Ok(visit.show(&page))
 }
 
-pub(super) const INSTALL_AGENT: &str = "The command shows a plan and asks before it changes \
+pub(super) const INSTALL_AGENT: &str = "ID is the name of the cluster in Muster, and \
+    PACHD_ADDRESS the gRPC address of its pachd. The command shows a plan and asks before it changes \
     anything. It ends with the commands that install the agent, which applies policies and locks.";
 
 async fn unmanaged(visit: &Visit) -> Result<Section, Status> {

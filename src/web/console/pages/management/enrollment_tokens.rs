@@ -20,6 +20,11 @@ use crate::web::console::visit::{Visit, url};
 const LIFETIMES: [(&str, &str); 4] =
     [("900", "15 minutes"), ("3600", "1 hour"), ("86400", "1 day"), ("604800", "7 days")];
 
+fn name(token: &EnrollmentToken) -> String {
+    let EnrollmentToken { id, description, .. } = token;
+    if description.is_empty() { id.clone() } else { format!("{description} ({id})") }
+}
+
 fn uses(token: &EnrollmentToken) -> String {
     format!("{} of {}", token.uses, token.max_uses)
 }
@@ -37,12 +42,11 @@ pub(super) async fn section(visit: &Visit) -> Result<Section, Status> {
     let mut section = Section {
         title: "Enrollment tokens",
         columns: vec![
-            column("ID"),
+            column("Token"),
             column("Used"),
             optional("Expires"),
             optional("For"),
             optional("Attributes"),
-            optional("Description"),
         ],
         empty: "With an enrollment token, the owner of a cluster can enroll it without any role \
                 at Muster. There is none. An administrator can create one:"
@@ -51,15 +55,14 @@ pub(super) async fn section(visit: &Visit) -> Result<Section, Status> {
         ..Section::default()
     };
     section.columns.extend(may(visit, "RevokeEnrollmentToken").then(|| column("Action")));
-    let tokens = found.into_inner().tokens.into_iter().map(|it| (it.id.clone(), it));
-    Ok(section.paged(visit, "after", tokens, |id, token| {
+    let tokens = found.into_inner().tokens.into_iter().map(|it| (name(&it), it));
+    Ok(section.paged(visit, "after", tokens, |_, token| {
         vec![
             Cell::Text(uses(&token)),
             Cell::Time(visit.relative(token.expires_at)),
             Cell::text(scope(&token)),
             Cell::text(&attributes(&token)),
-            Cell::text(&token.description),
-            Cell::Action("Revoke", url("/console/enrollment/revoke", &[("id", id)])),
+            Cell::Action("Revoke", url("/console/enrollment/revoke", &[("id", &token.id)])),
         ]
     }))
 }
@@ -114,7 +117,11 @@ fn created_page(visit: &Visit, created: CreateEnrollmentTokenResponse) -> Page<'
     let title = format!("Enrollment token {}", token.id);
     let mut page = Page::new(visit.frame(&title, Command::default()).without_updates());
     page.buttons.push(Button { text: "Done", url: PATH.to_owned(), class: "" });
-    page.banners.push(("warn", "Copy the token now. It is not shown again.".to_owned()));
+    page.banners.push((
+        "warn",
+        "Copy the token now. It is not shown again: reloading this page creates another one."
+            .to_owned(),
+    ));
     page.facts = facts([
         ("for", scope(&token).to_owned()),
         ("used", uses(&token)),
@@ -129,6 +136,10 @@ fn created_page(visit: &Visit, created: CreateEnrollmentTokenResponse) -> Page<'
         steps: vec![
             ("Store the token in a file with the name token:", created.secret),
             ("Run this on a machine that reaches Muster and the cluster:", enroll.to_string()),
+            (
+                "MUSTER_ADDRESS is the gRPC address of Muster, not that of this console, such as grpcs://muster.example:31650.",
+                String::new(),
+            ),
             (INSTALL_AGENT, String::new()),
         ],
     });

@@ -7,7 +7,7 @@ use tonic::Status;
 
 use super::api;
 use super::locks::{PATH, lock_url};
-use crate::state::auth::principal::USER_PREFIX;
+use crate::state::auth::principal::{ALL_CLUSTER_USERS, USER_PREFIX};
 use crate::web::console::Outcome;
 use crate::web::console::command::muster;
 use crate::web::console::form::{Field, Form};
@@ -22,11 +22,12 @@ async fn find_user(visit: &Visit) -> Result<GetAccessResponse, Status> {
     if principal.is_empty() {
         return Err(Status::invalid_argument("the address names no user"));
     }
-    let user = api(visit).get_access(GetAccessRequest { principal, filter: None }).await?;
-    if !user.get_ref().principal.starts_with(USER_PREFIX) {
+    if principal == ALL_CLUSTER_USERS
+        || (principal.contains(':') && !principal.starts_with(USER_PREFIX))
+    {
         return Err(Status::invalid_argument("only users can be locked: enter an e-mail address"));
     }
-    Ok(user.into_inner())
+    Ok(api(visit).get_access(GetAccessRequest { principal, filter: None }).await?.into_inner())
 }
 
 pub(in crate::web::console) async fn choose(visit: &Visit) -> Outcome {
@@ -46,7 +47,9 @@ pub(in crate::web::console) async fn lock(visit: &Visit) -> Outcome {
     let mut form = Form::new(visit, &format!("Lock {address}"), command, PATH)
         .effect("The user can no longer sign in, and their sessions end. Every managed cluster revokes their tokens; an unreachable one does so when it returns. Programs that use these tokens fail.")
         .effect("In clusters without an agent, the tokens stay valid. The user's roles and data remain.");
-    if found.groups_seen_at.is_none() {
+    if found.lock.is_some() {
+        form = form.effect("The user is locked already. The clusters revoke and confirm again.");
+    } else if found.groups_seen_at.is_none() {
         form = form.effect("Check the spelling: Muster also locks an address that no one has.");
     }
     if visit.principal.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(user)) {

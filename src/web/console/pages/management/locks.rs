@@ -1,19 +1,25 @@
 //! The locked users, and which clusters have confirmed each lock.
 
 use muster_proto::muster::v1::{
-    ClusterLock, DescribeLockRequest, ListLocksRequest, LockState, LockStatus,
+    ClusterLock, DescribeLockRequest, ListLocksRequest, ListLocksResponse, LockState, LockStatus,
 };
+use tonic::Status;
 
 use super::lock_actions::LOCK_PATH;
 use super::{Button, Instructions, NOT_MANAGED, Page, api, facts, listed, user_access};
 use crate::web::console::Outcome;
 use crate::web::console::command::{Command, muster};
-use crate::web::console::pages::section::{Cell, Row, Section, column, optional};
+use crate::web::console::pages::section::{Cell, Filter, Section, column, optional};
 use crate::web::console::pages::verdict::Verdict;
 use crate::web::console::text::{Badge, Time, cluster_url, count, number, sentence};
 use crate::web::console::visit::{Visit, url};
 
 pub(super) const PATH: &str = "/console/locks";
+
+const FILTERS: &[Filter] =
+    &[Filter { name: "text", label: "User", example: "Part of the address" }];
+/// The API has no search for locks, and counts the clusters for each of its pages.
+const SEARCHED_PAGES_MAX: usize = 10;
 
 const UNREACHABLE: Badge = Badge::new("warn", "Unreachable");
 const PENDING: Badge = Badge::new("info", "Pending");
@@ -63,8 +69,7 @@ fn groups(status: &LockStatus) -> Vec<Group> {
 
 pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
     let include_unlocked = !visit.get("all").is_empty();
-    let request = ListLocksRequest { page_token: visit.get("after").to_owned(), include_unlocked };
-    let found = api(visit).list_locks(request).await?.into_inner();
+    let found = list(visit, include_unlocked).await?;
     let (words, text, all) = if include_unlocked {
         ("auth list-locks --all", "Hide unlocked users", "")
     } else {
@@ -80,8 +85,16 @@ pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
         );
         page.banners.push(("bad", text));
     }
-    let page_url = |token: &str| visit.url_with(PATH, &[("after", token)]);
-    page.sections.push(Section {
+    if !found.next_page_token.is_empty() {
+        let text = format!(
+            "This page searches only the first {} locks. For another user, use Look up a user on \
+             the page Policies.",
+            found.locks.len()
+        );
+        page.banners.push(("idle", text));
+    }
+    page.filters = FILTERS;
+    let section = Section {
         title: "Users",
         columns: vec![
             column("User"),
@@ -90,19 +103,35 @@ pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
             optional("Reason"),
             column("Action"),
         ],
-        rows: found.locks.iter().map(|it| row(visit, it)).collect(),
         empty: "No user is locked. A lock blocks the logins of someone who has left, and revokes \
                 their tokens in all managed clusters:"
             .to_owned(),
         first_step: "muster auth lock USER",
-        summary: count(u64::try_from(found.locks.len()).unwrap_or_default(), "user"),
-        first_url: (!visit.get("after").is_empty()).then(|| page_url("")),
-        next_url: (!found.next_page_token.is_empty()).then(|| page_url(&found.next_page_token)),
-    });
+        ..Section::default()
+    };
+    let user = |it: &LockStatus| it.lock.as_ref().map(|it| it.user.clone()).unwrap_or_default();
+    let locks = found.locks.iter().map(|it| (user(it), it));
+    page.sections.push(section.paged(visit, "after", locks, |_, status| cells(visit, status)));
     Ok(visit.show(&page))
 }
 
-fn row(visit: &Visit, status: &LockStatus) -> Row {
+/// The first pages of the API as one.
+async fn list(visit: &Visit, include_unlocked: bool) -> Result<ListLocksResponse, Status> {
+    let mut all = ListLocksResponse::default();
+    for _ in 0..SEARCHED_PAGES_MAX {
+        let request = ListLocksRequest { page_token: all.next_page_token, include_unlocked };
+        let found = api(visit).list_locks(request).await?.into_inner();
+        all.locks.extend(found.locks);
+        all.lost.extend(found.lost);
+        all.next_page_token = found.next_page_token;
+        if all.next_page_token.is_empty() {
+            break;
+        }
+    }
+    Ok(all)
+}
+
+fn cells(visit: &Visit, status: &LockStatus) -> Vec<Cell> {
     let lock = status.lock.clone().unwrap_or_default();
     let groups = groups(status);
     let all = count(groups.iter().map(|it| it.clusters).sum(), "cluster");
@@ -115,10 +144,7 @@ fn row(visit: &Visit, status: &LockStatus) -> Row {
         unlocked => format!("Unlocked {}", visit.relative(unlocked).text()),
     };
     let details = Cell::Action("Details", lock_url(&lock.user));
-    Row {
-        name: lock.user,
-        cells: vec![clusters, Cell::Text(state), Cell::text(&lock.reason), details],
-    }
+    vec![clusters, Cell::Text(state), Cell::text(&lock.reason), details]
 }
 
 pub(in crate::web::console) async fn describe(visit: &Visit) -> Outcome {

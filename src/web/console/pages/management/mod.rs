@@ -63,6 +63,8 @@ struct Instructions {
 /// A form that sends hidden fields to the page's own address.
 struct Confirmation {
     fields: Vec<(&'static str, String)>,
+    /// What the plan depends on. The button sends it as `confirmed`.
+    version: String,
     button: &'static str,
     /// As in [`Button`].
     class: &'static str,

@@ -11,12 +11,14 @@ use super::{
 use crate::fleet::management_display::{policy_fields, resource_text, selector_text};
 use crate::web::console::Outcome;
 use crate::web::console::command::muster;
-use crate::web::console::pages::section::{Cell, Section, column, optional};
+use crate::web::console::pages::section::{Cell, Filter, Section, column, optional};
 use crate::web::console::text::{Badge, Time, count};
 use crate::web::console::visit::{Visit, url};
 
 pub(super) const PATH: &str = "/console/policies";
 pub(super) const EDIT_PATH: &str = "/console/policies/edit";
+
+const FILTERS: &[Filter] = &[Filter { name: "text", label: "Policy", example: "Part of the name" }];
 
 const APPLIED: Badge = Badge::new("good", "Applied");
 const PENDING: Badge = Badge::new("info", "Pending");
@@ -29,6 +31,7 @@ pub(super) fn policy_url(name: &str) -> String {
 pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
     let found = api(visit).list_policies(ListPoliciesRequest::default()).await?.into_inner();
     let mut page = Page::new(visit.frame("Policies", muster("fleet policy list")));
+    page.filters = FILTERS;
     let newer = total(found.newer_state.as_ref());
     if newer > 0 {
         let text = format!(

@@ -4,6 +4,8 @@ use muster_proto::muster::v1::{
     AccessPolicy, ConfirmPoliciesRequest, ListPoliciesRequest, PolicyPlan, RemovePolicyRequest,
     SetPolicyRequest,
 };
+use prost::Message;
+use sha2::{Digest, Sha256};
 use tonic::Status;
 
 use super::policies::{EDIT_PATH, PATH, find, policy_url};
@@ -29,14 +31,22 @@ pub(in crate::web::console) async fn edit(visit: &Visit) -> Outcome {
         return form(visit, &shown(visit).await?).run("Show the plan", save(visit)).await;
     }
     let form = form(visit, &entered(visit));
-    if !visit.get("confirmed").is_empty() {
-        let next = policy_url(visit.get("name").trim());
-        return form.run_then("Show the plan", &next, save(visit)).await;
-    }
     let plan = match set(visit, true).await {
+        Ok(plan) if plan.previous.is_some() && visit.get("policy").is_empty() => {
+            Err(Status::already_exists(
+                "a policy with this name exists: edit it, or choose another name",
+            ))
+        }
+        other => other,
+    };
+    let plan = match plan {
         Ok(plan) => plan,
         Err(status) => return form.run("Show the plan", async { Err(status) }).await,
     };
+    if is_confirmed(visit, &plan) {
+        let next = policy_url(visit.get("name").trim());
+        return form.run_then("Show the plan", &next, save(visit)).await;
+    }
     let policy = plan.current.clone().unwrap_or_default();
     let verb = if plan.previous.is_some() { "Change" } else { "Create" };
     let title = format!("{verb} the policy {}", policy.name);
@@ -46,8 +56,13 @@ pub(in crate::web::console) async fn edit(visit: &Visit) -> Outcome {
     let mut query: Vec<_> = fields.iter().map(|it| (it.0, it.1.as_str())).collect();
     query.push(("policy", visit.get("policy")));
     let links = vec![("Edit again", url(EDIT_PATH, &query)), ("Cancel", back(visit))];
-    page.confirmation =
-        Some(Confirmation { fields, button: "Save the policy", class: "primary", links });
+    page.confirmation = Some(Confirmation {
+        fields,
+        version: version(&plan),
+        button: "Save the policy",
+        class: "primary",
+        links,
+    });
     Ok(visit.show(&page))
 }
 
@@ -144,15 +159,17 @@ async fn save(visit: &Visit) -> Result<String, Status> {
 
 pub(in crate::web::console) async fn remove(visit: &Visit) -> Outcome {
     let name = visit.get("name");
-    let request = RemovePolicyRequest { name: name.to_owned(), dry_run: !visit.is_post() };
-    let plan = api(visit).remove_policy(request).await?.into_inner();
-    if visit.is_post() {
+    let request = |dry_run| RemovePolicyRequest { name: name.to_owned(), dry_run };
+    let plan = api(visit).remove_policy(request(true)).await?.into_inner();
+    if is_confirmed(visit, &plan) {
+        api(visit).remove_policy(request(false)).await?;
         return Ok(visit.done(PATH, &format!("The policy {name} is removed.")));
     }
     let command = muster("fleet policy remove").argument(name);
     let mut page = plan_page(visit, &format!("Remove the policy {name}"), command, &plan);
     page.confirmation = Some(Confirmation {
         fields: Vec::new(),
+        version: version(&plan),
         button: "Remove the policy",
         class: "danger",
         links: vec![("Cancel", policy_url(name))],
@@ -160,8 +177,23 @@ pub(in crate::web::console) async fn remove(visit: &Visit) -> Outcome {
     Ok(visit.show(&page))
 }
 
+/// Identifies the stored policy that a plan starts from.
+fn version(plan: &PolicyPlan) -> String {
+    let stored = plan.previous.as_ref().map(Message::encode_to_vec).unwrap_or_default();
+    hex::encode(Sha256::digest(stored))
+}
+
+/// Whether the visitor has confirmed a plan, and no one has changed the policy since.
+fn is_confirmed(visit: &Visit, plan: &PolicyPlan) -> bool {
+    visit.is_post() && visit.get("confirmed") == version(plan)
+}
+
 fn plan_page<'a>(visit: &'a Visit, title: &str, command: Command, plan: &PolicyPlan) -> Page<'a> {
     let mut page = Page::new(visit.frame(title, command).without_updates());
+    if !visit.get("confirmed").is_empty() {
+        let text = "Someone else has changed the policy meanwhile. Check this new plan.";
+        page.banners.push(("warn", text.to_owned()));
+    }
     let changes = [
         ("Roles are granted", "The roles are granted in", plan.added.as_ref()),
         ("Roles change", "The roles change in", plan.updated.as_ref()),
