@@ -59,7 +59,8 @@ impl Fleet {
         self.clusters
             .range::<_, str>((start, Bound::Unbounded))
             .map(|(id, cluster)| (id.as_ref(), cluster.as_ref()))
-            .take_while(move |(id, _): &(&str, &Cluster)| id.starts_with(prefix))
+            // Comparing with an empty `String` is slow on some processors, and would double a scan.
+            .take_while(move |(id, _)| prefix.is_empty() || id.starts_with(prefix))
     }
 
     /// All clusters with their IDs, ordered by ID.

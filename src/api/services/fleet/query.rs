@@ -93,7 +93,7 @@ impl Query {
 
     pub(crate) fn matches(&self, id: &str, cluster: &Cluster, now: LogTime) -> bool {
         let is_in = |set: &BTreeSet<String>, value: &str| set.is_empty() || set.contains(value);
-        id.starts_with(&self.id_prefix)
+        (self.id_prefix.is_empty() || id.starts_with(&self.id_prefix))
             && is_in(&self.ids, id)
             && (self.states.is_empty() || self.states.contains(&cluster.health.status))
             && is_in(&self.regions, cluster.region())
