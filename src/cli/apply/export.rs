@@ -19,7 +19,7 @@ use crate::output::{self, Exit, Failure};
 /// Keeps each YAML document below the parser's limit of nodes.
 const ENTRIES_PER_DOCUMENT: usize = 2000;
 
-/// Print the configuration of the server as a file for `muster apply`, without secrets.
+/// Print the configuration for `muster apply`, without secrets.
 #[derive(Debug, Args)]
 pub(crate) struct ExportArgs {
     /// Only these sections. Default: all.

@@ -123,7 +123,12 @@ async fn invalid_messages_with_a_valid_token_cause_no_panic() {
     for path in methods().into_iter().filter(|path| !DESTRUCTIVE.contains(path)) {
         for body in [EMPTY_MESSAGE].into_iter().chain(INVALID_MESSAGES) {
             if let Err(status) = send_with_token(&client, path, body, ROOT_TOKEN).await {
-                assert_ne!(status.code(), Code::Unauthenticated, "{path}: {status:?}");
+                // Agents authenticate with a secret in the message.
+                let is_of_agent = path.starts_with("/muster.v1.Agent/");
+                assert!(
+                    is_of_agent || status.code() != Code::Unauthenticated,
+                    "{path}: {status:?}"
+                );
             }
         }
     }
