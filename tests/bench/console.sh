@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Prints the compressed size and the response times of the console's main pages, for fleets of several sizes
+# Prints the compressed size and the response times of the console's pages, for fleets of several sizes
 # in which about one cluster in a hundred is lost. One replica without auth answers one request at a time.
 #
 # Usage: tests/bench/console.sh [REQUESTS [CLUSTERS …]]
@@ -63,7 +63,7 @@ measure() {
     curl -sSf -o /dev/null -H 'Accept-Encoding: gzip' -w '%{time_starttransfer} %{size_download}\n' "$console$3"
   done | sort -n | awk -v clusters="$1" -v page="$2" '
     { ms[NR] = $1 * 1000; if ($2 > bytes) bytes = $2 }
-    END { printf "%8d  %-9s  %6.1f  %7.1f  %7.1f\n", clusters, page, bytes / 1000, ms[int((NR + 1) / 2)], ms[int((NR * 99 + 99) / 100)] }'
+    END { printf "%8d  %-11s  %6.1f  %7.1f  %7.1f\n", clusters, page, bytes / 1000, ms[int((NR + 1) / 2)], ms[int((NR * 99 + 99) / 100)] }'
 }
 
 "$muster" license keygen --out "$work/license" --bits 2048 >/dev/null 2>&1
@@ -72,7 +72,7 @@ export PACH_CONFIG=$work/pachctl.json
 "$muster" config set active-context bench >/dev/null 2>&1
 "$muster" config set active-enterprise-context bench >/dev/null 2>&1
 
-printf '%8s  %-9s  %6s  %7s  %7s\n' clusters page KB 'p50 ms' 'p99 ms'
+printf '%8s  %-11s  %6s  %7s  %7s\n' clusters page KB 'p50 ms' 'p99 ms'
 for clusters in "${sizes[@]}"; do
   start "$clusters"
   register "$clusters"
@@ -81,7 +81,8 @@ for clusters in "${sizes[@]}"; do
   # Nothing matches, so all clusters are searched.
   measure "$clusters" search "/clusters?text=nowhere"
   measure "$clusters" cluster "/cluster?id=$lost"
-  measure "$clusters" incidents /incidents
-  measure "$clusters" events /events
+  for page in incidents events maintenance enrollment policies locks license replicas; do
+    measure "$clusters" $page /$page
+  done
   stop 2>/dev/null
 done
