@@ -135,6 +135,10 @@ fn state_records(chunks: &[Bytes]) -> Result<Vec<Record>, String> {
         |chunk: &Bytes| matches!(read(chunk), Ok(Record { kind: Some(Kind::Summary(_)) }));
     let begin = chunks.iter().position(is_summary).ok_or("the snapshot contains no state")?;
     let own = |record: &Record| {
+        // A restore records the time whose changes it has lost.
+        if let Some(Kind::Management(records)) = &record.kind {
+            return !records.lost.is_empty();
+        }
         matches!(
             record.kind,
             Some(
