@@ -38,7 +38,7 @@ impl ReplicatedCommand for RecordHeartbeats {
 
         let resolves = state.has(Feature::ResolvedUnknownClusters);
         let has_owners = state.has(Feature::CompletedActivations);
-        let State { fleet, licensing, quarantine, identity, time, .. } = state;
+        let State { fleet, licensing, quarantine, identity, management, time, .. } = state;
         let mut record = |heartbeat: &Beat| {
             let outcome = record_heartbeat(fleet, licensing, *time, heartbeat);
             if outcome == BeatOutcome::IdOrSecretInvalid {
@@ -61,6 +61,7 @@ impl ReplicatedCommand for RecordHeartbeats {
             }
             if outcome == BeatOutcome::Recorded && has_owners {
                 identity.clients.record_heartbeat(&heartbeat.client_id, &heartbeat.id, *time);
+                management.record_heartbeat(heartbeat);
             }
             outcome
         };
@@ -114,7 +115,7 @@ impl Fleet {
 
         self.monitoring.report_heartbeat(&self.counts, now);
         let cluster = Arc::make_mut(cluster);
-        cluster.use_secret(secret, self.has_agent_secrets && heartbeat.report.is_some());
+        cluster.use_secret(secret, self.has_agent_secrets && heartbeat.report.is_some(), now);
         let merged =
             self.has_agent_secrets.then(|| self.monitoring.merge_senders(cluster, heartbeat, now));
         let heartbeat = merged.as_deref().unwrap_or(heartbeat);

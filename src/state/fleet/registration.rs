@@ -15,6 +15,7 @@ use crate::state::auth::principal::Principal;
 use crate::state::command::{DONE, ReplicatedCommand, changed_fields};
 use crate::state::enterprise::Enterprise;
 use crate::state::level::Feature;
+use crate::state::management::clusters::ManagedClusters;
 use crate::state::names::check_visible;
 use crate::state::secret::{self, Digest};
 use crate::state::time::LogTime;
@@ -231,7 +232,13 @@ impl ReplicatedCommand for UpdateCluster {
             [] => None,
             bytes => Some(secret::read("secret_digest", bytes)?),
         };
-        let (id, _) = state.fleet.get_shared(&self.id).ok_or_else(|| cluster_unknown(&self.id))?;
+        let known = state.fleet.get_shared(&self.id).ok_or_else(|| cluster_unknown(&self.id));
+        let (id, is_other_agent) = known.map(|(id, known)| {
+            (id, self.by_agent && secret.is_some_and(|it| !known.is_agent_secret(&it)))
+        })?;
+        if is_other_agent {
+            state.check_removal_of_agent(caller, &id)?;
+        }
 
         let (now, has_agent_secrets) = (state.time, state.fleet.has_agent_secrets);
         let has_incidents = state.has(Feature::Incidents);
@@ -277,7 +284,10 @@ impl ReplicatedCommand for DeleteCluster {
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+        state.check_removal_of_agent(caller, &self.id)?;
+
         state.fleet.delete(&self.id, state.time, caller);
+        state.management.clusters.remove(&self.id);
         Ok(DONE)
     }
 
@@ -297,6 +307,7 @@ impl ReplicatedCommand for RemoveLicenseAndClusters {
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         state.licensing.remove();
         state.fleet.delete_all(state.time, caller);
+        state.management.clusters = ManagedClusters::default();
         Ok(DONE)
     }
 

@@ -1,0 +1,134 @@
+//! Applies the record to the cluster. Each step can be interrupted anywhere, and is then repeated.
+
+use std::collections::BTreeSet;
+
+use muster_proto::enterprise_v2::ActivateRequest;
+use muster_proto::muster::v1::SubmitSecretsRequest;
+use tonic::Status;
+use tracing::info;
+
+use super::Manager;
+use super::record::NewSecrets;
+use crate::agent::AgentCredentials;
+use crate::secrets::entropy;
+
+impl Manager {
+    pub(super) async fn revoke_tokens(&self) -> Result<(), Status> {
+        let (record, started) = (self.record(), self.clock.now());
+        let due = record.locks.due();
+        if !due.is_empty() {
+            for subject in due.subjects(self.cluster.users().await?) {
+                self.cluster.revoke_tokens(&subject).await?;
+            }
+        }
+        self.change(|it| {
+            it.locks.revoked(&due, started);
+            it.applied.locks = record.received.locks;
+        })
+        .await
+    }
+
+    /// Users whom the cluster does not know get their groups at their first login.
+    pub(super) async fn set_groups(&self) -> Result<(), Status> {
+        let (record, started) = (self.record(), self.clock.now());
+        if record.groups.is_empty() {
+            return Ok(());
+        }
+        let known = BTreeSet::from_iter(self.cluster.users().await?);
+        for (user, groups) in record.groups.iter().filter(|(user, _)| known.contains(*user)) {
+            self.cluster.set_groups(user, groups.names.clone()).await?;
+        }
+        self.change(|it| {
+            it.groups.retain(|user, groups| {
+                started.0 <= groups.repeat_until_us || record.groups.get(user) != Some(&*groups)
+            });
+        })
+        .await
+    }
+
+    pub(super) async fn fetch_license(&self) -> Result<(), Status> {
+        let record = self.record();
+        if record.applied.license == record.received.license {
+            return Ok(());
+        }
+        if self.cluster.is_registered().await? {
+            self.cluster.send_heartbeat().await?;
+            info!("pachd has fetched the license");
+        }
+        self.change(|it| it.applied.license = record.received.license).await
+    }
+
+    /// Stores new secrets, then gives them to Muster, and then to pachd. The confirmation, which ends
+    /// the previous secrets, waits for the next round: requests with them may still be under way.
+    pub(super) async fn rotate_secrets(&self) -> Result<(), Status> {
+        let record = self.record();
+        let rotation = record.received.rotation;
+        let Some(clients) = &record.rotating_clients else { return Ok(()) };
+        if record.applied.rotation == rotation {
+            return Ok(());
+        }
+        let stored = record.new_secrets.clone().filter(|it| it.rotation == rotation);
+        let mut secrets = match stored {
+            Some(secrets) => secrets,
+            None => self.generate_secrets(rotation, clients).await?,
+        };
+        if secrets.is_delivered {
+            // Shows that pachd uses the new secret, and repairs the rejection of a late heartbeat.
+            if !secrets.cluster_secret.is_empty() {
+                self.cluster.send_heartbeat().await?;
+            }
+            self.change(|it| (it.applied.rotation, it.new_secrets) = (rotation, None)).await?;
+            info!("secrets rotated");
+            return Ok(());
+        }
+        self.deliver(secrets.clone()).await?;
+        secrets.is_delivered = true;
+        self.change(|it| it.new_secrets = Some(secrets)).await
+    }
+
+    async fn generate_secrets(
+        &self,
+        rotation: u64,
+        clients: &[String],
+    ) -> Result<NewSecrets, Status> {
+        let mut secrets = NewSecrets { rotation, ..NewSecrets::default() };
+        if self.cluster.is_registered().await? {
+            secrets.cluster_secret = entropy::url_secret();
+        }
+        let client_id = self.cluster.login_config().await?.client_id;
+        if clients.contains(&client_id) {
+            (secrets.client_id, secrets.client_secret) = (client_id, entropy::client_secret());
+        }
+        self.change(|it| it.new_secrets = Some(secrets.clone())).await?;
+        Ok(secrets)
+    }
+
+    async fn deliver(&self, secrets: NewSecrets) -> Result<(), Status> {
+        let NewSecrets { rotation, cluster_secret, client_id, client_secret, .. } = secrets;
+        let credentials = &self.credentials;
+        let request = SubmitSecretsRequest {
+            id: credentials.id.clone(),
+            secret: credentials.secret.clone(),
+            rotation,
+            cluster_secret: cluster_secret.clone(),
+            client_id: client_id.clone(),
+            client_secret: client_secret.clone(),
+        };
+        // Without its code, which would be taken for one of pachd.
+        let of_server = |status: Status| Status::unavailable(status.message());
+        self.server.submit_secrets(request).await.map_err(of_server)?;
+        if !cluster_secret.is_empty() {
+            let AgentCredentials { id, server, license_server, .. } = credentials.clone();
+            let license_server = if license_server.is_empty() { server } else { license_server };
+            self.cluster
+                .register(ActivateRequest { license_server, id, secret: cluster_secret })
+                .await?;
+        }
+        let mut config = self.cluster.login_config().await?;
+        if !client_id.is_empty() && config.client_id == client_id {
+            config.client_secret = client_secret;
+            self.cluster.set_login_config(config).await?;
+        }
+        Ok(())
+    }
+}

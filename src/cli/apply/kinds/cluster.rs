@@ -1,0 +1,235 @@
+//! The section `clusters`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use muster::state::limits;
+use muster::state::monitoring::attributes::check_report;
+use muster::state::monitoring::evaluation::PRODUCTION;
+use muster_proto::muster::log::v1::{AgentReport, Label};
+use muster_proto::muster::v1::{
+    ClusterFilter, FleetCluster, IntervalSource, ListRequest, SetAttributesRequest,
+};
+use prost::Message as _;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tonic::Status;
+
+use super::{Context, Kind, Target, is_default};
+use crate::apply::duration::Duration;
+use crate::apply::plan::{Change, Outcome};
+use crate::apply::problem::{Place, Problem, Problems};
+use crate::apply::request::Request;
+use crate::client::connect::Server;
+
+/// Attributes of a registered cluster. Those that are absent stay unchanged.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub(in crate::apply) struct Cluster {
+    /// Empty: none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::apply) region: Option<String>,
+    /// Empty: none. A lost cluster of the tier `production` is critical.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::apply) tier: Option<String>,
+    /// `null` removes a label. Other labels stay, except with `--prune`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::apply) labels: Option<BTreeMap<String, Option<String>>>,
+    /// Expected time between two heartbeats; 0: learned from the heartbeats.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::apply) interval: Option<Duration>,
+    /// Open no incidents for its problems. Without `mute_reason`, an existing muting stays as it is.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::apply) muted: Option<bool>,
+    /// With `muted`: a reason for other operators. The muting has no end.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(in crate::apply) mute_reason: Option<String>,
+}
+
+impl Kind for Cluster {
+    const SECTION: &'static str = "clusters";
+    const NOUN: &'static str = "cluster";
+    const COUNT_MAX: usize = limits::CLUSTERS_MAX;
+
+    type Stored = FleetCluster;
+
+    async fn list(server: &Server) -> Result<BTreeMap<String, FleetCluster>, Status> {
+        let (mut all, mut request) = (BTreeMap::new(), ListRequest::default());
+        loop {
+            let page = server.call(server.fleet().list(request.clone())).await?;
+            all.extend(page.clusters.into_iter().map(|it| (it.id.clone(), it)));
+            if page.next_page_token.is_empty() {
+                return Ok(all);
+            }
+            request.page_token = page.next_page_token;
+        }
+    }
+
+    /// Without what the agent reports, and without a muting that ends by itself.
+    fn exported(stored: &FleetCluster) -> Cluster {
+        let labels = stored.labels.iter().filter(|(key, _)| !stored.reported_labels.contains(key));
+        let labels = labels.map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
+        let is_muted = stored.muted && stored.muted_until.is_none();
+        let has_interval = stored.interval_source() == IntervalSource::Configured;
+        Cluster {
+            region: if_set(stored.region.clone()).filter(|_| !stored.region_reported),
+            tier: if_set(stored.tier.clone()),
+            labels: if_set(labels),
+            interval: Duration::from_message(stored.interval).filter(|_| has_interval),
+            muted: if_set(is_muted),
+            mute_reason: if_set(stored.mute_reason.clone()).filter(|_| is_muted),
+        }
+    }
+
+    async fn plan(
+        &self,
+        context: &Context<'_>,
+        target: Target<'_, FleetCluster>,
+    ) -> Result<Outcome, Problem> {
+        let unknown = || Problem::new("", "it is not registered: run muster fleet enroll first");
+        let stored = target.stored.ok_or_else(unknown)?;
+        if self.mute_reason.as_ref().is_some_and(|it| !it.is_empty()) && self.muted != Some(true) {
+            return Err(Problem::new("mute_reason", "it needs muted: true"));
+        }
+        let mut old = Cluster::exported(stored);
+        if let Some(until) = stored.muted_until.filter(|_| stored.muted) {
+            (old.muted, old.mute_reason) = (Some(true), Some(format!("(until {until})")));
+        }
+        let new = self.merged(&old, context.prunes);
+        if new.labels.as_ref().is_some_and(|it| it.len() > limits::LABELS_MAX) {
+            let text = format!("a cluster can have at most {}", limits::LABELS_MAX);
+            return Err(Problem::new("labels", text));
+        }
+        let request = new.request(&old);
+        request.set_labels.iter().try_for_each(|(key, value)| check_label(key, value))?;
+        if new != old && !context.checked_attributes.borrow().contains(&request.encode_to_vec()) {
+            let filter = ClusterFilter { ids: vec![stored.id.clone()], ..ClusterFilter::default() };
+            let check =
+                SetAttributesRequest { filter: Some(filter), dry_run: true, ..request.clone() };
+            context.server.call(context.server.fleet().set_attributes(check)).await?;
+            context.checked_attributes.borrow_mut().insert(request.encode_to_vec());
+        }
+        let tier = request.tier.as_deref().unwrap_or_default();
+        let is_misspelled = tier != PRODUCTION && tier.eq_ignore_ascii_case(PRODUCTION);
+        let mut change = Change::new(Request::SetAttributes(request)).compare(Some(&old), &new);
+        if is_misspelled {
+            change.notes.push(format!("only the tier {PRODUCTION}, in lower case, is critical"));
+        }
+        Ok(Outcome::Change(Change { prunes: new != self.merged(&old, false), ..change }))
+    }
+
+    fn check_together(
+        entries: &BTreeMap<String, (Cluster, Place)>,
+        stored: &BTreeMap<String, FleetCluster>,
+        problems: &mut Problems,
+    ) {
+        let others = stored.iter().filter(|(id, _)| !entries.contains_key(*id));
+        let mut groups: BTreeSet<_> = others.map(|(_, it)| (&it.region, &it.tier)).collect();
+        let existing: BTreeSet<_> = stored.values().map(|it| (&it.region, &it.tier)).collect();
+        let mut last_new = None;
+        for (id, (entry, place)) in entries {
+            let Some(old) = stored.get(id) else { continue };
+            let region = entry.region.as_ref().unwrap_or(&old.region);
+            let group = (region, entry.tier.as_ref().unwrap_or(&old.tier));
+            if groups.insert(group) && !existing.contains(&group) {
+                last_new = Some((id, place));
+            }
+        }
+        let (count, limit) = (groups.len(), limits::REGION_TIERS_MAX);
+        if let Some((id, place)) = last_new.filter(|_| count > limit) {
+            let text = format!(
+                "there would be {count} combinations of region and tier, but the limit is {limit}"
+            );
+            problems.add_at(place, &Cluster::title(id), &Problem::new("", text));
+        }
+    }
+
+    async fn prune(_: &Context<'_>, _: &str, _: &FleetCluster) -> Result<Option<Outcome>, Status> {
+        Ok(None)
+    }
+
+    fn is_blank(&self) -> bool {
+        is_default(self)
+    }
+}
+
+impl Cluster {
+    /// The attributes after the change, in the form of an export.
+    fn merged(&self, old: &Cluster, prunes: bool) -> Cluster {
+        let keeps_others = !prunes || self.labels.is_none();
+        let mut labels = old.labels.clone().filter(|_| keeps_others).unwrap_or_default();
+        labels.extend(self.labels.clone().unwrap_or_default());
+        labels.retain(|_, value| value.is_some());
+        let keeps_muting =
+            self.muted.is_none() || (self.muted == old.muted && self.mute_reason.is_none());
+        let muting = if keeps_muting { old } else { self };
+        Cluster {
+            region: self.region.as_ref().or(old.region.as_ref()).cloned().and_then(if_set),
+            tier: self.tier.as_ref().or(old.tier.as_ref()).cloned().and_then(if_set),
+            labels: if_set(labels),
+            interval: self.interval.or(old.interval).and_then(if_set),
+            muted: muting.muted.and_then(if_set),
+            mute_reason: muting.mute_reason.clone().and_then(if_set),
+        }
+    }
+
+    /// Sets only what differs from `old`.
+    fn request(&self, old: &Cluster) -> SetAttributesRequest {
+        let [labels, old_labels] = [self, old].map(|it| it.labels.clone().unwrap_or_default());
+        let set = labels.iter().filter(|(key, value)| old_labels.get(*key) != Some(*value));
+        let removed = old_labels.keys().filter(|key| !labels.contains_key(*key));
+        let mutes = (self.muted, &self.mute_reason) != (old.muted, &old.mute_reason);
+        let interval = self.interval.unwrap_or_default().to_message();
+        SetAttributesRequest {
+            region: (self.region != old.region).then(|| self.region.clone().unwrap_or_default()),
+            tier: (self.tier != old.tier).then(|| self.tier.clone().unwrap_or_default()),
+            set_labels: set
+                .filter_map(|(key, value)| Some((key.clone(), value.clone()?)))
+                .collect(),
+            remove_labels: removed.cloned().collect(),
+            interval: interval.filter(|_| self.interval != old.interval),
+            muted: mutes.then_some(self.muted == Some(true)),
+            mute_reason: self.mute_reason.clone().filter(|_| mutes).unwrap_or_default(),
+            ..SetAttributesRequest::default()
+        }
+    }
+}
+
+/// The server's error would not say which label it is.
+fn check_label(key: &str, value: &str) -> Result<(), Problem> {
+    let labels = vec![Label { key: key.to_owned(), value: value.to_owned() }];
+    check_report(&AgentReport { labels, ..AgentReport::default() }).map_err(|rejection| {
+        Problem::new(&format!("labels.{key}"), rejection.subject.trim_start_matches("label: "))
+    })
+}
+
+fn if_set<T: Default + PartialEq>(value: T) -> Option<T> {
+    (!is_default(&value)).then_some(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+    use std::rc::Rc;
+
+    use super::*;
+    use crate::apply::problem::Source;
+
+    #[test]
+    fn too_many_regions_are_found_before_the_first_change() {
+        let source = Rc::new(Source { name: "f".to_owned(), directory: PathBuf::new() });
+        let ids = || (0..=limits::REGION_TIERS_MAX).map(|number| format!("{number:04}"));
+        let stored = ids().map(|id| (id, FleetCluster::default())).collect();
+        let check = |region: fn(&str) -> &str| {
+            let entries = ids().map(|id| {
+                let entry = Cluster { region: Some(region(&id).to_owned()), ..Cluster::default() };
+                (id, (entry, Place::new(&source, 7)))
+            });
+            let mut problems = Problems::default();
+            Cluster::check_together(&entries.collect(), &stored, &mut problems);
+            problems.into_result()
+        };
+        check(|id| id.max("0001")).unwrap();
+        let text = format!("{:?}", check(|id| id).unwrap_err());
+        assert!(text.contains("f:7: cluster 0500: there would be 501 combinations"), "{text}");
+    }
+}
