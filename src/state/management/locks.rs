@@ -190,7 +190,7 @@ impl ReplicatedCommand for LockUser {
         let known = known.cloned();
         let mut spellings = state.spellings_of(&user);
         if known.is_none() {
-            // Whoever has logged in can be locked, however odd the connector's address is.
+            // A user who has logged in can be locked, however odd the connector's address is.
             if spellings.is_empty() && is_mistyped_user(&user) {
                 return Err(invalid("user", "it must be one e-mail address, without a name"));
             }

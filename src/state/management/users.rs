@@ -100,7 +100,7 @@ impl State {
         let was_asked = is_new_login
             || (!person.memory_sealed.is_empty()
                 && connector.is_some_and(|it| it.r#type != "saml"));
-        // Whoever merely claims an address must not decide about the groups of its owner.
+        // A login with an unverified address must not decide about the groups of its owner.
         let has_groups =
             was_asked && person.email_verified && grant.scopes.iter().any(|it| it == "groups");
 

@@ -80,7 +80,7 @@ pub(in crate::web::console) async fn create(visit: &Visit) -> Outcome {
         "It may be registered already. Leave it empty to allow any ID that is not registered.",
     );
     Form::new(visit, "Create an enrollment token", muster("fleet enrollment-token create"), PATH)
-        .effect("Whoever has the token can enroll clusters, and nothing else. They get the attributes below, and the policies that select them.")
+        .effect("The holder of the token can enroll clusters, and nothing else. They get the attributes below, and the policies that select them.")
         .field(Field::new("description", "Description", "").hint("For other administrators; optional."))
         .field(Field::new("seconds", "Lifetime", "3600").options(&LIFETIMES))
         .field(Field::new("uses", "Number of clusters", "1").hint("At most 1000.").required())
