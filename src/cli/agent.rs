@@ -369,10 +369,10 @@ fn region(text: &str) -> Result<String, String> {
 }
 
 fn label(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("must be like team=data")?;
-    let label = log::Label { key: key.to_owned(), value: value.to_owned() };
+    let (key, value) = crate::arguments::label::parse(text)?;
+    let label = log::Label { key: key.clone(), value: value.clone() };
     check_attributes(&log::AgentReport { labels: vec![label], ..log::AgentReport::default() })?;
-    Ok((key.to_owned(), value.to_owned()))
+    Ok((key, value))
 }
 
 /// Checks the attributes like the server, which ignores invalid ones.

@@ -23,6 +23,7 @@ use self::pachd::Pachd;
 use self::plan::EnrollPlan;
 use super::fleet_failure;
 use crate::arguments::confirm::ConfirmOptions;
+use crate::arguments::label;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, read_roots, read_token};
 use crate::client::target::{Target, target};
@@ -103,7 +104,7 @@ pub(super) struct Attributes {
     #[arg(long, default_value = "", hide_default_value = true)]
     pub(super) tier: String,
     /// Label of the cluster. Can be repeated.
-    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label)]
+    #[arg(long, value_name = "KEY=VALUE", value_delimiter = ',', value_parser = label::parse)]
     pub(super) label: Vec<(String, String)>,
 }
 
@@ -114,11 +115,6 @@ fn redirect_uri(text: &str) -> Result<String, &'static str> {
     };
     let is_valid = text.parse::<Uri>().is_ok_and(is_web);
     is_valid.then(|| text.to_owned()).ok_or("must be a URL that starts with https:// or http://")
-}
-
-fn label(text: &str) -> Result<(String, String), &'static str> {
-    let (key, value) = text.split_once('=').ok_or("must be like team=data")?;
-    Ok((key.to_owned(), value.to_owned()))
 }
 
 /// Both sides of an enrollment, and its secrets.
