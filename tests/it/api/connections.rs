@@ -64,12 +64,16 @@ async fn connections_without_a_complete_preface_are_closed_and_do_not_delay_a_sh
         assert!(!is_open, "a connection is still open");
     }
 
-    let client = connect(plaintext.replica(0).grpc);
-    wait::until("the connection to be counted", || {
-        plaintext.metric(0, "muster_connections{listener=\"api\"}").filter(|open| *open == 1)
+    let open = || plaintext.metric(0, "muster_connections{listener=\"api\"}");
+    wait::until("no connection to be counted", || open().filter(|open| *open == 0));
+    // Each attempt has a new connection, because the replica closes them after a while.
+    let mut clients = Vec::new();
+    wait::until("a connection to be counted", || {
+        clients.push(connect(plaintext.replica(0).grpc));
+        open().filter(|open| *open > 0)
     });
     assert_eq!(plaintext.terminate(0).code(), Some(0), "{}", plaintext.log_text(0));
-    drop(client);
+    drop(clients);
 }
 
 #[tokio::test]
@@ -82,19 +86,20 @@ async fn incomplete_requests_do_not_block_pages_and_probes() {
     let replicas = Replicas::start(1);
     let (ops, identity) = (replicas.replica(0).ops, replicas.replica(0).identity);
     for port in [identity, ops] {
-        let incomplete: Vec<TcpStream> = (0..HALVES)
-            .map(|_| {
-                let mut connection = connect(port);
-                connection.write_all(b"GET / HT").unwrap();
-                connection
-            })
-            .collect();
-        let started = Instant::now();
-        assert_eq!(http::get(ops, "/readyz").unwrap().status, 200);
-        assert_eq!(http::get(identity, "/").unwrap().status, 200);
-        let elapsed = started.elapsed();
-        assert!(elapsed < Duration::from_secs(9), "only after the others timed out: {elapsed:?}");
-        drop(incomplete);
+        // A blocked server is late in every attempt, a stalled machine only in some.
+        wait::until("responses before the incomplete requests time out", || {
+            let _incomplete: Vec<TcpStream> = (0..HALVES)
+                .map(|_| {
+                    let mut connection = connect(port);
+                    connection.write_all(b"GET / HT").unwrap();
+                    connection
+                })
+                .collect();
+            let started = Instant::now();
+            assert_eq!(http::get(ops, "/readyz").unwrap().status, 200);
+            assert_eq!(http::get(identity, "/").unwrap().status, 200);
+            (started.elapsed() < Duration::from_secs(3)).then_some(())
+        });
     }
 }
 

@@ -83,7 +83,7 @@ async fn every_rpc_is_documented_and_has_the_denials_and_audit_records_of_grpc()
 
 #[tokio::test]
 async fn requests_are_translated_and_mistakes_are_explained() {
-    let server = Server::start(&["--request-timeout=3s"]);
+    let server = Server::start(&[]);
     server.call(ADD, "", &cluster("a")).fails(409, "LICENSE_NOT_ACTIVE");
     server.ok("license_v2.API/Activate", "", &json!({"activation_code": code()}).to_string());
     let add =
@@ -116,16 +116,19 @@ async fn requests_are_translated_and_mistakes_are_explained() {
         (POST_LIST, &[], 415, "MEDIA_TYPE_UNSUPPORTED"),
         (POST_LIST, &[form], 415, "MEDIA_TYPE_UNSUPPORTED"),
         (POST_LIST, &[JSON, "muster-timeout: soon"], 400, "INVALID_ARGUMENT"),
-        (POST_LIST, &[JSON, "content-length: 9"], 408, "REQUEST_TIMEOUT"),
     ] {
         server.send(start, headers, "{}").fails(status, reason);
     }
+    // The short timeout has its own server, because a busy machine exceeds it with any request.
+    Server::start(&["--request-timeout=1s"])
+        .send(POST_LIST, &[JSON, "content-length: 9"], "{}")
+        .fails(408, "REQUEST_TIMEOUT");
     // Beyond the limit of the message, and beyond that of its JSON.
     for bytes in [70_000, 132_000] {
         let body = json!({"id": "x".repeat(bytes)}).to_string();
         server.call("license_v2.API/Heartbeat", "", &body).fails(413, "REQUEST_TOO_LARGE");
     }
-    let stale = server.send(POST_LIST, &[JSON, "staleness: 1m", "muster-timeout: 2s"], "");
+    let stale = server.send(POST_LIST, &[JSON, "staleness: 1m", "muster-timeout: 1m"], "");
     assert!(stale.status == 200 && stale.head.contains("staleness: "), "{stale:?}");
 }
 

@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use tonic::client::Grpc;
 use tonic::codegen::Bytes;
 use tonic::codegen::http::uri::PathAndQuery;
+use tonic::transport::Endpoint;
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
@@ -196,7 +197,7 @@ async fn invalid_tokens_are_limited_but_known_callers_are_not() {
 #[tokio::test]
 async fn requests_without_a_token_are_limited_by_address() {
     let replicas =
-        start_setup_with_auth(1, rate_limited(&["--rate-limit=sign-in=3/10m,open=30/10m"])).await;
+        start_setup_with_auth(1, rate_limited(&["--rate-limit=sign-in=3/10h,open=30/10h"])).await;
     let client = replicas.client(0);
     let sign_in = |address: &'static str| {
         let request = AuthenticateRequest { oidc_state: "x".repeat(31), ..Default::default() };
@@ -226,7 +227,9 @@ async fn pending_logins_are_limited_by_address() {
     std::fs::write(key.path(), "a data key of more than thirty-two bytes").unwrap();
     setup.flags.push(format!("--data-key-file={}", key.path().display()));
     let replicas = start_setup_with_auth(1, setup).await;
-    let client = replicas.client(0);
+    // The usual client has a timeout, which would end the requests that wait.
+    let endpoint = Endpoint::from_shared(replicas.address(0)).unwrap();
+    let client = Client::from_channel(endpoint.connect_lazy());
     let configuration = Some(OidcConfig {
         issuer: MockOidcProvider::start().issuer,
         client_id: "pachd".to_owned(),
@@ -250,7 +253,7 @@ async fn pending_logins_are_limited_by_address() {
     };
     let mut waiting = JoinSet::new();
     for _ in 0..130 {
-        waiting.spawn(sign_in("192.0.2.1", Duration::from_mins(1)));
+        waiting.spawn(sign_in("192.0.2.1", wait::TIMEOUT));
     }
     for _ in 0..2 {
         assert_rate_limited(&waiting.join_next().await.unwrap().unwrap());
@@ -268,7 +271,7 @@ async fn principals_are_limited_and_limits_can_be_disabled() {
     for _ in 0..150 {
         assert_eq!(who_am_i(&client, "guess").await.unwrap_err().message(), TOKEN_UNKNOWN);
     }
-    let replicas = start_setup_with_auth(1, rate_limited(&["--rate-limit=principal=40/10m"])).await;
+    let replicas = start_setup_with_auth(1, rate_limited(&["--rate-limit=principal=40/10h"])).await;
     let client = replicas.client(0);
     let token = create_robot_token(&client, "r", 0).await;
     let mut passed = 0;
@@ -344,6 +347,21 @@ async fn incomplete_request_bodies_time_out() {
     let setup = Setup { flags: vec!["--request-timeout=1s".to_owned()], ..Setup::default() };
     let replicas = Replicas::start_with(1, setup);
     let client = replicas.client(0);
+    // On a busy machine, the complete request may exceed the short timeout, too.
+    wait::until_ok("a response beside incomplete requests", || async {
+        let incomplete = send_incomplete_bodies(&client);
+        let complete = client.status().await;
+        let late = (Code::DeadlineExceeded as i32).to_string();
+        for response in incomplete.join_all().await {
+            assert_eq!(response, late);
+        }
+        complete.inspect_err(|status| assert_ne!(status.code(), Code::ResourceExhausted))
+    })
+    .await;
+}
+
+/// The result of each task is the gRPC status of its response.
+fn send_incomplete_bodies(client: &Client) -> JoinSet<String> {
     let mut incomplete = JoinSet::new();
     // More than the limit of concurrent requests of operators.
     for _ in 0..100 {
@@ -367,11 +385,7 @@ async fn incomplete_request_bodies_time_out() {
             response.headers().get("grpc-status").unwrap().to_str().unwrap().to_owned()
         });
     }
-    client.status().await.unwrap();
-    let late = (Code::DeadlineExceeded as i32).to_string();
-    for response in incomplete.join_all().await {
-        assert_eq!(response, late);
-    }
+    incomplete
 }
 
 /// The paths of all methods that a replica serves, from the compiled descriptors.

@@ -74,8 +74,7 @@ async fn one_connection_has_grpc_and_pages_but_no_probes() {
     assert_eq!(http::get(replicas.replica(0).identity, "/dex/keys").unwrap().status, 200);
 }
 
-// With one thread, the client would not acknowledge the shutdown, which would wait for its timeout.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn the_scheme_counts_from_any_proxy_but_the_address_only_from_a_trusted_one() {
     for (proxy, is_trusted) in [("127.0.0.1", true), ("192.0.2.1", false)] {
         let limit = "--rate-limit=callback=1/1h";

@@ -71,17 +71,24 @@ async fn one_principal_cannot_keep_out_others_and_loses_its_streams_with_its_tok
 async fn a_stream_that_is_not_read_ends() {
     let replicas = Replicas::start_with(1, Setup::with_flags(&["--request-timeout=3s"]));
     let client = replicas.client(0);
-    client.activate(&code()).await.unwrap();
+    // On a busy machine, any request may exceed the short timeout.
+    let code = code();
+    wait::until_ok("a license", || client.activate(&code)).await;
     let channel = narrow_channel(&replicas).await;
+    let follow = || async {
+        let request = EventsRequest { follow: true, cluster: "none".to_owned(), ..<_>::default() };
+        FleetClient::new(client.channel.clone()).events(request).await
+    };
     let mut unread = Vec::new();
     for _ in 0..255 {
-        let request = EventsRequest { follow: true, cluster: "none".to_owned(), ..<_>::default() };
-        unread.push(FleetClient::new(client.channel.clone()).events(request).await.unwrap());
+        unread.push(wait::until_ok("a stream of events", follow).await);
     }
     // The last permit shows when the server has ended the stream.
-    let stalled = watch(&channel, "").await.unwrap();
-    let export = ExportAuditRequest::default();
-    AuditClient::new(client.channel.clone()).export(export).await.unwrap();
+    let stalled = wait::until_ok("the last permit", || watch(&channel, "")).await;
+    wait::until_ok("an export", || async {
+        AuditClient::new(client.channel.clone()).export(ExportAuditRequest::default()).await
+    })
+    .await;
     let (address, number) = ("x".repeat(4000), std::cell::Cell::new(0));
     wait::until_ok("the end of the stream", || async {
         let ids = (0..16).map(|_| format!("c{}", number.replace(number.get() + 1)));

@@ -278,7 +278,8 @@ fn wait_complete(cli: &Cli, file: &Path) -> u64 {
     last
 }
 
-#[tokio::test]
+// With several threads: a replica that stops waits for clients whose only thread is blocked.
+#[tokio::test(flavor = "multi_thread")]
 async fn exported_file_is_complete_after_kills_and_replaced_after_a_restore() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("audit.jsonl");
@@ -295,7 +296,7 @@ async fn exported_file_is_complete_after_kills_and_replaced_after_a_restore() {
     let exported = cli.ok(&["audit", "export"]);
     assert!(fs::read_to_string(&file).unwrap().starts_with(&exported));
     for gauge in ["muster_audit_lag_records", "muster_audit_lag_seconds"] {
-        assert_eq!(replicas.metric(0, gauge), Some(0), "{gauge}");
+        wait::until(gauge, || replicas.metric(0, gauge).filter(|lag| *lag == 0));
     }
     assert!(replicas.metrics(0).contains("muster_audit_last_sequence"));
 

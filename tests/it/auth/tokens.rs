@@ -1,5 +1,6 @@
 //! Auth tokens: expiry, revocation, extract and restore.
 
+use futures::StreamExt as _;
 use muster::runtime::clock::{Clock as _, SystemClock};
 use muster_proto::auth_v2::{
     DeleteExpiredAuthTokensRequest, ExtractAuthTokensRequest, GetRobotTokenRequest,
@@ -12,12 +13,10 @@ use tonic::{Code, Status};
 
 use crate::support::auth::{
     ROOT_TOKEN, TOKEN_EXPIRED, TOKEN_UNKNOWN, create_robot_token, restore, root_cli,
-    start_setup_with_auth, start_with_auth, token_info, use_token, wait_expired, who_am_i,
-    with_token,
+    start_with_auth, token_info, use_token, wait_expired, who_am_i, with_token,
 };
 use crate::support::authority::code;
 use crate::support::client::{Client, timestamp};
-use crate::support::replicas::Setup;
 use crate::support::wait;
 
 fn now() -> i64 {
@@ -130,17 +129,25 @@ async fn tokens_are_extracted_and_restored_by_their_hash() {
 #[tokio::test(flavor = "multi_thread")]
 async fn expired_and_revoked_tokens_are_deleted_in_batches() {
     const TOKENS: usize = 700;
-    let replicas = start_setup_with_auth(3, Setup::with_flags(&["--token-sweep=300ms"])).await;
+    let mut replicas = start_with_auth(3).await;
     let client = replicas.client(0);
     let valid = create_robot_token(&client, "valid", 3600).await;
-    // Later than the last restore, even on a busy machine.
-    let expiration = Some(timestamp(now() + 30));
+    let creating = futures::stream::iter(1..TOKENS).map(|_| create_robot_token(&client, "e", 1));
+    let expiring: Vec<String> = creating.buffered(32).collect().await;
+    let last = create_robot_token(&client, "e", 1).await;
+    wait_expired(&client, &last).await;
+    // The sweeps begin only now, so that the first one finds more tokens than fit into a batch.
+    (0..3).for_each(|at| replicas.kill(at));
+    for at in 0..3 {
+        let mut command = replicas.command(at);
+        replicas.launch_command(at, command.arg("--token-sweep=300ms"));
+    }
+    replicas.wait_ready();
+    let client = replicas.client(0);
     let mut restoring = JoinSet::new();
     for number in 0..TOKENS {
         let client = replicas.client(number % 3);
         restoring.spawn(async move {
-            let expiring = token_info("robot:e", &format!("expiring-{number}"), expiration);
-            restore(&client, expiring).await?;
             restore(&client, token_info("robot:r", &format!("revoked-{number}"), None)).await
         });
     }
@@ -169,7 +176,7 @@ async fn expired_and_revoked_tokens_are_deleted_in_batches() {
         for token in [valid.as_str(), &later, ROOT_TOKEN] {
             who_am_i(&client, token).await.unwrap();
         }
-        for token in ["expiring-0", "expiring-699", "revoked-699"] {
+        for token in [expiring[0].as_str(), &last, "revoked-699"] {
             assert_eq!(who_am_i(&client, token).await.unwrap_err().message(), TOKEN_UNKNOWN);
         }
     }

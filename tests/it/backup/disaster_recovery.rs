@@ -1,5 +1,8 @@
 //! Disaster recovery: snapshots are verified and restored, a restored group is quarantined, and one
 //! surviving replica becomes a new group.
+//!
+//! The tests have several threads: a replica that stops waits for clients whose only thread is
+//! blocked.
 
 use std::fs;
 use std::path::Path;
@@ -50,7 +53,7 @@ fn restore(replicas: &mut Replicas, cli: &Cli, file: &str, more: &[&str]) {
     replicas.wait_replica_ready(0);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn restored_snapshot_has_the_same_content() {
     let (mut replicas, file, secret) = start_with_snapshot().await;
     let cli = Cli::new();
@@ -96,7 +99,7 @@ async fn restored_snapshot_has_the_same_content() {
     assert_eq!(replicas.client(0).status().await.unwrap().group, new.group);
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn restored_server_rejects_no_cluster_until_it_is_confirmed() {
     let (mut replicas, file, secret) = start_with_snapshot().await;
     // Registered after the snapshot, so the restore loses it.
@@ -144,7 +147,7 @@ async fn restored_server_rejects_no_cluster_until_it_is_confirmed() {
     assert!(cli.ok(&["restore", "confirm"]).contains("nothing to confirm"));
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn damaged_snapshots_and_used_folders_are_rejected() {
     let (mut replicas, file, _) = start_with_snapshot().await;
     let cli = Cli::new();
@@ -171,7 +174,7 @@ async fn damaged_snapshots_and_used_folders_are_rejected() {
     assert!(!Path::new(&to).exists());
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn restore_can_drop_all_tokens_except_the_root_token() {
     let mut replicas = start_with_auth(1).await;
     let token = create_robot_token(&replicas.client(0), "r", 0).await;
@@ -190,7 +193,7 @@ async fn restore_can_drop_all_tokens_except_the_root_token() {
     restore.confirm(with_token(request, ROOT_TOKEN)).await.unwrap();
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn surviving_replica_becomes_a_new_group() {
     let setup = Setup { peer_tls: true, ..Setup::with_flags(&["--promote-after=1s"]) };
     let mut replicas = Replicas::start_with(3, setup);
@@ -275,7 +278,7 @@ async fn surviving_replica_becomes_a_new_group() {
     assert_eq!(client.cluster("kept").await.unwrap().unwrap().version, "2.11.7");
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn wrong_secrets_are_rate_limited_during_the_quarantine() {
     let (mut replicas, file, secret) = start_with_snapshot().await;
     restore(&mut replicas, &Cli::new(), &file, &[]);

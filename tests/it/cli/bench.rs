@@ -49,17 +49,23 @@ fn clusters_behind_one_address_reconnect_without_a_failed_heartbeat() {
 
 #[tokio::test]
 async fn failed_heartbeats_and_lost_connections_are_reported() {
-    let (mut replicas, _) = Replicas::start_licensed(1).await;
-    let (log, target) = (replicas.folder().join("bench.log"), replicas.pachd_address(0));
-    let line = "bench reconnect --json --clusters=100 --seconds=4 --hold=0 --target";
-    let mut bench = Process::spawn("bench", muster().args(words(line)).arg(target), &log);
-    wait::until("the first clusters to connect", || {
-        replicas.metric(0, CONNECTIONS).filter(|open| *open > 5)
-    });
-    replicas.kill(0);
-    assert_eq!(bench.wait().code(), Some(1));
+    // After a stall, all clusters may have connected before the kill.
+    let (exit, output) = wait::until_ok("a kill while clusters still connect", || async {
+        let (mut replicas, _) = Replicas::start_licensed(1).await;
+        let (log, target) = (replicas.folder().join("bench.log"), replicas.pachd_address(0));
+        let line = "bench reconnect --json --clusters=100 --seconds=4 --hold=0 --target";
+        let mut bench = Process::spawn("bench", muster().args(words(line)).arg(target), &log);
+        wait::until("the first clusters to connect", || {
+            let have_connected = replicas.metric(0, CONNECTIONS) > Some(5);
+            (have_connected || bench.exit_status().is_some()).then_some(())
+        });
+        replicas.kill(0);
+        let (exit, output) = (bench.wait(), fs::read_to_string(log).unwrap());
+        if output.contains("Connection refused") { Ok((exit, output)) } else { Err(output) }
+    })
+    .await;
+    assert_eq!(exit.code(), Some(1));
 
-    let output = fs::read_to_string(log).unwrap();
     let report: Value = output.lines().find_map(|line| serde_json::from_str(line).ok()).unwrap();
     let (done, errors) = (report["done"].as_u64().unwrap(), report["errors"].as_u64().unwrap());
     assert!(done + errors == 100 && report["open"] == 0, "{output}");

@@ -27,8 +27,8 @@ fn utf8(bytes: &[u8]) -> String {
 #[test]
 fn context_list_marks_the_active_contexts() {
     let cli = Cli::new();
-    cli.context("a", "a:1");
-    cli.context("b", "b:1");
+    cli.context("a", "127.0.0.1:1");
+    cli.context("b", "127.0.0.1:2");
     cli.ok(&["config", "set", "active-context", "a"]);
     cli.ok(&["config", "set", "active-enterprise-context", "a"]);
     let list = ["config", "list", "context"];

@@ -105,7 +105,7 @@ fn demo_continues_its_incident_after_a_kill_and_warns_if_it_is_interrupted() {
 
 #[test]
 fn demo_refuses_an_invalid_receiver_before_it_starts() {
-    let ran = Cli::new().run(&["demo", "--once", "--notify", "hooks.example/hush"]);
+    let ran = Cli::new().run(&["demo", "--once", "--notify", "127.0.0.1:1/hush"]);
     assert_eq!(ran.code, 2, "{ran:?}");
     assert!(ran.err.starts_with("error: invalid URL in --notify: it must be like"), "{ran:?}");
 }

@@ -25,11 +25,15 @@ fn invalid_flag_values_do_not_cause_panics() {
     let values: [&[u8]; 5] = [b"", b"\x01\n\x7f", b"\xff\xfe", &huge, b"-1"];
     let calls: Vec<Vec<OsString>> = flags
         .iter()
-        .flat_map(|(command, flag)| {
+        .flat_map(|(command, flag, takes_host)| {
             values.iter().map(move |value| {
                 let mut words: Vec<OsString> = command.iter().map(OsString::from).collect();
                 let mut joined = OsString::from(flag);
                 joined.push("=");
+                // Alone, it is a valid host name, which the command would resolve.
+                if *takes_host && *value == b"-1" {
+                    joined.push("127.0.0.1:");
+                }
                 joined.push(OsStr::from_bytes(value));
                 words.push(joined);
                 words
@@ -49,12 +53,12 @@ fn invalid_flag_values_do_not_cause_panics() {
 }
 
 /// Collects the flags with a value from the help texts of a command and its subcommands. Global
-/// flags are collected once.
+/// flags are collected once. The last field is whether the value names a host.
 fn collect_flags(
     cli: &Cli,
     definition: &clap::Command,
     command: &[String],
-    flags: &mut BTreeSet<(Vec<String>, String)>,
+    flags: &mut BTreeSet<(Vec<String>, String, bool)>,
 ) {
     let mut words: Vec<&str> = command.iter().map(String::as_str).collect();
     words.push("--help");
@@ -64,7 +68,9 @@ fn collect_flags(
         let flag = line.split(' ').find(|word| word.starts_with("--")).unwrap_or_default();
         let is_global = ["--rpc-timeout", "--staleness"].contains(&flag);
         if line.contains('<') && (!is_global || command == ["version"]) {
-            flags.insert((command.to_vec(), flag.to_owned()));
+            let value = line.split(['<', '>']).nth(1).unwrap_or_default();
+            let takes_host = ["ADDRESS", "HOST", "URL"].iter().any(|it| value.contains(it));
+            flags.insert((command.to_vec(), flag.to_owned(), takes_host));
         }
     }
     for subcommand in definition.get_subcommands().filter(|it| !it.is_hide_set()) {

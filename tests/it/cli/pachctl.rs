@@ -146,7 +146,7 @@ fn d26_enterprise_output_matches_pachctl() {
         .run("enterprise register --id self --enterprise-server-address grpc://localhost:1653")
         .run("enterprise register --id self")
         .run("enterprise register")
-        .run("enterprise register --id other --enterprise-server-address 1.2.3.4/path")
+        .run("enterprise register --id other --enterprise-server-address 127.0.0.1:1/path")
         .run("enterprise get-state and more")
         .run("enterprise get-state --enterprise")
         .run("enterprise heartbeat")
@@ -183,7 +183,7 @@ fn d26_enterprise_output_matches_pachctl() {
         E$ enterprise register
         2| could not register pachd with the license service: rpc error: code = InvalidArgument desc = no id provided for cluster
         exit 1
-        E$ enterprise register --id other --enterprise-server-address 1.2.3.4/path
+        E$ enterprise register --id other --enterprise-server-address 127.0.0.1:1/path
         2| could not register with the license server.: rpc error: code = InvalidArgument desc = could not parse the pachd address: pachd address should not include a path
         exit 1
         $ enterprise get-state and more

@@ -22,6 +22,7 @@ async fn start() -> (Replicas, Cli, Client, String) {
     let replicas = Replicas::start_with(1, Setup::with_flags(&["--heartbeat-grace", "1s"]));
     let client = replicas.client(0);
     client.activate(&code()).await.unwrap();
+    client.wait_newest_level().await;
     let secret = client.add("pach-1", "grpc://pach-1:30650").await.unwrap();
     client.heartbeat("pach-1", &secret, "2.11.6").await.unwrap();
     let other = client.add("pach-2", "grpc://pach-2:30650").await.unwrap();
@@ -82,7 +83,16 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
     assert_eq!(cli.ok(&set), "changed 1 cluster: pach-1\n");
     cli.ok(&["fleet", "label", "pach-1", "team=data"]);
     let problems = ["fleet", "list", "--state", "LATE,missing,lost", "-o", "name"];
-    wait::until("a late cluster", || Some(()).filter(|()| cli.ok(&problems) == "pach-1\n"));
+    // A cluster skips LATE if it is first evaluated after three seconds of silence.
+    wait::until_ok("the event of a late cluster", || async {
+        wait::until("a late cluster", || Some(()).filter(|()| cli.ok(&problems) == "pach-1\n"));
+        if cli.ok(&["fleet", "events", "--cluster", "pach-1"]).contains("ClusterLate") {
+            return Ok(());
+        }
+        client.heartbeat("pach-1", &secret, "2.11.6").await.unwrap();
+        Err("it has skipped that state")
+    })
+    .await;
     assert_eq!(cli.ok(&["fleet", "list", "-l", "team=data,region=eu", "-o", "name"]), "pach-1\n");
     assert_eq!(cli.ok(&["fleet", "list", "--cluster-version", "2.10", "-o", "name"]), "pach-2\n");
     wait::until("a lost cluster", || Some(()).filter(|()| state(&cli, "pach-1") == "LOST"));
@@ -111,6 +121,8 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
     cli.ok(&["fleet", "maintenance", "end", "--cluster", "pach-2"]);
     assert_eq!(of("pach-2"), Value::Null);
 
+    // A cluster is RECOVERING for half of its interval.
+    cli.ok(&["fleet", "set", "pach-1", "--interval", "1h"]);
     client.heartbeat("pach-1", &secret, "2.11.6").await.unwrap();
     wait_printed(&followed, "type", "ClusterRecovered");
     wait_printed(&watched, "state", "RECOVERING");
@@ -230,13 +242,18 @@ async fn the_status_is_shown_with_unreachable_replicas() {
     });
     replicas.kill(0);
     let started = Instant::now();
-    let ran = wait::until("a leader", || Some(status()).filter(|ran| ran.code == 7));
-    assert!(ran.out.contains("DEGRADED, 2 of 3 voters respond, can lose 0"), "{ran:?}");
+    // The command leaves out what a busy replica does not send within a few seconds.
+    let wait_status = |code: i32, texts: &[&str]| {
+        wait::until(&format!("the exit code {code} with {texts:?}"), || {
+            let ran = status();
+            (ran.code == code && texts.iter().all(|text| ran.out.contains(text))).then_some(())
+        });
+    };
+    wait_status(7, &["DEGRADED, 2 of 3 voters respond, can lose 0"]);
     assert!(started.elapsed() < Duration::from_secs(30), "{:?}", started.elapsed());
     replicas.kill(1);
-    let ran = wait::until("no quorum", || Some(status()).filter(|ran| ran.code == 8));
-    assert!(ran.out.contains("DOWN, 1 of 3 voters respond"), "{ran:?}");
-    assert!(ran.out.contains("clusters: 1: 1 pending"), "the fleet of an older state: {ran:?}");
+    // With the fleet of an older state.
+    wait_status(8, &["DOWN, 1 of 3 voters respond", "clusters: 1: 1 pending"]);
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ use std::{fs, io, thread};
 
 use muster_proto::muster::v1::fleet_client::FleetClient;
 use muster_proto::muster::v1::{ListOrder, ListRequest};
+use prost_types::Timestamp;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -45,6 +46,19 @@ fn json(cli: &Cli, command: &str) -> Value {
     serde_json::from_str(&ok(cli, &format!("{command} -o json"))).unwrap()
 }
 
+/// The time of the group.
+async fn now(client: &Client) -> Timestamp {
+    let listed = FleetClient::new(client.channel.clone()).list(ListRequest::default()).await;
+    listed.unwrap().into_inner().time.unwrap()
+}
+
+/// The types of the starts and ends, oldest first.
+fn maintenance_events(cli: &Cli) -> Vec<String> {
+    let events = json(cli, "fleet events --type MaintenanceStarted,MaintenanceEnded");
+    let events = events["events"].as_array().unwrap().iter();
+    events.map(|it| it["type"].as_str().unwrap().to_owned()).collect()
+}
+
 async fn add_with_heartbeat(client: &Client, id: &str) {
     let secret = client.add(id, "grpc://cluster").await.unwrap();
     client.heartbeat(id, &secret, "2.11.6").await.unwrap();
@@ -59,20 +73,36 @@ async fn a_loss_in_a_scheduled_occurrence_pages_after_it_across_a_leader_failure
     ok(&cli, "fleet set payroll --tier production --region eu");
 
     // Kolkata is 5:30 ahead of UTC all year, so the schedule is right only in that time zone.
-    let now = FleetClient::new(client.channel.clone()).list(ListRequest::default()).await;
-    let local = now.unwrap().into_inner().time.unwrap().seconds + 19_800;
+    let minute = now(&client).await.seconds / 60 * 60;
+    let local = minute + 19_800;
     let schedule = format!("{}_{}_*_*_*", local / 60 % 60, local / 3600 % 24);
-    let times =
-        format!("--schedule {schedule} --time-zone asia/kolkata --for {}s", local % 60 + 13);
-    let started = ok(&cli, &format!("fleet maintenance start nightly --region eu {times}"));
+    let nightly = format!(
+        "fleet maintenance start nightly --region eu --schedule {schedule} --time-zone asia/kolkata"
+    );
+    // The occurrence is long until the cluster is lost.
+    let started = ok(&cli, &format!("{nightly} --for 1h"));
     assert_eq!(started.matches("+05:30").count(), 4, "the end and three starts: {started}");
     let window = || json(&cli, "fleet maintenance list")["maintenance"][0].clone();
     let occurrence = wait::until("the start", || Some(window()).filter(|it| it["running"] == true));
+    let seconds = |time: &Value| time.as_str().unwrap().parse::<Timestamp>().unwrap().seconds;
+    assert_eq!(seconds(&occurrence["end"]), minute + 3600, "{occurrence}");
     ok(&cli, "fleet set payroll --interval 500ms");
     let is_lost = || json(&cli, "fleet describe payroll")["state"] == "LOST";
     wait::until("the loss", || is_lost().then_some(()));
+    assert_eq!(maintenance_events(&cli), ["MaintenanceStarted"]);
 
     let leader = replicas.leader().await;
+    let end = wait::until_ok("an earlier end", || async {
+        let end = now(&client).await.seconds + 3;
+        let ran = with_words(&format!("{nightly} --for {}s", end - minute), |it| cli.run(it));
+        assert!(ran.code == 0 || ran.err.contains("in the past"), "{ran:?}");
+        if ran.code == 0 { Ok(end) } else { Err(ran.err) }
+    })
+    .await;
+    // That is another start, unless the command has arrived after the new end.
+    let mut expected = maintenance_events(&cli);
+    expected.retain(|it| it == "MaintenanceStarted");
+    expected.push("MaintenanceEnded".to_owned());
     replicas.kill(leader);
     let cli = Cli::connected(&replicas.pachd_address((leader + 1) % 3));
     let page = wait::until("a page", || {
@@ -81,16 +111,13 @@ async fn a_loss_in_a_scheduled_occurrence_pages_after_it_across_a_leader_failure
     });
     assert_eq!(page["type"], "muster.ClusterLost", "{page}");
     assert_eq!(page["data"]["severity"], "critical", "{page}");
-    let second = |time: &Value| time.as_str().unwrap()[..19].to_owned();
-    assert!(second(&page["time"]) >= second(&occurrence["end"]), "{page} {occurrence}");
+    assert!(seconds(&page["time"]) >= end, "{page} {end}");
 
     let next = &json(&cli, "fleet maintenance list")["maintenance"][0];
     assert_eq!((&next["running"], &next["time_zone"]), (&false.into(), &"Asia/Kolkata".into()));
     assert_eq!(next["next_start"], occurrence["next_start"]);
     assert!(next["next_start"].as_str().unwrap().ends_with("+05:30"), "{next}");
-    let events = json(&cli, "fleet events --type MaintenanceStarted,MaintenanceEnded");
-    let types = events["events"].as_array().unwrap().iter().map(|it| it["type"].as_str().unwrap());
-    assert_eq!(types.collect::<Vec<_>>(), ["MaintenanceStarted", "MaintenanceEnded"]);
+    assert_eq!(maintenance_events(&cli), expected);
 }
 
 #[tokio::test]
@@ -178,8 +205,7 @@ async fn check_end_by_cluster(client: &Client, cli: &Cli) {
     let refused = end();
     assert!(refused.code == 2 && refused.err.contains("maintenance end \"move\""), "{refused:?}");
 
-    let now = FleetClient::new(client.channel.clone()).list(ListRequest::default()).await;
-    let mut soon = now.unwrap().into_inner().time.unwrap();
+    let mut soon = now(client).await;
     soon.seconds += 1;
     ok(cli, &format!("fleet maintenance start soon bench --at {soon} --for 1h"));
     let name = || json(cli, "fleet describe bench")["maintenance_name"].clone();

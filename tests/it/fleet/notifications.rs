@@ -78,6 +78,10 @@ async fn lose_clusters(replicas: &Replicas, at: usize, ids: &[&str]) {
     for id in ids {
         secrets.push(client.add(id, "grpc://cluster").await.unwrap());
     }
+    // Before the short interval, with which a late first heartbeat would be an incident, and all
+    // at once, as a cluster that is silent for ten seconds by then skips MISSING.
+    let sent = ids.iter().zip(&secrets).map(|(id, secret)| client.heartbeat(id, secret, "2.11.6"));
+    futures::future::try_join_all(sent).await.unwrap();
     let filter = ClusterFilter {
         ids: ids.iter().map(|id| (*id).to_owned()).collect(),
         ..ClusterFilter::default()
@@ -89,9 +93,6 @@ async fn lose_clusters(replicas: &Replicas, at: usize, ids: &[&str]) {
         ..SetAttributesRequest::default()
     };
     FleetClient::new(client.channel.clone()).set_attributes(request).await.unwrap();
-    for (id, secret) in ids.iter().zip(&secrets) {
-        client.heartbeat(id, secret, "2.11.6").await.unwrap();
-    }
 }
 
 /// The subjects and IDs of all events of clusters with a notification, oldest first.

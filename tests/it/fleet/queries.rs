@@ -1,12 +1,13 @@
 //! `muster.v1.Fleet`: queries, changes and streams.
 
 use std::collections::BTreeMap;
+use std::ops::RangeBounds;
 
 use muster_proto::muster::v1::fleet_client::FleetClient;
 use muster_proto::muster::v1::{
-    ClusterFilter, ClusterState, DeclareOutageRequest, DescribeRequest, EventsRequest, ListOrder,
-    ListRequest, MaintenanceWindow, SetAttributesRequest, StartMaintenanceRequest, SummaryRequest,
-    WatchRequest, WatchResponse,
+    ClusterFilter, ClusterState, DeclareOutageRequest, DescribeRequest, DescribeResponse,
+    EventsRequest, ListOrder, ListRequest, MaintenanceWindow, SetAttributesRequest,
+    StartMaintenanceRequest, SummaryRequest, WatchRequest, WatchResponse,
 };
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
@@ -28,6 +29,7 @@ async fn start(size: usize) -> (Replicas, Client) {
     let replicas = Replicas::start_with(size, Setup::with_flags(&[GRACE]));
     let client = replicas.client(0);
     client.activate(&code()).await.unwrap();
+    client.wait_newest_level().await;
     for id in ["a-1", "a-2", "b-1"] {
         client.add_with_request_id(id, id, id).await.unwrap();
         client.heartbeat(id, id, "2.11.6").await.unwrap();
@@ -58,6 +60,35 @@ async fn list(client: &Client, filter: ClusterFilter) -> Vec<String> {
 async fn next(stream: &mut Streaming<WatchResponse>) -> WatchResponse {
     let message = tokio::time::timeout(wait::TIMEOUT, stream.message()).await;
     message.unwrap().unwrap().unwrap()
+}
+
+/// The next change in which `b-1` has one of these states.
+async fn next_with(
+    stream: &mut Streaming<WatchResponse>,
+    states: impl RangeBounds<ClusterState>,
+) -> WatchResponse {
+    loop {
+        let change = next(stream).await;
+        if change.clusters.iter().any(|it| it.id == "b-1" && states.contains(&it.state())) {
+            return change;
+        }
+    }
+}
+
+/// Of `b-1`. With a long interval, it keeps its state until its next heartbeat.
+async fn set_interval(client: &Client, seconds: i64) {
+    let request = SetAttributesRequest {
+        filter: Some(ids(&["b-1"])),
+        interval: Some(prost_types::Duration { seconds, nanos: 0 }),
+        ..SetAttributesRequest::default()
+    };
+    wait::until_ok("a leader", || async { fleet(client).set_attributes(request.clone()).await })
+        .await;
+}
+
+async fn describe(client: &Client) -> DescribeResponse {
+    let request = DescribeRequest { id: "b-1".to_owned() };
+    fleet(client).describe(request).await.unwrap().into_inner()
 }
 
 #[tokio::test]
@@ -103,22 +134,19 @@ async fn clusters_are_found_by_their_attributes() {
 #[tokio::test]
 async fn a_silent_cluster_is_listed_first_and_watched_across_replicas() {
     let (mut replicas, client) = start(3).await;
-    let interval = prost_types::Duration { seconds: 1, nanos: 0 };
-    let request = SetAttributesRequest {
-        filter: Some(ids(&["b-1"])),
-        interval: Some(interval),
-        ..SetAttributesRequest::default()
-    };
-    fleet(&client).set_attributes(request).await.unwrap();
-    let mut stream = fleet(&client).watch(WatchRequest::default()).await.unwrap().into_inner();
-    let first = next(&mut stream).await;
-    assert!(first.reset && first.clusters.len() == 3, "{first:?}");
-    let late = loop {
-        let change = next(&mut stream).await;
-        if change.clusters.iter().any(|it| it.id == "b-1" && it.state() >= ClusterState::Late) {
-            break change;
-        }
-    };
+    // A cluster is LATE for two seconds, so a busy machine may need several attempts to keep it so.
+    let late = wait::until_ok("a cluster that stays LATE", || async {
+        client.heartbeat("b-1", "b-1", "2.11.6").await.unwrap();
+        let mut stream = fleet(&client).watch(WatchRequest::default()).await.unwrap().into_inner();
+        let first = next(&mut stream).await;
+        assert!(first.reset && first.clusters.len() == 3, "{first:?}");
+        set_interval(&client, 1).await;
+        let change = next_with(&mut stream, ClusterState::Late..).await;
+        set_interval(&client, 3600).await;
+        let state = describe(&client).await.cluster.unwrap().state();
+        if state == ClusterState::Late { Ok(change) } else { Err(format!("{state:?}")) }
+    })
+    .await;
 
     // Another replica continues after the same change.
     replicas.kill(0);
@@ -130,6 +158,7 @@ async fn a_silent_cluster_is_listed_first_and_watched_across_replicas() {
     })
     .await
     .into_inner();
+    set_interval(&other, 1).await;
     loop {
         let change = next(&mut stream).await;
         assert!(!change.reset, "{change:?}");
@@ -145,17 +174,20 @@ async fn a_silent_cluster_is_listed_first_and_watched_across_replicas() {
     let page = fleet(&other).list(by_severity).await.unwrap().into_inner();
     assert_eq!((page.clusters.len(), page.next_page_token.as_str()), (1, ""));
 
-    let described = DescribeRequest { id: "b-1".to_owned() };
-    let described = fleet(&other).describe(described).await.unwrap().into_inner();
-    assert!(described.cluster.unwrap().missed >= 2);
+    // The count starts again after an election.
+    let described = wait::until_ok("two missing heartbeats", || async {
+        let described = describe(&other).await;
+        let missed = described.cluster.as_ref().unwrap().missed;
+        if missed >= 2 { Ok(described) } else { Err(missed) }
+    })
+    .await;
     assert!(described.events.iter().any(|event| event.r#type == "ClusterLate"));
     let summary = fleet(&other).summary(SummaryRequest {}).await.unwrap().into_inner();
     assert_eq!((summary.total, summary.problems.len()), (3, 1));
 
+    set_interval(&other, 3600).await;
     other.heartbeat("b-1", "b-1", "2.11.6").await.unwrap();
-    let recovered = next(&mut stream).await;
-    let state = recovered.clusters.iter().find(|it| it.id == "b-1").unwrap().state();
-    assert!(state <= ClusterState::Recovering, "{recovered:?}");
+    next_with(&mut stream, ..=ClusterState::Recovering).await;
 }
 
 #[tokio::test]

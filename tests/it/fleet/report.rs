@@ -43,6 +43,8 @@ fn wait_lost(cli: &Cli, id: &str) -> Value {
 async fn a_report_separates_downtime_from_planned_downtime() {
     let (_replicas, cli, client) = start().await;
     fleet(&cli, "maintenance start upgrade b --for 1h");
+    // A downtime starts when the next heartbeat is due, which must be within the maintenance.
+    client.heartbeat("b", "b", "2.9.3").await.unwrap();
     fleet(&cli, "set a b --interval 1s --yes");
     wait_lost(&cli, "a");
     wait_lost(&cli, "b");
@@ -112,7 +114,12 @@ async fn a_lost_cluster_gets_its_incident_when_the_muting_ends() {
     let text = fleet(&cli, "describe a");
     assert!(text.contains("(in 1h59m): moving") && text.contains("muted, no incident"), "{text}");
 
-    fleet(&cli, "set a --mute --for 3s");
+    // The command computes the end, which may have passed when its request arrives.
+    wait::until("a short muting", || {
+        let ran = cli.run(&["fleet", "set", "a", "--mute", "--for", "3s"]);
+        assert!(ran.code == 0 || ran.err.contains("in the past"), "{ran:?}");
+        (ran.code == 0).then_some(())
+    });
     let ended = wait::until("the end of the muting", || {
         let cluster = fleet_json(&cli, "describe a");
         (cluster["muted"] == false && cluster["suppressed"] == false).then_some(cluster)

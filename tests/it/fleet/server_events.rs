@@ -45,11 +45,9 @@ async fn problems_of_backups_certificates_and_the_audit_file_are_events() {
         events(&client, "AuditSinkFailed").await,
         ["critical: replica r0 cannot write its audit file"]
     );
-    assert_eq!(
-        events(&client, "CertificateExpiring").await,
-        ["warning: the peer certificate of replica r0 expires soon or has expired: renew it"]
-    );
     // One event for all retries.
+    let failures = "muster_backup_failures_total{operation=\"backup\"}";
+    wait::until("two retries", || replicas.metric(0, failures).filter(|count| *count >= 3));
     assert_eq!(
         events(&client, "BackupFailed").await,
         ["warning: replica r0 cannot write a backup: see its log"]
@@ -58,4 +56,9 @@ async fn problems_of_backups_certificates_and_the_audit_file_are_events() {
     let written = events(&client, "BackupSucceeded").await;
     let name = fs::read_dir(&backups).unwrap().next().unwrap().unwrap().file_name();
     assert_eq!(written, [format!(": replica r0 wrote the backup {}", name.display())]);
+    // Last, as the delays between the retries would grow during the ten seconds of this check.
+    assert_eq!(
+        events(&client, "CertificateExpiring").await,
+        ["warning: the peer certificate of replica r0 expires soon or has expired: renew it"]
+    );
 }

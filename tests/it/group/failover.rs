@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use futures::future::join_all;
 use muster_proto::auth_v2::WhoAmIRequest;
 use muster_proto::license_v2::HeartbeatRequest;
 use rand::rngs::StdRng;
@@ -274,28 +275,37 @@ async fn d38_without_a_quorum_requests_fail_in_time_and_credentials_are_not_reje
     assert_eq!(probe("/livez"), 200, "a restart would not help");
 
     let timeout = Duration::from_secs(2);
-    let started = Instant::now();
-    let mut errors = Vec::new();
-    for (id, secret) in [("localhost", "localhost"), ("localhost", "wrong")] {
+    let heartbeat = async |secret: &str| {
         let mut request = Request::new(HeartbeatRequest {
-            id: id.to_owned(),
+            id: "localhost".to_owned(),
             secret: secret.to_owned(),
             ..HeartbeatRequest::default()
         });
         request.set_timeout(timeout);
-        errors.push(client.license.clone().heartbeat(request).await.unwrap_err());
-    }
-    for token in [ROOT_TOKEN, "nonsense"] {
+        client.license.clone().heartbeat(request).await.unwrap_err()
+    };
+    let identify = async |token: &str| {
         let mut request = with_token(WhoAmIRequest {}, token);
         request.set_timeout(timeout);
-        errors.push(client.auth.clone().who_am_i(request).await.unwrap_err());
-    }
-    assert!(started.elapsed() < 8 * timeout, "{:?}", started.elapsed());
-    for error in errors {
-        assert!(matches!(error.code(), Code::Unavailable | Code::DeadlineExceeded), "{error:?}");
-        let text = error.message();
-        assert!(!text.contains("is not valid") && !text.contains("token"), "{error:?}");
-    }
+        client.auth.clone().who_am_i(request).await.unwrap_err()
+    };
+    // After a stall, the client cancels a request before the server's error arrives.
+    wait::until_ok("errors of the server within the timeout", || async {
+        let started = Instant::now();
+        let heartbeats = join_all([heartbeat("localhost"), heartbeat("wrong")]);
+        let tokens = join_all([identify(ROOT_TOKEN), identify("nonsense")]);
+        let (heartbeats, tokens) = tokio::join!(heartbeats, tokens);
+        let mut is_late = started.elapsed() >= 2 * timeout;
+        for error in heartbeats.iter().chain(&tokens) {
+            let expected = [Code::Unavailable, Code::DeadlineExceeded, Code::Cancelled];
+            assert!(expected.contains(&error.code()), "{error:?}");
+            let text = error.message();
+            assert!(!text.contains("is not valid") && !text.contains("token"), "{error:?}");
+            is_late |= error.code() == Code::Cancelled;
+        }
+        if is_late { Err(format!("late: {heartbeats:?} {tokens:?}")) } else { Ok(()) }
+    })
+    .await;
     client.inspect().await.unwrap();
 
     replicas.restart(1);

@@ -245,7 +245,9 @@ fn replica_with_a_low_disk_is_not_promoted() {
 
 #[test]
 fn blocked_membership_change_can_be_aborted() {
-    let mut replicas = Replicas::start_first(3, Setup::with_flags(&["--promote-after=60s"]));
+    // Neither an automatic promotion nor the timeout of its request ends the blocked change.
+    let flags = ["--promote-after=1h", "--request-timeout=2m"];
+    let mut replicas = Replicas::start_first(3, Setup::with_flags(&flags));
     let operator = Operator::new(&replicas);
     join_replica(&mut replicas, &operator, 1);
     join_replica(&mut replicas, &operator, 2);
@@ -277,7 +279,7 @@ fn blocked_membership_change_can_be_aborted() {
 
 #[test]
 fn voter_can_execute_its_own_replacement() {
-    let mut replicas = Replicas::start_first(4, Setup::default());
+    let mut replicas = Replicas::start_first(4, setup());
     let operator = Operator::new(&replicas);
     join_replica(&mut replicas, &operator, 1);
     join_replica(&mut replicas, &operator, 2);

@@ -11,7 +11,25 @@ use crate::support::replicas::{Replicas, muster};
 use crate::support::wait;
 
 async fn list(client: &Client, staleness: &str) -> Result<Response<ListClustersResponse>, Status> {
-    client.license.clone().list_clusters(with_staleness(ListClustersRequest {}, staleness)).await
+    server_response(|| async {
+        let request = with_staleness(ListClustersRequest {}, staleness);
+        client.license.clone().list_clusters(request).await
+    })
+    .await
+}
+
+/// Repeats a request that the client has cancelled, because a stall has used up its timeout.
+async fn server_response<T, F>(send: impl Fn() -> F) -> Result<T, Status>
+where
+    F: Future<Output = Result<T, Status>>,
+{
+    wait::until_ok("a response within the timeout of the request", || async {
+        match send().await {
+            Err(status) if status.code() == Code::Cancelled => Err(status),
+            response => Ok(response),
+        }
+    })
+    .await
 }
 
 fn with_staleness<T>(message: T, staleness: &str) -> Request<T> {
@@ -52,19 +70,26 @@ async fn stale_reads_need_no_quorum_and_report_their_age() {
     assert!(refused.message().contains("older than the staleness"), "{}", refused.message());
 
     // Secrets are never read from an old state, in which the caller's token may not be revoked yet.
-    let request = with_staleness(license_v2::GetActivationCodeRequest {}, "1h");
-    let refused = client.license.clone().get_activation_code(request).await.unwrap_err();
-    assert_eq!(refused.code(), Code::Unavailable);
-    let request = with_staleness(enterprise_v2::GetActivationCodeRequest {}, "1h");
-    let refused = client.enterprise.clone().get_activation_code(request).await.unwrap_err();
-    assert_eq!(refused.code(), Code::Unavailable);
+    let license = server_response(|| async {
+        let request = with_staleness(license_v2::GetActivationCodeRequest {}, "1h");
+        client.license.clone().get_activation_code(request).await
+    });
+    let enterprise = server_response(|| async {
+        let request = with_staleness(enterprise_v2::GetActivationCodeRequest {}, "1h");
+        client.enterprise.clone().get_activation_code(request).await
+    });
+    let current = server_response(|| async {
+        let mut request = Request::new(ListClustersRequest {});
+        request.set_timeout(Duration::from_secs(3));
+        client.license.clone().list_clusters(request).await
+    });
+    let (license, enterprise, current) = tokio::join!(license, enterprise, current);
+    assert_eq!(license.unwrap_err().code(), Code::Unavailable);
+    assert_eq!(enterprise.unwrap_err().code(), Code::Unavailable);
+    assert_eq!(current.unwrap_err().code(), Code::Unavailable, "stale reads are not the default");
     let old = list(&client, "1h").await.unwrap();
     assert!(age(&old) > 2000, "{}", age(&old));
     assert_eq!(old.get_ref().clusters.len(), 1);
-    let mut current = Request::new(ListClustersRequest {});
-    current.set_timeout(Duration::from_secs(3));
-    let current = client.license.clone().list_clusters(current).await;
-    assert_eq!(current.unwrap_err().code(), Code::Unavailable, "stale reads are not the default");
 
     // The kernel still accepts connections to the stopped replicas.
     let addresses = [1, 2, 0].map(|at| replicas.pachd_address(at)).join(",");

@@ -213,11 +213,13 @@ async fn the_benchmark_signs_in_and_removes_its_clients() {
     );
     let with = |connector| line.split(' ').chain([connector]).collect::<Vec<_>>();
     assert!(cli.fails(&with("test")).contains("cannot sign in"));
-    let shown = cli.ok(&with("mock"));
-    let parts: Vec<Value> = shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-    assert!(
-        parts.len() == 3 && parts.iter().all(|it| it["errors"] == 0 && it["done"] != 0),
-        "{shown}"
-    );
+    // A stall may fill the second of a part.
+    wait::until("requests in each part", || {
+        let shown = cli.ok(&with("mock"));
+        let parts: Vec<Value> =
+            shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+        assert!(parts.len() == 3 && parts.iter().all(|it| it["errors"] == 0), "{shown}");
+        parts.iter().all(|it| it["done"] != 0).then_some(())
+    });
     assert!(!cli.ok(&["idp", "list-client"]).contains("bench"));
 }

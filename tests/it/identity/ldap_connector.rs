@@ -366,12 +366,3 @@ async fn invalid_responses_are_rejected() {
     let found = check_password(&mock(Vec::new()), "ann", "").await.unwrap();
     assert_eq!(found, None, "an empty password is rejected without a request");
 }
-
-#[tokio::test]
-async fn link_local_ldap_servers_are_blocked() {
-    let users = json!({"baseDN": "dc=example", "username": "uid"});
-    // Without a scope ID, the operating system cannot connect to this address either.
-    let config = json!({"host": "[fe80::1]:389", "userSearch": users});
-    let error = check_password(&config, "ann", "ann's secret").await.unwrap_err();
-    assert!(error.to_string().contains("blocked"), "{error}");
-}

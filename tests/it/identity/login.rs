@@ -120,7 +120,7 @@ async fn problems_of_a_direct_provider_are_in_the_audit_log() {
 async fn replica_without_a_data_key_ignores_the_client_secret_of_the_environment() {
     let pages = ports::free();
     let env = environment(&[
-        ("AUTH_CONFIG", "issuer: http://pachd:1658\nclient_id: pachd\n"),
+        ("AUTH_CONFIG", "issuer: http://127.0.0.1:1\nclient_id: pachd\n"),
         ("AUTH_CLIENT_SECRET", "a-planted-client-secret"),
     ]);
     let flags = vec![format!("--login-listen=127.0.0.1:{pages}")];

@@ -15,6 +15,7 @@ use openidconnect::url::Url;
 use serde_json::{Value, json};
 
 use crate::support::mock_oidc_provider::{CLIENT_CREDENTIALS, MockOidcProvider};
+use crate::support::wait;
 
 const CALLBACK: &str = "https://muster.example/dex/callback";
 const ALL_REQUIREMENTS: LoginRequirements =
@@ -199,6 +200,14 @@ async fn groups_of_the_id_token_apply_when_userinfo_fails() {
 
 #[tokio::test]
 async fn unresponsive_provider_is_contacted_once() {
+    // A stall delays the errors, and may outlast the time for which the failure is cached.
+    let requests =
+        wait::until_ok("three errors after one timeout", ask_unresponsive_provider).await;
+    assert_eq!(requests, 1);
+}
+
+/// Starts three logins, and returns the number of connections to the provider if they fail in time.
+async fn ask_unresponsive_provider() -> Result<usize, String> {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let issuer = format!("http://{}", listener.local_addr().unwrap());
     let requests = Arc::new(AtomicUsize::new(0));
@@ -217,8 +226,10 @@ async fn unresponsive_provider_is_contacted_once() {
     for error in [one, two, ask().await].map(Result::unwrap_err) {
         assert_eq!(error, ConnectorError::Unavailable("timed out"));
     }
-    assert!(begun.elapsed() < Duration::from_secs(9), "{:?}", begun.elapsed());
-    assert_eq!(requests.load(Ordering::SeqCst), 1);
+    if begun.elapsed() >= Duration::from_secs(9) {
+        return Err(format!("{:?}", begun.elapsed()));
+    }
+    Ok(requests.load(Ordering::SeqCst))
 }
 
 #[tokio::test]

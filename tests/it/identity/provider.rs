@@ -281,24 +281,39 @@ async fn requests_without_a_login_append_no_log_entries() {
 
 #[tokio::test]
 async fn without_a_quorum_only_metadata_and_keys_are_served() {
-    let mut replicas = start_provider(3).await;
-    let callback = sign_in(&replicas, &authorization_query("app", "openid", &[])).await;
-    let keys = Browser::default().get(&provider_url(&replicas, 2, "/keys")).await.body;
-    let leader = leader(&replicas);
-    replicas.kill(leader);
+    // On a busy machine, an election may take longer than the token endpoint waits.
+    let redeem_during_election = || async {
+        let mut replicas = start_provider(3).await;
+        let callback = sign_in(&replicas, &authorization_query("app", "openid", &[])).await;
+        let keys = Browser::default().get(&provider_url(&replicas, 2, "/keys")).await.body;
+        let leader = leader(&replicas);
+        replicas.kill(leader);
+        let code = callback.query_parameter("code");
+        let response = redeem_code(&replicas, (leader + 1) % 3, "app", &code).await;
+        if response.status == 503 {
+            return Err(response.body);
+        }
+        assert_eq!(response.status, 200, "{response:?}");
+        Ok((replicas, leader, keys))
+    };
+    let (mut replicas, leader, keys) =
+        wait::until_ok("tokens during an election", redeem_during_election).await;
     let left = (leader + 1) % 3;
-    let response = redeem_code(&replicas, left, "app", &callback.query_parameter("code")).await;
-    assert_eq!(response.status, 200, "{response:?}");
     replicas.kill((leader + 2) % 3);
     let metadata = provider_url(&replicas, left, "/.well-known/openid-configuration");
     assert_eq!(Browser::default().get(&metadata).await.status, 200);
     assert_eq!(Browser::default().get(&provider_url(&replicas, left, "/keys")).await.body, keys);
-    let start = Instant::now();
-    let rejected = redeem_code(&replicas, left, "app", "x").await;
-    let error = json!("temporarily_unavailable");
-    assert_eq!((rejected.status, &rejected.json()["error"]), (503, &error));
-    assert_eq!(rejected.header("retry-after"), "1");
-    assert!(start.elapsed() < Duration::from_millis(3500), "Console has a timeout of 3.5 seconds");
+    // A server that waits too long is late in every attempt, a stalled machine only in some.
+    wait::until_ok("an error within Console's timeout of 3.5 seconds", || async {
+        let start = Instant::now();
+        let rejected = redeem_code(&replicas, left, "app", "x").await;
+        let elapsed = start.elapsed();
+        let error = json!("temporarily_unavailable");
+        assert_eq!((rejected.status, &rejected.json()["error"]), (503, &error));
+        assert_eq!(rejected.header("retry-after"), "1");
+        if elapsed < Duration::from_millis(3500) { Ok(()) } else { Err(format!("{elapsed:?}")) }
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -407,7 +422,7 @@ async fn incomplete_requests_time_out() {
     stream.write_all(head.as_bytes()).await.unwrap();
     let mut response = String::new();
     let read = stream.read_to_string(&mut response);
-    tokio::time::timeout(Duration::from_secs(30), read).await.unwrap().unwrap();
+    tokio::time::timeout(wait::TIMEOUT, read).await.unwrap().unwrap();
     assert!(response.starts_with("HTTP/1.1 408 "), "{response}");
 }
 

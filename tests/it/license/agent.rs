@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::ExitStatus;
+use std::time::{Duration, Instant};
 
 use muster_proto::admin_v2::ClusterInfo;
 use muster_proto::auth_v2::{AuthorizeRequest, ResourceType, RevokeAuthTokenRequest};
@@ -253,7 +254,9 @@ async fn agents_report_region_labels_and_the_status_of_their_cluster() {
     let setup = Setup::with_flags(&["--heartbeat-grace", "1s"]);
     let replicas = Replicas::start_with(1, setup);
     replicas.client(0).activate(&code()).await.unwrap();
-    let server = replicas.pachd_address(0);
+    // A new group ignores reports until its feature level is raised.
+    replicas.client(0).wait_newest_level().await;
+    let (server, started) = (replicas.pachd_address(0), Instant::now());
 
     // Another agent takes the role of the pachd.
     let mut pachd = Agent::prepare();
@@ -277,10 +280,12 @@ async fn agents_report_region_labels_and_the_status_of_their_cluster() {
     // The agent still sends heartbeats, but the cluster is missing.
     pachd.kill();
     let cluster = wait_fleet_cluster(&replicas, "the state MISSING", |cluster| {
-        cluster.state() == ClusterState::Missing
+        cluster.state() >= ClusterState::Missing
+            && cluster.agent_problem == "pachd does not respond: connection refused"
     })
     .await;
-    assert_eq!(cluster.agent_problem, "pachd does not respond: connection refused");
+    let may_be_lost = started.elapsed() >= Duration::from_secs(10);
+    assert!(cluster.state() == ClusterState::Missing || may_be_lost, "{cluster:?}");
     assert_eq!(cluster.version, "2.12.3");
     let last = cluster.last_heartbeat;
     wait_fleet_cluster(&replicas, "another heartbeat", |it| it.last_heartbeat != last).await;

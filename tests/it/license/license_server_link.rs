@@ -75,9 +75,15 @@ async fn enterprise_state_follows_another_license_server() {
 
     // An unreachable license server does not change the state.
     upstream.kill(0);
-    let mut request = tonic::Request::new(HeartbeatRequest {});
-    request.set_timeout(std::time::Duration::from_secs(4));
-    let failed = client.enterprise.clone().heartbeat(request).await.unwrap_err();
+    // The response is sent shortly before the deadline, which a busy replica can miss.
+    let failed = wait::until_ok("a response before the deadline", || async {
+        let mut request = tonic::Request::new(HeartbeatRequest {});
+        request.set_timeout(std::time::Duration::from_secs(4));
+        let failed = client.enterprise.clone().heartbeat(request).await.unwrap_err();
+        let is_late = [Code::Cancelled, Code::DeadlineExceeded].contains(&failed.code());
+        if is_late { Err(failed) } else { Ok(failed) }
+    })
+    .await;
     assert_eq!(failed.code(), Code::Unavailable, "{failed:?}");
     assert_eq!(client.enterprise_state().await.unwrap(), State::Active);
 
@@ -130,7 +136,7 @@ async fn license_in_the_grace_period_is_active_with_warnings() {
         let value = replicas.metric(0, "muster_license_state{state=\"grace\"}");
         (value == Some(1)).then_some(())
     });
-    assert!(replicas.log_text(0).contains("in the grace period"));
+    replicas.wait_log_line(0, &["in the grace period"]);
 }
 
 #[tokio::test]

@@ -26,6 +26,8 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
     let tokens = [&up, &stopped, &broken].map(|it| (it, it.sign_in("Kilgore@kilgore.trout", &[])));
     let valid = || tokens.each_ref().map(|(pachd, token)| pachd.is_valid(token));
     let of_bob = up.sign_in("bob@x.example", &[]);
+    // A LATE cluster would count as unreachable instead of pending.
+    admin.ok("fleet set stopped --interval 1h");
     stopped_agent.kill();
     broken.set_roles("", ROBOT, &[]);
     wait::until("the problem of an agent", || {

@@ -218,7 +218,7 @@ fn passwords_come_from_all_sources_and_are_never_printed() {
         (&format!("PGPASSWORD={password}\n PGUSER=broken"), 0, PLAN),
         (&format!("PGPASSWORD=other password={password}"), 0, PLAN),
         (&format!("postgres://u:x@127.0.0.1:{port}/{password}@127.0.0.1/d"), 2, "%40"),
-        (&format!("postgres://u:{password}"), 2, "port has an invalid"),
+        (&format!("postgres://localhost:{password}"), 2, "port has an invalid"),
         ("PGHOST=", 2, "there is no host"),
     ]);
 }

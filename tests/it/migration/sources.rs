@@ -101,12 +101,16 @@ fn change_connector(postgres: &Postgres, id: &str, settings: &Value) {
     postgres.execute("dex", &sql);
 }
 
-/// Starts a directory that accepts the connector's password. Both connectors get addresses on the
-/// loopback, because replicas check them.
-fn start_directory(postgres: &Postgres) -> Option<LdapServer> {
+/// Gives both connectors addresses on the loopback, because replicas check them.
+fn move_connectors_to_loopback(postgres: &Postgres) {
     let unused = format!("127.0.0.1:{}", ports::free());
     change_connector(postgres, "hub", &json!({ "hostName": unused }));
     change_connector(postgres, "directory", &json!({ "host": unused }));
+}
+
+/// Starts a directory that accepts the connector's password.
+fn start_directory(postgres: &Postgres) -> Option<LdapServer> {
+    move_connectors_to_loopback(postgres);
     let directory = LdapServer::start()?;
     directory.apply_ldif(
         "dn: cn=reader,dc=example\nchangetype: modify\nreplace: userPassword\n\
@@ -384,6 +388,7 @@ async fn the_databases_are_imported_into_a_running_group() {
 #[tokio::test]
 async fn an_import_lists_what_the_group_does_not_accept() {
     let Some(postgres) = Postgres::start() else { return };
+    move_connectors_to_loopback(&postgres);
     postgres.execute("pachyderm", "DELETE FROM collections.license");
     let mock = r#"'test', 'mockPassword', 'Test', '1', '{"username": "a", "password": "b"}'"#;
     let columns = "id, type, name, resource_version, config";

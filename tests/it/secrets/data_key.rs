@@ -96,9 +96,13 @@ impl HeartbeatSender {
     }
 
     async fn stop(self) {
+        wait::until_ok("more than 100 heartbeats", || async {
+            let count = self.acknowledged.load(Ordering::Relaxed);
+            if count > 100 { Ok(()) } else { Err(count) }
+        })
+        .await;
         self.stop.store(true, Ordering::Relaxed);
         assert_eq!(self.running.await.unwrap(), [""; 0]);
-        assert!(self.acknowledged.load(Ordering::Relaxed) > 100);
     }
 }
 
@@ -384,7 +388,8 @@ async fn replica_without_the_data_key_rejects_only_requests_that_need_it() {
     }
 }
 
-#[tokio::test]
+// With several threads: a replica that stops waits for clients whose only thread is blocked.
+#[tokio::test(flavor = "multi_thread")]
 async fn plain_text_activation_code_is_encrypted_with_the_first_data_key() {
     let mut replicas = Replicas::start(1);
     let client = replicas.client(0);

@@ -259,7 +259,8 @@ async fn plant_auth(client: &Client, secrets: &mut PlantedSecrets) {
     let token = secrets.add("a robot's token", &create_robot_token(client, "r", 0).await);
     let client_secret = secrets.add("a client secret", "planted-client-secret-Q7wq0005");
     let configuration = OidcConfig {
-        issuer: "http://pachd:1658/".to_owned(),
+        // The server contacts the issuer, and fails.
+        issuer: format!("http://127.0.0.1:{}/", ports::free()),
         client_id: "pachd".to_owned(),
         client_secret: client_secret.clone(),
         ..OidcConfig::default()
@@ -381,7 +382,8 @@ fn read_debug_archive(replicas: &Replicas, at: usize) -> Vec<(String, Vec<u8>)> 
     files.into_iter().map(|(path, text)| (format!("archived {path}"), text.into_bytes())).collect()
 }
 
-#[tokio::test]
+// With several threads: a replica that stops waits for clients whose only thread is blocked.
+#[tokio::test(flavor = "multi_thread")]
 async fn d03_d06_planted_secrets_are_not_written() {
     let folder = tempfile::tempdir().unwrap();
     let key = folder.path().join("data.key");

@@ -1,5 +1,6 @@
 //! A gRPC client with short methods for common requests, and the generated stubs for all others.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use muster::state::level;
@@ -15,6 +16,7 @@ use muster_proto::license_v2::{
 use muster_proto::muster::v1::replica_client::ReplicaClient;
 use muster_proto::muster::v1::{ReplicaStatus, SaveSnapshotResponse};
 use muster_proto::versionpb_v2::{Version, api_client::ApiClient as VersionClient};
+use tokio::runtime::{Builder, Runtime};
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
@@ -23,6 +25,11 @@ use super::auth::{ROOT_TOKEN, with_token};
 use super::wait;
 
 pub(crate) const MESSAGE_BYTES_MAX: usize = 20 * 1024 * 1024;
+
+/// Runs the connections of clients, also while a test blocks its own thread. A replica that shuts
+/// down waits for each connection to acknowledge that, until its drain timeout.
+static CONNECTIONS: LazyLock<Runtime> =
+    LazyLock::new(|| Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap());
 
 #[derive(Clone)]
 pub(crate) struct Client {
@@ -41,8 +48,9 @@ impl Client {
     pub(crate) fn new(address: &str) -> Client {
         let endpoint = Endpoint::from_shared(address.to_owned())
             .unwrap()
-            .connect_timeout(Duration::from_secs(5))
+            .connect_timeout(Duration::from_secs(20))
             .timeout(Duration::from_secs(20));
+        let _entered = CONNECTIONS.enter();
         Client::from_channel(endpoint.connect_lazy())
     }
 

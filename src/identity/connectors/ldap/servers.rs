@@ -160,3 +160,17 @@ async fn first_success<T>(attempts: Vec<BoxFuture<'_, Result<T, Failure>>>) -> R
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Only the lookup of a numeric address, which sends nothing even if the check fails.
+    #[tokio::test]
+    async fn link_local_ldap_servers_are_blocked() {
+        let server = Server::parse("[fe80::1]:389", 636).unwrap();
+        let error = server.addresses.resolve(&server.host).await.unwrap_err();
+        let error = transport::lookup_error(&error).to_string();
+        assert!(error.contains("blocked"), "{error}");
+    }
+}

@@ -105,8 +105,9 @@ impl Group {
         let client = self.replicas.client(0);
         let secret = client.add(id, "grpc://cluster").await.unwrap();
         self.ok(&format!("fleet label {id} team={team}"));
-        self.ok(&format!("fleet set {id} --tier production --interval 1s"));
+        // Before the short interval, with which a late first heartbeat would be an incident.
         client.heartbeat(id, &secret, "2.11.6").await.unwrap();
+        self.ok(&format!("fleet set {id} --tier production --interval 1s"));
         secret
     }
 }
