@@ -1,3 +1,7 @@
+//! The binary: the command line, and the start of a replica from all its parts.
+
+mod serve;
+
 use std::process::ExitCode;
 
 /// Requests make many small allocations on several threads, where mimalloc is faster than the C
@@ -6,5 +10,5 @@ use std::process::ExitCode;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    muster_cli::main()
+    muster_program::main(serve::command::run)
 }

@@ -1,10 +1,8 @@
 //! Free space and health of the disk that holds the data folder.
 
-use std::{
-    fmt, io,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fmt, io};
 
 use crate::stall::TRANSFER_TIMEOUT;
 

@@ -1,9 +1,7 @@
 //! Pending proposals and reads of this process. Contains no IO, so the simulator uses it too.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use muster_hooks::mutant;
 
-use crate::{core::Input, disk::DiskHealth};
+use crate::core::Input;
+use crate::disk::DiskHealth;
 
 /// A leader whose disk stalls for this long transfers leadership.
 pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,9 +1,8 @@
 //! The file that `muster fleet enroll` writes for the agent of a managed cluster.
 
+use muster_base::net::address::Address;
 use muster_text::parse_error;
 use serde::{Deserialize, Serialize};
-
-use crate::net::address::Address;
 
 /// The principal with which the agent administers its cluster.
 pub const ROBOT: &str = "robot:muster-agent";

@@ -4,7 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use muster_proto::enterprise_v2::State;
+use muster_base::net::dial::TrustedCertificates;
+use muster_base::runtime::clock::Clock;
+use muster_base::runtime::{clock, supervisor};
+use muster_pachyderm::enterprise_v2::State;
 use prost_types::Timestamp;
 use tokio::sync::{Mutex, Notify};
 use tonic::Status;
@@ -13,9 +16,6 @@ use tracing::{error, info, warn};
 use super::heartbeat::{self, AcceptedHeartbeat};
 use super::record::{AgentRecord, LicenseServerCredentials, RecordError, RecordFile};
 use super::report::{HeartbeatContent, ReportSettings};
-use crate::net::dial::TrustedCertificates;
-use crate::runtime::clock::{self, Clock};
-use crate::runtime::supervisor;
 
 /// The connection timeout while a caller waits.
 pub(super) const INTERACTIVE_DIAL_TIMEOUT: Duration = Duration::from_secs(10);

@@ -2,18 +2,19 @@
 
 use std::time::Duration;
 
-use muster_proto::enterprise_v2::LicenseRecord;
-use muster_proto::license_v2::HeartbeatRequest;
-use muster_proto::license_v2::api_client::ApiClient;
+use muster_base::net::address::{Address, AddressError};
+use muster_base::net::dial;
+use muster_base::net::dial::{DIAL_TIMEOUT, MESSAGE_BYTES_MAX, TrustedCertificates};
+use muster_base::secrets::entropy;
+use muster_pachyderm::enterprise_v2::LicenseRecord;
+use muster_pachyderm::license_v2::HeartbeatRequest;
+use muster_pachyderm::license_v2::api_client::ApiClient;
+use muster_types::heartbeat_metadata;
 use tonic::{Request, Status};
 
 use super::enterprise_state::{EnterpriseState, HeartbeatOutcome};
 use super::record::LicenseServerCredentials;
 use super::report::HeartbeatContent;
-use crate::fleet::heartbeat_metadata;
-use crate::net::address::{Address, AddressError};
-use crate::net::dial::{self, DIAL_TIMEOUT, MESSAGE_BYTES_MAX, TrustedCertificates};
-use crate::secrets::entropy;
 
 /// The timeout for a heartbeat, including the connection.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(1);

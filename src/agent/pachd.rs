@@ -5,13 +5,17 @@ use std::error::Error as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use muster_proto::admin_v2::InspectClusterRequest;
-use muster_proto::admin_v2::api_client::ApiClient as AdminClient;
-use muster_proto::auth_v2::api_client::ApiClient as AuthClient;
-use muster_proto::auth_v2::{AuthorizeRequest, Resource, ResourceType};
-use muster_proto::enterprise_v2::api_client::ApiClient as EnterpriseClient;
-use muster_proto::enterprise_v2::{GetStateRequest, State};
-use muster_proto::versionpb_v2::api_client::ApiClient as VersionClient;
+use muster_base::net::address::Address;
+use muster_base::net::dial;
+use muster_base::net::dial::{DialError, TrustedCertificates};
+use muster_base::net::metadata::TOKEN;
+use muster_pachyderm::admin_v2::InspectClusterRequest;
+use muster_pachyderm::admin_v2::api_client::ApiClient as AdminClient;
+use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
+use muster_pachyderm::auth_v2::{AuthorizeRequest, Resource, ResourceType};
+use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
+use muster_pachyderm::enterprise_v2::{GetStateRequest, State};
+use muster_pachyderm::versionpb_v2::api_client::ApiClient as VersionClient;
 use muster_text::file_name;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
@@ -20,9 +24,6 @@ use tracing::warn;
 
 use super::format_version;
 use super::record::PachdStatus;
-use crate::net::address::Address;
-use crate::net::dial::{self, DialError, TrustedCertificates};
-use crate::net::metadata::TOKEN;
 
 /// How long connections are retried, as the pachd may just restart.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use std::path::{Path, PathBuf};
 
 use muster_cluster::folder::sync_parent;
-use muster_proto::enterprise_v2::{LicenseRecord, State};
+use muster_pachyderm::enterprise_v2::{LicenseRecord, State};
 use muster_text::parse_error;
 use prost_types::Timestamp;
 use serde::de::DeserializeOwned;

@@ -3,8 +3,15 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use muster_proto::license_v2::api_client::ApiClient;
-use muster_proto::license_v2::{AddClusterRequest, UpdateClusterRequest};
+use muster_base::net::address::Address;
+use muster_base::net::dial;
+use muster_base::net::dial::DIAL_TIMEOUT;
+use muster_base::net::metadata::{TOKEN, WARNINGS};
+use muster_base::runtime::backoff::Backoff;
+use muster_base::secrets::entropy;
+use muster_pachyderm::license_v2::api_client::ApiClient;
+use muster_pachyderm::license_v2::{AddClusterRequest, UpdateClusterRequest};
+use muster_types::heartbeat_metadata;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::{Request, Status};
 use tracing::{info, warn};
@@ -14,12 +21,6 @@ use super::enterprise_state::EnterpriseState;
 use super::heartbeat::random_fraction;
 use super::pachd::PachdIdentity;
 use super::record::LicenseServerCredentials;
-use crate::fleet::heartbeat_metadata;
-use crate::net::address::Address;
-use crate::net::dial::{self, DIAL_TIMEOUT};
-use crate::net::metadata::{TOKEN, WARNINGS};
-use crate::runtime::backoff::Backoff;
-use crate::secrets::entropy;
 
 /// The token for the license server.
 #[derive(Clone)]

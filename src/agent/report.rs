@@ -1,6 +1,6 @@
 //! What the agent reports with its heartbeats.
 
-use muster_proto::muster::v1::AgentReport;
+use muster_types::v1::AgentReport;
 
 use super::pachd::Pachd;
 use super::record::PachdStatus;

@@ -3,20 +3,20 @@
 
 use std::sync::Arc;
 
-use muster_proto::admin_v2::{ClusterInfo, InspectClusterRequest, api_server as admin};
-use muster_proto::enterprise_v2::{
+use muster_base::license;
+use muster_pachyderm::admin_v2::{ClusterInfo, InspectClusterRequest, api_server as admin};
+use muster_pachyderm::enterprise_v2::{
     ActivateRequest, ActivateResponse, DeactivateRequest, DeactivateResponse,
     GetActivationCodeRequest, GetActivationCodeResponse, GetStateRequest, GetStateResponse,
     HeartbeatRequest, HeartbeatResponse, PauseRequest, PauseResponse, PauseStatusRequest,
     PauseStatusResponse, State, TokenInfo, UnpauseRequest, UnpauseResponse,
     api_server as enterprise,
 };
-use muster_proto::versionpb_v2::{Version, api_server as version};
+use muster_pachyderm::versionpb_v2::{Version, api_server as version};
 use tonic::{Request, Response, Status, async_trait};
 
 use super::enterprise_state::{EnterpriseState, HeartbeatOutcome, INTERACTIVE_DIAL_TIMEOUT};
 use super::record::LicenseServerCredentials;
-use crate::license;
 
 #[derive(Clone, Debug)]
 pub(super) struct AgentService {

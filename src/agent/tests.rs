@@ -2,13 +2,13 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use muster_cluster::types::Timestamp;
-use muster_proto::enterprise_v2::api_client::ApiClient as EnterpriseClient;
-use muster_proto::enterprise_v2::{
+use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
+use muster_pachyderm::enterprise_v2::{
     ActivateRequest, DeactivateRequest, GetActivationCodeRequest, GetStateRequest,
     HeartbeatRequest as BeatNow, LicenseRecord, State,
 };
-use muster_proto::license_v2::api_server::{Api, ApiServer};
-use muster_proto::license_v2::{
+use muster_pachyderm::license_v2::api_server::{Api, ApiServer};
+use muster_pachyderm::license_v2::{
     ActivateRequest as ActivateLicense, ActivateResponse, AddClusterRequest, AddClusterResponse,
     DeleteAllRequest, DeleteAllResponse, DeleteClusterRequest, DeleteClusterResponse,
     GetActivationCodeRequest as GetLicense, GetActivationCodeResponse, HeartbeatRequest,

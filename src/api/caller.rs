@@ -2,17 +2,15 @@
 
 use std::time::Duration;
 
-use muster_proto::muster::log::v1::caller::Who;
-use muster_proto::muster::log::v1::{Anonymous, Caller};
+pub(super) use muster_base::net::metadata::TOKEN;
+use muster_log::caller::Who;
+use muster_log::{Anonymous, Caller};
+use muster_replica::{Call, CallOrigin, ResponseIndex, staleness};
+use muster_state::{limits, secret};
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::codegen::http::HeaderMap;
 use tonic::metadata::{MetadataMap, MetadataValue};
-
-use super::staleness;
-pub(super) use crate::net::metadata::TOKEN;
-use crate::replica::{Call, CallOrigin, ResponseIndex};
-use crate::state::{limits, secret};
 
 /// The metadata key of the idempotency key that the client chose.
 pub(super) const REQUEST_ID: &str = "muster-request-id";

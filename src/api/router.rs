@@ -2,10 +2,15 @@
 //! a layer for each would cost a heartbeat more than its rules do.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 use std::panic::AssertUnwindSafe;
 use std::time::Instant;
 
 use futures::FutureExt as _;
+use muster_replica::ResponseIndex;
+use muster_server::context::ServerContext;
+use muster_server::local_api::ResponseFuture;
+use muster_state::rpcs::{RPCS, Rpc};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderValue, Request, Response};
@@ -14,12 +19,9 @@ use tower::Service;
 
 use super::middleware::audit::AuditedRequest;
 use super::middleware::body::Bodies;
+use super::middleware::metadata_size;
 use super::middleware::rate_limit::{self, ClientAddress};
 use super::middleware::request_metrics::MethodMetrics;
-use super::transport::http::ResponseFuture;
-use crate::context::ServerContext;
-use crate::replica::ResponseIndex;
-use crate::state::rpcs::{RPCS, Rpc};
 
 /// The metadata key of the log index at which the response was produced.
 const LOG_INDEX: &str = "muster-log-index";
@@ -84,8 +86,11 @@ impl Router {
         }))
     }
 
-    pub(super) fn call(&'static self, request: Request<Body>) -> ResponseFuture {
-        Box::pin(self.respond(request).map(Ok))
+    pub(super) fn call(&'static self, mut request: Request<Body>) -> ResponseFuture {
+        match metadata_size::limit(&mut request) {
+            Ok(()) => Box::pin(self.respond(request).map(Ok)),
+            Err(status) => Box::pin(ready(Ok(status.into_http()))),
+        }
     }
 
     async fn respond(&self, mut request: Request<Body>) -> Response<Body> {
@@ -163,7 +168,7 @@ mod tests {
     use prost_types::FileDescriptorSet;
 
     use super::*;
-    use crate::api::services::health::Health;
+    use crate::services::health::Health;
 
     #[test]
     fn the_table_of_rpcs_has_exactly_the_methods_of_the_descriptors() {

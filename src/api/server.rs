@@ -3,24 +3,25 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_proto::muster::v1::agent_server::AgentServer;
-use muster_proto::muster::v1::audit_server::AuditServer;
-use muster_proto::muster::v1::backup_server::BackupServer;
-use muster_proto::muster::v1::console_server::ConsoleServer;
-use muster_proto::muster::v1::fleet_server::FleetServer;
-use muster_proto::muster::v1::incident_server::IncidentServer;
-use muster_proto::muster::v1::management_server::ManagementServer;
-use muster_proto::muster::v1::membership_server::MembershipServer;
-use muster_proto::muster::v1::notification_server::NotificationServer;
-use muster_proto::muster::v1::provider_server::ProviderServer;
-use muster_proto::muster::v1::replica_server::ReplicaServer;
-use muster_proto::muster::v1::restore_server::RestoreServer;
-use muster_proto::{admin_v2, auth_v2, enterprise_v2, identity_v2, license_v2, versionpb_v2};
+use muster_pachyderm::{admin_v2, auth_v2, enterprise_v2, identity_v2, license_v2, versionpb_v2};
+use muster_proto::v1::agent_server::AgentServer;
+use muster_proto::v1::audit_server::AuditServer;
+use muster_proto::v1::backup_server::BackupServer;
+use muster_proto::v1::console_server::ConsoleServer;
+use muster_proto::v1::fleet_server::FleetServer;
+use muster_proto::v1::incident_server::IncidentServer;
+use muster_proto::v1::management_server::ManagementServer;
+use muster_proto::v1::membership_server::MembershipServer;
+use muster_proto::v1::notification_server::NotificationServer;
+use muster_proto::v1::provider_server::ProviderServer;
+use muster_proto::v1::replica_server::ReplicaServer;
+use muster_proto::v1::restore_server::RestoreServer;
+use muster_server::context::ServerContext;
+use muster_server::local_api::{Handler, LocalApi};
 use tokio_util::sync::CancellationToken;
 use tonic::codec::CompressionEncoding;
 
 use super::caller::RequestTimeout;
-use super::local::LocalApi;
 use super::middleware::admission::RequestAdmission;
 use super::middleware::concurrency::{ConcurrencyLimit, ConcurrencyLimits};
 use super::router::{Router, Services};
@@ -46,7 +47,6 @@ use super::services::restore::RestoreService;
 use super::services::version::VersionService;
 use super::stream::StreamAdmission;
 use super::transport::accept::Listener;
-use crate::context::ServerContext;
 
 /// Maximum size of requests and responses.
 pub(super) const MESSAGE_BYTES_MAX: usize = 20 << 20;
@@ -65,8 +65,8 @@ pub fn serve(
 ) -> (LocalApi, impl Future<Output = ()> + Send) {
     let health = Health::default();
     let service = Router::new(server, routes(server, diagnostics).add_service(health.service()));
-    let local = LocalApi(service);
-    let handler = Arc::new(move |request| LocalApi(service).call(request));
+    let handler: Handler = Arc::new(move |request| service.call(request));
+    let local = LocalApi(Arc::clone(&handler));
     let served = async move {
         tokio::select! {
             () = listener.serve(handler, stop) => {}

@@ -6,6 +6,9 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
+use muster_replica::Call;
+use muster_state::State;
+use muster_state::auth::principal::Principal;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -14,9 +17,6 @@ use tonic::{Request, Response, Status};
 use super::middleware::admission::RequestAdmission;
 use super::middleware::concurrency::{CallerLimits, CallerPermit, RequestPermit};
 use super::search::Search;
-use crate::replica::Call;
-use crate::state::State;
-use crate::state::auth::principal::Principal;
 
 /// Between two checks of the caller's access, and two looks for changes of the state.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

@@ -1,10 +1,9 @@
 //! Warnings for the administrator in the metadata of a response, as Pachyderm's messages have no
 //! field for them.
 
+use muster_base::net::metadata::WARNINGS;
 use tonic::Response;
 use tonic::metadata::MetadataValue;
-
-use crate::net::metadata::WARNINGS;
 
 /// All warnings of one response. Clients accept about 8 KiB of metadata.
 const WARNING_BYTES_MAX: usize = 4096;

@@ -42,13 +42,13 @@ impl fmt::Display for CronExpression {
 
 impl CronExpression {
     /// The first scheduled time after `time`.
-    pub(crate) fn after(&self, time: i64) -> Option<i64> {
+    pub fn after(&self, time: i64) -> Option<i64> {
         let next = self.0.find_next_occurrence(&DateTime::from_timestamp(time, 0)?, false);
         next.ok().map(|next| next.timestamp())
     }
 
     /// The last scheduled time up to and including `time`.
-    pub(crate) fn up_to(&self, time: i64) -> Option<i64> {
+    pub fn up_to(&self, time: i64) -> Option<i64> {
         let last = self.0.find_previous_occurrence(&DateTime::from_timestamp(time, 0)?, true);
         last.ok().map(|last| last.timestamp())
     }

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use muster_base::runtime::clock::{Clock, SystemClock};
+use muster_base::secrets::data_key::DataKey;
 use muster_cluster::folder::{DataFolder, Identity, Lineage};
 use muster_cluster::offline::{
     self, LoadedSnapshot, NewGroup, OfflineError, ReplicaSummary, StoppedReplica,
@@ -12,15 +14,13 @@ use muster_cluster::offline::{
 use muster_cluster::snapshot::SnapshotMeta;
 use muster_cluster::state_machine::StateMachine as _;
 use muster_cluster::types::{ReplicaId, Timestamp};
-use muster_proto::muster::log::v1::RestoreCause;
+use muster_log::RestoreCause;
+use muster_replica::secret_counts::{SecretCounts, is_key_of_group};
+use muster_replica::{ActivationCodeCipher, Machine};
+use muster_state::restore::{INDEX_MARGIN, RestoreOptions};
+use muster_state::{LogTime, State, invariants};
 
 use super::lineage::Predecessor;
-use crate::replica::secret_counts::{SecretCounts, is_key_of_group};
-use crate::replica::{ActivationCodeCipher, Machine};
-use crate::runtime::clock::{Clock, SystemClock};
-use crate::secrets::data_key::DataKey;
-use crate::state::restore::{INDEX_MARGIN, RestoreOptions};
-use crate::state::{LogTime, State, invariants};
 
 /// How far the term is advanced, so that it is higher than any term of the previous group.
 const TERM_MARGIN: u64 = 1 << 10;

@@ -7,10 +7,9 @@ use std::sync::Arc;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::hkdf::{HKDF_SHA256, Salt};
+use muster_base::secrets::data_key::KEY_TEXT_BYTES_MIN;
+use muster_base::secrets::entropy;
 use sha2::{Digest as _, Sha256};
-
-use crate::secrets::data_key::KEY_TEXT_BYTES_MIN;
-use crate::secrets::entropy;
 
 const MAGIC: &[u8] = b"MUSTENC";
 const VERSION: u8 = 1;
@@ -53,7 +52,7 @@ impl fmt::Debug for BackupKey {
 
 impl BackupKey {
     /// Reads a key file. The error continues a sentence that starts with the file.
-    pub(crate) fn read(path: &Path) -> Result<BackupKey, String> {
+    pub fn read(path: &Path) -> Result<BackupKey, String> {
         const REMEDY: &str = "`openssl rand -hex 32` creates a key";
         let text = muster_text::read(path).map_err(|error| {
             if matches!(error, muster_text::TextError::Io(_)) {

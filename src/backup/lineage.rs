@@ -13,12 +13,12 @@
 
 use std::collections::BTreeMap;
 
+use muster_base::secrets::entropy;
 use muster_cluster::types::GroupId;
 use sha2::{Digest as _, Sha256};
 
 use super::name::{BackupKind, BackupName, whole_seconds};
 use super::store::StoredBackup;
-use crate::secrets::entropy;
 
 /// How far the time in a name may be after the time of writing, as clocks differ.
 const CLOCK_SKEW_SECONDS_MAX: i64 = 300;

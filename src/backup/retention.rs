@@ -24,7 +24,7 @@ pub struct Retention {
 
 impl Retention {
     /// The backups to delete at `now`, oldest first like `names`. The newest is always kept.
-    pub(crate) fn expired(&self, names: &[BackupName], now: i64, zone: Zone) -> Vec<BackupName> {
+    pub fn expired(&self, names: &[BackupName], now: i64, zone: Zone) -> Vec<BackupName> {
         let day = |name: &BackupName| {
             zone.local(name.seconds).unwrap_or(name.seconds).div_euclid(DAY_SECONDS)
         };
@@ -48,7 +48,7 @@ impl Retention {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::BackupKind;
+    use crate::BackupKind;
 
     /// Monday, January 7, 2030, at 00:00 UTC.
     const MONDAY: i64 = 1_893_974_400;

@@ -65,13 +65,13 @@ impl fmt::Display for Schedule {
 }
 
 impl Schedule {
-    pub(crate) fn zone(&self) -> Zone {
+    pub fn zone(&self) -> Zone {
         self.zone
     }
 
     /// The first scheduled time after `time`. A local time that the zone skips counts at the change of
     /// the clocks. One that it repeats counts once, unless the schedule is for every hour.
-    pub(crate) fn after(&self, time: i64) -> Option<i64> {
+    pub fn after(&self, time: i64) -> Option<i64> {
         let cron = match &self.times {
             Times::Every(seconds) => return self.up_to(time)?.checked_add(*seconds),
             Times::Cron(cron) => cron,
@@ -94,7 +94,7 @@ impl Schedule {
     }
 
     /// The last scheduled time up to and including `time`.
-    pub(crate) fn up_to(&self, time: i64) -> Option<i64> {
+    pub fn up_to(&self, time: i64) -> Option<i64> {
         match &self.times {
             Times::Every(seconds) => Some(time - time.rem_euclid(*seconds)),
             Times::Cron(cron) => {
@@ -107,7 +107,7 @@ impl Schedule {
 
     /// The scheduled time of the backup to write at `now`, if any. `newest` is that of the newest
     /// existing backup.
-    pub(crate) fn due(&self, newest: Option<i64>, now: i64) -> Option<i64> {
+    pub fn due(&self, newest: Option<i64>, now: i64) -> Option<i64> {
         let Some(newest) = newest else { return self.up_to(now) };
         let next = self.after(newest).filter(|next| *next <= now)?;
         if now - next <= CATCH_UP_SECONDS { Some(next) } else { self.up_to(now) }

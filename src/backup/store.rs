@@ -62,11 +62,11 @@ impl BackupError {
     }
 
     /// Whether a lock, a hold or an immutability policy of the bucket refused a change.
-    pub(crate) fn is_protection(&self) -> bool {
+    pub fn is_protection(&self) -> bool {
         matches!(self, BackupError::Store(text) if errors::is_protection(text))
     }
 
-    pub(crate) fn io(doing: &'static str) -> impl Fn(io::Error) -> BackupError {
+    pub fn io(doing: &'static str) -> impl Fn(io::Error) -> BackupError {
         move |source| BackupError::Io { doing, source }
     }
 }
@@ -186,7 +186,7 @@ impl BackupStore {
     }
 
     /// Like [`BackupStore::load`], with the bytes of the stored file.
-    pub(crate) async fn load_with_size(
+    pub async fn load_with_size(
         &self,
         name: BackupName,
     ) -> Result<(RestorableSnapshot, u64), BackupError> {
@@ -224,7 +224,7 @@ impl BackupStore {
     }
 
     /// A backup that does not exist is not an error: the previous leader may have deleted it.
-    pub(crate) async fn delete(&self, name: BackupName) -> Result<(), BackupError> {
+    pub async fn delete(&self, name: BackupName) -> Result<(), BackupError> {
         match self.objects.delete(&location(name)).await {
             Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(error.into()),
@@ -232,7 +232,7 @@ impl BackupStore {
     }
 
     /// Appends `.damaged` to the name, so that the file no longer counts as a backup.
-    pub(crate) async fn mark_damaged(&self, name: BackupName) -> Result<(), BackupError> {
+    pub async fn mark_damaged(&self, name: BackupName) -> Result<(), BackupError> {
         let damaged = ObjectPath::from(format!("{name}.damaged"));
         Ok(self.objects.rename(&location(name), &damaged).await?)
     }
@@ -275,7 +275,7 @@ async fn blocking<T: Send + 'static>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::BackupKind;
+    use crate::BackupKind;
 
     #[tokio::test]
     async fn only_one_of_several_writers_creates_a_backup() {

@@ -4,8 +4,7 @@ use std::str::FromStr;
 
 use chrono::{DateTime, SecondsFormat, TimeZone as _};
 use chrono_tz::{GapInfo, TZ_VARIANTS, Tz};
-
-use crate::state::LogTime;
+use muster_state::LogTime;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Zone(Tz);
@@ -50,7 +49,7 @@ impl Zone {
     }
 
     /// The inverse of [`Zone::resolve`].
-    pub(crate) fn local(self, time: i64) -> Option<i64> {
+    pub fn local(self, time: i64) -> Option<i64> {
         let local = DateTime::from_timestamp(time, 0)?.with_timezone(&self.0);
         Some(local.naive_local().and_utc().timestamp())
     }

@@ -1,8 +1,8 @@
 //! `muster console`.
 
 use clap::Args;
-use muster::net::address::Address;
-use muster_proto::muster::v1::{CreateConsoleLinkRequest, CreateConsoleLinkResponse};
+use muster_base::net::address::Address;
+use muster_proto::v1::{CreateConsoleLinkRequest, CreateConsoleLinkResponse};
 
 use crate::client::connect::Invocation;
 use crate::client::remote::{Connection, request_failure};
@@ -38,7 +38,7 @@ impl Console {
 
 /// Unless the server knows better, the console is on the host of its API. With port 0, it has the
 /// API's address.
-pub(crate) fn url(api: &Address, link: &CreateConsoleLinkResponse) -> String {
+pub fn url(api: &Address, link: &CreateConsoleLinkResponse) -> String {
     let host = match api {
         Address::Tcp { host, .. } => host,
         Address::Unix { .. } => "localhost",

@@ -1,7 +1,7 @@
 //! `muster data-key …`: the key that stored secrets are encrypted with.
 
 use clap::Subcommand;
-use muster_proto::muster::v1::ReencryptedSecrets;
+use muster_proto::v1::ReencryptedSecrets;
 use serde_json::{Value, json};
 
 use super::output::{self, Failure};
@@ -11,14 +11,14 @@ use crate::client::remote::{Format, Remote, request_failure};
 
 /// Manage the key that encrypts stored secrets.
 #[derive(Debug, Subcommand)]
-pub(super) enum DataKey {
+pub(crate) enum DataKey {
     /// Re-encrypt all stored secrets with the current data key. Restart every replica with that key
     /// first; afterwards the previous key can be removed. The replica that receives the request
     /// becomes the leader. The command can be repeated at any time.
     Reencrypt(Remote),
 }
 
-pub(super) async fn run(command: DataKey, invocation: &Invocation) -> Result<(), Failure> {
+pub(crate) async fn run(command: DataKey, invocation: &Invocation) -> Result<(), Failure> {
     let DataKey::Reencrypt(remote) = command;
     let server = remote.connect(invocation).await?;
     let response = group_settings::reencrypt_secrets(&server).await;

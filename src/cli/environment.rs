@@ -5,47 +5,47 @@ use std::env;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use muster::state::secret::without_line_break;
+use muster_state::secret::without_line_break;
 
 /// Pachyderm's environment variables. `PACHCTL_JSON_LOGS`, `PACH_TRACE`, `PACH_TRACE_DURATION` and
 /// `JAEGER_ENDPOINT` are ignored: the command line writes no request log and sends no traces.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Environment {
+pub struct Environment {
     /// `PACH_CONFIG`: the config file.
-    pub(crate) pach_config: Option<PathBuf>,
-    pub(crate) home: Option<PathBuf>,
+    pub pach_config: Option<PathBuf>,
+    pub home: Option<PathBuf>,
     /// `XDG_CACHE_HOME`: replaces `.cache` in the home folder.
-    pub(crate) cache_home: Option<PathBuf>,
+    pub cache_home: Option<PathBuf>,
     /// `KUBECONFIG`: the config files of `kubectl`.
-    pub(crate) kubeconfig: Option<OsString>,
+    pub kubeconfig: Option<OsString>,
     /// `PACH_CONTEXT`: overrides the active context.
-    pub(crate) pach_context: Option<String>,
+    pub pach_context: Option<String>,
     /// `PACH_ENTERPRISE_CONTEXT`: overrides the active enterprise context.
-    pub(crate) pach_enterprise_context: Option<String>,
+    pub pach_enterprise_context: Option<String>,
     /// `PACHD_ADDRESS`: overrides the address of every context.
-    pub(crate) pachd_address: Option<String>,
+    pub pachd_address: Option<String>,
     /// `PACH_CA_CERTS`: files or folders of PEM certificates, comma separated.
-    pub(crate) pach_ca_certs: Option<String>,
+    pub pach_ca_certs: Option<String>,
     /// `DEX_TOKEN`: an ID token to log in with if the context has no session token. Secret.
-    pub(crate) dex_token: Option<String>,
+    pub dex_token: Option<String>,
     /// `PACHYDERM_IGNORE_VERSION_SKEW`: suppresses version warnings.
-    pub(crate) ignore_version_skew: bool,
+    pub ignore_version_skew: bool,
     /// `PACHYDERM_IGNORE_PAUSED_MODE`: suppresses the note about a paused cluster.
-    pub(crate) ignore_paused_mode: bool,
+    pub ignore_paused_mode: bool,
     /// `ENTERPRISE_MEMBER_CONFIG`: the ID and the addresses that a member registers.
-    pub(crate) enterprise_member_config: Option<String>,
+    pub enterprise_member_config: Option<String>,
     /// `ENTERPRISE_SERVER_TOKEN`: the token that authorizes the registration. Secret.
-    pub(crate) enterprise_server_token: Option<String>,
+    pub enterprise_server_token: Option<String>,
     /// `ENTERPRISE_SECRET`: the member's shared secret. Secret.
-    pub(crate) enterprise_secret: Option<String>,
+    pub enterprise_secret: Option<String>,
     /// All that start with `PG`: libpq's settings for the databases to migrate. Secret.
-    pub(crate) postgres: BTreeMap<String, Vec<u8>>,
+    pub postgres: BTreeMap<String, Vec<u8>>,
 }
 
 impl Environment {
     /// Reads the process's environment. Empty variables count as unset, except `PACH_CONFIG`.
     #[expect(clippy::disallowed_methods, reason = "reads the environment once")]
-    pub(crate) fn from_process() -> Self {
+    pub fn from_process() -> Self {
         let text = |name: &str| env::var(name).ok().filter(|value| !value.is_empty());
         Environment {
             pach_config: env::var_os("PACH_CONFIG").map(PathBuf::from),

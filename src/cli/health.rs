@@ -18,7 +18,7 @@ const RESPONSE_BYTES_MAX: u64 = 4096;
 /// Check one replica, as a health check of a container. It needs no token. The exit code is 0 if the
 /// probe succeeds, otherwise 1.
 #[derive(Debug, Args)]
-pub(super) struct CheckHealth {
+pub(crate) struct CheckHealth {
     /// What to check.
     #[arg(value_enum, default_value_t = Probe::Ready)]
     probe: Probe,
@@ -59,7 +59,7 @@ impl Probe {
 }
 
 impl CheckHealth {
-    pub(super) async fn run(self) -> Result<(), Failure> {
+    pub(crate) async fn run(self) -> Result<(), Failure> {
         let (address, path) = (reachable(self.ops_listen), self.probe.path());
         let failed = || Failure::new(format!("the probe {path} of {address} failed"));
         let response = tokio::time::timeout(self.timeout, get(address, path))

@@ -4,14 +4,14 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use muster::backup::BackupKeys;
-use muster::secrets::data_key::{DataKey, KEY_TEXT_BYTES_MIN};
+use muster_backup::BackupKeys;
+use muster_base::secrets::data_key::{DataKey, KEY_TEXT_BYTES_MIN};
 use muster_text::file_name;
 
 use crate::output::Failure;
 
 #[derive(Debug, Default, Args)]
-pub(crate) struct BackupKeyFiles {
+pub struct BackupKeyFiles {
     /// File with a key of encrypted backups. May be repeated: the first key encrypts, and all decrypt.
     #[arg(long, env = "MUSTER_BACKUP_KEY_FILE", value_name = "FILE", value_delimiter = ',')]
     // Not a path, which clap does not allow to be empty.
@@ -19,14 +19,14 @@ pub(crate) struct BackupKeyFiles {
 }
 
 impl BackupKeyFiles {
-    pub(crate) fn read(&self) -> Result<BackupKeys, Failure> {
+    pub fn read(&self) -> Result<BackupKeys, Failure> {
         let files: Vec<PathBuf> = self.backup_key_file.iter().map(PathBuf::from).collect();
         BackupKeys::read(&files).map_err(Failure::new)
     }
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct DataKeyFiles {
+pub struct DataKeyFiles {
     /// Check that the data key in this file decrypts the stored secrets.
     #[arg(long, value_name = "FILE")]
     data_key_file: Option<PathBuf>,
@@ -36,7 +36,7 @@ pub(crate) struct DataKeyFiles {
 }
 
 impl DataKeyFiles {
-    pub(crate) fn read(&self) -> Result<Option<DataKey>, Failure> {
+    pub fn read(&self) -> Result<Option<DataKey>, Failure> {
         let Some(current) = &self.data_key_file else { return Ok(None) };
         let previous = self.previous_data_key_file.iter().map(|file| read_data_key(file));
         let previous: Vec<DataKey> = previous.collect::<Result<_, _>>()?;

@@ -5,8 +5,10 @@ use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use muster::license::{self, Claims, ISSUED_BITS, Inspection, TrustRoot, TrustRoots};
-use muster::runtime::clock::{self, Clock, SystemClock};
+use muster_base::license;
+use muster_base::license::{Claims, ISSUED_BITS, Inspection, TrustRoot, TrustRoots};
+use muster_base::runtime::clock;
+use muster_base::runtime::clock::{Clock, SystemClock};
 use muster_text::file_name;
 use prost_types::Timestamp;
 use time::format_description::well_known::Rfc3339;
@@ -220,7 +222,7 @@ fn format_inspection(inspection: &Inspection, now: &Timestamp) -> String {
     properties(&lines)
 }
 
-pub(super) fn parse_time(text: &str) -> Result<OffsetDateTime, String> {
+pub fn parse_time(text: &str) -> Result<OffsetDateTime, String> {
     if let Ok(date) = Date::parse(text, format_description!("[year]-[month]-[day]")) {
         return Ok(date.midnight().assume_utc());
     }
@@ -228,7 +230,7 @@ pub(super) fn parse_time(text: &str) -> Result<OffsetDateTime, String> {
         .map_err(|_| "must be like 2030-12-31 or 2030-12-31T23:59:59Z".to_owned())
 }
 
-pub(super) fn to_message(time: OffsetDateTime) -> Timestamp {
+pub(crate) fn to_message(time: OffsetDateTime) -> Timestamp {
     Timestamp {
         seconds: time.unix_timestamp(),
         nanos: i32::try_from(time.nanosecond()).unwrap_or_default(),

@@ -171,7 +171,7 @@ impl Failure {
 }
 
 /// Prints the failure, if any, and returns the exit code.
-pub(crate) fn report(result: Result<(), Failure>) -> ExitCode {
+pub fn report(result: Result<(), Failure>) -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -190,7 +190,7 @@ pub(crate) fn report(result: Result<(), Failure>) -> ExitCode {
 }
 
 /// Writes a secret to standard output, and warns if that is a file that other users can read.
-pub(crate) fn secret(text: &str) -> Result<(), Failure> {
+pub fn secret(text: &str) -> Result<(), Failure> {
     data(text)?;
     let file = io::stdout().as_fd().try_clone_to_owned().map(File::from);
     if let Some(mode) = file.ok().as_ref().and_then(mode_if_shared) {
@@ -210,12 +210,12 @@ fn mode_if_shared(file: &File) -> Option<u32> {
 }
 
 /// Writes data to standard output. A closed pipe is not a failure.
-pub(crate) fn data(text: &str) -> Result<(), Failure> {
+pub fn data(text: &str) -> Result<(), Failure> {
     stream(text).map(drop)
 }
 
 /// The values as lines.
-pub(crate) fn lines<T: Display>(values: impl IntoIterator<Item = T>) -> String {
+pub fn lines<T: Display>(values: impl IntoIterator<Item = T>) -> String {
     let mut text = String::new();
     for value in values {
         let _ = writeln!(text, "{value}");
@@ -239,12 +239,12 @@ pub(crate) fn stream_unescaped(text: &str) -> Result<ControlFlow<()>, Failure> {
     }
 }
 
-pub(crate) fn write_stderr_line(line: &str) {
+pub fn write_stderr_line(line: &str) {
     write_stderr(&format!("{line}\n"));
 }
 
 /// Writes text without a newline to standard error. Errors cannot be reported anywhere.
-pub(crate) fn write_stderr(text: &str) {
+pub fn write_stderr(text: &str) {
     drop(io::stderr().lock().write_all(escape(text).as_bytes()));
 }
 

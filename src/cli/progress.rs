@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const STEP: u64 = 256 * 1024;
 
 /// Writes nothing unless standard error is a terminal. The line is erased at the drop.
-pub(crate) struct Progress {
+pub struct Progress {
     is_terminal: bool,
 }
 
 impl Progress {
-    pub(crate) fn start(text: &str) -> Progress {
+    pub fn start(text: &str) -> Progress {
         let progress = Progress { is_terminal: io::stderr().is_terminal() };
         progress.show(text);
         progress
@@ -20,14 +20,14 @@ impl Progress {
 
     /// `text` is not escaped, so it must not come from a server. The cursor returns to the start of
     /// the line, where a warning replaces the text.
-    pub(crate) fn show(&self, text: &str) {
+    pub fn show(&self, text: &str) {
         if self.is_terminal {
             write_line(text);
         }
     }
 
     /// A function that shows `text` with the transferred and the total bytes; 0 if that is unknown.
-    pub(crate) fn transfer(&self, text: &str) -> impl Fn(u64, u64) + Send + Sync + use<> {
+    pub fn transfer(&self, text: &str) -> impl Fn(u64, u64) + Send + Sync + use<> {
         let (is_terminal, text, shown) = (self.is_terminal, text.to_owned(), AtomicU64::new(0));
         move |done, total| {
             let is_news = || shown.swap(done / STEP, Ordering::Relaxed) != done / STEP;

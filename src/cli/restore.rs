@@ -1,9 +1,7 @@
 //! `muster restore …`: status and confirmation of a restored group.
 
 use clap::{Args, Subcommand};
-use muster_proto::muster::v1::{
-    ConfirmRestoreRequest, RestoreOrigin, RestoreStatus, RestoreStatusRequest,
-};
+use muster_proto::v1::{ConfirmRestoreRequest, RestoreOrigin, RestoreStatus, RestoreStatusRequest};
 use serde_json::{Value, json};
 
 use super::output::{self, Failure};
@@ -15,7 +13,7 @@ use crate::format::table::{properties, table};
 
 /// Check and confirm a restored group.
 #[derive(Debug, Subcommand)]
-pub(super) enum Restore {
+pub(crate) enum Restore {
     /// Print whether the restore has to be confirmed, and which unknown clusters sent heartbeats.
     Status(Remote),
     /// Confirm that the restored state is complete. From then on heartbeats of unknown clusters are
@@ -24,7 +22,7 @@ pub(super) enum Restore {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Confirm {
+pub(crate) struct Confirm {
     /// Confirm even if unknown clusters send heartbeats.
     #[arg(long)]
     yes: bool,
@@ -32,7 +30,7 @@ pub(super) struct Confirm {
     remote: Remote,
 }
 
-pub(super) async fn run(command: Restore, invocation: &Invocation) -> Result<(), Failure> {
+pub(crate) async fn run(command: Restore, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Restore::Status(remote) => {
             let server = remote.connect(invocation).await?;
@@ -140,7 +138,7 @@ fn status_json(status: &RestoreStatus) -> Value {
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
-    use muster_proto::muster::v1::StrayCluster;
+    use muster_proto::v1::StrayCluster;
     use prost_types::Timestamp;
 
     use super::*;

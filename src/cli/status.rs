@@ -3,17 +3,19 @@
 use std::time::Duration;
 
 use clap::Args;
-use muster::runtime::clock::{self, Clock as _, SystemClock};
-use muster_proto::enterprise_v2::GetStateRequest;
-use muster_proto::muster::v1::{
+use muster_base::runtime::clock;
+use muster_base::runtime::clock::{Clock as _, SystemClock};
+use muster_pachyderm::enterprise_v2::GetStateRequest;
+use muster_proto::v1::{
     ClusterState, FleetCluster, GroupHealth, GroupStatus, GroupStatusRequest, HealthLevel,
     ListIncidentsRequest, ListIncidentsResponse, SummaryRequest, SummaryResponse,
 };
 use muster_text::{format_duration, go_duration};
+use muster_views::fleet::{STATES, state_name};
 use serde_json::{Value, json};
 use tonic::{Code, Response, Status};
 
-use super::fleet::cluster::{STATES, cluster_json, state_name};
+use super::fleet::cluster::cluster_json;
 use super::fleet::overview::ManagementOverview;
 use super::incident::format::list_json;
 use super::incident::summary::incident_problems;
@@ -31,7 +33,7 @@ use crate::format::table::properties;
 /// For the summary of the fleet, so that the command responds within a few seconds.
 const FLEET_TIMEOUT: Duration = Duration::from_secs(3);
 /// Without a quorum, the fleet of an older state is shown with its age. Replicas have a lower limit.
-pub(super) const STALENESS_MAX: Duration = Duration::from_hours(1);
+pub const STALENESS_MAX: Duration = Duration::from_hours(1);
 /// Clusters or incidents that a problem names.
 const SHOWN_MAX: u8 = 3;
 
@@ -40,7 +42,7 @@ const SHOWN_MAX: u8 = 3;
 /// healthy, 7 if it is degraded and 8 if it is down. If your roles allow only a part, that part is
 /// printed, and the exit code is not 0.
 #[derive(Debug, Args)]
-pub(super) struct ShowStatus {
+pub(crate) struct ShowStatus {
     /// First wait until the group is healthy, for at most this time.
     #[arg(
         long,
@@ -58,7 +60,7 @@ pub(super) struct ShowStatus {
 }
 
 impl ShowStatus {
-    pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+    pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let observed = self.observe(invocation).await;
         let (mut server, group) =
             observed.map_err(|failure| failure.exit_if_unreached(Exit::Down))?;
@@ -158,13 +160,13 @@ impl ShowStatus {
     }
 }
 
-pub(super) async fn fetch_fleet(server: &Server) -> Result<SummaryResponse, Status> {
+pub async fn fetch_fleet(server: &Server) -> Result<SummaryResponse, Status> {
     let mut client = server.fleet();
     server.call(with_timeout(FLEET_TIMEOUT, client.summary(SummaryRequest {}))).await
 }
 
 /// The first open incidents of each alert and severity.
-pub(super) async fn fetch_incidents(server: &Server) -> Result<ListIncidentsResponse, Status> {
+pub async fn fetch_incidents(server: &Server) -> Result<ListIncidentsResponse, Status> {
     let mut client = server.incident();
     let request = ListIncidentsRequest {
         limit_per_alert: SHOWN_MAX.into(),
@@ -182,7 +184,7 @@ async fn fetch_license_seconds_left(server: &Server) -> Option<i64> {
     Some(expires.seconds.saturating_sub(clock::to_message(SystemClock.now()).seconds))
 }
 
-pub(super) fn format_status(
+pub fn format_status(
     group: &GroupStatus,
     health: &GroupHealth,
     license_seconds_left: Option<i64>,
@@ -254,10 +256,10 @@ fn fleet_text(fleet: &SummaryResponse) -> String {
     format!("{}: {}", fleet.total, parts.join(", "))
 }
 
-pub(super) struct Problem {
-    pub(super) text: String,
+pub(crate) struct Problem {
+    pub(crate) text: String,
     /// The command that shows more, or solves it; may be empty.
-    pub(super) command: String,
+    pub(crate) command: String,
 }
 
 fn problems(
@@ -349,7 +351,7 @@ fn fleet_json(fleet: &SummaryResponse) -> Value {
     })
 }
 
-pub(super) fn status_json(
+pub fn status_json(
     group: &GroupStatus,
     health: &GroupHealth,
     license_seconds_left: Option<i64>,
@@ -375,9 +377,7 @@ pub(super) fn status_json(
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
-    use muster_proto::muster::v1::{
-        ClusterCount, Disruption, Expiry, FleetIncident, IncidentCount,
-    };
+    use muster_proto::v1::{ClusterCount, Disruption, Expiry, FleetIncident, IncidentCount};
 
     use super::super::fleet::cluster::tests::{NOW, ago, late, lost};
     use super::super::replica::health::tests::{group, report};

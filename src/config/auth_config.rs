@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use muster_proto::auth_v2::OidcConfig;
+use muster_pachyderm::auth_v2::OidcConfig;
 use muster_text::parse_error;
 use serde::{Deserialize, Deserializer, Serialize};
 

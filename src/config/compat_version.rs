@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use muster_proto::versionpb_v2::Version;
+use muster_pachyderm::versionpb_v2::Version;
 
 /// A Pachyderm version.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,10 +2,10 @@
 //! Pachyderm's environment variables. Accepts snake case and camel case, treats `null` as missing
 //! and ignores unknown fields.
 
-use muster_proto::identity_v2::{IdentityServerConfig, IdpConnector, OidcClient};
-use muster_proto::muster::v1::ClientSettings;
+use muster_pachyderm::identity_v2::{IdentityServerConfig, IdpConnector, OidcClient};
 use muster_text::parse_error;
 use muster_text::yaml::{self, Booleans};
+use muster_types::v1::ClientSettings;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
@@ -364,7 +364,7 @@ mod tests {
             assert_eq!(connector.json_config, expected.to_string());
 
             let yaml = format!("{{issuer: i, client_id: c, client_secret: {text}}}");
-            let auth = crate::config::AuthConfig::read(&yaml, None).unwrap();
+            let auth = crate::AuthConfig::read(&yaml, None).unwrap();
             assert_eq!(auth.0.client_secret, text);
         }
     }

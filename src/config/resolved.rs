@@ -2,19 +2,19 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use muster_backup::{BackupKeys, BackupName, BackupOptions, Destination};
+use muster_base::net::address::Address;
+use muster_base::net::rate_limits::{AddressRules, RateRules};
+use muster_base::runtime::telemetry::LogOptions;
+use muster_base::secrets::data_key::DataKey;
 use muster_cluster::members::Placement;
-use muster_proto::identity_v2::{IdentityServerConfig, IdpConnector, OidcClient};
-use muster_proto::muster::v1::ClientSettings;
+use muster_pachyderm::identity_v2::{IdentityServerConfig, IdpConnector, OidcClient};
+use muster_types::v1::ClientSettings;
 
 use super::CompatVersion;
 use super::auth_config::AuthConfig;
 use super::identity::InvalidConnector;
 use super::secret::Secret;
-use crate::backup::{BackupKeys, BackupName, BackupOptions, Destination};
-use crate::net::address::Address;
-use crate::net::rate_limits::{AddressRules, RateRules};
-use crate::runtime::telemetry::LogOptions;
-use crate::secrets::data_key::DataKey;
 
 /// The validated configuration. The settings are described in `definitions`.
 #[derive(Clone, Debug)]

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use muster_base::secrets::redact;
+
 use super::definitions::{Flags, SETTINGS, SettingDefinition, ValueKind};
 use super::names;
 use super::secret::Secret;
-use crate::secrets::redact;
 
 /// The source of a value, with the path or name.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,9 +1,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use muster_base::net::rate_limits::Rate;
 use muster_text::go_duration;
-
-use crate::net::rate_limits::Rate;
 
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
     go_duration::parse(text).map_err(|_| "is not a duration such as 150ms, 30s or 10m".to_owned())

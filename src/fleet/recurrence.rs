@@ -3,13 +3,12 @@
 
 use std::iter::successors;
 
-use muster_proto::muster::log::v1::{MaintenanceWindow, NextOccurrence, Rejection, RejectionKind};
-
-use crate::backup::CronExpression;
-pub use crate::backup::Zone;
-use crate::state::monitoring::maintenance::SCHEDULE_BYTES_MAX;
-use crate::state::monitoring::sentences::format_seconds;
-use crate::state::{LogTime, State, limits, monitoring, rejection};
+use muster_backup::CronExpression;
+pub use muster_backup::Zone;
+use muster_log::{MaintenanceWindow, NextOccurrence, Rejection, RejectionKind};
+use muster_state::monitoring::maintenance::SCHEDULE_BYTES_MAX;
+use muster_state::monitoring::sentences::format_seconds;
+use muster_state::{LogTime, State, limits, monitoring, rejection};
 
 const SECOND_US: u64 = 1_000_000;
 

@@ -8,9 +8,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use muster_state::{LogTime, State, limits};
 use tokio::time::Instant;
-
-use crate::state::{LogTime, State, limits};
 
 /// Bytes of the cluster IDs in one command, which must fit into a log entry.
 pub const COMMAND_BYTES: usize = 512 << 10;
@@ -88,15 +87,17 @@ impl EvaluationSchedule {
 
 #[cfg(test)]
 mod tests {
-    use muster_proto::muster::log::v1::{
-        ActivateLicense, AddCluster, Beat, Caller, Command, License, RecordHeartbeats, caller::Who,
+    use muster_log::caller::Who;
+    use muster_log::command::Kind;
+    use muster_log::{
+        ActivateLicense, AddCluster, Beat, Caller, Command, EvaluateFleet, Internal, License,
+        RecordHeartbeats,
     };
-    use muster_proto::muster::log::v1::{EvaluateFleet, Internal, command::Kind};
+    use muster_state::monitoring::status::Status;
+    use muster_state::{level, secret};
     use prost_types::Timestamp;
 
     use super::*;
-    use crate::state::monitoring::status::Status;
-    use crate::state::{level, secret};
 
     struct Group {
         state: State,

@@ -5,12 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
-use muster_proto::muster::log::v1::caller::Who;
-use muster_proto::muster::log::v1::{Anonymous, Caller, Context, Internal, Rejection};
+use muster_base::license::CodeError;
+use muster_log::caller::Who;
+use muster_log::{Anonymous, Caller, Context, Internal, Rejection};
 use parking_lot::Mutex;
 use tokio::time::Instant;
-
-use crate::license::CodeError;
 
 #[derive(Clone, Debug)]
 pub struct Call {

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
-use muster_proto::muster::log::v1::License;
+use muster_base::secrets::data_key::{DataKey, EncryptionError};
+use muster_log::License;
+use muster_state::State;
+use muster_state::license::is_encrypted;
 
 use super::call::CallError;
 use super::secret_counts::SecretCounts;
-use crate::secrets::data_key::{DataKey, EncryptionError};
-use crate::state::State;
-use crate::state::license::is_encrypted;
 
 /// The AEAD purpose, part of the stored format.
 const PURPOSE: &str = "activation code of a license";
@@ -127,7 +127,7 @@ impl ActivationCodeCipher {
 
     /// Whether this replica cannot decrypt the license, or that of the server's own enterprise
     /// state.
-    pub(crate) fn is_undecryptable(&self, state: &State) -> bool {
+    pub fn is_undecryptable(&self, state: &State) -> bool {
         let stored = state.licensing().record().map(Arc::as_ref);
         stored.into_iter().chain(state.enterprise().license()).any(|it| self.decrypt(it).is_err())
     }

@@ -1,6 +1,7 @@
 //! The commands of the log as types, each with the type of its reply.
 
-use muster_proto::muster::log::v1::{self as log, command, reply};
+use muster_log as log;
+use muster_log::{command, reply};
 
 pub trait Command {
     type Reply;

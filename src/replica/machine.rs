@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 use muster_cluster::state_machine::{CommittedCommand, LoadError, StateMachine};
-use muster_proto::muster::log::v1::{Command, Record, RejectionKind, Reply, reply};
+use muster_log::{Command, Record, RejectionKind, Reply, reply};
+use muster_state::{LogTime, State, level, rejection};
 use prost::Message as _;
-
-use crate::state::{LogTime, State, level, rejection};
 
 #[derive(Clone, Debug, Default)]
 pub struct Machine(State);
@@ -59,7 +58,7 @@ impl StateMachine for Machine {
 #[cfg(test)]
 mod tests {
     use muster_cluster::types::Timestamp;
-    use muster_proto::muster::log::v1::{Caller, ConfigureServer, Internal, caller, command};
+    use muster_log::{Caller, ConfigureServer, Internal, caller, command};
 
     use super::*;
 

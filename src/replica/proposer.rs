@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use muster_cluster::group::{Applied, Group, NotDone as NotDoneReason, ProposeError, ReadError};
 use muster_cluster::types::Timestamp;
-use muster_proto::muster::log::v1::{Command, Reply, command, reply};
+use muster_log::{Command, Reply, command, reply};
+use muster_state::command::grows_state;
 use prost::Message as _;
 use tokio::time::Instant;
 
 use super::call::{Call, CallError, NotDone};
 use super::machine::Machine;
-use crate::state::command::grows_state;
 
 /// The only way into the log. Only actors use it.
 #[derive(Clone, Copy)]

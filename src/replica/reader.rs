@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_cluster::group::{Group, PublishedState};
+use muster_state::State;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::call::{Call, CallError, NotDone, ReadConsistency};
 use super::machine::Machine;
-use crate::runtime::clock::{Clock as _, SystemClock};
-use crate::state::State;
 
 /// The interval, and the timeout in a local network, for confirming that the local state is current.
 const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);

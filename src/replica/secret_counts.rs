@@ -2,23 +2,24 @@
 
 use std::sync::Arc;
 
-use crate::fleet::notifications::receiver_url;
-use crate::secrets::data_key::{DataKey, EncryptedWith};
-use crate::state::State;
-use crate::state::enterprise::LicenseRegistration;
-use crate::state::notifications::urls_of;
+use muster_base::secrets::data_key::{DataKey, EncryptedWith};
+use muster_state::State;
+use muster_state::enterprise::LicenseRegistration;
+use muster_state::notifications::urls_of;
+
+use crate::receiver_url;
 
 /// Secrets that are not encrypted with the current data key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct SecretCounts {
+pub struct SecretCounts {
     /// Encrypted with a previous key, including activation codes.
-    pub(crate) previous: usize,
+    pub previous: usize,
     /// Encrypted with a key that this replica does not have, without activation codes.
-    pub(crate) unreadable: usize,
+    pub unreadable: usize,
 }
 
 impl SecretCounts {
-    pub(crate) fn of(state: &State, key: Option<&DataKey>) -> SecretCounts {
+    pub fn of(state: &State, key: Option<&DataKey>) -> SecretCounts {
         let used = |envelope: &[u8]| {
             key.map_or(EncryptedWith::Unknown, |key| key.encrypted_with(envelope))
         };
@@ -39,7 +40,7 @@ impl SecretCounts {
 }
 
 /// Whether the group uses this key, or has no encrypted secret yet.
-pub(crate) fn is_key_of_group(state: &State, key: &DataKey) -> bool {
+pub fn is_key_of_group(state: &State, key: &DataKey) -> bool {
     let urls = url_envelopes(state);
     let all = activation_codes(state).chain(other_secrets(state));
     let mut all = all.chain(urls.iter().map(Vec::as_slice)).peekable();

@@ -8,23 +8,24 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use muster_api::AutoJoinKey;
+use muster_base::net::address::Address;
+use muster_base::net::dial;
+use muster_base::net::dial::{DialError, TrustedCertificates};
+use muster_base::secrets::entropy;
 use muster_cluster::bootstrap::{BootstrapError, BootstrapRejection, BootstrappedReplica};
 use muster_cluster::folder::DataFolder;
 use muster_cluster::offline::{Obstacle, Vacancy};
-use muster_proto::muster::v1::{JoinRequest, JoinResponse};
-use muster_proto::versionpb_v2::api_client::ApiClient as VersionClient;
+use muster_config::{Config, JoinOptions};
+use muster_pachyderm::versionpb_v2::api_client::ApiClient as VersionClient;
+use muster_proto::v1::{JoinRequest, JoinResponse};
+use muster_web::ops::Ops;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::new_group::{self, FirstStart, Origin};
 use super::{ServeError, join};
-use crate::api::AutoJoinKey;
-use crate::config::{Config, JoinOptions};
-use crate::net::address::Address;
-use crate::net::dial::{self, DialError, TrustedCertificates};
-use crate::secrets::entropy;
-use crate::web::ops::Ops;
 
 /// Also delays the first start of a single replica.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

@@ -4,14 +4,13 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use muster_api::ApiTls;
+use muster_base::runtime::supervisor;
 use muster_cluster::net::PeerTls;
+use muster_config::Config;
 use muster_text::{TextError, pem};
 use tokio::signal::unix::Signal;
 use x509_parser::parse_x509_certificate;
-
-use crate::api::ApiTls;
-use crate::config::{self, Config};
-use crate::runtime::supervisor;
 
 /// Mounted Kubernetes secrets change without a signal.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -43,11 +42,11 @@ impl CertificateReloader {
     ) -> CertificateReloader {
         let for_clients = [("api", &config.api_tls, api), ("shared", &config.shared_tls, shared)];
         let for_clients = for_clients.into_iter().filter_map(|(listener, files, tls)| {
-            let config::ApiTlsFiles { cert, key } = files.as_ref()?;
+            let muster_config::ApiTlsFiles { cert, key } = files.as_ref()?;
             Some(ReloadableCertificate::new(listener, &[cert, key], TlsTarget::Api(tls?.clone())))
         });
         let peers = config.peer_tls.as_ref().zip(peers).map(|(files, tls)| {
-            let config::PeerTlsFiles { ca, cert, key } = files;
+            let muster_config::PeerTlsFiles { ca, cert, key } = files;
             ReloadableCertificate::new("peer", &[cert, key, ca], TlsTarget::Peers(tls.clone()))
         });
         CertificateReloader { certificates: for_clients.chain(peers).collect() }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::replica::{CLOCK_SKEW_MAX_MS, Replica};
+use muster_replica::{CLOCK_SKEW_MAX_MS, Replica};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 

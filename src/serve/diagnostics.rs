@@ -4,13 +4,13 @@ use std::fmt::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use muster_proto::muster::v1::{DiagnosticsRequest, DiagnosticsResponse};
+use muster_api::DiagnosticsSource;
+use muster_base::secrets::redact;
+use muster_proto::v1::{DiagnosticsRequest, DiagnosticsResponse};
+use muster_web::ops::Ops;
 use tokio::runtime::Handle;
 
 use super::reload::LiveSettings;
-use crate::api::DiagnosticsSource;
-use crate::secrets::redact;
-use crate::web::ops::Ops;
 
 /// Must be called on the API's runtime, which it describes.
 pub(super) fn source(live: Arc<LiveSettings>, ops: Ops) -> DiagnosticsSource {

@@ -1,23 +1,23 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use muster_api::ApiTlsError;
+use muster_base::license::KeyError;
+use muster_base::runtime::supervisor::TaskFailure;
+use muster_base::runtime::telemetry::TelemetryError;
 use muster_cluster::bootstrap::{BootstrapError, BootstrapRejection, BootstrapSettingsError};
 use muster_cluster::folder::FolderError;
 use muster_cluster::group::StartError;
 use muster_cluster::net::PeerTlsError;
 use muster_cluster::offline::{Obstacle, OfflineError};
+use muster_server::audit_sink::SinkError;
 use muster_text::pem::PemError;
 
 use super::restore::RestoreError;
-use crate::api::ApiTlsError;
-use crate::audit::SinkError;
-use crate::license::KeyError;
-use crate::runtime::supervisor::TaskFailure;
-use crate::runtime::telemetry::TelemetryError;
 
 /// Why a replica could not start, or stopped.
 #[derive(Debug, thiserror::Error)]
-pub enum ServeError {
+pub(crate) enum ServeError {
     #[error(transparent)]
     Telemetry(#[from] TelemetryError),
     #[error("cannot listen on {address} ({setting})")]
@@ -76,7 +76,7 @@ pub enum ServeError {
 
 impl ServeError {
     /// The remedy for errors that require a new replica id.
-    pub fn remedy(&self) -> Option<&'static str> {
+    pub(crate) fn remedy(&self) -> Option<&'static str> {
         let has_lost_disk = matches!(
             self,
             ServeError::Bootstrap(BootstrapError::Rejected(BootstrapRejection::DiskLost { .. }))
@@ -91,7 +91,7 @@ impl ServeError {
 
     /// The exit code of the process: 70 for an internal error, 71 for damaged data, 74 for an I/O
     /// error at the start, 78 for an invalid configuration or data folder.
-    pub fn exit_code(&self) -> u8 {
+    pub(crate) fn exit_code(&self) -> u8 {
         match self {
             ServeError::Telemetry(_) | ServeError::TaskStopped(_) => 70,
             ServeError::Restore(error) if error.is_damage() => 71,

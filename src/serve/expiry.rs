@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use muster_proto::muster::log::v1::{FleetEventKind, Severity};
+use muster_base::runtime::clock::{Clock as _, SystemClock, to_message};
+use muster_config::Config;
+use muster_log::{FleetEventKind, Severity};
+use muster_replica::Expiry;
+use muster_server::actors::monitor::ServerEvent;
+use muster_server::context::ServerContext;
 use muster_text::pem;
 use rustls::pki_types::CertificateDer;
 use tokio::time::Instant;
 use x509_parser::parse_x509_certificate;
 
 use super::ServeError;
-use crate::actors::monitor::ServerEvent;
-use crate::config::Config;
-use crate::context::ServerContext;
-use crate::replica::Expiry;
-use crate::runtime::clock::{Clock as _, SystemClock, to_message};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Between two log lines about the same expiry.
@@ -113,7 +113,7 @@ impl ExpiryMonitor {
 
 /// The chains for clients that contain an expired certificate. They do not prevent a start, as a
 /// certificate can be renewed while the replica runs.
-pub fn check_api_certificate(config: &Config) -> impl Iterator<Item = ServeError> {
+pub(crate) fn check_api_certificate(config: &Config) -> impl Iterator<Item = ServeError> {
     let chains = [("tls-cert", &config.api_tls), ("shared-tls-cert", &config.shared_tls)];
     chains.into_iter().filter_map(|(setting, files)| {
         let path = files.as_ref()?.cert.clone();

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::identity_v2::{self, IdpConnector};
-use muster_proto::muster::log::v1::{
+use muster_base::secrets::data_key::DataKey;
+use muster_base::secrets::entropy;
+use muster_config::{IdentityEnvironment, InvalidConnector};
+use muster_identity::connectors::ConnectorOptions;
+use muster_identity::validation::CheckedConnector;
+use muster_identity::{client_settings, validation};
+use muster_log::{
     BootstrapIdentity, ClientSettings, ConnectorRecords, CreateClient, OidcClient, Rejection,
 };
-
-use crate::config::{IdentityEnvironment, InvalidConnector};
-use crate::identity::connectors::ConnectorOptions;
-use crate::identity::provider::client_settings;
-use crate::identity::provider::validation::{self, CheckedConnector};
-use crate::secrets::data_key::DataKey;
-use crate::secrets::entropy;
-use crate::state::identity::{IdentityState, clients, connectors};
-use crate::state::limits;
+use muster_pachyderm::identity_v2;
+use muster_pachyderm::identity_v2::IdpConnector;
+use muster_state::identity::{IdentityState, clients, connectors};
+use muster_state::limits;
 
 /// What is needed to check, encrypt and generate the configuration.
 pub(super) struct SetupContext<'a> {
@@ -137,11 +137,11 @@ fn check_connector(
 mod tests {
     use std::sync::Arc;
 
-    use muster_proto::identity_v2::{IdentityServerConfig, OidcClient};
+    use muster_base::net::client_tls::TrustedRoots;
+    use muster_base::runtime::clock::SystemClock;
+    use muster_pachyderm::identity_v2::{IdentityServerConfig, OidcClient};
 
     use super::*;
-    use crate::net::client_tls::TrustedRoots;
-    use crate::runtime::clock::SystemClock;
 
     fn connector_with(id: &str, kind: &str) -> IdpConnector {
         IdpConnector {
@@ -168,7 +168,7 @@ mod tests {
                 Ok(connector_with("good", "weird")),
             ]),
             clients: ["", "a"]
-                .map(|id| (client(id), muster_proto::muster::v1::ClientSettings::default()))
+                .map(|id| (client(id), muster_proto::v1::ClientSettings::default()))
                 .into(),
         };
         let roots = TrustedRoots::load(&[]).unwrap();

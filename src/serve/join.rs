@@ -2,19 +2,20 @@
 
 use std::time::Duration;
 
+use muster_base::net::dial;
+use muster_base::net::dial::TrustedCertificates;
+use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_cluster::bootstrap::{self, BootstrappedReplica};
 use muster_cluster::folder::{DataFolder, Lineage};
 use muster_cluster::members::JoinInfo;
 use muster_cluster::types::GroupId;
-use muster_proto::muster::v1::membership_client::MembershipClient;
-use muster_proto::muster::v1::{JoinRequest, JoinResponse};
+use muster_config::{Config, JoinOptions};
+use muster_proto::v1::membership_client::MembershipClient;
+use muster_proto::v1::{JoinRequest, JoinResponse};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::{ServeError, startup};
-use crate::config::{Config, JoinOptions};
-use crate::net::dial::{self, TrustedCertificates};
-use crate::runtime::clock::{Clock as _, SystemClock};
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -1,14 +1,13 @@
 //! Connects the API and the pages to their ports.
 
 use futures::future::{OptionFuture, join};
+use muster_api::{ApiTls, DiagnosticsSource, Listener, Versions};
+use muster_base::net::connection_limits::{Connections, Listeners};
+use muster_server::context::ServerContext;
+use muster_web::{Pages, SharedPort};
 use tokio::net::TcpListener;
 use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
-
-use crate::api::{self, ApiTls, DiagnosticsSource, Listener, Versions};
-use crate::context::ServerContext;
-use crate::net::connection_limits::{Connections, Listeners};
-use crate::web::{self, Pages, SharedPort};
 
 /// The ports for clients.
 pub(super) struct ClientPorts {
@@ -66,9 +65,9 @@ pub(super) fn serve(
         let stop = CancellationToken::clone(stop);
         listener(name, tcp, limit, tls, Versions::Http1).serve(handler, stop)
     };
-    web::set_brand(&config.brand);
+    muster_web::set_brand(&config.brand);
 
-    let (stop, provider_pages) = (CancellationToken::new(), web::provider::start(server)?);
+    let (stop, provider_pages) = (CancellationToken::new(), muster_web::provider::start(server)?);
     let serve_provider =
         |tcp, tls| serve_pages(&provider_pages, "identity", tcp, &limits.identity, tls, &stop);
     let public = ports.identity.map(|tcp| serve_provider(tcp, pages_tls.clone()));
@@ -77,8 +76,8 @@ pub(super) fn serve(
 
     let stop = CancellationToken::new();
     let grpc = listener("api", ports.api, &limits.api, ports.api_tls, Versions::Http2);
-    let (local_api, grpc) = api::serve(server, grpc, diagnostics, stop.clone());
-    let login_pages = web::start(server, local_api.clone())?;
+    let (local_api, grpc) = muster_api::serve(server, grpc, diagnostics, stop.clone());
+    let login_pages = muster_web::start(server, local_api.clone())?;
     let shared = ports.shared.map(|tcp| {
         let routes = SharedPort {
             server,

@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use muster_cluster::group::GroupStatus;
-use muster_proto::muster::log::v1::{Context, Internal, RecordCalls, ServedCall};
+use muster_log::{Context, Internal, RecordCalls, ServedCall};
+use muster_replica::Call;
+use muster_server::context::ServerContext;
 use tokio::time::Instant;
-
-use crate::context::ServerContext;
-use crate::replica::Call;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the audit record of a change is retried.

@@ -4,6 +4,7 @@
 mod auto_join;
 mod certificates;
 mod clock_skew;
+pub(crate) mod command;
 mod diagnostics;
 mod error;
 mod expiry;
@@ -24,52 +25,54 @@ use std::sync::Arc;
 
 use actix_web::dev::{Server, ServerHandle};
 use futures::future::LocalBoxFuture;
+use muster_base::license::TrustRoots;
+use muster_base::net::connection_limits;
+use muster_base::net::connection_limits::{AddressGroup, Listeners};
+use muster_base::runtime::supervisor::Policy::{Essential, Restartable};
+use muster_base::runtime::supervisor::{Supervisor, TaskFailure};
+use muster_base::runtime::telemetry;
+use muster_base::runtime::watchdog::RuntimeWatchdog;
 use muster_cluster::group::GroupExit;
+use muster_config::{Config, Settings};
+use muster_fleet::gauges;
+use muster_fleet::gauges::FleetScanner;
+use muster_replica::{ActivationCodeCipher, Reader, Replica};
+use muster_server::actors::audit::{AuditActor, Auditor};
+use muster_server::actors::backup::BackupActor;
+use muster_server::actors::heartbeat::{HeartbeatActor, Heartbeats};
+use muster_server::actors::identity::IdentityActor;
+use muster_server::actors::license::LicenseActor;
+use muster_server::actors::management::ManagementActor;
+use muster_server::actors::monitor::{MonitorActor, ServerEvent};
+use muster_server::actors::notifier::NotifierActor;
+use muster_server::actors::session::SessionActor;
+use muster_server::audit_sink::SinkThread;
+use muster_server::context::ServerContext;
+use muster_server::context::mailbox::Mailbox;
+use muster_server::login::console_sessions::LocalSessions;
+use muster_server::provider::connector_states::ConnectorStates;
+use muster_web::ops;
+use muster_web::ops::Ops;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-pub use self::error::ServeError;
-pub use self::expiry::check_api_certificate;
+pub(crate) use self::error::ServeError;
+pub(crate) use self::expiry::check_api_certificate;
 use self::new_group::FirstStart;
 use self::reload::LiveSettings;
-pub use self::reload::SettingsReader;
+pub(crate) use self::reload::SettingsReader;
 use self::resources::{Endpoints, Resources};
-pub use self::startup::{check_files, check_peer_certificate};
+pub(crate) use self::startup::{check_files, check_peer_certificate};
 use self::systemd::{Phase, SystemdNotifier};
-use crate::actors::audit::{AuditActor, Auditor};
-use crate::actors::backup::BackupActor;
-use crate::actors::heartbeat::{HeartbeatActor, Heartbeats};
-use crate::actors::identity::IdentityActor;
-use crate::actors::license::LicenseActor;
-use crate::actors::management::ManagementActor;
-use crate::actors::monitor::{MonitorActor, ServerEvent};
-use crate::actors::notifier::NotifierActor;
-use crate::actors::session::SessionActor;
-use crate::api;
-use crate::audit::SinkThread;
-use crate::config::{Config, Settings};
-use crate::context::ServerContext;
-use crate::context::mailbox::Mailbox;
-use crate::fleet::gauges::{self, FleetScanner};
-use crate::identity::login::console_sessions::LocalSessions;
-use crate::identity::provider::connector_states::ConnectorStates;
-use crate::license::TrustRoots;
-use crate::net::connection_limits::{self, AddressGroup, Listeners};
-use crate::replica::{ActivationCodeCipher, Reader, Replica};
-use crate::runtime::supervisor::Policy::{Essential, Restartable};
-use crate::runtime::supervisor::{Supervisor, TaskFailure};
-use crate::runtime::telemetry;
-use crate::runtime::watchdog::RuntimeWatchdog;
-use crate::web::ops::{self, Ops};
 
 /// Runs one replica until a shutdown is requested. Once per process, on a multi-threaded runtime.
 /// `config` is the validated form of `settings`.
 ///
 /// The future is boxed, so that the server is compiled and optimized with this crate, not the
 /// caller's.
-pub fn run(
+pub(crate) fn run(
     config: Config,
     settings: Settings,
     reread: SettingsReader,
@@ -183,7 +186,7 @@ async fn start(
     let replica =
         Replica::new(group, joined.identity, cipher, drain_delay, port, supervisor.clone());
     replica.set_ignored_backups(has_ignored_backups);
-    replica.set_status_response(api::report);
+    replica.set_status_response(muster_api::report);
     ops.joined_group(replica.clone(), reader.clone());
     let login_address = clients.login.as_ref().map(TcpListener::local_addr).transpose()?;
     let server: &'static ServerContext = Box::leak(Box::new(ServerContext {

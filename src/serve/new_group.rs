@@ -7,21 +7,21 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use muster_backup::disaster_recovery;
+use muster_base::runtime::backoff::Backoff;
+use muster_base::secrets::entropy;
 use muster_cluster::bootstrap::{self, BootstrappedReplica};
 use muster_cluster::folder::{DataFolder, FolderError};
 use muster_cluster::net::PeerTls;
 use muster_cluster::offline::{Obstacle, Vacancy};
+use muster_config::{Config, RestoreChoice};
+use muster_web::ops::Ops;
 use tokio::net::TcpListener;
 use tokio::task::block_in_place;
 use tokio::time::{Instant, timeout};
 
 use super::restore::{self, RestoreError, SelectedBackup};
 use super::{ServeError, startup};
-use crate::backup::disaster_recovery;
-use crate::config::{Config, RestoreChoice};
-use crate::runtime::backoff::Backoff;
-use crate::secrets::entropy;
-use crate::web::ops::Ops;
 
 /// Between attempts that read the backup location.
 const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));

@@ -4,19 +4,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use muster_base::net::rate_limits::RateLimits;
+use muster_base::runtime::telemetry::{LogControl, RELOAD_TARGET};
+use muster_base::secrets::entropy;
+use muster_config::{ActiveSettings, ChangeEffect, Config, SettingChange, Settings};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 
 use super::startup;
 use super::systemd::SystemdNotifier;
-use crate::config::{ActiveSettings, ChangeEffect, Config, SettingChange, Settings};
-use crate::net::rate_limits::RateLimits;
-use crate::runtime::telemetry::{LogControl, RELOAD_TARGET};
-use crate::secrets::entropy;
 
 /// Reads flags, environment and file again.
-pub type SettingsReader = Arc<dyn Fn() -> Settings + Send + Sync>;
+pub(crate) type SettingsReader = Arc<dyn Fn() -> Settings + Send + Sync>;
 
 /// The parts of a replica that follow a reload.
 #[derive(Debug)]

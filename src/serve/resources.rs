@@ -3,18 +3,18 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use muster_base::license::TrustRoots;
 use muster_cluster::net::PeerTls;
+use muster_config::Config;
+use muster_fleet::notifications::{ConsoleSettings, NotificationSender};
+use muster_identity::connectors::ConnectorOptions;
+use muster_identity::oidc_client::RelyingParty;
 use tokio::net::TcpListener;
 
 use super::certificates::CertificateReloader;
 use super::expiry::ExpiryMonitor;
 use super::listeners::ClientPorts;
 use super::{ServeError, startup};
-use crate::config::Config;
-use crate::fleet::notifications::{ConsoleSettings, NotificationSender};
-use crate::identity::connectors::ConnectorOptions;
-use crate::identity::oidc_client::RelyingParty;
-use crate::license::TrustRoots;
 
 /// Any free port.
 const LOOPBACK_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);

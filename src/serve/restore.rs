@@ -3,18 +3,20 @@
 
 use std::time::Duration;
 
-use crate::backup::disaster_recovery::{self, RestorableSnapshot};
-use crate::backup::lineage::{self, Predecessor};
-use crate::backup::{BackupError, BackupName, BackupStore, Destination, StoredBackup};
-use crate::config::Config;
-use crate::runtime::supervisor;
+use muster_backup::disaster_recovery::RestorableSnapshot;
+use muster_backup::lineage::Predecessor;
+use muster_backup::{
+    BackupError, BackupName, BackupStore, Destination, StoredBackup, disaster_recovery, lineage,
+};
+use muster_base::runtime::supervisor;
+use muster_config::Config;
 
 const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The chart has its own name for the setting.
 const SETTING: &str = "--restore (Helm: restore.backup)";
 
 #[derive(Debug, thiserror::Error)]
-pub enum RestoreError {
+pub(crate) enum RestoreError {
     #[error("cannot list the backups in {location}: {reason}")]
     List { location: String, reason: String },
     #[error(

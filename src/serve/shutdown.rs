@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use futures::future::OptionFuture;
+use muster_server::actors::audit;
 use tokio::time::timeout;
 
 use super::listeners::{Server, Servers};
 use super::{Running, Signals};
-use crate::actors::audit;
-use crate::web;
 
 /// The timeout for stopping the group, including a leadership transfer.
 const GROUP_STOP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -45,7 +44,7 @@ async fn drain_in_order(running: &mut Running) {
     // Requests of pages need the group, too. Requests of both may still need the identity provider.
     let Servers { api, login, .. } = &mut running.servers;
     let login =
-        timeout(web::SHUTDOWN_TIMEOUT, OptionFuture::from(login.as_mut().map(Server::stop)));
+        timeout(muster_web::SHUTDOWN_TIMEOUT, OptionFuture::from(login.as_mut().map(Server::stop)));
     match tokio::join!(timeout(drain_timeout, api.stop()), login).0 {
         Ok(Ok(())) => (),
         Ok(Err(error)) => tracing::warn!(%error, "the API server failed during shutdown"),
@@ -64,7 +63,7 @@ async fn drain_in_order(running: &mut Running) {
 /// Stops what runs until the exit, also after a failure. Probes are served the longest.
 pub(super) async fn stop_servers(running: Running) {
     for mut server in running.servers.login.into_iter().chain([running.servers.provider]) {
-        drop(timeout(web::SHUTDOWN_TIMEOUT, server.stop()).await);
+        drop(timeout(muster_web::SHUTDOWN_TIMEOUT, server.stop()).await);
     }
     if let Some(audit_sink) = running.audit_sink {
         // Its disk may hang. Missing records are written at the next start.

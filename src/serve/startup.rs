@@ -7,6 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use muster_api::ApiTls;
+use muster_base::license::{TrustRoot, TrustRoots};
+use muster_base::net::client_tls::TrustedRoots;
+use muster_base::runtime::clock::{Clock as _, SystemClock};
+use muster_base::secrets::entropy;
 use muster_cluster::bootstrap::{
     self, BootstrapOptions, BootstrapSettings, BootstrappedReplica, TokenDigest,
 };
@@ -15,21 +20,16 @@ use muster_cluster::folder::{self, DataFolder};
 use muster_cluster::group::{Group, GroupExit, GroupOptions, MembershipTimers, Timers};
 use muster_cluster::net::PeerTls;
 use muster_cluster::offline;
+use muster_config::{ApiTlsFiles, Config, ListenAddress, RestoreChoice};
+use muster_identity::connectors::ConnectorOptions;
+use muster_identity::oidc_client::RelyingParty;
+use muster_replica::Machine;
+use muster_server::audit_sink::{Sink, SinkOptions};
 use muster_text::pem;
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::new_group::FirstStart;
 use super::{ServeError, auto_join, join};
-use crate::api::ApiTls;
-use crate::audit::{Sink, SinkOptions};
-use crate::config::{ApiTlsFiles, Config, ListenAddress, RestoreChoice};
-use crate::identity::connectors::ConnectorOptions;
-use crate::identity::oidc_client::RelyingParty;
-use crate::license::{TrustRoot, TrustRoots};
-use crate::net::client_tls::TrustedRoots;
-use crate::replica::Machine;
-use crate::runtime::clock::{Clock as _, SystemClock};
-use crate::secrets::entropy;
 
 /// The listen backlog: large enough for a fleet that connects at once. Further clients retry after
 /// a second.
@@ -37,7 +37,7 @@ const LISTEN_BACKLOG: u32 = 4096;
 
 /// Checks the files that the configuration names and returns all errors. The file of `join-ca` is
 /// not checked, as it is only read at the first start.
-pub fn check_files(config: &Config) -> Vec<ServeError> {
+pub(crate) fn check_files(config: &Config) -> Vec<ServeError> {
     let keys = config.license_keys.iter().filter_map(|path| read_trust_root(path).err());
     let others = [
         load_api_tls(config).err(),
@@ -62,7 +62,7 @@ fn check_audit_folder(config: &Config) -> Result<(), ServeError> {
 
 /// Why other replicas would reject this one's certificate. Does not prevent a start, as the
 /// certificate can be renewed while the replica runs.
-pub fn check_peer_certificate(config: &Config) -> Option<ServeError> {
+pub(crate) fn check_peer_certificate(config: &Config) -> Option<ServeError> {
     let tls = load_peer_tls(config).ok()??;
     peer_certificate_problem(config, &tls).map(ServeError::PeerCertificate)
 }
@@ -272,7 +272,7 @@ pub(super) fn bootstrap_settings(
         let address = peer_address_from_settings(config).unwrap_or_else(|| peer_address(config));
         vec![(config.name.clone(), address)]
     } else {
-        let pair = |seed: &crate::config::InitialMember| (seed.name.clone(), seed.address.clone());
+        let pair = |seed: &muster_config::InitialMember| (seed.name.clone(), seed.address.clone());
         config.initial_cluster.iter().map(pair).collect()
     };
     Ok(BootstrapSettings::new(&config.name, &list, TokenDigest::of(token))?)

@@ -5,30 +5,30 @@
 
 use std::time::Duration;
 
-use muster_proto::auth_v2::{OidcConfig, ResourceType};
-use muster_proto::muster::log::v1::{
+use muster_base::secrets::entropy;
+use muster_config::{AuthConfig, Secret};
+use muster_identity::oidc_config::{DecryptedOidcConfig, encrypt_oidc_config};
+use muster_identity::secrets::decrypt_client_secret;
+use muster_log::{
     ConfigureAudit, ConfigureAuth, ConfigureServer, Internal, ModifyRoleBinding, RejectionKind,
     Resource,
 };
-use muster_proto::muster::v1::ClientSettings;
+use muster_pachyderm::auth_v2::{OidcConfig, ResourceType};
+use muster_proto::v1::ClientSettings;
+use muster_replica::{Call, CallError};
+use muster_server::actors::license::{Bootstrap, ClusterRegistration};
+use muster_server::actors::session::{ActivateWithRootToken, ReplaceRootToken};
+use muster_server::context::ServerContext;
+use muster_state::State;
+use muster_state::audit::Retention;
+use muster_state::auth::{bindings, principal};
+use muster_state::fleet::OWN_ID;
+use muster_state::level::Feature;
+use muster_state::secret::{token_digest, without_line_break};
 use tokio::time::Instant;
 
 use super::identity_config::{self, SetupContext};
 use super::startup;
-use crate::actors::license::{Bootstrap, ClusterRegistration};
-use crate::actors::session::{ActivateWithRootToken, ReplaceRootToken};
-use crate::config::{AuthConfig, Secret};
-use crate::context::ServerContext;
-use crate::identity::login::{DecryptedOidcConfig, encrypt_oidc_config};
-use crate::identity::provider::secrets::decrypt_client_secret;
-use crate::replica::{Call, CallError};
-use crate::secrets::entropy;
-use crate::state::State;
-use crate::state::audit::Retention;
-use crate::state::auth::{bindings, principal};
-use crate::state::fleet::OWN_ID;
-use crate::state::level::Feature;
-use crate::state::secret::{token_digest, without_line_break};
 
 const UPGRADE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);

@@ -8,10 +8,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use muster_cluster::group::RaftRole;
+use muster_replica::Replica;
 use parking_lot::{Mutex, MutexGuard};
 use sd_notify::NotifyState;
-
-use crate::replica::Replica;
 
 /// How long the start waits for other replicas. An election takes a fraction of it.
 const PEER_WAIT: Duration = Duration::from_secs(10);

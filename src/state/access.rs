@@ -1,10 +1,10 @@
 //! Access rules, which say who may send a command or call an RPC. `rpcs` has the rule of each RPC.
 
-use muster_proto::auth_v2::Permission as P;
-use muster_proto::muster::log::v1::{Caller, Rejection};
+use muster_log::{Caller, Rejection};
+use muster_pachyderm::auth_v2::Permission as P;
 
-use crate::state::State;
-use crate::state::time::LogTime;
+use crate::State;
+use crate::time::LogTime;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccessRule {

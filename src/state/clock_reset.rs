@@ -1,12 +1,11 @@
 //! Sets a state's time back. Within a group log time is monotonic; this is for restoring a state
 //! whose time a wrong clock has moved far ahead.
 
-use muster_proto::muster::log::v1::{
-    ClusterHealth, Downtime, Incident, MaintenanceWindow, ManagementRecords, Record, record::Kind,
-};
+use muster_log::record::Kind;
+use muster_log::{ClusterHealth, Downtime, Incident, MaintenanceWindow, ManagementRecords, Record};
 
-use crate::state::snapshot::StateLoadError;
-use crate::state::{LogTime, State};
+use crate::snapshot::StateLoadError;
+use crate::{LogTime, State};
 
 impl State {
     /// The same state at the earlier time `now`. Events later than `now` are set to `now`. What has

@@ -2,13 +2,14 @@
 //! `ReplicatedCommand`, in the file of its noun.
 
 use muster_hooks::mutant;
-use muster_proto::muster::log::v1::{Done, Rejection, command::Kind, reply};
+use muster_log::command::Kind;
+use muster_log::{Done, Rejection, reply};
 
-use crate::state::access::AccessRule;
-use crate::state::audit::command_records::{RecordPolicy, sanitized};
-use crate::state::auth::principal::Principal;
-use crate::state::level::Feature;
-use crate::state::{State, limits};
+use crate::access::AccessRule;
+use crate::audit::command_records::{RecordPolicy, sanitized};
+use crate::auth::principal::Principal;
+use crate::level::Feature;
+use crate::{State, limits};
 
 pub(super) const DONE: reply::Kind = reply::Kind::Done(Done {});
 

@@ -4,21 +4,21 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     ActivateEnterprise, Beat, BeatOutcome, BootstrapEnterprise, DeactivateEnterprise,
     EnterpriseState, HeartbeatEnterprise, License, LicenseState, Rejection, RejectionKind, reply,
 };
+use muster_pachyderm::auth_v2::Permission;
 
-use crate::state::access::AccessRule::{self, PermissionIfAuthOn};
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::fleet;
-use crate::state::license::{self, StoredLicense};
-use crate::state::quarantine::Quarantine;
-use crate::state::secret::{self, Digest};
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::access::AccessRule::PermissionIfAuthOn;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::license::StoredLicense;
+use crate::quarantine::Quarantine;
+use crate::secret::Digest;
+use crate::time::LogTime;
+use crate::{State, fleet, license, limits, rejection, secret};
 
 #[derive(Clone, Debug, Default)]
 pub struct Enterprise {

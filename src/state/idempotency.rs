@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use imbl::{OrdMap, Vector};
-use muster_proto::muster::log::v1::{Command, Rejection, RejectionKind, Reply, command};
+use muster_log::{Command, Rejection, RejectionKind, Reply, command};
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 
-use crate::state::secret::Digest;
-use crate::state::time::LogTime;
-use crate::state::{limits, rejection};
+use crate::secret::Digest;
+use crate::time::LogTime;
+use crate::{limits, rejection};
 
 /// The newest responses. Rejections are not cached: they changed nothing, so a retry is executed.
 #[derive(Clone, Debug, Default)]

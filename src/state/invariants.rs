@@ -1,10 +1,10 @@
 //! Invariants of the state. A replica that finds a broken one stops.
 
-use crate::state::audit::AuditLog;
-use crate::state::auth::bindings::Resource;
-use crate::state::auth::{principal, roles};
-use crate::state::identity::{IdentityState, clients, connectors};
-use crate::state::{State, limits};
+use crate::audit::AuditLog;
+use crate::auth::bindings::Resource;
+use crate::auth::{principal, roles};
+use crate::identity::{IdentityState, clients, connectors};
+use crate::{State, limits};
 
 /// The name of the first broken invariant, or none.
 ///

@@ -3,7 +3,7 @@
 //! group's level is raised. The leader raises it with a log entry once all voters support the new
 //! level.
 
-use crate::state::State;
+use crate::State;
 
 /// The level of a group whose log has no entry that sets one.
 pub const OLDEST: u32 = 1;

@@ -1,17 +1,17 @@
 use std::sync::Arc;
 
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     ActivateLicense, FleetEvent, FleetEventKind, License, LicenseActivated, LicenseState,
     Rejection, RejectionKind, reply,
 };
+use muster_pachyderm::auth_v2::Permission;
 use prost_types::Timestamp;
 
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::ReplicatedCommand;
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::ReplicatedCommand;
+use crate::time::LogTime;
+use crate::{State, limits, rejection};
 
 #[derive(Clone, Debug, Default)]
 pub struct StoredLicense {

@@ -5,18 +5,19 @@
 
 use std::sync::Arc;
 
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     EnterpriseState, JoinLicenseServer, LicenseServerTie, Rejection, RejectionKind,
     TakeLicenseServerAnswer, reply,
 };
+use muster_pachyderm::auth_v2::Permission;
 
-use crate::state::access::AccessRule::{self, PermissionIfAuthOn};
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::enterprise::LicenseRegistration;
-use crate::state::secret::{self, Digest};
-use crate::state::{State, license, limits, rejection};
+use crate::access::AccessRule;
+use crate::access::AccessRule::PermissionIfAuthOn;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::enterprise::LicenseRegistration;
+use crate::secret::Digest;
+use crate::{State, license, limits, rejection, secret};
 
 /// Stores the registration after the license server has accepted it and sent its license.
 impl ReplicatedCommand for JoinLicenseServer {

@@ -1,8 +1,8 @@
 //! All limits of the state, each with its reason.
 
-use muster_proto::muster::log::v1::{Rejection, RejectionKind};
+use muster_log::{Rejection, RejectionKind};
 
-use crate::state::rejection;
+use crate::rejection;
 
 /// Registered clusters: the design target of one million, with a small margin.
 pub const CLUSTERS_MAX: usize = 1 << 20;

@@ -2,11 +2,11 @@
 //! and no name may reverse the text around it. Existing names stay valid. Names from identity
 //! providers are not checked.
 
-use muster_proto::muster::log::v1::{Rejection, RejectionKind};
+use muster_log::{Rejection, RejectionKind};
 use muster_text::escape;
 
-use crate::state::auth::bindings::Resource;
-use crate::state::{State, rejection};
+use crate::auth::bindings::Resource;
+use crate::{State, rejection};
 
 pub(super) fn check_visible(field: &'static str, text: &str) -> Result<(), Rejection> {
     if text.chars().any(escape::is_invisible) {

@@ -7,18 +7,18 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
-    ConfirmRestore, QuarantineRecord, Rejection, RestoreCause, StrayRecord, StrayRecords,
-    record::Kind, reply,
+use muster_log::record::Kind;
+use muster_log::{
+    ConfirmRestore, QuarantineRecord, Rejection, RestoreCause, StrayRecord, StrayRecords, reply,
 };
+use muster_pachyderm::auth_v2::Permission;
 
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::snapshot::{RecordChunks, StateLoadError};
-use crate::state::time::LogTime;
-use crate::state::{State, limits};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::snapshot::{RecordChunks, StateLoadError};
+use crate::time::LogTime;
+use crate::{State, limits};
 
 #[derive(Clone, Debug, Default)]
 pub struct Quarantine {

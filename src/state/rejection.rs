@@ -1,4 +1,4 @@
-use muster_proto::muster::log::v1::{Rejection, RejectionKind};
+use muster_log::{Rejection, RejectionKind};
 
 pub fn new(kind: RejectionKind) -> Rejection {
     Rejection { kind: kind.into(), ..Rejection::default() }

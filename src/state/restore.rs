@@ -1,10 +1,10 @@
 //! The first state of a new group: restored from a snapshot, or recovered from the only surviving
 //! replica of a group that lost its quorum.
 
-use muster_proto::muster::log::v1::RestoreCause;
+use muster_log::RestoreCause;
 
-use crate::state::State;
-use crate::state::time::LogTime;
+use crate::State;
+use crate::time::LogTime;
 
 /// Added to the log index, so that no client of the previous group sees a smaller index than
 /// before, even if that group was ahead of the snapshot. A year at 1,000 entries per second.

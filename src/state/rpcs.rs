@@ -4,8 +4,7 @@
 //! An RPC that sends a command has the access rule of the command, which is authorized when it is
 //! applied.
 
-use muster_proto::auth_v2::Permission as P;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     AcknowledgeIncidents, ActivateAuth, ActivateEnterprise, ActivateLicense, AddCluster,
     ConfigureAuth, ConfigureIdentity, ConfirmPolicies, ConfirmRestore, CreateClient,
     CreateConnector, CreateEnrollmentToken, DeactivateAuth, DeactivateEnterprise, DeclareOutage,
@@ -17,14 +16,14 @@ use muster_proto::muster::log::v1::{
     SetClusterAttributes, SetGroups, SetReceiver, StartMaintenance, SubmitSecrets, UnlockPassword,
     UnlockUser, UpdateClient, UpdateCluster, UpdateConnector,
 };
+use muster_pachyderm::auth_v2::Permission as P;
 
 use self::AuditPolicy::{Always, Deferred, Denials};
 use self::RateClass::{General, Health, Heartbeat, LoginFinish, LoginStart};
-use crate::state::access::AccessRule::{
-    self, Open, Permission, PermissionIfAuthOn, Token, TokenIfAuthOn, View,
-};
-use crate::state::command::ReplicatedCommand as _;
-use crate::state::limits;
+use crate::access::AccessRule;
+use crate::access::AccessRule::{Open, Permission, PermissionIfAuthOn, Token, TokenIfAuthOn, View};
+use crate::command::ReplicatedCommand as _;
+use crate::limits;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Rpc {

@@ -1,10 +1,10 @@
 //! Digests of secrets, which are not stored themselves.
 
 use aws_lc_rs::constant_time;
-use muster_proto::muster::log::v1::{Rejection, RejectionKind};
+use muster_log::{Rejection, RejectionKind};
 use sha2::{Digest as _, Sha256};
 
-use crate::state::rejection;
+use crate::rejection;
 
 /// A SHA-256 digest.
 pub type Digest = [u8; 32];

@@ -1,11 +1,9 @@
-use muster_proto::muster::log::v1::{
-    ConfigureServer, Rejection, RejectionKind, ServerConfigured, reply,
-};
+use muster_log::{ConfigureServer, Rejection, RejectionKind, ServerConfigured, reply};
 
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::ReplicatedCommand;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::ReplicatedCommand;
+use crate::{State, limits, rejection};
 
 /// The group's public identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

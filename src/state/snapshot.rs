@@ -3,25 +3,26 @@
 use std::sync::Arc;
 
 use muster_hooks::mutant;
-use muster_proto::muster::log::v1::{
+use muster_log::record::Kind;
+use muster_log::{
     AnswerRecord, AnswerRecords, ClusterRecord, ClusterRecords, EnterpriseRecord, Record,
-    ServerRecord, Summary, record::Kind,
+    ServerRecord, Summary,
 };
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 
-use crate::state::auth::unused_root_token::UnusedRoot;
-use crate::state::enterprise::{Enterprise, LicenseRegistration};
-use crate::state::fleet::{Cluster, Fleet, OtherSecrets, PreviousSecret, Texts};
-use crate::state::idempotency::{CachedResponse, IdempotencyCache};
-use crate::state::license::StoredLicense;
-use crate::state::monitoring::attributes::{Attributes, Report};
-use crate::state::monitoring::health::ClusterHealth;
-use crate::state::monitoring::status::Status;
-use crate::state::secret::Digest;
-use crate::state::server_info::ServerInfo;
-use crate::state::time::LogTime;
-use crate::state::{State, level, limits, notifications};
+use crate::auth::unused_root_token::UnusedRoot;
+use crate::enterprise::{Enterprise, LicenseRegistration};
+use crate::fleet::{Cluster, Fleet, OtherSecrets, PreviousSecret, Texts};
+use crate::idempotency::{CachedResponse, IdempotencyCache};
+use crate::license::StoredLicense;
+use crate::monitoring::attributes::{Attributes, Report};
+use crate::monitoring::health::ClusterHealth;
+use crate::monitoring::status::Status;
+use crate::secret::Digest;
+use crate::server_info::ServerInfo;
+use crate::time::LogTime;
+use crate::{State, level, limits, notifications};
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StateLoadError {

@@ -3,11 +3,10 @@
 use actix_web::HttpRequest;
 use actix_web::http::Method;
 use actix_web::http::header::{HOST, X_FORWARDED_FOR, X_FORWARDED_HOST};
-use openidconnect::url::{Host, Url};
+use muster_base::net::address::Address;
+use muster_server::context::ServerContext;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
-
-use crate::context::ServerContext;
-use crate::net::address::Address;
+use url::{Host, Url};
 
 const OTHER_ORIGIN: &str = "This request comes from another website, so nothing was done. If \
     Muster is behind a proxy, set --console-url to the address that the browser shows.";

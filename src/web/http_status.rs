@@ -3,11 +3,10 @@
 //! `UNIMPLEMENTED` or `INTERNAL`.
 
 use actix_web::http::StatusCode;
-use muster_proto::muster::log::v1::RejectionKind as Kind;
+use muster_log::RejectionKind as Kind;
+use muster_replica::status::rejection;
+use muster_state::audit::rejection_name;
 use tonic::{Code, Status};
-
-use crate::api;
-use crate::state::audit::rejection_name;
 
 /// The rejections whose code would give a wrong status.
 const REJECTIONS: [(Kind, StatusCode); 17] = [
@@ -57,7 +56,7 @@ pub(super) fn reason(status: &Status) -> &'static str {
 
 fn classify(status: &Status) -> (StatusCode, &'static str) {
     let by_code = of_code(status.code());
-    if let Some(rejection) = api::rejection(status) {
+    if let Some(rejection) = rejection(status) {
         let special = REJECTIONS.into_iter().find(|(kind, _)| *kind == rejection.kind());
         return (special.map_or(by_code.0, |it| it.1), rejection_name(rejection.kind()));
     }
@@ -90,9 +89,10 @@ fn of_code(code: Code) -> (StatusCode, &'static str) {
 
 #[cfg(test)]
 mod tests {
+    use muster_replica::{CallError, NotDone};
+    use muster_state::rejection;
+
     use super::*;
-    use crate::replica::{CallError, NotDone};
-    use crate::state::rejection;
 
     #[test]
     fn only_a_quarantine_is_a_rejection_with_a_server_error() {

@@ -5,6 +5,9 @@ use std::future::ready;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
+use muster_base::net::connection_limits::Connections;
+use muster_server::context::ServerContext;
+use muster_server::local_api::{Handler, LocalApi, ResponseFuture};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::header::{ACCEPT, CONTENT_TYPE, HOST, LOCATION, ORIGIN, RETRY_AFTER};
@@ -14,9 +17,6 @@ use tonic::transport::server::TcpConnectInfo;
 
 use super::workers::{Pages, plain_text};
 use super::{callback, console, json_api};
-use crate::api::{Handler, LocalApi, ResponseFuture};
-use crate::context::ServerContext;
-use crate::net::connection_limits::Connections;
 
 /// The health check for load balancers that cannot use another port.
 const READY_PATH: &str = "/readyz";

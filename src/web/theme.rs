@@ -3,9 +3,8 @@
 use std::sync::OnceLock;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use muster_config::Brand;
 use sha2::{Digest as _, Sha256};
-
-use crate::config::Brand;
 
 static THEME: OnceLock<Theme> = OnceLock::new();
 

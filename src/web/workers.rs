@@ -18,6 +18,9 @@ use bytes::Bytes;
 use futures::{FutureExt as _, TryStreamExt as _};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody};
+use muster_base::net::connection_limits::Connection;
+use muster_base::runtime::supervisor::Supervisor;
+use muster_server::local_api::{Handler, ResponseFuture};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::LocalSet;
 use tokio_stream::wrappers::ReceiverStream;
@@ -30,9 +33,6 @@ use tonic::codegen::http::{HeaderValue, Method, Request, Response, StatusCode};
 use tonic::transport::server::TcpConnectInfo;
 
 use super::server::Encrypted;
-use crate::api::{Handler, ResponseFuture};
-use crate::net::connection_limits::Connection;
-use crate::runtime::supervisor::Supervisor;
 
 /// Long operations run on other threads.
 const THREADS: usize = 2;

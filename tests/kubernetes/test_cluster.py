@@ -21,6 +21,7 @@ from secrets_script import keep_installations_apart, renew_with_all_names
 from upgrade_check import check_a_group_that_it_cannot_reach, check_before_the_first_sync, check_during_a_dns_outage
 
 RELEASED = os.environ.get("MUSTER_TEST_RELEASED")
+RELEASED_LEVEL, LEVEL = 3, 3
 
 
 def upgrade_and_drain(node):
@@ -48,11 +49,12 @@ def upgrade_and_drain(node):
     release.test()
     assert identities(release.wait_voters(3)) == identities(before)
 
-    if RELEASED:
-        until(
-            "feature level 3",
-            lambda: {it["status"]["feature_level"] for it in release.wait_voters(3)["replicas"]} == {3},
-        )
+    # A release with a lower feature level cannot return.
+    def levels(group):
+        return {it["status"]["feature_level"] for it in group["replicas"]}
+
+    until("the newest feature level", lambda: levels(release.wait_voters(3)) == {LEVEL})
+    if RELEASED and RELEASED_LEVEL < LEVEL:
         release.refused_upgrade(image={"tag": "released"})
 
     # A drain evicts one pod at a time.

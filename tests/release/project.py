@@ -54,9 +54,8 @@ class Project:
             shutil.copy(ROOT / name, root)
         (root / "src").mkdir()
         (root / "src/main.rs").touch()
-        for folder, name in [(".", "muster"), ("src", "muster-server")]:
-            manifest = f'[package]\nname = "{name}"\nversion = "{version}"\nedition = "2024"\n'
-            (root / folder / "Cargo.toml").write_text(manifest)
+        package = '[package]\nname = "muster"\nversion.workspace = true\nedition = "2024"\n'
+        (root / "Cargo.toml").write_text(f'{package}[workspace.package]\nversion = "{version}"\n')
         for chart in ["muster", "muster-agent"]:
             self.edit(f"deploy/helm/{chart}/Chart.yaml", "^(version|appVersion): .*", rf"\1: {version}")
         run("cargo", "generate-lockfile", "--offline", cwd=root)

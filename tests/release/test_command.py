@@ -56,7 +56,6 @@ def test_compiling_elsewhere_gives_the_same_bytes(project, release, binaries, im
 @pytest.mark.parametrize(
     ("file", "key"),
     [
-        ("src/Cargo.toml", "version"),
         ("deploy/helm/muster/Chart.yaml", "version"),
         ("deploy/helm/muster-agent/Chart.yaml", "appVersion"),
     ],

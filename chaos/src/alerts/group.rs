@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use muster::fleet::notifications::dispatcher::{Dispatcher, Plan};
-use muster::fleet::notifications::message::{Message, SendError};
-use muster::fleet::schedule::EvaluationSchedule;
-use muster::state::secret::cluster_secret_digest;
-use muster::state::{LogTime, State, level};
-use muster_proto::muster::log::v1::{
+use muster_fleet::notifications::dispatcher::{Dispatcher, Plan};
+use muster_fleet::notifications::message::{Message, SendError};
+use muster_fleet::schedule::EvaluationSchedule;
+use muster_log::caller::Who;
+use muster_log::command::Kind;
+use muster_log::{
     ActivateLicense, AddCluster, Beat, Caller, Command, EvaluateFleet, GroupMemberState, Internal,
     Label, License, MaintenanceWindow, ReceiverKind, ReceiverSettings, RecordHeartbeats,
-    SetClusterAttributes, SetReceiver, StartMaintenance, caller::Who, command::Kind, reply,
+    SetClusterAttributes, SetReceiver, StartMaintenance, reply,
 };
+use muster_state::secret::cluster_secret_digest;
+use muster_state::{LogTime, State, level};
 use prost_types::Timestamp;
 
 use super::scenario::{Cluster, MINUTE, REGIONS, Receiver, Scenario, Silence};

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use muster::fleet::notifications::message::{Message, Notice, PageAction};
-use muster::state::incidents::IncidentExt as _;
-use muster_proto::muster::log::v1::{Incident, IncidentChange, IncidentKind};
+use muster_fleet::notifications::message::{Message, Notice, PageAction};
+use muster_log::{Incident, IncidentChange, IncidentKind};
+use muster_state::incidents::IncidentExt as _;
 
 #[derive(Debug, Default)]
 pub(super) struct Inbox {

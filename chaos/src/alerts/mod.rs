@@ -8,11 +8,11 @@ mod simulation;
 
 use clap::Args;
 use muster_hooks::Mutant;
+use scenario::Scenario;
+use simulation::Outcome;
 
 use crate::history::TestResult;
 use crate::report;
-use scenario::Scenario;
-use simulation::Outcome;
 
 /// The invariant that must detect each mutant.
 const MUTANTS: [(Mutant, Invariant); 3] = [

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::Range;
 
-use muster_proto::muster::log::v1::{ReceiverKind, Severity};
+use muster_log::{ReceiverKind, Severity};
 
 use crate::random::SeededRng;
 

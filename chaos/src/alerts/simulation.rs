@@ -5,8 +5,8 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use muster::fleet::notifications::message::{Message, Notice, SendError};
-use muster_proto::muster::log::v1::FleetEventKind;
+use muster_fleet::notifications::message::{Message, Notice, SendError};
+use muster_log::FleetEventKind;
 
 use super::group::{Group, INTERVAL, second_of};
 use super::inbox::{Inbox, notices_of};

@@ -15,10 +15,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use muster::state::State;
-use muster_proto::muster::log::v1::{
-    Command, RejectionKind, Reply, caller::Who, command::Kind, reply,
-};
+use muster_log::caller::Who;
+use muster_log::command::Kind;
+use muster_log::{Command, RejectionKind, Reply, reply};
+use muster_state::State;
 
 use crate::checks::{Violation, require};
 
@@ -290,7 +290,7 @@ impl AuthModel {
 
     pub(crate) fn check_state(&self, state: &State) -> Result<(), Violation> {
         let tokens = state.auth().tokens();
-        let unexpired = |(digest, token): (&[u8; 32], &muster::state::auth::tokens::AuthToken)| {
+        let unexpired = |(digest, token): (&[u8; 32], &muster_state::auth::tokens::AuthToken)| {
             let known = self.tokens.get(digest.as_slice());
             known.is_some_and(|it| *it.0 == *token.subject && it.1 == token.expires.0)
         };

@@ -1,10 +1,10 @@
 //! DUR-1: applied entries are on the disks of a quorum. DUR-2: after any power cut the log can be
 //! opened. It contains all synced data, and beyond that only a prefix of the unsynced writes.
 
-use super::{Violation, require};
 use muster_cluster::members::Conf;
 use muster_cluster::types::ReplicaId;
 
+use super::{Violation, require};
 use crate::checks::log_model::{DiskLogModel, EntryDigest, LogModel};
 use crate::simulation::network::NodeIndex;
 use crate::simulation::replica::node_of;

@@ -1,8 +1,8 @@
 //! ACT-1: the activation of an enterprise server is in one of its defined steps after every entry.
 //! Auth is active only with exactly one token, which is root's, and root's role binding.
 
-use muster::state::State;
-use muster::state::auth::bindings::Resource;
+use muster_state::State;
+use muster_state::auth::bindings::Resource;
 
 use super::{Violation, require};
 use crate::load::enterprise_cycle::SERVER_ID;

@@ -2,8 +2,9 @@
 //! low disk rejects them.
 
 use bytes::Bytes;
-use muster::state::command::grows_state;
-use muster_proto::muster::log::v1::{Command, command::Kind};
+use muster_log::Command;
+use muster_log::command::Kind;
+use muster_state::command::grows_state;
 use prost::Message as _;
 
 use super::{Violation, require};

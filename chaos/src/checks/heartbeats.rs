@@ -3,13 +3,11 @@
 //! state.
 
 use bytes::Bytes;
-use muster::actors::heartbeat::{check_heartbeat_locally, heartbeat_results};
-use muster::replica::CallError;
-use muster::state::State;
-use muster_proto::muster::log::v1::command::Kind;
-use muster_proto::muster::log::v1::{
-    BeatOutcome, Command, RecordHeartbeats, RejectionKind, Reply, reply,
-};
+use muster_log::command::Kind;
+use muster_log::{BeatOutcome, Command, RecordHeartbeats, RejectionKind, Reply, reply};
+use muster_replica::CallError;
+use muster_replica::heartbeats::{check_heartbeat_locally, heartbeat_results};
+use muster_state::State;
 use prost::Message as _;
 
 use super::{Violation, require};

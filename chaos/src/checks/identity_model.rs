@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster_proto::muster::log::v1::{RejectionKind, command::Kind};
+use muster_log::RejectionKind;
+use muster_log::command::Kind;
 
 /// The configuration according to the responses.
 #[derive(Clone, Debug, Default)]

@@ -9,13 +9,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use muster::replica::Machine;
-use muster::state::invariants::first_broken;
 use muster_cluster::client_sessions::{Envelope, next_log_time};
 use muster_cluster::log::LogEntry;
 use muster_cluster::state_machine::{CommittedCommand, StateMachine};
 use muster_cluster::types::{ReplicaId, RequestId, Timestamp};
-use muster_proto::muster::log::v1::{Command, Reply};
+use muster_log::{Command, Reply};
+use muster_replica::Machine;
+use muster_state::invariants::first_broken;
 use prost::Message as _;
 
 use crate::checks::authorization::AuthModel;

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use muster_proto::muster::log::v1::{
-    BeatOutcome, Command, License, RejectionKind, Reply, command::Kind, reply,
-};
+use muster_log::command::Kind;
+use muster_log::{BeatOutcome, Command, License, RejectionKind, Reply, reply};
 use prost::Message as _;
 
 use crate::checks::identity_model::IdentityModel;

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use muster::state::State;
-use muster_proto::muster::log::v1::{Caller, License, caller::Who};
+use muster_log::caller::Who;
+use muster_log::{Caller, License};
+use muster_state::State;
 
 use crate::load::commands::{TOKEN_COUNT, digest_of_token};
 use crate::simulation::hash::StableHasher;

@@ -21,7 +21,7 @@ const FUTURE_SECONDS: u64 = START_SECONDS.unsigned_abs() + (1 << 20);
 /// An encoded command for each field of the command's `oneof`, in the order of the schema.
 pub(super) fn one_command_per_kind() -> Vec<Bytes> {
     // The descriptors are built into this program.
-    let Ok(set) = FileDescriptorSet::decode(muster_proto::DESCRIPTORS) else { return Vec::new() };
+    let Ok(set) = FileDescriptorSet::decode(muster_log::DESCRIPTORS) else { return Vec::new() };
     let schema = Schema::of(&set);
     let Some(command) = schema.messages.get(COMMAND) else { return Vec::new() };
     let (kinds, mut common): (Vec<_>, Vec<_>) =
@@ -126,7 +126,7 @@ fn number_value(name: &str) -> u64 {
 mod tests {
     use std::collections::BTreeSet;
 
-    use muster_proto::muster::log::v1::Command;
+    use muster_log::Command;
 
     use super::*;
 

@@ -9,7 +9,7 @@ use muster_cluster::client_sessions::Envelope;
 use muster_cluster::core::message::PeerMessage;
 use muster_cluster::log::LogEntry;
 use muster_cluster::members::StoredConf;
-use muster_proto::muster::log::v1::Command;
+use muster_log::Command;
 use prost::Message as _;
 
 use crate::corpus::generated;

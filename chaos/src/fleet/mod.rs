@@ -5,10 +5,10 @@ mod scenarios;
 mod simulation;
 
 use clap::Args;
+use scenarios::SCENARIOS;
 
 use crate::history::TestResult;
 use crate::report;
-use scenarios::SCENARIOS;
 
 /// Simulate the health evaluation of a fleet while Muster, its leader, the network and clocks fail.
 /// Prints how many clusters got which state, and fails if a running cluster is reported as a

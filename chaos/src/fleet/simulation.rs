@@ -2,14 +2,16 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 
-use muster::fleet::schedule::EvaluationSchedule;
-use muster::state::monitoring::status::Status;
-use muster::state::secret::cluster_secret_digest;
-use muster::state::{LogTime, State, level};
-use muster_proto::muster::log::v1::{
+use muster_fleet::schedule::EvaluationSchedule;
+use muster_log::caller::Who;
+use muster_log::command::Kind;
+use muster_log::{
     ActivateLicense, AddCluster, Beat, Caller, Command, EvaluateFleet, Internal, License,
-    RecordHeartbeats, Severity, caller::Who, command::Kind,
+    RecordHeartbeats, Severity,
 };
+use muster_state::monitoring::status::Status;
+use muster_state::secret::cluster_secret_digest;
+use muster_state::{LogTime, State, level};
 use prost_types::Timestamp;
 
 use super::scenarios::Scenario;

@@ -1,10 +1,9 @@
 use std::fmt;
 use std::process::ExitCode;
 
-use super::Record;
 use super::certificate::{self, FailureCause, KeyResult};
 use super::events::{self, InvalidHistory, KeyEvent};
-use super::wgl;
+use super::{Record, wgl};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HistoryReport {

@@ -14,10 +14,9 @@ mod wgl;
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
 pub(crate) use check::{HistoryReport, TestResult, check_history};
 pub(crate) use file::{read, write};
+use serde::{Deserialize, Serialize};
 
 pub(crate) const LICENSE_KEY: &str = "license";
 pub(crate) const TOKEN_PREFIX: &str = "token-";

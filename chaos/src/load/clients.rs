@@ -2,11 +2,11 @@
 //! of unknown outcome are often retried with the same request id at another replica.
 
 use bytes::Bytes;
-use muster::replica::{CallError, NotDone};
 use muster_cluster::core::Input;
 use muster_cluster::group::{MayBeDone, NotDone as GroupNotDone, ProposeError};
 use muster_cluster::state_machine::StateMachine as _;
 use muster_cluster::types::RequestId;
+use muster_replica::{CallError, NotDone};
 
 use crate::checks::Violation;
 use crate::checks::growth::is_proposed_as_growing;

@@ -3,15 +3,17 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use muster::state::secret::{cluster_secret_digest, token_digest};
-use muster_proto::auth_v2::ResourceType;
-use muster_proto::muster::log::v1::{
+use muster_log::caller::Who;
+use muster_log::command::Kind;
+use muster_log::{
     ActivateAuth, ActivateEnterprise, ActivateLicense, AddCluster, Anonymous, Beat, Caller,
     Command, DeactivateAuth, DeleteCluster, DeleteExpiredTokens, ForgetRevokedTokens,
     HeartbeatEnterprise, Internal, IssueRobotToken, License, ModifyRoleBinding, RecordHeartbeats,
     RemoveLicenseAndClusters, Resource, RestoreToken, RevokeToken, RevokeTokensOf, RotateRootToken,
-    UpdateCluster, caller::Who, command::Kind,
+    UpdateCluster,
 };
+use muster_pachyderm::auth_v2::ResourceType;
+use muster_state::secret::{cluster_secret_digest, token_digest};
 use prost::Message as _;
 use prost_types::Timestamp;
 

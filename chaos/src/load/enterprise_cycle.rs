@@ -2,10 +2,11 @@
 //! enterprise, auth, and back.
 
 use bytes::Bytes;
-use muster_proto::muster::log::v1::{
+use muster_log::caller::Who;
+use muster_log::command::Kind;
+use muster_log::{
     ActivateAuth, ActivateEnterprise, ActivateLicense, AddCluster, Beat, Caller, Command,
-    DeactivateAuth, DeactivateEnterprise, License, RemoveLicenseAndClusters, caller::Who,
-    command::Kind,
+    DeactivateAuth, DeactivateEnterprise, License, RemoveLicenseAndClusters,
 };
 use prost::Message as _;
 use prost_types::Timestamp;

@@ -1,6 +1,7 @@
-use muster_proto::muster::log::v1::{
+use muster_log::command::Kind;
+use muster_log::{
     Connector, CreateClient, CreateConnector, DeleteClient, DeleteConnector, DeleteIdentity,
-    OidcClient, UpdateConnector, command::Kind,
+    OidcClient, UpdateConnector,
 };
 
 use crate::random::SeededRng;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use muster::state::State;
 use muster_cluster::types::RequestId;
-use muster_proto::muster::log::v1::{
-    Beat, BeatOutcome, Caller, Command, RejectionKind, Reply, caller::Who, command::Kind, reply,
-};
+use muster_log::caller::Who;
+use muster_log::command::Kind;
+use muster_log::{Beat, BeatOutcome, Caller, Command, RejectionKind, Reply, reply};
+use muster_state::State;
 use prost::Message as _;
 
 use crate::checks::oracle::Oracle;
@@ -94,7 +94,7 @@ impl HistoryRecorder {
 
     pub(crate) fn record_read(&mut self, time: u64, id: u64, index: u64, state: &State) {
         let Some(invocations) = self.pending.remove(&id) else { return };
-        let row = |cluster: &muster::state::fleet::Cluster| ClusterRow {
+        let row = |cluster: &muster_state::fleet::Cluster| ClusterRow {
             address: Some(cluster.address().to_owned()),
             user_address: Some(cluster.user_address().to_owned()),
             version: Some(cluster.version().to_owned()),

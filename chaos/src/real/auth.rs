@@ -5,12 +5,12 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use muster_proto::auth_v2::ActivateRequest;
-use muster_proto::auth_v2::api_client::ApiClient as AuthClient;
-use muster_proto::enterprise_v2::ActivateRequest as JoinRequest;
-use muster_proto::enterprise_v2::api_client::ApiClient as EnterpriseClient;
-use muster_proto::license_v2::AddClusterRequest;
-use muster_proto::license_v2::api_client::ApiClient as LicenseClient;
+use muster_pachyderm::auth_v2::ActivateRequest;
+use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
+use muster_pachyderm::enterprise_v2::ActivateRequest as JoinRequest;
+use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
+use muster_pachyderm::license_v2::AddClusterRequest;
+use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
 use tokio::time::{sleep, timeout};
 use tonic::metadata::MetadataValue;
 use tonic::service::interceptor::InterceptedService;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::Duration;
 
-use muster_proto::muster::v1::replica_client::ReplicaClient;
-use muster_proto::muster::v1::{GroupStatus, GroupStatusRequest};
+use muster_proto::v1::replica_client::ReplicaClient;
+use muster_proto::v1::{GroupStatus, GroupStatusRequest};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::auth;

@@ -26,13 +26,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::Args;
+use environment::{Environment, path_text};
+use faults::FaultKind;
 use tokio::process::Command;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::history::TestResult;
 use crate::report::print_line;
-use environment::{Environment, path_text};
-use faults::FaultKind;
 
 /// Folder for logs, data and histories of runs.
 const RUNS_FOLDER: &str = "target/chaos-real";

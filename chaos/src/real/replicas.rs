@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use muster_proto::muster::v1::replica_client::ReplicaClient;
-use muster_proto::muster::v1::{
+use muster_proto::v1::replica_client::ReplicaClient;
+use muster_proto::v1::{
     ReplicaStatus, Role, SaveSnapshotRequest, StatusRequest, TransferLeaderRequest,
 };
 use tokio::time::{Instant, sleep, timeout};

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use muster_proto::auth_v2::api_client::ApiClient as AuthClient;
-use muster_proto::auth_v2::{
+use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
+use muster_pachyderm::auth_v2::{
     RestoreAuthTokenRequest, RevokeAuthTokenRequest, RevokeAuthTokensForUserRequest, TokenInfo,
     WhoAmIRequest,
 };
-use muster_proto::license_v2::api_client::ApiClient;
-use muster_proto::license_v2::{
+use muster_pachyderm::license_v2::api_client::ApiClient;
+use muster_pachyderm::license_v2::{
     ActivateRequest, AddClusterRequest, DeleteClusterRequest, GetActivationCodeRequest,
     HeartbeatRequest, ListClustersRequest, UpdateClusterRequest,
 };

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use muster_cluster::snapshot;
-use muster_proto::license_v2::ListClustersRequest;
-use muster_proto::license_v2::api_client::ApiClient;
-use muster_proto::muster::log::v1::Record;
-use muster_proto::muster::log::v1::record::Kind;
+use muster_log::Record;
+use muster_log::record::Kind;
+use muster_pachyderm::license_v2::ListClustersRequest;
+use muster_pachyderm::license_v2::api_client::ApiClient;
 use prost::Message as _;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -183,9 +183,7 @@ fn compare_records(saved: &[Record], restored: &[Record]) -> Result<(), String> 
 
 #[cfg(test)]
 mod tests {
-    use muster_proto::muster::log::v1::{
-        ClusterRecord, ClusterRecords, License, QuarantineRecord, Summary,
-    };
+    use muster_log::{ClusterRecord, ClusterRecords, License, QuarantineRecord, Summary};
 
     use super::*;
 

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use super::auth;
 use super::capabilities::{Capabilities, Capability};
 use super::clients::{self, ClientContext};
 use super::environment::{Environment, path_text};
@@ -17,7 +16,7 @@ use super::recorder::Recorder;
 use super::replicas::Replicas;
 use super::restore::{check_recovery, check_restore};
 use super::subprocess::run_program;
-use super::{RealArgs, report};
+use super::{RealArgs, auth, report};
 use crate::history::{self, HistoryReport, TestResult};
 use crate::random::SeededRng;
 

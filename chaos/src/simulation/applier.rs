@@ -1,11 +1,11 @@
 //! The applier of a process: applies committed entries to the state machine, sends responses to
 //! clients and reports progress to the core.
 
-use muster::replica::Machine;
 use muster_cluster::client_sessions::{AppliedResponse, ReplicatedState};
 use muster_cluster::core::Input;
 use muster_cluster::log::LogEntry;
 use muster_cluster::snapshot::{FileSnapshots, SnapshotError, SnapshotMeta, SnapshotStore};
+use muster_replica::Machine;
 
 use crate::checks::log_model::EntryDigest;
 use crate::checks::visible_state::visible_state_hash;

@@ -3,13 +3,11 @@
 use muster_cluster::core::{Input, Output};
 use muster_cluster::net::Lane;
 
-use crate::checks::bounds;
 use crate::checks::log_model::EntryDigest;
-use crate::checks::membership::MembershipChecks;
-use crate::checks::membership::is_single_voter;
+use crate::checks::membership::{MembershipChecks, is_single_voter};
 use crate::checks::peer_messages::{self, DiskClaim, RaftMessageHeader};
 use crate::checks::votes::Votes;
-use crate::checks::{Violation, require};
+use crate::checks::{Violation, bounds, require};
 use crate::simulation::network::NodeIndex;
 use crate::simulation::replica::{ApplierJob, LogWriterJob, Process, node_of, replica_id};
 use crate::simulation::simulator::{ProcessEvent, Simulation};

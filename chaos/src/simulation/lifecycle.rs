@@ -1,7 +1,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::path::Path;
 
-use muster::replica::Machine;
 use muster_cluster::client_sessions::ReplicatedState;
 use muster_cluster::core::{Core, CoreConfig, CoreError, Leadership, SnapshotPolicy, reconcile};
 use muster_cluster::disk::{DiskSpaceMonitor, DiskThresholds};
@@ -11,6 +10,7 @@ use muster_cluster::snapshot::SnapshotStore;
 use muster_cluster::stall::StallMonitor;
 use muster_cluster::state_machine::StateMachine;
 use muster_cluster::types::GroupId;
+use muster_replica::Machine;
 
 use crate::checks::log_model::LogModel;
 use crate::checks::{Violation, durability, require};

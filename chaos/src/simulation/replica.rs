@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use muster::replica::Machine;
 use muster_cluster::client_sessions::{Envelope, ReplicatedState};
 use muster_cluster::core::{Core, Input, Leadership, Proposal};
 use muster_cluster::disk::{DiskSpace, DiskSpaceMonitor};
@@ -16,6 +15,7 @@ use muster_cluster::snapshot::{FileSnapshots, SnapshotMeta, SnapshotReceiver};
 use muster_cluster::stall::StallMonitor;
 use muster_cluster::state_machine::StateMachine;
 use muster_cluster::types::{ReplicaId, RequestId};
+use muster_replica::Machine;
 use tokio::sync::oneshot;
 
 use crate::checks::log_model::{DiskLogModel, LogModel};

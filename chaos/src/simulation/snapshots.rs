@@ -1,12 +1,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use muster::replica::Machine;
 use muster_cluster::client_sessions::{ReplicatedState, StateSnapshot};
 use muster_cluster::core::Input;
 use muster_cluster::core::message::PeerMessage;
 use muster_cluster::snapshot::{SnapshotError, SnapshotMeta, SnapshotStore};
 use muster_cluster::types::ReplicaId;
+use muster_replica::Machine;
 
 use crate::checks::{Violation, require};
 use crate::simulation::event_queue::MILLIS;

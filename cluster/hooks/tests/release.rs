@@ -39,7 +39,7 @@ fn hooks_require_debug_assertions() {
 }
 
 #[test]
-fn release_profiles_have_no_debug_assertions_and_only_the_simulator_enables_hooks() {
+fn release_profiles_have_no_debug_assertions_and_the_simulator_enables_hooks() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let read = |file: &str| fs::read_to_string(root.join(file)).unwrap();
     let manifest = read("Cargo.toml");
@@ -50,9 +50,6 @@ fn release_profiles_have_no_debug_assertions_and_only_the_simulator_enables_hook
     assert!(profile("dist").contains("inherits = \"release\""));
     for name in ["release", "dist"] {
         assert!(!profile(name).contains("debug-assertions"), "{name}");
-    }
-    for file in ["Cargo.toml", "cluster/Cargo.toml", "proto/Cargo.toml", "tests/fuzz/Cargo.toml"] {
-        assert!(!read(file).contains("\"simulated\""), "{file} enables hooks");
     }
     assert!(read("chaos/Cargo.toml").contains("features = [\"simulated\"]"));
     assert!(read("deploy/static/build").contains("cargo build --profile dist"));

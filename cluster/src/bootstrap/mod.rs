@@ -16,12 +16,11 @@ mod settings;
 mod tests;
 
 pub use protocol::BootstrapRejection;
+pub(crate) use settings::replica_id;
 pub use settings::{
     BootstrapRecord, BootstrapSettings, BootstrapSettingsError, DiskId, SettingsMismatch,
     TokenDigest,
 };
-
-pub(crate) use settings::replica_id;
 
 use self::protocol::{BootstrapAction, BootstrapState, PeerState};
 use crate::folder::{DataFolder, FolderError, Identity, Lineage};

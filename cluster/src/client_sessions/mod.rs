@@ -14,19 +14,17 @@ mod tests;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use muster_hooks::mutant;
-
-use crate::{
-    log::LogEntry,
-    members::{MembershipCommand, MembershipRequest},
-    state_machine::{CommittedCommand, StateMachine},
-    types::{ReplicaId, RequestId, Timestamp},
-};
 pub(crate) use envelope::{
     CONF_CHANGE, MEMBERSHIP_REQUEST, encode_membership_context, is_membership_context,
 };
 pub use envelope::{Envelope, context_timestamp, encode_context, next_log_time};
+use muster_hooks::mutant;
 pub use state_snapshot::StateSnapshot;
+
+use crate::log::LogEntry;
+use crate::members::{MembershipCommand, MembershipRequest};
+use crate::state_machine::{CommittedCommand, StateMachine};
+use crate::types::{ReplicaId, RequestId, Timestamp};
 
 const MAX_RESPONSES: usize = 16_384;
 const MAX_RESPONSE_BYTES: usize = 16 << 20;

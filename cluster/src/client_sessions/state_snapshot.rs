@@ -7,10 +7,8 @@ use muster_hooks::mutant;
 use prost::Message as _;
 
 use super::{AppliedResponse, ClientSession, ReplicatedState};
-use crate::{
-    state_machine::{LoadError, StateMachine},
-    types::Timestamp,
-};
+use crate::state_machine::{LoadError, StateMachine};
+use crate::types::Timestamp;
 
 /// Maximum size of a session record; larger sessions are split.
 const MAX_RECORD_BYTES: usize = 512 << 10;

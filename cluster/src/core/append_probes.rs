@@ -3,10 +3,8 @@
 //! raft-rs fills a probe with entries and repeats it after every heartbeat response, and every round
 //! of reads causes one. On a slow connection, the copies would delay all later entries.
 
-use raft::{
-    ProgressState, Raft,
-    eraftpb::{Entry, Message, MessageType},
-};
+use raft::eraftpb::{Entry, Message, MessageType};
+use raft::{ProgressState, Raft};
 
 use super::raft_storage::RaftStorage;
 

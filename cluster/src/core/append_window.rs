@@ -6,10 +6,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use raft::{
-    ProgressState, Raft,
-    eraftpb::{Message, MessageType},
-};
+use raft::eraftpb::{Message, MessageType};
+use raft::{ProgressState, Raft};
 
 use super::raft_storage::RaftStorage;
 use crate::net::{MAX_PAYLOAD, QUEUED_BYTES_MAX};

@@ -1,10 +1,9 @@
 //! Upgrades the formats of the log once every voter supports newer ones.
 
-use super::{Core, message::MemberHealthReport};
-use crate::{
-    core::CoreError,
-    members::{self, Formats, MembershipCommand},
-};
+use super::Core;
+use super::message::MemberHealthReport;
+use crate::core::CoreError;
+use crate::members::{self, Formats, MembershipCommand};
 
 impl Core {
     pub(super) fn supported_formats(&self) -> Formats {

@@ -1,15 +1,14 @@
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use super::message::{Kind, PeerMessage};
-use crate::{
-    disk::DiskHealth,
-    log::{EntryId, LogBatch, LogEntry},
-    members::{Conf, GroupRecord, MembershipOutcome},
-    net::Lane,
-    snapshot::SnapshotMeta,
-    types::ReplicaId,
-};
-use std::sync::Arc;
+use crate::disk::DiskHealth;
+use crate::log::{EntryId, LogBatch, LogEntry};
+use crate::members::{Conf, GroupRecord, MembershipOutcome};
+use crate::net::Lane;
+use crate::snapshot::SnapshotMeta;
+use crate::types::ReplicaId;
 
 #[derive(Clone, Debug)]
 pub enum Input {

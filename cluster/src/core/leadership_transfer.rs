@@ -4,11 +4,10 @@ use std::cmp::Reverse;
 
 use raft::StateRole;
 
-use super::{
-    Core, Output,
-    message::{Kind, MemberHealthReport, TransferLeaderRequest},
-};
-use crate::{disk::DiskHealth, types::ReplicaId};
+use super::message::{Kind, MemberHealthReport, TransferLeaderRequest};
+use super::{Core, Output};
+use crate::disk::DiskHealth;
+use crate::types::ReplicaId;
 
 /// Election timeouts between two attempts to leave a full disk or a wrong clock. Raft drops all
 /// proposals during an attempt, which takes one timeout if it fails.

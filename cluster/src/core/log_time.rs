@@ -2,15 +2,11 @@
 
 use raft::StateRole;
 
-use super::{
-    Core, Output,
-    clock::ClockContext,
-    message::{Kind, LogTimeUpdate},
-};
-use crate::{
-    disk::DiskHealth,
-    types::{ReplicaId, Timestamp},
-};
+use super::clock::ClockContext;
+use super::message::{Kind, LogTimeUpdate};
+use super::{Core, Output};
+use crate::disk::DiskHealth;
+use crate::types::{ReplicaId, Timestamp};
 
 /// Heartbeat intervals within which all members have reported their clocks, except old releases.
 const CLOCK_REPORT_HEARTBEATS: u64 = 3;

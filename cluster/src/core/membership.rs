@@ -3,23 +3,23 @@
 //! They change when entries are sent, not when the applier reports them as applied. Snapshots are
 //! requested in the same order, so these values always match the snapshot's state.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use muster_hooks::mutant;
 use protobuf::Message as _;
-use raft::{
-    StateRole,
-    eraftpb::{ConfChangeType, ConfChangeV2, Entry, EntryType},
-};
+use raft::StateRole;
+use raft::eraftpb::{ConfChangeType, ConfChangeV2, Entry, EntryType};
 
-use super::{Core, CoreConfig, CoreError, io::Output, raft_conf};
-use crate::{
-    client_sessions::{self, Envelope},
-    log::LoadedLog,
-    members::{Conf, GroupRecord, LogPosition, MembershipCommand, MembershipRequest, StoredConf},
-    snapshot::SnapshotMeta,
-    types::{GroupMember, ReplicaId, Timestamp},
+use super::io::Output;
+use super::{Core, CoreConfig, CoreError, raft_conf};
+use crate::client_sessions::{self, Envelope};
+use crate::log::LoadedLog;
+use crate::members::{
+    Conf, GroupRecord, LogPosition, MembershipCommand, MembershipRequest, StoredConf,
 };
+use crate::snapshot::SnapshotMeta;
+use crate::types::{GroupMember, ReplicaId, Timestamp};
 
 pub(super) struct MembershipState {
     pub(super) record: Arc<GroupRecord>,

@@ -9,23 +9,19 @@ use std::collections::BTreeMap;
 
 use muster_hooks::mutant;
 use protobuf::Message as _;
-use raft::{
-    StateRole,
-    eraftpb::{Entry, EntryType, Message, MessageType},
-};
+use raft::StateRole;
+use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
-use super::{
-    Core, message::MemberHealthReport, placement::PlacementController, promotion::NotReady,
-    raft_conf,
+use super::message::MemberHealthReport;
+use super::placement::PlacementController;
+use super::promotion::NotReady;
+use super::{Core, raft_conf};
+use crate::client_sessions::{self, Envelope};
+use crate::members::{
+    Conf, ConfChange, MemberRecord, MemberRole, MembershipCommand, MembershipRejection,
+    MembershipRequest,
 };
-use crate::{
-    client_sessions::{self, Envelope},
-    members::{
-        Conf, ConfChange, MemberRecord, MemberRole, MembershipCommand, MembershipRejection,
-        MembershipRequest,
-    },
-    types::{ReplicaId, RequestId, Timestamp},
-};
+use crate::types::{ReplicaId, RequestId, Timestamp};
 
 /// With fewer voters, none is removed automatically: with two, both are needed.
 const MIN_CLEANUP_VOTERS: usize = 3;

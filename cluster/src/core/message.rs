@@ -4,12 +4,10 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use crate::{
-    disk::DiskHealth,
-    members::{Formats, Placement},
-    snapshot::SnapshotMeta,
-    types::{GroupId, ReplicaId, Timestamp},
-};
+use crate::disk::DiskHealth;
+use crate::members::{Formats, Placement};
+use crate::snapshot::SnapshotMeta;
+use crate::types::{GroupId, ReplicaId, Timestamp};
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PeerMessage {

@@ -1,14 +1,13 @@
 //! Validates peers' messages before raft-rs handles them: it panics on messages that no correct
 //! peer sends. All its assumptions are checked here, so no received bytes can cause a panic.
 
-use raft::{
-    Raft, StateRole,
-    eraftpb::{EntryType, Message, MessageType},
-};
+use raft::eraftpb::{EntryType, Message, MessageType};
+use raft::{Raft, StateRole};
 
-use crate::{members::Conf, types::ReplicaId};
-
-use super::{CoreError, raft_conf, raft_storage::RaftStorage};
+use super::raft_storage::RaftStorage;
+use super::{CoreError, raft_conf};
+use crate::members::Conf;
+use crate::types::ReplicaId;
 
 /// Terms and indexes above this are invalid; below it, arithmetic cannot overflow.
 const MAX_VALUE: u64 = 1 << 62;

@@ -48,47 +48,42 @@ mod timers;
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
-use muster_hooks::{buggify, mutant};
-use protobuf::Message as _;
-use raft::{
-    RawNode, SnapshotStatus, StateRole,
-    eraftpb::{Message, MessageType},
-};
-
-pub use crate::members::Formats;
 pub use append_window::APPEND_WINDOW_BYTES;
+use append_window::AppendWindows;
+use bytes::Bytes;
+use clock::GroupClock;
 pub use config::{CoreConfig, MembershipPolicy, SnapshotPolicy};
 pub use io::{Input, Leadership, Output, Proposal, RaftRole};
-pub use membership::last_conf;
-pub use promotion::{NotReady, PromotionBlocker};
-pub use recover::reconcile;
-pub use status::{CoreStatus, MemberStatus};
-pub use timers::TimeoutTicks;
-
-use crate::{
-    client_sessions,
-    disk::DiskHealth,
-    log::LoadedLog,
-    members::StoredConf,
-    snapshot::SnapshotMeta,
-    types::{ClockReading, ReplicaId, Timestamp},
-};
-use append_window::AppendWindows;
-use clock::GroupClock;
 use membership::MembershipState;
+pub use membership::last_conf;
 use membership_controller::MembershipController;
 use message::{Kind, PeerMessage};
 use message_filter::{FilterContext, FilterResult};
+use muster_hooks::{buggify, mutant};
+pub use promotion::{NotReady, PromotionBlocker};
 use proposals::ProposalQueue;
+use protobuf::Message as _;
+use raft::eraftpb::{Message, MessageType};
+use raft::{RawNode, SnapshotStatus, StateRole};
 use raft_storage::RaftStorage;
 use reads::ReadQueue;
 use ready::PendingWrites;
+pub use recover::reconcile;
 use round_trips::RoundTrips;
 use snapshot_sources::SnapshotSources;
 use snapshot_transfers::SnapshotTransfers;
 use snapshots::SnapshotState;
+pub use status::{CoreStatus, MemberStatus};
 use timers::RAFT_ELECTION_UNITS;
+pub use timers::TimeoutTicks;
+
+use crate::client_sessions;
+use crate::disk::DiskHealth;
+use crate::log::LoadedLog;
+pub use crate::members::Formats;
+use crate::members::StoredConf;
+use crate::snapshot::SnapshotMeta;
+use crate::types::{ClockReading, ReplicaId, Timestamp};
 
 /// Bytes that may wait for the applier; beyond this a follower drops appends.
 const MAX_BACKLOG_BYTES: u64 = 256 << 20;

@@ -7,11 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use muster_hooks::mutant;
 
-use super::{Core, Output, message::Kind};
-use crate::{
-    members::{MembershipCommand, Placement},
-    types::{ReplicaId, Timestamp},
-};
+use super::message::Kind;
+use super::{Core, Output};
+use crate::members::{MembershipCommand, Placement};
+use crate::types::{ReplicaId, Timestamp};
 
 /// The leader's local knowledge. Times are in ticks.
 #[derive(Default)]

@@ -7,15 +7,11 @@ use std::fmt;
 
 use raft::{ProgressState, StateRole};
 
-use super::{
-    Core, Output,
-    message::{Kind, MemberHealthReport},
-};
-use crate::{
-    disk::DiskHealth,
-    members::{Formats, MAX_VOTERS, MemberRecord, MemberRole, MembershipRejection},
-    types::{ReplicaId, Timestamp},
-};
+use super::message::{Kind, MemberHealthReport};
+use super::{Core, Output};
+use crate::disk::DiskHealth;
+use crate::members::{Formats, MAX_VOTERS, MemberRecord, MemberRole, MembershipRejection};
+use crate::types::{ReplicaId, Timestamp};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotReady {

@@ -1,24 +1,19 @@
 //! Appends the proposals of this replica to the leader's log, and sends them again after each
 //! change of leader until they are applied. The client sessions remove duplicates.
 
-use std::{collections::BTreeMap, iter};
+use std::collections::BTreeMap;
+use std::iter;
 
 use bytes::Bytes;
 use muster_hooks::{buggify, mutant};
-use raft::{
-    RawNode, StateRole,
-    eraftpb::{Entry, Message, MessageType},
-};
+use raft::eraftpb::{Entry, Message, MessageType};
+use raft::{RawNode, StateRole};
 
-use super::{
-    io::{Output, Proposal},
-    message::{Forward, ForwardResponse, Kind},
-    raft_storage::RaftStorage,
-};
-use crate::{
-    client_sessions::{self, Envelope},
-    types::{ReplicaId, Timestamp},
-};
+use super::io::{Output, Proposal};
+use super::message::{Forward, ForwardResponse, Kind};
+use super::raft_storage::RaftStorage;
+use crate::client_sessions::{self, Envelope};
+use crate::types::{ReplicaId, Timestamp};
 
 /// Maximum size of the envelopes in a forward message, unless there is only one.
 const MAX_FORWARD_BYTES: usize = 1 << 20;

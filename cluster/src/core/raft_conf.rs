@@ -5,10 +5,8 @@ use raft::eraftpb::{
     ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState,
 };
 
-use crate::{
-    members::{Conf, ConfChange},
-    types::ReplicaId,
-};
+use crate::members::{Conf, ConfChange};
+use crate::types::ReplicaId;
 
 pub(super) fn to_raft(conf: &Conf) -> ConfState {
     let ids = |part: &std::collections::BTreeSet<ReplicaId>| part.iter().map(|id| id.0).collect();

@@ -1,21 +1,18 @@
 //! The in-memory log that raft reads. It contains every entry that is not compacted, whether it is
 //! persisted yet or not.
 
-use std::{cell::Cell, collections::VecDeque};
+use std::cell::Cell;
+use std::collections::VecDeque;
 
-use raft::{
-    GetEntriesContext, RaftState, Storage, StorageError,
-    eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot},
-};
+use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
+use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use super::raft_conf;
-use crate::{
-    client_sessions,
-    log::{EntryId, LoadedLog, LogEntry},
-    members::Conf,
-    snapshot::SnapshotMeta,
-    types::ReplicaId,
-};
+use crate::client_sessions;
+use crate::log::{EntryId, LoadedLog, LogEntry};
+use crate::members::Conf;
+use crate::snapshot::SnapshotMeta;
+use crate::types::ReplicaId;
 
 pub(super) struct RaftStorage {
     compacted: EntryId,

@@ -7,7 +7,8 @@ use std::collections::VecDeque;
 use muster_hooks::mutant;
 use raft::{RawNode, StateRole};
 
-use super::{io::Output, raft_storage::RaftStorage};
+use super::io::Output;
+use super::raft_storage::RaftStorage;
 use crate::types::ReplicaId;
 
 /// The timeout doubles with each pending round. Beyond this number, the oldest one is given up.

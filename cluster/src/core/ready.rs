@@ -4,24 +4,16 @@ use std::collections::VecDeque;
 
 use muster_hooks::mutant;
 use protobuf::Message as _;
-use raft::{
-    Ready, StateRole,
-    eraftpb::{Entry, Message, MessageType},
-};
+use raft::eraftpb::{Entry, Message, MessageType};
+use raft::{Ready, StateRole};
 
-use super::{
-    Core, CoreError, append_probes,
-    io::{Leadership, Output, RaftRole},
-    membership,
-    message::{Kind, PeerMessage},
-    raft_conf, raft_storage,
-};
-use crate::{
-    client_sessions,
-    log::{EntryId, HardState, LogBatch, LogEntry},
-    net::Lane,
-    types::ReplicaId,
-};
+use super::io::{Leadership, Output, RaftRole};
+use super::message::{Kind, PeerMessage};
+use super::{Core, CoreError, append_probes, membership, raft_conf, raft_storage};
+use crate::client_sessions;
+use crate::log::{EntryId, HardState, LogBatch, LogEntry};
+use crate::net::Lane;
+use crate::types::ReplicaId;
 
 struct PendingWrite {
     number: u64,

@@ -1,11 +1,8 @@
 use muster_hooks::mutant;
 
-use crate::{
-    log::{EntryId, HardState, LoadedLog, LogBatch},
-    snapshot::SnapshotMeta,
-};
-
 use super::CoreError;
+use crate::log::{EntryId, HardState, LoadedLog, LogBatch};
+use crate::snapshot::SnapshotMeta;
 
 /// Combines the log with the newest snapshot. If the second result is `Some`, it must be written to
 /// the log before the core starts.
@@ -64,12 +61,11 @@ fn term_at(log: &LoadedLog, index: u64) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::{
-        log::LogEntry,
-        types::{GroupId, Timestamp},
-    };
     use bytes::Bytes;
+
+    use super::*;
+    use crate::log::LogEntry;
+    use crate::types::{GroupId, Timestamp};
 
     fn log(mark: (u64, u64), terms: &[u64], commit: u64) -> LoadedLog {
         LoadedLog {

@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{
-    Core, Output,
-    message::{Kind, Pong},
-};
-use crate::{members::MembershipCommand, types::ReplicaId};
+use super::message::{Kind, Pong};
+use super::{Core, Output};
+use crate::members::MembershipCommand;
+use crate::types::ReplicaId;
 
 /// The round-trip time is the shortest of this many samples: the others include queues and
 /// retransmissions, which say nothing about the distance.

@@ -12,17 +12,15 @@
 use std::collections::BTreeMap;
 
 use protobuf::Message as _;
-use raft::{
-    StateRole, Storage as _,
-    eraftpb::{Message, MessageType},
-};
+use raft::eraftpb::{Message, MessageType};
+use raft::{StateRole, Storage as _};
 
-use super::{
-    Core, Output,
-    message::Kind,
-    round_trips::LOCAL_ROUND_TRIP_US,
-    snapshot_transfers::{ABORT_TIMEOUTS, Offer, RETRY_TIMEOUTS, chunk_request, result_message},
+use super::message::Kind;
+use super::round_trips::LOCAL_ROUND_TRIP_US;
+use super::snapshot_transfers::{
+    ABORT_TIMEOUTS, Offer, RETRY_TIMEOUTS, chunk_request, result_message,
 };
+use super::{Core, Output};
 use crate::types::ReplicaId;
 
 /// Election timeouts without progress after which the snapshot is fetched from the leader. The

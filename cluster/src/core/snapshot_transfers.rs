@@ -6,11 +6,13 @@ use std::collections::BTreeMap;
 
 use raft::eraftpb::Message;
 
-use super::{
-    io::Output,
-    message::{ChunkRequest, Kind, PeerMessage, SnapshotChunk, SnapshotOffer, SnapshotResult},
+use super::io::Output;
+use super::message::{
+    ChunkRequest, Kind, PeerMessage, SnapshotChunk, SnapshotOffer, SnapshotResult,
 };
-use crate::{net::Lane, snapshot::SnapshotMeta, types::ReplicaId};
+use crate::net::Lane;
+use crate::snapshot::SnapshotMeta;
+use crate::types::ReplicaId;
 
 /// Number of requested chunks in flight.
 const WINDOW: u64 = 4;

@@ -6,19 +6,16 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use muster_hooks::{buggify, mutant};
 use protobuf::Message as _;
-use raft::{
-    SnapshotStatus, StateRole,
-    eraftpb::{Entry, Message, MessageType},
-};
+use raft::eraftpb::{Entry, Message, MessageType};
+use raft::{SnapshotStatus, StateRole};
 
-use super::{
-    Core, CoreError,
-    io::Output,
-    message::SnapshotOffer,
-    raft_conf, raft_storage,
-    snapshot_transfers::{self, Offer},
-};
-use crate::{members::StoredConf, snapshot::SnapshotMeta, types::ReplicaId};
+use super::io::Output;
+use super::message::SnapshotOffer;
+use super::snapshot_transfers::{self, Offer};
+use super::{Core, CoreError, raft_conf, raft_storage};
+use crate::members::StoredConf;
+use crate::snapshot::SnapshotMeta;
+use crate::types::ReplicaId;
 
 /// With a larger log, compaction does not wait for slow followers.
 const MAX_LAG_BYTES: u64 = 256 << 20;

@@ -1,11 +1,11 @@
 use raft::StateRole;
 
-use super::{Core, TimeoutTicks, io::Leadership, promotion::PromotionBlocker};
-use crate::{
-    disk::DiskHealth,
-    members::Formats,
-    types::{ReplicaId, Timestamp},
-};
+use super::io::Leadership;
+use super::promotion::PromotionBlocker;
+use super::{Core, TimeoutTicks};
+use crate::disk::DiskHealth;
+use crate::members::Formats;
+use crate::types::{ReplicaId, Timestamp};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CoreStatus {

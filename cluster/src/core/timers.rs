@@ -7,7 +7,8 @@
 use raft::StateRole;
 
 use super::Core;
-use crate::{members::Timeouts, types::ReplicaId};
+use crate::members::Timeouts;
+use crate::types::ReplicaId;
 
 /// More than the square of any timeout in ticks, so that rounding never ends a timeout early.
 pub(super) const RAFT_ELECTION_UNITS: usize = 1 << 28;

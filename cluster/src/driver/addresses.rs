@@ -5,14 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::{
-    client_sessions::{self, Envelope},
-    core::Core,
-    group::StartError,
-    log::LogEntry,
-    members::{GroupRecord, LogPosition, MembershipRequest},
-    types::{GroupMember, ReplicaId, Timestamp},
-};
+use crate::client_sessions::{self, Envelope};
+use crate::core::Core;
+use crate::group::StartError;
+use crate::log::LogEntry;
+use crate::members::{GroupRecord, LogPosition, MembershipRequest};
+use crate::types::{GroupMember, ReplicaId, Timestamp};
 
 /// The membership requests in the log. Invalid ones are reported when they are applied.
 pub(super) fn membership_requests(entries: &[LogEntry]) -> Vec<(u64, MembershipRequest)> {

@@ -1,25 +1,20 @@
-use std::{
-    mem,
-    sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc::SyncSender},
-    time::Instant,
-};
+use std::mem;
+use std::sync::mpsc::SyncSender;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use bytes::Bytes;
 use metrics::Histogram;
 
-use super::{
-    shared::ReplicaShared,
-    snapshot_worker::{SnapshotJob, load_state},
-};
-use crate::{
-    client_sessions::{AppliedResponse, ReplicatedState},
-    core::Input,
-    group::{Applied, MayBeDone, ProposeError, PublishedState, StartError},
-    log::LogEntry,
-    snapshot::{SnapshotMeta, SnapshotStore},
-    state_machine::StateMachine,
-    types::ReplicaId,
-};
+use super::shared::ReplicaShared;
+use super::snapshot_worker::{SnapshotJob, load_state};
+use crate::client_sessions::{AppliedResponse, ReplicatedState};
+use crate::core::Input;
+use crate::group::{Applied, MayBeDone, ProposeError, PublishedState, StartError};
+use crate::log::LogEntry;
+use crate::snapshot::{SnapshotMeta, SnapshotStore};
+use crate::state_machine::StateMachine;
+use crate::types::ReplicaId;
 
 const JOBS_PER_BATCH_MAX: usize = 64;
 /// Maximum size of entries that are applied by the thread that executed the core.

@@ -1,11 +1,11 @@
-use std::{
-    mem,
-    sync::{Condvar, Mutex, MutexGuard, PoisonError},
-    time::Instant,
-};
+use std::mem;
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
-use crate::{core::Input, types::ReplicaId};
 use bytes::Bytes;
+
+use crate::core::Input;
+use crate::types::ReplicaId;
 
 /// Limits for messages from peers. Further ones are dropped, which Raft tolerates. Internal inputs
 /// are limited at their sources.

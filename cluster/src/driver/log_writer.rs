@@ -1,22 +1,16 @@
-use std::{
-    io,
-    sync::{
-        Arc,
-        atomic::Ordering,
-        mpsc::{Receiver, RecvTimeoutError},
-    },
-    time::{Duration, Instant},
-};
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
 
 use super::shared::ReplicaShared;
-use crate::{
-    core::Input,
-    disk::{DiskSpaceMonitor, DiskSpaceState, DiskThresholds},
-    folder::DataFolder,
-    group::StartError,
-    log::{EntryId, LogBatch, LogStore},
-    state_machine::StateMachine,
-};
+use crate::core::Input;
+use crate::disk::{DiskSpaceMonitor, DiskSpaceState, DiskThresholds};
+use crate::folder::DataFolder;
+use crate::group::StartError;
+use crate::log::{EntryId, LogBatch, LogStore};
+use crate::state_machine::StateMachine;
 
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

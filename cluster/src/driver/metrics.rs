@@ -1,12 +1,11 @@
-use std::{collections::BTreeMap, time::Duration};
+use std::collections::BTreeMap;
+use std::time::Duration;
 
 use metrics::{Counter, Gauge, counter, gauge};
 
-use crate::{
-    core::{CoreStatus, MemberStatus, RaftRole},
-    members::GroupRecord,
-    types::ReplicaId,
-};
+use crate::core::{CoreStatus, MemberStatus, RaftRole};
+use crate::members::GroupRecord;
+use crate::types::ReplicaId;
 
 /// A peer counts as alive if it was in contact within this many ticks.
 const ALIVE_TICKS: u64 = 40;

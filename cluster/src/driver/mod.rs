@@ -25,7 +25,6 @@ mod start;
 mod tests;
 
 pub use exit::{EXIT_REMOVED, ReplicaExit};
-
 pub(crate) use shared::ReplicaShared;
 pub(crate) use start::start;
 

@@ -1,33 +1,26 @@
-use std::{
-    collections::{BTreeSet, VecDeque},
-    mem,
-    sync::{
-        Arc,
-        atomic::Ordering,
-        mpsc::{Sender, SyncSender},
-    },
-    time::{Duration, Instant},
-};
+use std::collections::{BTreeSet, VecDeque};
+use std::mem;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{Sender, SyncSender};
+use std::time::{Duration, Instant};
 
-use super::{
-    applier::ApplyJob,
-    exit::{EXIT_REMOVED, ReplicaExit},
-    log_writer::WriteJob,
-    metrics::Gauges,
-    shared::{ReplicaShared, TimedCoreStatus},
-    snapshot_worker::SnapshotJob,
-};
-use crate::{
-    core::{Core, Input, Leadership, Output, RaftRole, TimeoutTicks},
-    disk::DiskHealth,
-    group::{Applied, Clock, MayBeDone, NotDone, ProposeError, StartError},
-    members::{Formats, GroupRecord, MembershipOutcome},
-    net::{Lane, Peers, SendError},
-    stall::{StallAction, StallMonitor},
-    state_machine::StateMachine,
-    types::{ClockReading, ReplicaId},
-};
 use bytes::Bytes;
+
+use super::applier::ApplyJob;
+use super::exit::{EXIT_REMOVED, ReplicaExit};
+use super::log_writer::WriteJob;
+use super::metrics::Gauges;
+use super::shared::{ReplicaShared, TimedCoreStatus};
+use super::snapshot_worker::SnapshotJob;
+use crate::core::{Core, Input, Leadership, Output, RaftRole, TimeoutTicks};
+use crate::disk::DiskHealth;
+use crate::group::{Applied, Clock, MayBeDone, NotDone, ProposeError, StartError};
+use crate::members::{Formats, GroupRecord, MembershipOutcome};
+use crate::net::{Lane, Peers, SendError};
+use crate::stall::{StallAction, StallMonitor};
+use crate::state_machine::StateMachine;
+use crate::types::{ClockReading, ReplicaId};
 
 /// Election timeouts without a leader after which client requests are rejected immediately.
 const LEADERLESS_TIMEOUTS: u64 = 3;

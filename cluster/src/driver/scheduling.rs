@@ -5,17 +5,17 @@
 //! lock, that thread also processes the new input. Core and applier also have their own threads,
 //! for ticks and for slow jobs.
 
-use std::{
-    mem,
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::{Duration, Instant},
-};
+use std::mem;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
-use super::{applier::Applier, exit::run_thread, runner::Runner, shared::ReplicaShared};
-use crate::{core::Input, state_machine::StateMachine};
+use super::applier::Applier;
+use super::exit::run_thread;
+use super::runner::Runner;
+use super::shared::ReplicaShared;
+use crate::core::Input;
+use crate::state_machine::StateMachine;
 
 /// Maximum number of rounds by a thread with other work; after them the dedicated threads continue.
 const ROUNDS_MAX: usize = 8;

@@ -1,33 +1,25 @@
-use std::{
-    collections::BTreeSet,
-    sync::{
-        Arc, Mutex, OnceLock, PoisonError,
-        atomic::{AtomicBool, AtomicU64},
-    },
-    thread,
-    time::Instant,
-};
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::thread;
+use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use tokio::sync::watch;
 
-use super::{
-    applier::{Applier, ApplyJobs},
-    exit::{ExitNotifier, ReplicaExit, run_thread},
-    inbox::Inbox,
-    runner::Runner,
-    scheduling::CoreLock,
-};
-use crate::{
-    core::{CoreStatus, Input, Leadership},
-    group::{PublishedState, SaveError, SavedSnapshot, StartError, leaving},
-    members::GroupRecord,
-    net::{Lane, MemberList, PeerEvents},
-    pending::{PendingProposals, PendingRequests},
-    state_machine::StateMachine,
-    types::{GroupId, GroupMember, ReplicaId, Timestamp},
-};
+use super::applier::{Applier, ApplyJobs};
+use super::exit::{ExitNotifier, ReplicaExit, run_thread};
+use super::inbox::Inbox;
+use super::runner::Runner;
+use super::scheduling::CoreLock;
+use crate::core::{CoreStatus, Input, Leadership};
+use crate::group::{PublishedState, SaveError, SavedSnapshot, StartError, leaving};
+use crate::members::GroupRecord;
+use crate::net::{Lane, MemberList, PeerEvents};
+use crate::pending::{PendingProposals, PendingRequests};
+use crate::state_machine::StateMachine;
+use crate::types::{GroupId, GroupMember, ReplicaId, Timestamp};
 
 #[derive(Clone, Debug)]
 pub(crate) struct TimedCoreStatus {

@@ -1,24 +1,24 @@
-use std::{
-    collections::BTreeMap,
-    fs,
-    io::{self, ErrorKind},
-    iter::Peekable,
-    sync::{Arc, mpsc::Receiver},
-    time::Instant,
-};
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::iter::Peekable;
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+use std::time::Instant;
 
 use bytes::Bytes;
 
 use super::shared::ReplicaShared;
-use crate::{
-    client_sessions::{ReplicatedState, StateSnapshot},
-    core::{Input, message::PeerMessage},
-    group::{SaveError, SavedSnapshot, StartError},
-    net::{Lane, Peers},
-    snapshot::{SnapshotError, SnapshotMeta, SnapshotReader, SnapshotReceiver, SnapshotStore},
-    state_machine::StateMachine,
-    types::{GroupId, ReplicaId},
+use crate::client_sessions::{ReplicatedState, StateSnapshot};
+use crate::core::Input;
+use crate::core::message::PeerMessage;
+use crate::group::{SaveError, SavedSnapshot, StartError};
+use crate::net::{Lane, Peers};
+use crate::snapshot::{
+    SnapshotError, SnapshotMeta, SnapshotReader, SnapshotReceiver, SnapshotStore,
 };
+use crate::state_machine::StateMachine;
+use crate::types::{GroupId, ReplicaId};
 
 pub(crate) enum SnapshotJob<M: StateMachine> {
     Save { state: StateSnapshot<M>, conf: Bytes, ticket: u64 },

@@ -1,44 +1,36 @@
 //! Starts a replica: opens its data, then connects to peers, then starts its threads.
 
-use std::{
-    collections::{BTreeSet, VecDeque},
-    sync::{
-        Arc, Mutex, OnceLock,
-        atomic::{AtomicBool, AtomicU64},
-        mpsc::{channel, sync_channel},
-    },
-    time::Instant,
-};
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::mpsc::{channel, sync_channel};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 
-use super::{
-    JOB_QUEUE_CAPACITY, addresses,
-    applier::{Applier, ApplyJobs},
-    exit::ExitNotifier,
-    inbox::Inbox,
-    log_writer::LogWriter,
-    metrics::Gauges,
-    runner::Runner,
-    scheduling::{CoreLock, run_apply_thread, run_core_thread},
-    shared::{PeerEventHandler, ReplicaShared, TimedCoreStatus},
-    snapshot_worker::{SnapshotWorker, load_state},
-};
-use crate::{
-    client_sessions::ReplicatedState,
-    core::{APPEND_WINDOW_BYTES, Core, CoreConfig, Input, Leadership, reconcile},
-    folder::DataFolder,
-    group::{GroupExit, GroupInner, GroupOptions, PublishedState, StartError},
-    log::{FileLog, LogStore},
-    members::GroupRecord,
-    net::{PeerOptions, Peers},
-    pending::{PendingProposals, PendingRequests},
-    snapshot::{FileSnapshots, SnapshotMeta, SnapshotStore},
-    stall::{StallAction, StallMonitor},
-    state_machine::StateMachine,
-    types::GroupId,
-};
+use super::applier::{Applier, ApplyJobs};
+use super::exit::ExitNotifier;
+use super::inbox::Inbox;
+use super::log_writer::LogWriter;
+use super::metrics::Gauges;
+use super::runner::Runner;
+use super::scheduling::{CoreLock, run_apply_thread, run_core_thread};
+use super::shared::{PeerEventHandler, ReplicaShared, TimedCoreStatus};
+use super::snapshot_worker::{SnapshotWorker, load_state};
+use super::{JOB_QUEUE_CAPACITY, addresses};
+use crate::client_sessions::ReplicatedState;
+use crate::core::{APPEND_WINDOW_BYTES, Core, CoreConfig, Input, Leadership, reconcile};
+use crate::folder::DataFolder;
+use crate::group::{GroupExit, GroupInner, GroupOptions, PublishedState, StartError};
+use crate::log::{FileLog, LogStore};
+use crate::members::GroupRecord;
+use crate::net::{PeerOptions, Peers};
+use crate::pending::{PendingProposals, PendingRequests};
+use crate::snapshot::{FileSnapshots, SnapshotMeta, SnapshotStore};
+use crate::stall::{StallAction, StallMonitor};
+use crate::state_machine::StateMachine;
+use crate::types::GroupId;
 
 /// The part of the first election timeout that a replica may skip. A longer timeout was configured
 /// for a reason, such as slow connections.

@@ -1,32 +1,24 @@
 //! Tests with several replicas in one process, with real sockets and files.
 
-use std::{
-    collections::BTreeMap,
-    path::Path,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::{
-    net::TcpListener,
-    time::{Instant, sleep},
-};
+use tokio::net::TcpListener;
+use tokio::time::{Instant, sleep};
 
-use crate::{
-    bootstrap,
-    folder::{DataFolder, Identity, Lineage},
-    group::{
-        EXIT_REMOVED, Group, GroupExit, GroupOptions, MembershipError, MembershipTimers, NotDone,
-        ProposeError, RaftRole, SaveError, SnapshotPolicy, StartError, Timers,
-    },
-    members::{JoinDigest, JoinInfo, MembershipRejection},
-    state_machine::{CommittedCommand, LoadError, StateMachine},
-    types::{GroupId, GroupMember, ReplicaId, Timestamp},
+use crate::bootstrap;
+use crate::folder::{DataFolder, Identity, Lineage};
+use crate::group::{
+    EXIT_REMOVED, Group, GroupExit, GroupOptions, MembershipError, MembershipTimers, NotDone,
+    ProposeError, RaftRole, SaveError, SnapshotPolicy, StartError, Timers,
 };
+use crate::members::{JoinDigest, JoinInfo, MembershipRejection};
+use crate::state_machine::{CommittedCommand, LoadError, StateMachine};
+use crate::types::{GroupId, GroupMember, ReplicaId, Timestamp};
 
 /// Counts each command and returns its count.
 struct CommandCounter(BTreeMap<Bytes, u64>);

@@ -1,21 +1,18 @@
 //! The data folder of a replica: lock, identity, incarnation, bootstrap record, join info.
 
-use std::{
-    fs::{self, File, TryLockError},
-    io,
-    os::unix::fs::PermissionsExt as _,
-    path::{Path, PathBuf},
-};
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
+use crate::bootstrap::{BootstrapRecord, DiskId};
 pub use crate::durable::sync_parent;
-use crate::{
-    bootstrap::{BootstrapRecord, DiskId},
-    durable::{self, ChecksummedFile},
-    members::JoinInfo,
-    types::{GroupId, ReplicaId, Timestamp},
-};
+use crate::durable::{self, ChecksummedFile};
+use crate::members::JoinInfo;
+use crate::types::{GroupId, ReplicaId, Timestamp};
 
 const LOCK: &str = "lock";
 const IDENTITY: &str = "identity";

@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use super::EXIT_REMOVED;
-use crate::{
-    client_sessions::EntryError, core::CoreError, log::LogError, snapshot::SnapshotError,
-    state_machine::LoadError, types::ReplicaId,
-};
+use crate::client_sessions::EntryError;
+use crate::core::CoreError;
+use crate::log::LogError;
+use crate::snapshot::SnapshotError;
+use crate::state_machine::LoadError;
+use crate::types::ReplicaId;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {

@@ -3,23 +3,19 @@
 //! The notice is a [`crate::core::message::PeerMessage`] of an unknown kind for older releases,
 //! which ignore it.
 
-use std::{
-    collections::BTreeSet,
-    time::{Duration, Instant},
-};
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use prost::Message as _;
 
 use super::Group;
-use crate::{
-    members::{
-        Conf, GroupRecord, LogPosition, MembershipCommand, MembershipOutcome, MembershipRequest,
-    },
-    net::Lane,
-    state_machine::StateMachine,
-    types::{ReplicaId, Timestamp},
+use crate::members::{
+    Conf, GroupRecord, LogPosition, MembershipCommand, MembershipOutcome, MembershipRequest,
 };
+use crate::net::Lane;
+use crate::state_machine::StateMachine;
+use crate::types::{ReplicaId, Timestamp};
 
 /// Maximum validity of a notice, in case the removal does not happen.
 const LEAVING_MAX: Duration = Duration::from_mins(1);

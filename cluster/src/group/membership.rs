@@ -13,23 +13,20 @@
 //! Calls return when the change is complete. After the deadline the change continues
 //! ([`MembershipError::UnderWay`]), and [`Group::record`] contains its result.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
-use tokio::{
-    sync::watch,
-    time::{Instant, timeout_at},
-};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 
 use super::{Group, ProposeError};
-use crate::{
-    core::MembershipPolicy,
-    members::{
-        GroupRecord, JoinDigest, JoinInfo, LeaderPreference, MembershipCommand, MembershipOutcome,
-        MembershipRejection, MembershipRequest, Timeouts,
-    },
-    state_machine::StateMachine,
-    types::{ReplicaId, Timestamp},
+use crate::core::MembershipPolicy;
+use crate::members::{
+    GroupRecord, JoinDigest, JoinInfo, LeaderPreference, MembershipCommand, MembershipOutcome,
+    MembershipRejection, MembershipRequest, Timeouts,
 };
+use crate::state_machine::StateMachine;
+use crate::types::{ReplicaId, Timestamp};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MembershipTimers {

@@ -1,51 +1,45 @@
 //! The public API of the consensus crate: a running replica of a group.
 
-use std::{
-    collections::BTreeMap,
-    future::Future,
-    path::PathBuf,
-    pin::Pin,
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
-    task::{Context, Poll},
-    thread::JoinHandle,
-    time::Duration,
-};
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+use std::thread::JoinHandle;
+use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::{
-    net::TcpListener,
-    sync::oneshot,
-    time::{Instant, timeout, timeout_at},
-};
+use tokio::net::TcpListener;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::{
-    client_sessions::{AppliedResponse, Envelope},
-    core::{Input, Proposal},
-    disk::DiskHealth,
-    driver::ReplicaShared,
-    folder::DataFolder,
-    members::{Formats, MemberRole, Placement},
-    net::{PeerTls, Peers},
-    pending::AddRequestError,
-    snapshot::SnapshotMeta,
-    state_machine::StateMachine,
-    types::{GroupMember, ReplicaId, RequestId, Timestamp},
-};
+use crate::client_sessions::{AppliedResponse, Envelope};
+use crate::core::{Input, Proposal};
+use crate::disk::DiskHealth;
+use crate::driver::ReplicaShared;
+use crate::folder::DataFolder;
+use crate::members::{Formats, MemberRole, Placement};
+use crate::net::{PeerTls, Peers};
+use crate::pending::AddRequestError;
+use crate::snapshot::SnapshotMeta;
+use crate::state_machine::StateMachine;
+use crate::types::{GroupMember, ReplicaId, RequestId, Timestamp};
 mod errors;
 pub(crate) mod leaving;
 mod membership;
 mod peer_status;
 
-pub use crate::{
-    core::{NotReady, PromotionBlocker, RaftRole, SnapshotPolicy},
-    driver::{EXIT_REMOVED, ReplicaExit},
-    pending::MAX_COMMAND_BYTES,
-};
 pub use errors::{
     MayBeDone, NotDone, ProposeError, ReadError, SaveError, StartError, TransferError,
 };
 pub use membership::{MembershipError, MembershipTimers};
 pub use peer_status::PeerStatus;
+
+pub use crate::core::{NotReady, PromotionBlocker, RaftRole, SnapshotPolicy};
+pub use crate::driver::{EXIT_REMOVED, ReplicaExit};
+pub use crate::pending::MAX_COMMAND_BYTES;
 
 /// The wall clock, for the timestamps of log entries.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;

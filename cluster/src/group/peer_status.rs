@@ -1,12 +1,14 @@
 //! Requests the status of the members over the peer connections. The status is opaque here.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::task::JoinSet;
 
 use super::Group;
-use crate::{state_machine::StateMachine, types::GroupMember};
+use crate::state_machine::StateMachine;
+use crate::types::GroupMember;
 
 #[derive(Clone, Debug)]
 pub struct PeerStatus {

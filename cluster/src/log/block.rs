@@ -5,7 +5,8 @@
 //! has the random ID of the log: other data in a sector, such as the data of an entry, cannot pass
 //! for a block.
 
-use super::{LogError, fields::take};
+use super::LogError;
+use super::fields::take;
 
 /// Bytes that a disk writes atomically.
 pub(super) const SECTOR: usize = 512;

@@ -1,6 +1,8 @@
 //! The file operations that the log needs; tests and the simulator replace them.
 
-use std::{fs::File, io, os::unix::fs::FileExt};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
 
 /// A file in which only synced data is durable.
 pub trait LogDisk: Send {

@@ -4,20 +4,20 @@
 //! by extents of synced zeros, and extents without live entries are reused. Once the log has
 //! reached its size, a commit is one `pwrite` and one `fdatasync` without metadata changes.
 
-use std::{collections::VecDeque, fmt, fs::TryLockError, io, path::Path};
+use std::collections::VecDeque;
+use std::fs::TryLockError;
+use std::path::Path;
+use std::{fmt, io};
 
 use muster_hooks::{buggify, mutant};
 
-use super::{
-    EntryId, LoadedLog, LogBatch, LogDisk, LogError, LogStore,
-    block::{
-        self, BLOCK_HEADER_BYTES, BlockHeader, EXTENTS_OFFSET, LogFileHeader, block_bytes, corrupt,
-    },
-    entry_table::{EntryTable, LogMetadata},
-    record,
-    recovery::{Extent, LastBlock, RecoveredLog, recover},
-    watermark::AckWatermark,
+use super::block::{
+    self, BLOCK_HEADER_BYTES, BlockHeader, EXTENTS_OFFSET, LogFileHeader, block_bytes, corrupt,
 };
+use super::entry_table::{EntryTable, LogMetadata};
+use super::recovery::{Extent, LastBlock, RecoveredLog, recover};
+use super::watermark::AckWatermark;
+use super::{EntryId, LoadedLog, LogBatch, LogDisk, LogError, LogStore, record};
 use crate::durable;
 
 const EXTENT: usize = 1 << 20;

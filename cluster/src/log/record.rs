@@ -2,11 +2,9 @@
 
 use bytes::Bytes;
 
-use super::{
-    EntryId, HardState, LogBatch, LogEntry, LogError,
-    entry_table::LogMetadata,
-    fields::{length_prefixed, number, take},
-};
+use super::entry_table::LogMetadata;
+use super::fields::{length_prefixed, number, take};
+use super::{EntryId, HardState, LogBatch, LogEntry, LogError};
 
 const CHECKPOINT: u8 = 1;
 const RESET: u8 = 2;

@@ -7,12 +7,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{
-    EntryId, LoadedLog, LogDisk, LogEntry, LogError,
-    block::{EXTENTS_OFFSET, LogFileHeader, SECTOR, block_bytes, corrupt, decode},
-    entry_table::EntryTable,
-    record::{self, WalRecord},
-};
+use super::block::{EXTENTS_OFFSET, LogFileHeader, SECTOR, block_bytes, corrupt, decode};
+use super::entry_table::EntryTable;
+use super::record::{self, WalRecord};
+use super::{EntryId, LoadedLog, LogDisk, LogEntry, LogError};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Extent {

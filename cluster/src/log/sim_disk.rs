@@ -1,10 +1,8 @@
 //! A simulated disk that loses unsynced sectors in a crash and can fail operations.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{Arc, Mutex, MutexGuard},
-};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use rand::Rng;
 

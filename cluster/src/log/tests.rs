@@ -1,18 +1,14 @@
 //! Tests of the log with a model, with crashes that lose sectors, and with flipped bits.
 
-use std::{
-    fs, io,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use bytes::Bytes;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
-use super::{
-    EntryId, FileLog, HardState, LoadedLog, LogBatch, LogEntry, LogError, LogStore,
-    sim_disk::SimDisk,
-};
+use super::sim_disk::SimDisk;
+use super::{EntryId, FileLog, HardState, LoadedLog, LogBatch, LogEntry, LogError, LogStore};
 
 fn entry(index: u64, term: u64, data: &str) -> LogEntry {
     LogEntry {

@@ -6,7 +6,8 @@
 //! durable. So it is exact after the process was killed, and a few seconds old after a power
 //! failure; an old number only detects less.
 
-use std::{fmt, io, path::Path};
+use std::path::Path;
+use std::{fmt, io};
 
 use super::LogDisk;
 use crate::durable;

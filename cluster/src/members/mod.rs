@@ -26,15 +26,14 @@ mod wire;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bytes::Bytes;
-use sha2::{Digest, Sha256};
-
 pub(crate) use apply::LogPosition;
+use bytes::Bytes;
 pub use command::{MembershipCommand, MembershipOutcome, MembershipRejection, MembershipRequest};
 pub use conf::{Conf, StoredConf};
 pub use conf_change::ConfChange;
 pub use formats::Formats;
 pub use regions::{LeaderPreference, Placement, Timeouts};
+use sha2::{Digest, Sha256};
 
 use crate::types::{GroupId, GroupMember, ReplicaId, RequestId, Timestamp};
 

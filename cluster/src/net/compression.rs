@@ -3,7 +3,8 @@
 
 use bytes::Bytes;
 
-use super::{MAX_PAYLOAD, frame::FrameError};
+use super::MAX_PAYLOAD;
+use super::frame::FrameError;
 
 /// Shorter messages have no repetitions.
 const COMPRESSED_BYTES_MIN: usize = 256;

@@ -10,28 +10,26 @@ mod tests;
 mod unfinished;
 mod vacancy;
 
-use std::{
-    collections::BTreeMap,
-    fs::{self, DirEntry},
-    io,
-    path::{Path, PathBuf},
-};
+use std::collections::BTreeMap;
+use std::fs::{self, DirEntry};
+use std::io;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
 pub use self::unfinished::discard_unfinished;
 pub use self::vacancy::{Claim, Obstacle, Vacancy};
-use crate::{
-    bootstrap::{BootstrapRecord, replica_id},
-    client_sessions::{EntryError, ReplicatedState, StateSnapshot},
-    core::{CoreError, last_conf, reconcile},
-    folder::{DataFolder, FolderError, Identity, Lineage, RECOVERY_SUBFOLDER},
-    log::{EntryId, FileLog, LogError, LogStore},
-    members::{Conf, JoinInfo, StoredConf},
-    snapshot::{self, FileSnapshots, SnapshotError, SnapshotMeta, SnapshotReader, SnapshotStore},
-    state_machine::{LoadError, StateMachine},
-    types::{GroupId, GroupMember, ReplicaId, Timestamp},
+use crate::bootstrap::{BootstrapRecord, replica_id};
+use crate::client_sessions::{EntryError, ReplicatedState, StateSnapshot};
+use crate::core::{CoreError, last_conf, reconcile};
+use crate::folder::{DataFolder, FolderError, Identity, Lineage, RECOVERY_SUBFOLDER};
+use crate::log::{EntryId, FileLog, LogError, LogStore};
+use crate::members::{Conf, JoinInfo, StoredConf};
+use crate::snapshot::{
+    self, FileSnapshots, SnapshotError, SnapshotMeta, SnapshotReader, SnapshotStore,
 };
+use crate::state_machine::{LoadError, StateMachine};
+use crate::types::{GroupId, GroupMember, ReplicaId, Timestamp};
 
 /// The files in a folder that has never belonged to a group. ext4 creates the last one.
 const LEFTOVERS: [&str; 4] = ["lock", "incarnation", "promise", "lost+found"];

@@ -1,13 +1,12 @@
 //! Replaces the content of a data folder. After a crash at any point, the folder is either complete
 //! or reported as incomplete.
 
-use std::{fs, io, path::Path};
+use std::path::Path;
+use std::{fs, io};
 
 use super::OfflineError;
-use crate::{
-    durable,
-    folder::{self, RECOVERY_SUBFOLDER},
-};
+use crate::durable;
+use crate::folder::{self, RECOVERY_SUBFOLDER};
 
 /// Files that the new content replaces.
 const REPLACED: [&str; 4] = ["log.wal", "incarnation", "admission", "snapshots"];

@@ -5,12 +5,10 @@ use std::fs;
 use bytes::Bytes;
 
 use super::*;
-use crate::{
-    client_sessions::{Envelope, encode_context},
-    log::{HardState, LogBatch, LogEntry},
-    recording_machine::RecordingMachine,
-    types::RequestId,
-};
+use crate::client_sessions::{Envelope, encode_context};
+use crate::log::{HardState, LogBatch, LogEntry};
+use crate::recording_machine::RecordingMachine;
+use crate::types::RequestId;
 
 const OLD: GroupId = GroupId(0xAB);
 const NEW: GroupId = GroupId(0xCD);

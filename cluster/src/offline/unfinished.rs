@@ -1,12 +1,11 @@
 //! Marks a data folder while a group is created in it. Only with the mark is data without an identity
 //! deleted; otherwise it is the data of a damaged folder.
 
-use std::{fs, io, path::Path};
+use std::path::Path;
+use std::{fs, io};
 
-use super::{
-    OfflineError,
-    swap::{exists, io_error, sync},
-};
+use super::OfflineError;
+use super::swap::{exists, io_error, sync};
 use crate::{durable, folder};
 
 const MARK: &str = "restoring";

@@ -1,25 +1,21 @@
 //! Snapshots in files. Each is written to a temporary file, verified by reading it back, and
 //! renamed.
 
-use std::{
-    collections::BTreeSet,
-    fs::{self, File},
-    io::{self, BufReader, BufWriter, Read},
-    path::{Path, PathBuf},
-    sync::{
-        Arc, Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
-};
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, BufReader, BufWriter, Read};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use muster_hooks::mutant;
 
+use super::folder::{self, OsFolder, SnapshotFolder};
+use super::frames::{FrameReader, FrameWriter, SnapshotFrameError};
 use super::{
     ChunkSink, MAX_CHUNK, SnapshotError, SnapshotMeta, SnapshotReader, SnapshotReceiver,
     SnapshotStore,
-    folder::{self, OsFolder, SnapshotFolder},
-    frames::{FrameReader, FrameWriter, SnapshotFrameError},
 };
 
 const SNAPSHOTS_KEPT: usize = 2;

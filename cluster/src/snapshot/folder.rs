@@ -1,11 +1,9 @@
 //! The file operations that the snapshots need; the simulator replaces them.
 
-use std::{
-    fmt,
-    fs::{self, File},
-    io::{self, Read, Write},
-    path::{Path, PathBuf},
-};
+use std::fmt;
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
 
 use crate::durable;
 

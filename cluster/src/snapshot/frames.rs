@@ -9,7 +9,8 @@ use std::io::{self, Read, Write};
 
 use bytes::Bytes;
 
-use super::{MAX_CHUNK, SnapshotMeta, meta::SnapshotDigest};
+use super::meta::SnapshotDigest;
+use super::{MAX_CHUNK, SnapshotMeta};
 
 /// The last byte is the format version.
 const MAGIC: &[u8; 8] = b"MUSTSNP\x01";

@@ -1,17 +1,16 @@
 //! Snapshots in memory, for simulated replicas. Clones share the content, so that it survives
 //! simulated crashes.
 
-use std::{
-    collections::BTreeMap,
-    path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
+use super::meta::SnapshotDigest;
 use super::{
     ChunkSink, MAX_CHUNK, SnapshotError, SnapshotMeta, SnapshotReader, SnapshotReceiver,
-    SnapshotStore, meta::SnapshotDigest,
+    SnapshotStore,
 };
 
 const SNAPSHOTS_KEPT: usize = 2;

@@ -1,6 +1,7 @@
 //! Snapshots of the replicated state: stored, verified, and transferred in chunks.
 
-use std::{fmt, io, path::PathBuf};
+use std::path::PathBuf;
+use std::{fmt, io};
 
 use bytes::Bytes;
 

@@ -1,14 +1,15 @@
 //! Tests of both snapshot stores.
 
-use std::{fs, io, path::Path};
+use std::path::Path;
+use std::{fs, io};
 
 use bytes::Bytes;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use super::frames::FrameWriter;
 use super::{
-    FileSnapshots, MAX_CHUNK, MemorySnapshots, SnapshotError, SnapshotMeta, SnapshotStore,
-    frames::FrameWriter, inspect,
+    FileSnapshots, MAX_CHUNK, MemorySnapshots, SnapshotError, SnapshotMeta, SnapshotStore, inspect,
 };
 use crate::types::{GroupId, Timestamp};
 

@@ -1,7 +1,6 @@
 //! Decodes bytes to text.
 
-use std::fmt;
-use std::io;
+use std::{fmt, io};
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 

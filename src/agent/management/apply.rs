@@ -2,15 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use muster_proto::enterprise_v2::ActivateRequest;
-use muster_proto::muster::v1::SubmitSecretsRequest;
+use muster_base::secrets::entropy;
+use muster_pachyderm::enterprise_v2::ActivateRequest;
+use muster_types::v1::SubmitSecretsRequest;
 use tonic::Status;
 use tracing::info;
 
 use super::Manager;
 use super::record::NewSecrets;
-use crate::agent::AgentCredentials;
-use crate::secrets::entropy;
+use crate::AgentCredentials;
 
 impl Manager {
     pub(super) async fn revoke_tokens(&self) -> Result<(), Status> {

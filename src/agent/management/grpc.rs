@@ -4,21 +4,23 @@ use std::error::Error as _;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use muster_proto::auth_v2::api_client::ApiClient as AuthClient;
-use muster_proto::auth_v2::{self as auth, OidcConfig, Resource, ResourceType};
-use muster_proto::enterprise_v2::api_client::ApiClient as EnterpriseClient;
-use muster_proto::enterprise_v2::{ActivateRequest, GetStateRequest, HeartbeatRequest, State};
-use muster_proto::muster::v1::agent_client::AgentClient;
-use muster_proto::muster::v1::{SubmitSecretsRequest, SyncRequest, SyncResponse};
+use muster_base::net::address::{Address, AddressError};
+use muster_base::net::dial;
+use muster_base::net::dial::{MESSAGE_BYTES_MAX, TrustedCertificates};
+use muster_base::net::metadata::TOKEN;
+use muster_pachyderm::auth_v2 as auth;
+use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
+use muster_pachyderm::auth_v2::{OidcConfig, Resource, ResourceType};
+use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
+use muster_pachyderm::enterprise_v2::{ActivateRequest, GetStateRequest, HeartbeatRequest, State};
+use muster_types::v1::agent_client::AgentClient;
+use muster_types::v1::{SubmitSecretsRequest, SyncRequest, SyncResponse};
 use parking_lot::Mutex;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use super::{Binding, Cluster, Server, WAIT};
-use crate::net::address::{Address, AddressError};
-use crate::net::dial::{self, MESSAGE_BYTES_MAX, TrustedCertificates};
-use crate::net::metadata::TOKEN;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 

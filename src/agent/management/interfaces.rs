@@ -1,9 +1,9 @@
 //! All IO of a managing agent. A request that fails may have had its effect.
 
 use async_trait::async_trait;
-use muster_proto::auth_v2::OidcConfig;
-use muster_proto::enterprise_v2::ActivateRequest;
-use muster_proto::muster::v1::{SubmitSecretsRequest, SyncRequest, SyncResponse};
+use muster_pachyderm::auth_v2::OidcConfig;
+use muster_pachyderm::enterprise_v2::ActivateRequest;
+use muster_types::v1::{SubmitSecretsRequest, SyncRequest, SyncResponse};
 use tonic::Status;
 
 use super::{Binding, ManagementRecord};

@@ -3,11 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use muster_base::runtime::clock;
 use muster_cluster::types::Timestamp;
-use muster_proto::muster::v1::LockChange;
+use muster_types::v1::LockChange;
 use serde::{Deserialize, Serialize};
-
-use crate::runtime::clock;
 
 /// Revocations continue this long after the last ID token has expired: pachd keeps a login in the
 /// browser for 3 minutes, and its clock may differ.

@@ -19,7 +19,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use muster_proto::muster::v1::{SyncReport, SyncRequest};
+pub use interfaces::{Cluster, RecordStore, Server};
+use muster_base::net::dial::TrustedCertificates;
+use muster_base::runtime::clock::Clock;
+use muster_base::runtime::supervisor;
+use muster_types::v1::{SyncReport, SyncRequest};
+pub use policies::Binding;
+pub use record::ManagementRecord;
 use sha2::{Digest, Sha256};
 use tokio::sync::{Mutex, watch};
 use tonic::{Code, Status};
@@ -28,13 +34,6 @@ use tracing::{info, warn};
 use super::pachd::{PROBLEM_BYTES_MAX, limit_text};
 use super::record::RecordFile;
 use super::{AgentCredentials, Pachd, RecordError};
-use crate::net::dial::TrustedCertificates;
-use crate::runtime::clock::Clock;
-use crate::runtime::supervisor;
-
-pub use interfaces::{Cluster, RecordStore, Server};
-pub use policies::Binding;
-pub use record::ManagementRecord;
 
 /// The longest wait that the server allows.
 const WAIT: Duration = Duration::from_secs(25);

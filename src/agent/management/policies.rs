@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use muster_base::runtime::clock;
 use muster_cluster::types::Timestamp;
-use muster_proto::muster::v1::{AccessPolicy, DriftKind, PolicyDrift};
+use muster_types::v1::{AccessPolicy, DriftKind, PolicyDrift};
 use serde::{Deserialize, Serialize};
 
-use crate::agent::ROBOT;
-use crate::runtime::clock;
+use crate::ROBOT;
 
 const ADMIN: &str = "clusterAdmin";
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use muster_cluster::types::Timestamp;
-use muster_proto::muster::v1::{SyncReport, SyncResponse, SyncRevisions};
+use muster_types::v1::{SyncReport, SyncResponse, SyncRevisions};
 use serde::{Deserialize, Serialize};
 
 use super::locks::{Locks, repeat_until_us};

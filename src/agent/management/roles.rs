@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::muster::v1::DriftKind;
+use muster_types::v1::DriftKind;
 use tonic::{Code, Status};
 use tracing::info;
 
 use super::policies::{Grant, Origin, Step, Tracked};
 use super::{Binding, Manager};
-use crate::agent::pachd::limit_text;
+use crate::pachd::limit_text;
 
 /// Roles that are bound, and as many that are removed, between two writes of the record. Other
 /// changes wait no longer than that.

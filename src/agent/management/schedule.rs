@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use muster_base::runtime::backoff::Backoff;
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Code;
 use tracing::{info, warn};
 
 use super::Manager;
 use super::record::ManagementRecord;
-use crate::agent::heartbeat::random_fraction;
-use crate::runtime::backoff::Backoff;
+use crate::heartbeat::random_fraction;
 
 /// How long a token that a locked user gets with an earlier ID token can be used.
 const LOCK_INTERVAL: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ const SYNC_INTERVAL_MIN: Duration = Duration::from_millis(200);
 impl Manager {
     /// Runs until it is dropped. A heartbeat `interval` that is shorter than the intervals of the
     /// checks replaces them.
-    pub(in crate::agent) async fn run(&self, interval: Option<Duration>) {
+    pub(crate) async fn run(&self, interval: Option<Duration>) {
         let at_most = |limit: Duration| interval.map_or(limit, |interval| interval.min(limit));
         let locks = |record: &ManagementRecord| record.received.locks;
         let settings = |record: &ManagementRecord| record.received.settings();

@@ -1,15 +1,15 @@
 //! Admission of requests: concurrency limits and authorization.
 
+use muster_replica::{Call, CallError, ReadConsistency, StateRead};
+use muster_server::context::ServerContext;
+use muster_state::access::AccessRule;
+use muster_state::auth::principal::Principal;
+use muster_state::{State, rpcs};
 use tonic::{Request, Status};
 
 use super::concurrency::{ConcurrencyLimit, RequestPermit};
-use crate::api::caller::RequestTimeout;
-use crate::api::search::Search;
-use crate::context::ServerContext;
-use crate::replica::{Call, CallError, ReadConsistency, StateRead};
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::{State, rpcs};
+use crate::caller::RequestTimeout;
+use crate::search::Search;
 
 /// Admits the requests of one kind. The access rule of a request is that of its RPC, see
 /// [`rpcs::RPCS`]; commands are authorized when they are applied.

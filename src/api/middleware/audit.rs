@@ -1,27 +1,27 @@
 //! Audit middleware around all methods. It adds the audit [`Context`] to each request, and records
 //! calls that did not write a log entry. Log entries carry the context themselves.
 
-use std::error::Error as _;
 use std::net::SocketAddr;
 
-use muster_proto::auth_v2::ResourceType;
-use muster_proto::muster::log::v1::caller::Who;
-use muster_proto::muster::log::v1::{Caller, Context, Rejection, ServedCall};
+use muster_base::net::metadata::TOKEN;
+use muster_base::net::rate_limits::peer_name;
+use muster_base::secrets::entropy;
+use muster_log::caller::Who;
+use muster_log::{Caller, Context, Rejection, ServedCall};
+use muster_pachyderm::auth_v2::ResourceType;
+use muster_replica::CallOrigin;
+use muster_replica::status::rejection;
+use muster_server::context::ServerContext;
+use muster_state::audit::rejection_name;
+use muster_state::rpcs::{AuditPolicy, Rpc};
+use muster_state::{limits, secret};
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderValue, Request, Response};
 use tonic::transport::server::TcpConnectInfo;
 use tonic::{Code, Status};
 
 use super::rate_limit::ClientAddress;
-use crate::api::caller::{REQUEST_ID, TOKEN};
-use crate::api::status::RejectionSource;
-use crate::context::ServerContext;
-use crate::net::rate_limits::peer_name;
-use crate::replica::CallOrigin;
-use crate::secrets::entropy;
-use crate::state::audit::rejection_name;
-use crate::state::rpcs::{AuditPolicy, Rpc};
-use crate::state::{limits, secret};
+use crate::caller::REQUEST_ID;
 
 /// A request that has no response yet.
 pub(crate) struct AuditedRequest {
@@ -189,18 +189,13 @@ fn call_record(
     }
 }
 
-/// The rejection that caused a status.
-pub(crate) fn rejection(status: &Status) -> Option<&Rejection> {
-    status.source()?.downcast_ref::<RejectionSource>().map(|refused| &refused.0)
-}
-
 fn denial_reason(rejection: &Rejection) -> String {
     rejection_name(rejection.kind()).to_owned()
 }
 
 /// The resource of a denied permission, or the cluster of an invalid secret.
 fn rejected_resource(rejection: &Rejection) -> String {
-    use muster_proto::muster::log::v1::RejectionKind;
+    use muster_log::RejectionKind;
     if let Ok(kind @ (ResourceType::Cluster | ResourceType::Project | ResourceType::Repo)) =
         ResourceType::try_from(rejection.resource_type)
     {
@@ -226,11 +221,11 @@ fn code_name(code: Code) -> String {
 
 #[cfg(test)]
 mod tests {
-    use muster_proto::muster::log::v1::RejectionKind;
+    use muster_log::RejectionKind;
+    use muster_replica::CallError;
+    use muster_state::{rejection, rpcs};
 
     use super::*;
-    use crate::replica::CallError;
-    use crate::state::{rejection, rpcs};
 
     fn needed_record_of(path: &str, status: Option<Status>) -> Option<ServedCall> {
         let origin = CallOrigin::new(Context { rpc: path.to_owned(), ..Context::default() });

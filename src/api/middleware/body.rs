@@ -10,16 +10,16 @@ use bytes::{Bytes, BytesMut};
 use flate2::read::GzDecoder;
 use http_body::Body as _;
 use http_body_util::{BodyExt as _, Full};
+use muster_base::net::rate_limits::retry;
+use muster_server::context::ServerContext;
+use muster_state::limits::REQUEST_BYTES_MAX;
+use muster_state::rpcs::Rpc;
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Request};
 
 use super::field_limits::FieldLimits;
 use super::size::{limit_for_caller, too_large};
-use crate::context::ServerContext;
-use crate::net::rate_limits::retry;
-use crate::state::limits::REQUEST_BYTES_MAX;
-use crate::state::rpcs::Rpc;
 
 /// Memory for all bodies that are being received, without the first [`REQUEST_BYTES_MAX`] of each.
 const BODIES_BYTES_MAX: usize = 512 << 20;

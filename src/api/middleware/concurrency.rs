@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use muster_base::net::rate_limits::retry;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
 
-use crate::api::search::Searches;
-use crate::net::rate_limits::retry;
+use crate::search::Searches;
 
 /// The concurrency limits of one server. Cheap to clone.
 #[derive(Clone, Debug)]

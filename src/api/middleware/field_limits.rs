@@ -4,14 +4,13 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use muster_replica::CallError;
+use muster_state::{limits, rejection};
 use prost::Message as _;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 use tonic::Status;
-
-use crate::replica::CallError;
-use crate::state::{limits, rejection};
 
 /// Items of a filter. They are looked up in a set, so their number hardly affects a search.
 const FILTER_ITEMS_MAX: usize = 1024;
@@ -252,11 +251,11 @@ fn next_field<'a>(message: &mut &'a [u8]) -> Option<(u32, Option<&'a [u8]>)> {
 mod tests {
     use std::collections::BTreeSet;
 
-    use muster_proto::auth_v2::{AuthorizeRequest, ModifyMembersRequest};
-    use muster_proto::muster::v1::{ClusterFilter, ListRequest};
+    use muster_pachyderm::auth_v2::{AuthorizeRequest, ModifyMembersRequest};
+    use muster_proto::v1::{ClusterFilter, ListRequest};
+    use muster_state::rpcs;
 
     use super::*;
-    use crate::state::rpcs;
 
     /// Each field that a request can contain, by its full name.
     fn request_fields() -> BTreeMap<String, &'static Field> {

@@ -3,18 +3,19 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use muster_base::net::rate_limits::{Limit, display_network};
+use muster_server::context::ServerContext;
+use muster_state::access::AccessRule;
+use muster_state::limits::LOGINS_PER_ADDRESS_MAX;
+use muster_state::rpcs::{RateClass, Rpc};
+use muster_state::secret::Digest;
+use muster_state::{State, secret};
 use tonic::body::Body;
 use tonic::codegen::http::{HeaderMap, Response};
 use tonic::{Code, Status};
 
 use super::request_metrics;
-use crate::api::caller;
-use crate::context::ServerContext;
-use crate::net::rate_limits::{Limit, display_network};
-use crate::state::State;
-use crate::state::access::AccessRule;
-use crate::state::rpcs::{RateClass, Rpc};
-use crate::state::secret::{self, Digest};
+use crate::caller;
 
 /// The client address, as a request extension. `None` if the request did not come over a network.
 #[derive(Clone, Copy, Debug)]
@@ -49,7 +50,7 @@ pub(crate) fn check(
         limits.take(Limit::LoginStart, address)?;
         let network = display_network(from);
         let unfinished = reader.with_local(|state| state.auth().logins().unfinished(&network));
-        limits.check_unfinished(unfinished)?;
+        limits.check_unfinished(unfinished, LOGINS_PER_ADDRESS_MAX)?;
     }
     // Open methods do not check tokens: an expired token is harmless there, and a valid one
     // must not make the caller trusted.

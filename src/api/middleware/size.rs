@@ -3,17 +3,18 @@
 
 use std::time::Duration;
 
+use muster_base::net::metadata::TOKEN;
+use muster_replica::CallError;
+use muster_server::context::ServerContext;
+use muster_state::State;
+use muster_state::auth::principal::Principal;
+use muster_state::limits::REQUEST_BYTES_MAX;
+use muster_state::rpcs::Rpc;
 use tokio::time::Instant;
 use tonic::Status;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 
-use crate::api::caller::{self, TOKEN};
-use crate::context::ServerContext;
-use crate::replica::CallError;
-use crate::state::State;
-use crate::state::auth::principal::Principal;
-use crate::state::limits::REQUEST_BYTES_MAX;
-use crate::state::rpcs::Rpc;
+use crate::caller;
 
 /// Timeout for authorizing the caller with the current state.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,15 +1,14 @@
 //! `admin_v2.API`: the first call of every client. It never fails and works without a leader.
 
-use muster_proto::admin_v2::api_server::Api;
-use muster_proto::admin_v2::{ClusterInfo, InspectClusterRequest, WebResource};
-use muster_proto::versionpb_v2::Version;
+use muster_config::CompatVersion;
+use muster_pachyderm::admin_v2::api_server::Api;
+use muster_pachyderm::admin_v2::{ClusterInfo, InspectClusterRequest, WebResource};
+use muster_pachyderm::versionpb_v2::Version;
+use muster_server::context::ServerContext;
+use muster_state::license::is_in_grace;
+use muster_state::server_info::ServerInfo;
+use muster_state::{LogTime, State};
 use tonic::{Request, Response, Status};
-
-use crate::config::CompatVersion;
-use crate::context::ServerContext;
-use crate::state::license::is_in_grace;
-use crate::state::server_info::ServerInfo;
-use crate::state::{LogTime, State};
 
 #[derive(Clone)]
 pub(crate) struct AdminService {

@@ -3,18 +3,17 @@
 
 use std::time::Duration;
 
-use muster_proto::muster::log::v1::{AgentReport, Label};
-use muster_proto::muster::v1::AgentReport as WireReport;
+use muster_log::{AgentReport, Label};
+use muster_proto::v1::AgentReport as WireReport;
+use muster_replica::Reader;
+use muster_state::State;
+use muster_state::fleet::Cluster;
+use muster_state::level::Feature;
+use muster_state::monitoring::attributes::check_report;
+use muster_types::heartbeat_metadata;
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
 use tracing::debug;
-
-use crate::fleet::heartbeat_metadata;
-use crate::replica::Reader;
-use crate::state::State;
-use crate::state::fleet::Cluster;
-use crate::state::level::Feature;
-use crate::state::monitoring::attributes::check_report;
 
 /// Heartbeats per second of a fleet whose clusters all have agents: a replica with two cores
 /// accepts far more.
@@ -108,8 +107,9 @@ fn with_known_region(report: AgentReport, id: &str, state: &State) -> AgentRepor
 
 #[cfg(test)]
 mod tests {
+    use muster_state::level;
+
     use super::*;
-    use crate::state::level;
 
     fn monitored() -> State {
         let mut state = State::default();

@@ -1,18 +1,18 @@
 //! `muster.v1.Audit`: reads the audit log. Requires the permission to read the server's logs.
 
-use muster_proto::muster::log::v1 as log;
-use muster_proto::muster::v1::{
+use muster_log as log;
+use muster_proto::v1::{
     AuditAnchor, AuditOutcome, AuditRecord, ExportAuditRequest, ExportAuditResponse,
     ListAuditRequest, ListAuditResponse, audit_server,
 };
+use muster_state::LogTime;
+use muster_state::audit::AuditLog;
+use muster_state::audit::chain::ChainLink;
 use tonic::{Request, Response, Status};
 
-use crate::api::middleware::admission::RequestAdmission;
-use crate::api::search::Search;
-use crate::api::stream::{ResponseStream, StreamAdmission};
-use crate::state::LogTime;
-use crate::state::audit::AuditLog;
-use crate::state::audit::chain::ChainLink;
+use crate::middleware::admission::RequestAdmission;
+use crate::search::Search;
+use crate::stream::{ResponseStream, StreamAdmission};
 
 /// Maximum and default page size.
 const PAGE_MAX: usize = 1000;
@@ -139,13 +139,12 @@ fn audit_record(record: &log::AuditRecord) -> AuditRecord {
 
 #[cfg(test)]
 mod tests {
-    use muster_proto::muster::log::v1::{
-        ActivateLicense, AddCluster, Command, DeleteCluster, License, command::Kind,
-    };
+    use muster_log::command::Kind;
+    use muster_log::{ActivateLicense, AddCluster, Command, DeleteCluster, License};
+    use muster_state::State;
     use prost_types::Timestamp;
 
     use super::*;
-    use crate::state::State;
 
     /// A state with one record per index: odd indexes activate a license, even ones delete a
     /// cluster.

@@ -7,10 +7,9 @@ use std::time::Duration;
 use aws_lc_rs::hmac;
 use muster_cluster::group::{Group, MembershipError};
 use muster_cluster::members::{JoinDigest, MemberRole};
-use muster_proto::muster::v1::JoinRequest;
+use muster_proto::v1::JoinRequest;
+use muster_replica::Machine;
 use tokio::time::Instant;
-
-use crate::replica::Machine;
 
 /// Retries of a request get the same replica ID for this time.
 const TOKEN_TTL: Duration = Duration::from_mins(10);

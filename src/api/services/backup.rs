@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
-use muster_proto::muster::v1::{
-    BackupFile, ListBackupsRequest, ListBackupsResponse, backup_server,
+use muster_backup::{
+    BackupError, BackupKind, BackupOptions, BackupStore, StoredBackup, whole_seconds,
 };
+use muster_base::runtime::supervisor;
+use muster_proto::v1::{BackupFile, ListBackupsRequest, ListBackupsResponse, backup_server};
+use muster_server::context::ServerContext;
 use prost_types::Timestamp;
 use tonic::{Request, Response, Status};
 
-use crate::api::middleware::admission::RequestAdmission;
-use crate::backup::{
-    BackupError, BackupKind, BackupOptions, BackupStore, StoredBackup, whole_seconds,
-};
-use crate::context::ServerContext;
-use crate::runtime::supervisor;
+use crate::middleware::admission::RequestAdmission;
 
 const LISTED_MAX: usize = 100;
 /// A destination that does not respond is a result, too.

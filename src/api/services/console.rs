@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
-use muster_proto::muster::v1::{
-    CreateConsoleLinkRequest, CreateConsoleLinkResponse, console_server,
-};
+use muster_base::net::metadata::TOKEN;
+use muster_proto::v1::{CreateConsoleLinkRequest, CreateConsoleLinkResponse, console_server};
+use muster_server::context::ServerContext;
+use muster_server::local_api::FromSharedPort;
+use muster_server::login::console_sessions::{ConsoleSessions, SessionKind};
+use muster_state::level::Feature;
+use muster_state::limits;
 use tonic::{Request, Response, Status};
 
-use crate::api::caller::TOKEN;
-use crate::api::local::FromSharedPort;
-use crate::api::middleware::admission::RequestAdmission;
-use crate::context::ServerContext;
-use crate::identity::login::console_sessions::{ConsoleSessions, SessionKind};
-use crate::state::level::Feature;
-use crate::state::limits;
+use crate::middleware::admission::RequestAdmission;
 
 const LINK_LIFETIME: Duration = Duration::from_mins(5);
 

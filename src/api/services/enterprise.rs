@@ -1,23 +1,23 @@
 //! `enterprise_v2.API`: this server's own registration with its license server, usually itself.
 
-use muster_proto::enterprise_v2::api_server::Api;
-use muster_proto::enterprise_v2::{
+use muster_base::license::redact;
+use muster_log::{DeactivateEnterprise, LicenseState};
+use muster_pachyderm::enterprise_v2::api_server::Api;
+use muster_pachyderm::enterprise_v2::{
     ActivateRequest, ActivateResponse, DeactivateRequest, DeactivateResponse,
     GetActivationCodeRequest, GetActivationCodeResponse, GetStateRequest, GetStateResponse,
     HeartbeatRequest, HeartbeatResponse, PauseRequest, PauseResponse, PauseStatusRequest,
     PauseStatusResponse, TokenInfo, UnpauseRequest, UnpauseResponse,
 };
-use muster_proto::muster::log::v1::{DeactivateEnterprise, LicenseState};
+use muster_replica::staleness::response_with_age;
+use muster_replica::{CallError, StateRead};
+use muster_server::actors::license::{RegisterServer, SendOwnHeartbeat};
+use muster_server::context::ServerContext;
+use muster_state::State;
 use tonic::{Request, Response, Status};
 
 use super::own_addresses::OwnAddresses;
-use crate::actors::license::{RegisterServer, SendOwnHeartbeat};
-use crate::api::middleware::admission::RequestAdmission;
-use crate::api::staleness::response_with_age;
-use crate::context::ServerContext;
-use crate::license::redact;
-use crate::replica::{CallError, StateRead};
-use crate::state::State;
+use crate::middleware::admission::RequestAdmission;
 
 #[derive(Clone)]
 pub(crate) struct EnterpriseService {

@@ -3,17 +3,18 @@
 
 use std::time::Duration;
 
+use muster_base::runtime::clock;
 use muster_cluster::group::MembershipError;
 use muster_cluster::members::{LeaderPreference, Timeouts};
-use muster_proto::muster::v1::{self, ConfigureMembershipRequest, ReencryptedSecrets};
+use muster_proto::v1;
+use muster_proto::v1::{ConfigureMembershipRequest, ReencryptedSecrets};
+use muster_replica::Call;
+use muster_replica::status::partly_done;
 use prost_types::Timestamp;
 use tonic::Status;
 
 use super::membership::membership_error;
 use super::replica::ReplicaService;
-use crate::api::status::partly_done;
-use crate::replica::Call;
-use crate::runtime::clock;
 
 pub(crate) enum GroupChange {
     Timeouts(v1::RaftTimeouts),

@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::{self, BoxStream};
+use muster_replica::Replica;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::{self, HealthServer};
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
-
-use crate::replica::Replica;
 
 /// How often the readiness is checked.
 const INTERVAL: Duration = Duration::from_millis(500);

@@ -8,19 +8,18 @@
 //! The chart generates a new deployment ID and new secrets at each upgrade, unless they are set. That
 //! is no conflict if the address is the same, and one that only one cluster can have.
 
-use muster_proto::identity_v2::OidcClient;
-use muster_proto::muster::log::v1::RejectionKind;
+use muster_base::net::metadata::WARNINGS;
+use muster_log::RejectionKind;
+use muster_pachyderm::identity_v2::OidcClient;
+use muster_replica::CallError;
+use muster_server::actors::license::ClusterRegistration;
+use muster_state::State;
+use muster_state::fleet::Cluster;
+use muster_state::level::Feature;
+use muster_state::secret::cluster_secret_digest;
+use muster_types::heartbeat_metadata;
 use tonic::Status;
 use tonic::metadata::{MetadataMap, MetadataValue};
-
-use crate::actors::license::ClusterRegistration;
-use crate::fleet::heartbeat_metadata;
-use crate::net::metadata::WARNINGS;
-use crate::replica::CallError;
-use crate::state::State;
-use crate::state::fleet::Cluster;
-use crate::state::level::Feature;
-use crate::state::secret::cluster_secret_digest;
 
 const CLUSTER_CONFLICT: &str = "cluster ID belongs to another cluster, which loses its license if \
                                 the registration is replaced: give each cluster its own ID; after \

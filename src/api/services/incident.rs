@@ -2,30 +2,28 @@
 
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{
-    AcknowledgeIncidents, Incident, IncidentUpdate, ReceiverRecord, Severity,
-};
-use muster_proto::muster::v1::{
+use muster_fleet::notifications::cloud_event::change_name;
+use muster_fleet::notifications::problem::Problem;
+use muster_log::{AcknowledgeIncidents, Incident, IncidentUpdate, ReceiverRecord, Severity};
+use muster_proto::v1::{
     AcknowledgeIncidentsRequest, AcknowledgeIncidentsResponse, DescribeIncidentRequest,
     DescribeIncidentResponse, FleetIncident, IncidentAcknowledgement, IncidentCount,
     IncidentDelivery, IncidentTimelineEntry, ListIncidentsRequest, ListIncidentsResponse,
     incident_server,
 };
+use muster_replica::StateRead;
+use muster_replica::staleness::response_with_age;
+use muster_replica::status::required;
+use muster_server::context::ServerContext;
+use muster_state::incidents::{IncidentExt as _, UpdateExt as _};
+use muster_state::level::Feature;
+use muster_state::monitoring::events::severity_name;
+use muster_state::notifications::bit_of;
+use muster_state::{LogTime, State};
 use tonic::{Request, Response, Status};
 
 use super::fleet::event_message;
-use crate::api::middleware::admission::RequestAdmission;
-use crate::api::staleness::response_with_age;
-use crate::api::status::required;
-use crate::context::ServerContext;
-use crate::fleet::notifications::cloud_event::change_name;
-use crate::fleet::notifications::problem::Problem;
-use crate::replica::StateRead;
-use crate::state::incidents::{IncidentExt as _, UpdateExt as _};
-use crate::state::level::Feature;
-use crate::state::monitoring::events::severity_name;
-use crate::state::notifications::bit_of;
-use crate::state::{LogTime, State};
+use crate::middleware::admission::RequestAdmission;
 
 /// Incidents in one response: more than a person reads, and below the size limit of a message.
 const LISTED_MAX: u32 = 1000;
@@ -225,7 +223,7 @@ fn delivery(incident: &Incident, receiver: &ReceiverRecord) -> Option<IncidentDe
 
 #[cfg(test)]
 mod tests {
-    use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind, IncidentChange, IncidentKind};
+    use muster_log::{FleetEvent, FleetEventKind, IncidentChange, IncidentKind};
 
     use super::*;
 

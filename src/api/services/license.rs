@@ -4,35 +4,38 @@ use std::sync::OnceLock;
 use std::time::Instant;
 
 use metrics::{Counter, Histogram};
-use muster_proto::enterprise_v2::{LicenseRecord, State as WireState, TokenInfo};
-use muster_proto::license_v2::api_server::Api;
-use muster_proto::license_v2::{
+use muster_base::net::rate_limits::AttemptOutcome;
+use muster_log::{Beat, DeleteCluster, RejectionKind, RemoveLicenseAndClusters};
+use muster_pachyderm::enterprise_v2::{LicenseRecord, State as WireState, TokenInfo};
+use muster_pachyderm::license_v2::api_server::Api;
+use muster_pachyderm::license_v2::{
     ActivateRequest, ActivateResponse, AddClusterRequest, AddClusterResponse, ClusterStatus,
     DeleteAllRequest, DeleteAllResponse, DeleteClusterRequest, DeleteClusterResponse,
     GetActivationCodeRequest, GetActivationCodeResponse, HeartbeatRequest, HeartbeatResponse,
     ListClustersRequest, ListClustersResponse, ListUserClustersRequest, ListUserClustersResponse,
     UpdateClusterRequest, UpdateClusterResponse, UserClusterInfo,
 };
-use muster_proto::muster::log::v1::{Beat, DeleteCluster, RejectionKind, RemoveLicenseAndClusters};
+use muster_replica::heartbeats::HeartbeatAck;
+use muster_replica::staleness::response_with_age;
+use muster_replica::{CallError, StateRead};
+use muster_server::actors::heartbeat;
+use muster_server::actors::license::{
+    ActivateCode, ChangeCluster, ClusterRegistration, RegisterCluster,
+};
+use muster_server::context::ServerContext;
+use muster_state::fleet::Cluster;
+use muster_state::license::effective_expiry;
+use muster_state::secret::cluster_secret_digest;
+use muster_types::heartbeat_metadata;
 use prost::Message;
 use tonic::{Request, Response, Status};
 
 use super::agent_heartbeat::AgentHeartbeat;
 use super::id_conflicts;
-use crate::actors::heartbeat::{self, HeartbeatAck};
-use crate::actors::license::{ActivateCode, ChangeCluster, ClusterRegistration, RegisterCluster};
-use crate::api::middleware::admission::RequestAdmission;
-use crate::api::middleware::rate_limit::ClientAddress;
-use crate::api::server::MESSAGE_BYTES_MAX;
-use crate::api::staleness::response_with_age;
-use crate::api::times::check_time;
-use crate::context::ServerContext;
-use crate::fleet::heartbeat_metadata;
-use crate::net::rate_limits::AttemptOutcome;
-use crate::replica::{CallError, StateRead};
-use crate::state::fleet::Cluster;
-use crate::state::license::effective_expiry;
-use crate::state::secret::cluster_secret_digest;
+use crate::middleware::admission::RequestAdmission;
+use crate::middleware::rate_limit::ClientAddress;
+use crate::server::MESSAGE_BYTES_MAX;
+use crate::times::check_time;
 
 #[derive(Clone)]
 pub(crate) struct LicenseService {
@@ -329,7 +332,7 @@ fn heartbeat_metrics(result: &'static str) -> HeartbeatMetrics {
 /// Checks that both enums have the same numbers.
 #[expect(clippy::as_conversions, reason = "a constant can compare enum values only as numbers")]
 const _: () = {
-    use muster_proto::muster::log::v1::LicenseState as Log;
+    use muster_log::LicenseState as Log;
     assert!(WireState::None as i32 == Log::None as i32);
     assert!(WireState::Active as i32 == Log::Active as i32);
     assert!(WireState::Expired as i32 == Log::Expired as i32);

@@ -2,27 +2,27 @@
 
 use std::time::Duration;
 
+use muster_base::runtime::clock;
+use muster_base::secrets::entropy;
 use muster_cluster::group::{MembershipError, ProposeError};
 use muster_cluster::members::{JoinDigest, MembershipCommand, MembershipRejection};
 use muster_cluster::types::ReplicaId;
-use muster_proto::muster::log::v1::ServedCall;
-use muster_proto::muster::v1::{
+use muster_log::ServedCall;
+use muster_proto::v1::{
     AbandonRequest, AcceptClockRequest, ConfigureMembershipRequest, JoinRequest, JoinResponse,
     MembershipResponse, MintJoinTokenRequest, MintJoinTokenResponse, PromoteRequest,
     ReencryptSecretsRequest, ReencryptedSecrets, RemoveRequest, ReplaceRequest,
     SetLeaderPreferenceRequest, SetTimeoutsRequest, membership_server,
 };
+use muster_replica::Call;
+use muster_replica::status::required;
+use muster_server::context::ServerContext;
 use tonic::{Code, Request, Response, Status};
 
 use super::auto_join::{self, AutoJoinKey};
 use super::group_settings::{self, GroupChange};
 use super::replica::{ReplicaService, display_name, parse_id};
-use crate::api::middleware::admission::RequestAdmission;
-use crate::api::status::required;
-use crate::context::ServerContext;
-use crate::replica::Call;
-use crate::runtime::clock;
-use crate::secrets::entropy;
+use crate::middleware::admission::RequestAdmission;
 
 #[derive(Clone)]
 pub(crate) struct MembershipService {

@@ -4,13 +4,12 @@
 
 use std::time::Duration;
 
-use muster_proto::admin_v2::InspectClusterRequest;
-use muster_proto::admin_v2::api_client::ApiClient;
+use muster_base::net::address::{Address, AddressError};
+use muster_base::net::dial;
+use muster_pachyderm::admin_v2::InspectClusterRequest;
+use muster_pachyderm::admin_v2::api_client::ApiClient;
 use tokio::time::Instant;
 use tonic::Status;
-
-use crate::net::address::{Address, AddressError};
-use crate::net::dial;
 
 /// Ports on localhost that always mean this server.
 const OWN_PORTS: [u16; 2] = [1653, 653];

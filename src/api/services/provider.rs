@@ -1,14 +1,13 @@
 //! `muster.v1.Provider`: operator requests about the identity provider.
 
-use muster_proto::muster::v1::{
-    self, RotateSigningKeyRequest, RotateSigningKeyResponse, provider_server,
-};
+use muster_proto::v1;
+use muster_proto::v1::{RotateSigningKeyRequest, RotateSigningKeyResponse, provider_server};
+use muster_server::actors::identity::ReplaceSigningKeys;
+use muster_server::context::ServerContext;
 use tonic::{Request, Response, Status};
 
 use super::identity::IdentityService;
-use crate::actors::identity::ReplaceSigningKeys;
-use crate::api::middleware::admission::RequestAdmission;
-use crate::context::ServerContext;
+use crate::middleware::admission::RequestAdmission;
 
 #[derive(Clone)]
 pub(crate) struct ProviderService {

@@ -9,24 +9,25 @@ use muster_cluster::group::{GroupMemberStatus, RaftRole};
 use muster_cluster::members::{GroupRecord, MembershipChangeKind};
 use muster_cluster::snapshot::SnapshotMeta;
 use muster_cluster::types::ReplicaId;
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     DiagnosticsRequest, DiagnosticsResponse, Disk, Expiry, GroupStatus, GroupStatusRequest,
     LeaderPreference, MemberStatus, RaftTimeouts, ReencryptedSecrets, ReplicaStatus, Report, Role,
     SaveSnapshotRequest, SaveSnapshotResponse, SecretLeft, SnapshotChunk, StatusRequest,
     TransferLeaderRequest, TransferLeaderResponse, replica_server,
 };
+use muster_replica::{Call, CallOrigin, DiskHealth, Replica, ReplicaInfo};
+use muster_server::actors::identity::ReencryptSecrets;
+use muster_server::context::ServerContext;
+use muster_state::LogTime;
+use muster_views::group_health;
 use prost::Message as _;
 use tokio::fs::File;
 use tokio::io::AsyncReadExt as _;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use crate::actors::identity::ReencryptSecrets;
-use crate::api::middleware::admission::RequestAdmission;
-use crate::api::stream::{ResponseStream, StreamAdmission, StreamSender};
-use crate::context::ServerContext;
-use crate::replica::{Call, CallOrigin, DiskHealth, Replica, ReplicaInfo, group_health};
-use crate::state::LogTime;
+use crate::middleware::admission::RequestAdmission;
+use crate::stream::{ResponseStream, StreamAdmission, StreamSender};
 
 /// Size of a snapshot chunk.
 const CHUNK_BYTES: u32 = 256 * 1024;
@@ -251,7 +252,7 @@ fn replica_status(info: ReplicaInfo) -> ReplicaStatus {
     }
 }
 
-fn expiry(expiry: crate::replica::Expiry) -> Expiry {
+fn expiry(expiry: muster_replica::Expiry) -> Expiry {
     Expiry { what: expiry.name.to_owned(), seconds_left: expiry.seconds_left }
 }
 

@@ -1,15 +1,15 @@
 //! `muster.v1.Restore`: operator requests after a restore.
 
-use muster_proto::muster::log::v1::{ConfirmRestore, RestoreCause};
-use muster_proto::muster::v1::{
+use muster_log::{ConfirmRestore, RestoreCause};
+use muster_proto::v1::{
     ConfirmRestoreRequest, ConfirmRestoreResponse, RestoreOrigin, RestoreStatus,
     RestoreStatusRequest, StrayCluster, restore_server,
 };
+use muster_server::context::ServerContext;
+use muster_state::{LogTime, State};
 use tonic::{Request, Response, Status};
 
-use crate::api::middleware::admission::RequestAdmission;
-use crate::context::ServerContext;
-use crate::state::{LogTime, State};
+use crate::middleware::admission::RequestAdmission;
 
 #[derive(Clone)]
 pub(crate) struct RestoreService {

@@ -1,10 +1,9 @@
 //! `versionpb_v2.API`: the Pachyderm version that this server is compatible with.
 
-use muster_proto::versionpb_v2::Version;
-use muster_proto::versionpb_v2::api_server::Api;
+use muster_config::CompatVersion;
+use muster_pachyderm::versionpb_v2::Version;
+use muster_pachyderm::versionpb_v2::api_server::Api;
 use tonic::{Request, Response, Status};
-
-use crate::config::CompatVersion;
 
 #[derive(Clone, Debug)]
 pub(crate) struct VersionService(pub(crate) CompatVersion);

@@ -4,6 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use muster_base::net::connection_limits::{Connection, Connections, LogThrottle};
+use muster_server::local_api::Handler;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -13,9 +15,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::server::Connected as _;
 
-use super::http::{Handler, HttpServer, Versions};
+use super::http::{HttpServer, Versions};
 use super::tls::ApiTls;
-use crate::net::connection_limits::{Connection, Connections, LogThrottle};
 
 /// Concurrent TLS handshakes. Further connections wait in the listen backlog.
 const HANDSHAKES_MAX: usize = 16_384;
@@ -63,7 +64,7 @@ enum Accepted {
 
 impl Listener {
     /// Serves connections until `stop` is cancelled and the requests in progress have finished.
-    pub(crate) async fn serve(self, handler: Handler, stop: CancellationToken) {
+    pub async fn serve(self, handler: Handler, stop: CancellationToken) {
         let (versions, age) = (self.versions, self.connection_age);
         let http = |handler| HttpServer { handler, versions, age, stop: stop.clone() };
         let server = Arc::new(http(handler));

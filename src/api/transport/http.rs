@@ -1,10 +1,8 @@
 //! Serves HTTP/1.1 or HTTP/2 on a client connection.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -13,19 +11,20 @@ use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use muster_base::net::coalescing;
+use muster_base::net::connection_limits::Connection;
+use muster_base::secrets::entropy;
+use muster_server::local_api::{Handler, ResponseFuture};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
-use tonic::codegen::http::{Request, Response};
+use tonic::codegen::http::Request;
 use tonic::transport::server::TcpConnectInfo;
 
 use super::preface::ClientConnection;
 use super::requests::Requests;
-use crate::api::middleware::metadata_size;
-use crate::net::coalescing;
-use crate::net::connection_limits::Connection;
-use crate::secrets::entropy;
+use crate::middleware::metadata_size;
 
 /// Concurrent requests per connection.
 const STREAMS_MAX: u32 = 1024;
@@ -43,11 +42,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(75);
 /// How long input is discarded after the last response. Closing a socket with unread input resets
 /// the connection, and the client may lose the response that has rejected its request.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
-
-pub type ResponseFuture = BoxFuture<'static, Result<Response<Body>, Infallible>>;
-
-/// Responds to requests, which have a [`TcpConnectInfo`] as an extension.
-pub type Handler = Arc<dyn Fn(Request<Body>) -> ResponseFuture + Send + Sync>;
 
 /// The versions of HTTP that a listener accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

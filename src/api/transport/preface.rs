@@ -7,10 +7,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use muster_base::net::connection_limits::Connection;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio_util::sync::CancellationToken;
-
-use crate::net::connection_limits::Connection;
 
 /// The client preface: 24 bytes and the header of a SETTINGS frame (RFC 9113, 3.4).
 const PREFACE_BYTES: usize = 24 + 9;
@@ -160,10 +159,10 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for ClientConnection<IO> {
 mod tests {
     use std::sync::Arc;
 
+    use muster_base::net::connection_limits::Connections;
     use tokio::io::{AsyncWriteExt as _, DuplexStream};
 
     use super::*;
-    use crate::net::connection_limits::Connections;
 
     fn client(
         limit: Duration,

@@ -2,15 +2,16 @@
 
 use std::error::Error as _;
 
+use muster_base::secrets::redact;
+
 use super::element;
-use crate::secrets::redact;
 
 /// In the responses of the services to the deletion of a protected object.
 const PROTECTION_WORDS: [&str; 6] =
     ["objectlock", "worm", "retention", "immutable", "legalhold", "activehold"];
 
 /// One line with the root cause, and without credentials.
-pub(in crate::backup) fn explain(error: &object_store::Error) -> String {
+pub(crate) fn explain(error: &object_store::Error) -> String {
     let mut text = error.to_string();
     let root = std::iter::successors(error.source(), |cause| (*cause).source()).last();
     if let Some(root) = root.map(ToString::to_string).filter(|root| !text.contains(root)) {
@@ -35,7 +36,7 @@ fn failed_request(text: &str) -> Option<String> {
 }
 
 /// Like [`explain`], with the remedy if the server lacks a feature of uploads.
-pub(in crate::backup) fn explain_upload(error: &object_store::Error) -> String {
+pub(crate) fn explain_upload(error: &object_store::Error) -> String {
     const NO_CHECKSUM: &str = "set AWS_REQUEST_CHECKSUM_CALCULATION=when_required";
     let text = explain(error);
     let words = plain_words(&text);
@@ -53,7 +54,7 @@ pub(in crate::backup) fn explain_upload(error: &object_store::Error) -> String {
 
 /// Whether a lock, a hold or an immutability policy is the reason in an explanation. `object_store`
 /// has no kind of error for that.
-pub(in crate::backup) fn is_protection(explanation: &str) -> bool {
+pub(crate) fn is_protection(explanation: &str) -> bool {
     let words = plain_words(explanation);
     PROTECTION_WORDS.iter().any(|word| words.contains(word))
 }

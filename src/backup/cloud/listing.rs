@@ -2,7 +2,7 @@
 //! one name has a control character or an empty segment, such as `Icon\r` or `a//`.
 
 use super::element;
-use crate::backup::BackupName;
+use crate::BackupName;
 
 /// Objects and folders, in S3 and Google Cloud Storage, and in Azure.
 const ENTRIES: [&str; 4] = ["Contents", "CommonPrefixes", "Blob", "BlobPrefix"];

@@ -10,6 +10,8 @@ use std::{fmt, iter};
 use async_trait::async_trait;
 use http_body::Frame;
 use http_body_util::{BodyExt as _, StreamBody};
+use muster_base::net::client_tls::{ClientTlsOptions, TrustedRoots};
+use muster_base::net::outbound::certificate_error;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse,
     HttpResponseBody, HttpService,
@@ -21,8 +23,6 @@ use tokio::time::timeout;
 
 use super::variables::Variables;
 use super::{Cloud, listing};
-use crate::net::client_tls::{ClientTlsOptions, TrustedRoots};
-use crate::net::outbound::certificate_error;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Outside of a cloud, nothing answers at the address of the metadata service.
@@ -35,10 +35,10 @@ const NO_LISTING: &str = "the response is not a list of objects: check the endpo
 
 /// Receives the transferred and the total bytes. As an extension of a request, it follows the upload.
 #[derive(Clone)]
-pub(in crate::backup) struct Progress(pub(in crate::backup) Arc<dyn Fn(u64, u64) + Send + Sync>);
+pub(crate) struct Progress(pub(crate) Arc<dyn Fn(u64, u64) + Send + Sync>);
 
 impl Progress {
-    pub(in crate::backup) fn report(&self, done: usize, total: u64) {
+    pub(crate) fn report(&self, done: usize, total: u64) {
         self.0(u64::try_from(done).unwrap_or(u64::MAX), total);
     }
 }

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use csv::ReaderBuilder;
-use muster::fleet::display::CSV_COLUMNS;
+use muster_views::fleet::CSV_COLUMNS;
 
 use super::document::Document;
 use super::duration::Duration;

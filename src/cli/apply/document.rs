@@ -1,8 +1,7 @@
 //! The merged content of all files, and its JSON Schema.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
-use std::collections::btree_map;
+use std::collections::{BTreeMap, btree_map};
 
 use muster_text::escape::escape_line;
 use schemars::generate::SchemaSettings;

@@ -5,8 +5,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use muster::replica::CallError;
-use muster_proto::muster::log::v1::Rejection;
+use muster_log::Rejection;
+use muster_replica::CallError;
 use muster_text::escape::escape_line;
 use tonic::Status;
 

@@ -4,9 +4,10 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use muster::state::limits;
-use muster_proto::muster::v1::{self, ClusterFilter, SetAttributesRequest};
-use muster_proto::{auth_v2, identity_v2};
+use muster_pachyderm::{auth_v2, identity_v2};
+use muster_proto::v1;
+use muster_proto::v1::{ClusterFilter, SetAttributesRequest};
+use muster_state::limits;
 use prost::Message as _;
 use tonic::Status;
 use tonic::metadata::MetadataValue;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::rc::Rc;
 
-use muster::config::is_text_field;
+use muster_config::is_text_field;
 use muster_text::parse_error;
 use muster_text::yaml::{self, Booleans};
 use serde::Deserialize;

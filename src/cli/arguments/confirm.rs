@@ -45,13 +45,13 @@ pub(crate) fn ask(question: &str) -> Result<bool, Failure> {
 
 /// Succeeds only if the user types exactly `wanted`. Without a terminal it fails, and `flag` names
 /// the flags that a script has to set.
-pub(crate) fn require_typed(question: &str, wanted: &str, flag: &str) -> Result<(), Failure> {
+pub fn require_typed(question: &str, wanted: &str, flag: &str) -> Result<(), Failure> {
     let prompt = format!("Type {wanted:?} to continue: ");
     require_answer(question, &prompt, flag, |answer| answer == wanted)
 }
 
 /// Like [`require_typed`], but `y` or `yes` is sufficient.
-pub(crate) fn require_yes(question: &str, flag: &str) -> Result<(), Failure> {
+pub fn require_yes(question: &str, flag: &str) -> Result<(), Failure> {
     require_answer(question, "Continue? [y/N] ", flag, is_yes)
 }
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use muster::runtime::clock::{self, Clock as _, SystemClock};
+use muster_base::runtime::clock;
+use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_text::go_duration;
 use prost_types::Timestamp;
 use time::OffsetDateTime;

@@ -1,10 +1,10 @@
 //! Streams all audit records of a server in order.
 
-use muster::audit::AuditLine;
-use muster::state::audit::chain::ChainLink;
-use muster::state::secret::Digest;
-use muster_proto::muster::log::v1 as log;
-use muster_proto::muster::v1::{AuditAnchor, AuditRecord, ExportAuditRequest, ExportAuditResponse};
+use muster_log as log;
+use muster_proto::v1::{AuditAnchor, AuditRecord, ExportAuditRequest, ExportAuditResponse};
+use muster_replica::audit::AuditLine;
+use muster_state::audit::chain::ChainLink;
+use muster_state::secret::Digest;
 use tonic::Streaming;
 
 use crate::client::connect::Server;

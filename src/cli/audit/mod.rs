@@ -4,8 +4,8 @@ mod export_stream;
 mod verify;
 
 use clap::{Args, Subcommand, ValueEnum};
-use muster::audit::AuditLine;
-use muster_proto::muster::v1::{AuditOutcome, AuditRecord, ListAuditRequest, ListAuditResponse};
+use muster_proto::v1::{AuditOutcome, AuditRecord, ListAuditRequest, ListAuditResponse};
+use muster_replica::audit::AuditLine;
 use serde_json::{Value, json};
 
 use self::export_stream::ExportStream;
@@ -18,7 +18,7 @@ use crate::format::table::{or_dash, table};
 
 /// List, verify and export the audit log.
 #[derive(Debug, Subcommand)]
-pub(super) enum Audit {
+pub(crate) enum Audit {
     /// List the latest records, the latest last.
     List(Box<List>),
     /// Verify the hash chain of all records, of a server or of an exported file.
@@ -29,7 +29,7 @@ pub(super) enum Audit {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct List {
+pub(crate) struct List {
     /// Only requests of this principal, such as `robot:ci` or `anonymous`.
     #[arg(long, default_value = "", hide_default_value = true)]
     principal: String,
@@ -69,7 +69,7 @@ enum OutcomeFilter {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Export {
+pub(crate) struct Export {
     /// Only records with a higher sequence number.
     #[arg(long, value_name = "SEQUENCE", default_value_t = 0, hide_default_value = true)]
     after: u64,
@@ -77,7 +77,7 @@ pub(super) struct Export {
     remote: Remote,
 }
 
-pub(super) async fn run(command: Audit, invocation: &Invocation) -> Result<(), Failure> {
+pub(crate) async fn run(command: Audit, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Audit::List(command) => command.run(invocation).await,
         Audit::Verify(command) => command.run(invocation).await,

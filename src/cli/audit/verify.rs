@@ -6,9 +6,10 @@ use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use muster::audit::{self, AuditLine};
-use muster::state::audit::chain::ChainLink;
-use muster::state::secret::Digest;
+use muster_replica::audit;
+use muster_replica::audit::AuditLine;
+use muster_state::audit::chain::ChainLink;
+use muster_state::secret::Digest;
 use serde_json::{Value, json};
 
 use super::export_stream::ExportStream;

@@ -6,28 +6,29 @@ use std::io::{self, IsTerminal};
 use std::net::IpAddr;
 use std::time::Duration;
 
-use muster::net::address::Address;
-use muster::net::dial::{self, DIAL_TIMEOUT, DialError, MESSAGE_BYTES_MAX, TrustedCertificates};
-use muster::net::metadata::{TOKEN, WARNINGS};
-use muster_proto::admin_v2::api_client::ApiClient as AdminClient;
-use muster_proto::admin_v2::{ClusterInfo, InspectClusterRequest};
-use muster_proto::auth_v2::AuthenticateRequest;
-use muster_proto::auth_v2::api_client::ApiClient as AuthClient;
-use muster_proto::enterprise_v2::api_client::ApiClient as EnterpriseClient;
-use muster_proto::identity_v2::api_client::ApiClient as IdentityClient;
-use muster_proto::license_v2::api_client::ApiClient as LicenseClient;
-use muster_proto::muster::v1::audit_client::AuditClient;
-use muster_proto::muster::v1::console_client::ConsoleClient;
-use muster_proto::muster::v1::fleet_client::FleetClient;
-use muster_proto::muster::v1::incident_client::IncidentClient;
-use muster_proto::muster::v1::management_client::ManagementClient;
-use muster_proto::muster::v1::membership_client::MembershipClient;
-use muster_proto::muster::v1::notification_client::NotificationClient;
-use muster_proto::muster::v1::provider_client::ProviderClient;
-use muster_proto::muster::v1::replica_client::ReplicaClient;
-use muster_proto::muster::v1::restore_client::RestoreClient;
-use muster_proto::pfs_v2::Project;
-use muster_proto::versionpb_v2::api_client::ApiClient as VersionClient;
+use muster_base::net::address::Address;
+use muster_base::net::dial;
+use muster_base::net::dial::{DIAL_TIMEOUT, DialError, MESSAGE_BYTES_MAX, TrustedCertificates};
+use muster_base::net::metadata::{TOKEN, WARNINGS};
+use muster_pachyderm::admin_v2::api_client::ApiClient as AdminClient;
+use muster_pachyderm::admin_v2::{ClusterInfo, InspectClusterRequest};
+use muster_pachyderm::auth_v2::AuthenticateRequest;
+use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
+use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
+use muster_pachyderm::identity_v2::api_client::ApiClient as IdentityClient;
+use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
+use muster_pachyderm::pfs_v2::Project;
+use muster_pachyderm::versionpb_v2::api_client::ApiClient as VersionClient;
+use muster_proto::v1::audit_client::AuditClient;
+use muster_proto::v1::console_client::ConsoleClient;
+use muster_proto::v1::fleet_client::FleetClient;
+use muster_proto::v1::incident_client::IncidentClient;
+use muster_proto::v1::management_client::ManagementClient;
+use muster_proto::v1::membership_client::MembershipClient;
+use muster_proto::v1::notification_client::NotificationClient;
+use muster_proto::v1::provider_client::ProviderClient;
+use muster_proto::v1::replica_client::ReplicaClient;
+use muster_proto::v1::restore_client::RestoreClient;
 use tokio::time::Instant;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -50,21 +51,21 @@ use crate::pachctl::version::compatible_version;
 
 /// Settings that apply to the whole command.
 #[derive(Debug)]
-pub(crate) struct Invocation {
-    pub(crate) environment: Environment,
+pub struct Invocation {
+    pub environment: Environment,
     /// The deadline for connecting and all requests together.
-    pub(crate) deadline: Option<Instant>,
+    pub deadline: Option<Instant>,
     /// The maximum staleness of reads; none: linearizable reads.
-    pub(crate) staleness: Option<Duration>,
-    pub(crate) verbose: bool,
+    pub staleness: Option<Duration>,
+    pub verbose: bool,
 }
 
 #[derive(Debug)]
-pub(crate) struct Server {
-    pub(crate) address: Address,
-    pub(crate) roots: TrustedCertificates,
-    pub(crate) context: NamedContext,
-    pub(crate) info: ClusterInfo,
+pub struct Server {
+    pub address: Address,
+    pub roots: TrustedCertificates,
+    pub context: NamedContext,
+    pub info: ClusterInfo,
     channel: Channel,
     metadata: RequestMetadata,
 }
@@ -74,7 +75,7 @@ const STALENESS_KEY: &str = "staleness";
 
 /// Adds the token, the staleness and the remaining time to every request.
 #[derive(Clone, Debug)]
-pub(crate) struct RequestMetadata {
+pub struct RequestMetadata {
     token: Option<MetadataValue<Ascii>>,
     deadline: Option<Instant>,
     staleness: Option<MetadataValue<Ascii>>,
@@ -112,7 +113,7 @@ impl Server {
     }
 
     /// Like [`Server::open_bare`], with the prefix `could not connect` that most commands print.
-    pub(crate) async fn open(invocation: &Invocation, which: ContextKind) -> Result<Self, Failure> {
+    pub async fn open(invocation: &Invocation, which: ContextKind) -> Result<Self, Failure> {
         Server::open_with(invocation, which, |failure| failure.context("could not connect")).await
     }
 
@@ -229,33 +230,33 @@ impl Server {
     }
 
     /// Allows stale reads in all further requests, as `--staleness` does.
-    pub(crate) fn allow_staleness(&mut self, max: Duration) {
+    pub fn allow_staleness(&mut self, max: Duration) {
         self.metadata.staleness = staleness_value(max);
     }
 
-    pub(crate) fn license(&self) -> LicenseClient<AuthorizedChannel> {
+    pub fn license(&self) -> LicenseClient<AuthorizedChannel> {
         LicenseClient::with_interceptor(self.channel.clone(), self.metadata.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    pub(crate) fn enterprise(&self) -> EnterpriseClient<AuthorizedChannel> {
+    pub fn enterprise(&self) -> EnterpriseClient<AuthorizedChannel> {
         EnterpriseClient::with_interceptor(self.channel.clone(), self.metadata.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    pub(crate) fn auth(&self) -> AuthClient<AuthorizedChannel> {
+    pub fn auth(&self) -> AuthClient<AuthorizedChannel> {
         AuthClient::with_interceptor(self.channel.clone(), self.metadata.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    pub(crate) fn identity(&self) -> IdentityClient<AuthorizedChannel> {
+    pub fn identity(&self) -> IdentityClient<AuthorizedChannel> {
         IdentityClient::with_interceptor(self.channel.clone(), self.metadata.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// Uses another token than the context's for all further requests.
-    pub(crate) fn set_token(&mut self, token: &str) -> Result<(), Failure> {
+    pub fn set_token(&mut self, token: &str) -> Result<(), Failure> {
         let token = token.parse().map_err(|_| {
             Failure::pachctl("the token is invalid")
                 .hint("it must contain only visible ASCII characters")
@@ -264,17 +265,17 @@ impl Server {
         Ok(())
     }
 
-    pub(crate) fn admin(&self) -> AdminClient<AuthorizedChannel> {
+    pub fn admin(&self) -> AdminClient<AuthorizedChannel> {
         AdminClient::with_interceptor(self.channel.clone(), self.metadata.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
     /// A client without the caller's metadata, as pachctl requests the version.
-    pub(crate) fn version(&self) -> VersionClient<Channel> {
+    pub fn version(&self) -> VersionClient<Channel> {
         VersionClient::new(self.channel.clone())
     }
 
-    pub(crate) fn replica(&self) -> ReplicaClient<AuthorizedChannel> {
+    pub fn replica(&self) -> ReplicaClient<AuthorizedChannel> {
         ReplicaClient::with_interceptor(self.channel.clone(), self.metadata.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
@@ -284,22 +285,22 @@ impl Server {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    pub(crate) fn restore(&self) -> RestoreClient<AuthorizedChannel> {
+    pub fn restore(&self) -> RestoreClient<AuthorizedChannel> {
         RestoreClient::with_interceptor(self.channel.clone(), self.metadata.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    pub(crate) fn provider(&self) -> ProviderClient<AuthorizedChannel> {
+    pub fn provider(&self) -> ProviderClient<AuthorizedChannel> {
         ProviderClient::with_interceptor(self.channel.clone(), self.metadata.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    pub(crate) fn fleet(&self) -> FleetClient<AuthorizedChannel> {
+    pub fn fleet(&self) -> FleetClient<AuthorizedChannel> {
         FleetClient::with_interceptor(self.channel.clone(), self.metadata.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    pub(crate) fn management(&self) -> ManagementClient<AuthorizedChannel> {
+    pub fn management(&self) -> ManagementClient<AuthorizedChannel> {
         ManagementClient::with_interceptor(self.channel.clone(), self.metadata.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
@@ -319,7 +320,7 @@ impl Server {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    pub(crate) fn console(&self) -> ConsoleClient<AuthorizedChannel> {
+    pub fn console(&self) -> ConsoleClient<AuthorizedChannel> {
         ConsoleClient::with_interceptor(self.channel.clone(), self.metadata.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
@@ -337,7 +338,7 @@ impl Server {
     }
 
     /// Sends a request within the deadline of the command, and prints warnings of the response.
-    pub(crate) async fn call<T>(
+    pub async fn call<T>(
         &self,
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Result<T, Status> {
@@ -430,7 +431,7 @@ impl Server {
     }
 
     /// The server's deployment ID, requested again as pachctl does in `enterprise register`.
-    pub(crate) async fn deployment_id(&self) -> Result<String, Status> {
+    pub async fn deployment_id(&self) -> Result<String, Status> {
         let request = InspectClusterRequest {
             client_version: Some(compatible_version()),
             current_project: None,
@@ -568,7 +569,7 @@ fn pachctl_connect_failure(error: &DialError, address: &Address) -> Failure {
 }
 
 /// Limits the time of a single request, as pachctl does for some.
-pub(crate) async fn with_timeout<T>(
+pub async fn with_timeout<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Status> {

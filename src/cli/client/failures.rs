@@ -17,7 +17,7 @@ pub(crate) fn failure_without_code(status: &Status) -> Failure {
 
 /// Whether a request failed because auth is not active. Only the text tells this from an unknown
 /// method.
-pub(crate) fn is_auth_inactive(status: &Status) -> bool {
+pub fn is_auth_inactive(status: &Status) -> bool {
     status.message().contains("the auth service is not activated")
 }
 

@@ -1,7 +1,7 @@
 //! Changes of the group's settings. Replicas of earlier releases lack the RPC of each change, and
 //! accept it as a field of `Membership/Configure`.
 
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     AcceptClockRequest, ConfigureMembershipRequest, LeaderPreference, RaftTimeouts,
     ReencryptSecretsRequest, ReencryptedSecrets, SetLeaderPreferenceRequest, SetTimeoutsRequest,
 };

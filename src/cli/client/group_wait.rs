@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use muster_proto::muster::v1::{GroupStatus, GroupStatusRequest};
+use muster_proto::v1::{GroupStatus, GroupStatusRequest};
 use tokio::time::Instant;
 use tonic::Code;
 

@@ -8,9 +8,9 @@ use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use muster::net::address::Address;
-use muster_proto::admin_v2::InspectClusterRequest;
-use muster_proto::muster::v1::{GroupStatus, Report};
+use muster_base::net::address::Address;
+use muster_pachyderm::admin_v2::InspectClusterRequest;
+use muster_proto::v1::{GroupStatus, Report};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
@@ -35,7 +35,7 @@ struct CachedReplicas {
 
 /// The probable API address of a replica: the host of its peer address. `known` is the address of
 /// another replica.
-pub(crate) fn api_address(report: &Report, known: &Address) -> Option<Address> {
+pub fn api_address(report: &Report, known: &Address) -> Option<Address> {
     let port = u16::try_from(report.status.as_ref()?.api_port).ok().filter(|port| *port > 0)?;
     let host = report.peer_address.rsplit_once(':')?.0.trim_matches(['[', ']']);
     let Address::Tcp { host: known_host, secured, .. } = known else { return None };
@@ -52,7 +52,7 @@ fn is_local(host: &str) -> bool {
         || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback() || it.is_unspecified())
 }
 
-pub(crate) async fn server_id(server: &Server) -> Result<String, Failure> {
+pub async fn server_id(server: &Server) -> Result<String, Failure> {
     let mut admin = server.admin();
     let request = admin.inspect_cluster(InspectClusterRequest::default());
     let info = server.call(with_timeout(INSPECT_TIMEOUT, request)).await;
@@ -61,7 +61,7 @@ pub(crate) async fn server_id(server: &Server) -> Result<String, Failure> {
 
 /// Connects to an address that the user has not given. It may belong to another server by now, so
 /// it gets the token only if it has the expected ID.
-pub(crate) async fn connect(
+pub async fn connect(
     invocation: &Invocation,
     target: Target,
     expected_id: &str,
@@ -107,7 +107,7 @@ pub(crate) async fn connect_to_cached(invocation: &Invocation) -> Option<Server>
 
 /// Caches the addresses of the group if `server` is that of a context. The command does not depend
 /// on it, so errors are ignored.
-pub(crate) async fn remember(invocation: &Invocation, server: &Server, group: &GroupStatus) {
+pub async fn remember(invocation: &Invocation, server: &Server, group: &GroupStatus) {
     let Some(path) = cache_file(&invocation.environment, &server.context.context) else { return };
     let Ok(server_id) = server_id(server).await else { return };
     let old = read(&path).unwrap_or_default();
@@ -147,7 +147,7 @@ fn write(path: &Path, replicas: &CachedReplicas) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use muster_proto::muster::v1::ReplicaStatus;
+    use muster_proto::v1::ReplicaStatus;
 
     use super::*;
 

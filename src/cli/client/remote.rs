@@ -9,8 +9,8 @@ use clap::{Args, ValueEnum};
 use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use muster::net::address::Address;
-use muster::net::dial::TrustedCertificates;
+use muster_base::net::address::Address;
+use muster_base::net::dial::TrustedCertificates;
 use muster_text::file_name;
 use muster_text::pem::PemError;
 use tonic::{Code, Status};
@@ -24,17 +24,17 @@ use crate::output::Failure;
 use crate::pachctl::context::Context;
 
 #[derive(Debug, Args)]
-pub(crate) struct Remote {
+pub struct Remote {
     #[command(flatten)]
-    pub(crate) connection: Connection,
+    pub connection: Connection,
     /// Output format.
     #[arg(short, long, value_name = "FORMAT", default_value = "table")]
-    pub(crate) output: Format,
+    pub output: Format,
 }
 
 // Not a doc comment: clap would print it as the description of each command. How to reach a group.
 #[derive(Debug, Args)]
-pub(crate) struct Connection {
+pub struct Connection {
     /// `[grpc://|grpcs://]HOST[:PORT]` of a replica. If several are given, the first one that
     /// responds is used. Default: the address of the enterprise context.
     #[arg(long, env = "MUSTER_ADDRESS", value_name = "ADDRESS", value_delimiter = ',')]
@@ -58,7 +58,7 @@ pub(crate) struct Connection {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Format {
+pub enum Format {
     /// Human-readable.
     Table,
     /// Machine-readable.
@@ -68,14 +68,14 @@ pub(crate) enum Format {
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Remote {
-    pub(crate) async fn connect(&self, invocation: &Invocation) -> Result<Server, Failure> {
+    pub async fn connect(&self, invocation: &Invocation) -> Result<Server, Failure> {
         self.connection.connect(invocation).await
     }
 }
 
 impl Connection {
     /// For a server that is named by other flags.
-    pub(crate) fn to(
+    pub fn to(
         address: String,
         ca_cert: Option<PathBuf>,
         token_file: Option<PathBuf>,
@@ -84,7 +84,7 @@ impl Connection {
     }
 
     /// Connects to all addresses in parallel and returns the first replica that responds.
-    pub(crate) async fn connect(&self, invocation: &Invocation) -> Result<Server, Failure> {
+    pub async fn connect(&self, invocation: &Invocation) -> Result<Server, Failure> {
         if self.address.is_empty() {
             return match Server::open_enterprise_context(invocation, CONNECT_TIMEOUT).await {
                 Err(failure) if failure.is_no_response() => {
@@ -117,7 +117,7 @@ impl Connection {
     }
 
     /// An attempt to connect for each address of `--address`.
-    pub(crate) fn dials<'a>(
+    pub fn dials<'a>(
         &self,
         invocation: &'a Invocation,
     ) -> Result<Vec<LocalBoxFuture<'a, Result<Server, Failure>>>, Failure> {
@@ -133,7 +133,7 @@ impl Connection {
     }
 
     /// The addresses of `--address`.
-    pub(crate) fn addresses(&self) -> Result<Vec<Address>, Failure> {
+    pub fn addresses(&self) -> Result<Vec<Address>, Failure> {
         let parse = |text: &String| {
             let invalid = || Failure::new(format!("{text:?} is not an address"));
             text.parse::<Address>().map_err(|error| invalid().caused_by(&error))
@@ -153,7 +153,7 @@ impl Connection {
     }
 
     /// The token of `--token-file`, or an empty string.
-    pub(crate) fn token(&self) -> Result<String, Failure> {
+    pub fn token(&self) -> Result<String, Failure> {
         self.token_file.as_deref().map_or(Ok(String::new()), read_token)
     }
 }
@@ -202,7 +202,7 @@ async fn connect_and_check(
     }
 }
 
-pub(crate) fn request_failure(server: &Server, what: &str, status: &Status) -> Failure {
+pub fn request_failure(server: &Server, what: &str, status: &Status) -> Failure {
     let failure =
         Failure::new(format!("{what} {}", server.address)).cause(go_format::rpc_error(status));
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other codes need no hint")]

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use muster::net::address::Address;
-use muster::net::dial::TrustedCertificates;
+use muster_base::net::address::Address;
+use muster_base::net::dial::TrustedCertificates;
 use muster_text::TextError;
 use muster_text::pem::{self, PemError};
 
@@ -18,9 +18,9 @@ use crate::pachctl::config::NamedContext;
 use crate::pachctl::context::Context;
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Target {
-    pub(crate) address: Address,
-    pub(crate) roots: TrustedCertificates,
+pub struct Target {
+    pub address: Address,
+    pub roots: TrustedCertificates,
 }
 
 /// The target of a context. The environment takes precedence.

@@ -1,9 +1,9 @@
 //! `muster fleet access`.
 
 use clap::Args;
-use muster::fleet::management_display::resource_text;
-use muster::state::auth::principal::USER_PREFIX;
-use muster_proto::muster::v1::{AccessGrant, ClusterFilter, GetAccessRequest, GetAccessResponse};
+use muster_proto::v1::{AccessGrant, ClusterFilter, GetAccessRequest, GetAccessResponse};
+use muster_state::auth::principal::USER_PREFIX;
+use muster_views::management::resource_text;
 use serde_json::{Value, json};
 
 use super::cluster::time_json;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use muster_proto::muster::v1::{ClusterFilter, SetAttributesRequest};
+use muster_proto::v1::{ClusterFilter, SetAttributesRequest};
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -1,11 +1,8 @@
 //! Texts and JSON about one cluster.
 
-pub(crate) use muster::fleet::display::{
-    STATES, flags, interval_ms, interval_text, is_managed, labels_text, remarks, source_name,
-    state_name,
-};
-use muster::state::monitoring::evaluation::PRODUCTION;
-use muster_proto::muster::v1::{ClusterState, FleetCluster};
+use muster_proto::v1::{ClusterState, FleetCluster};
+use muster_state::monitoring::evaluation::PRODUCTION;
+use muster_views::fleet::{interval_ms, is_managed, source_name, state_name};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -67,7 +64,9 @@ pub(crate) fn cluster_json(cluster: &FleetCluster) -> Value {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use muster_proto::muster::v1::IntervalSource;
+    use muster_proto::v1::IntervalSource;
+
+    use muster_views::fleet::remarks;
 
     use super::*;
 

@@ -1,19 +1,19 @@
 //! `muster fleet describe`.
 
 use clap::Args;
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     DescribeRequest, DescribeResponse, FleetCluster, HeartbeatRecord, HeartbeatResult, ListRequest,
 };
+use muster_views::fleet::{flags, format_csv, interval_text, labels_text, state_name};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 use tonic::Code;
 
-use super::cluster::{cluster_json, flags, interval_text, labels_text, state_name, time_json};
+use super::cluster::{cluster_json, time_json};
 use super::event::{self, event_json};
-use super::fleet_failure;
-use super::format::{FleetFormat, format_csv, yaml};
+use super::format::{FleetFormat, yaml};
 use super::list::fetch_page;
-use super::management;
+use super::{fleet_failure, management};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::Connection;
 use crate::format::go_format;

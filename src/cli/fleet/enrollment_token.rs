@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
-use muster::fleet::management_display::attributes_text;
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     CreateEnrollmentTokenRequest, EnrollmentToken, ListEnrollmentTokensRequest,
     RevokeEnrollmentTokenRequest,
 };
 use muster_text::go_duration;
+use muster_views::management::attributes_text;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 

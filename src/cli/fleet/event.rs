@@ -1,9 +1,9 @@
 //! Texts and JSON about one event.
 
-pub(super) use muster::fleet::display::{
+use muster_proto::v1::FleetEvent;
+pub(super) use muster_views::fleet::{
     EVENT_CSV_COLUMNS as CSV_COLUMNS, event_csv_line as csv_line,
 };
-use muster_proto::muster::v1::FleetEvent;
 use serde_json::{Value, json};
 
 use super::cluster::time_json;
@@ -30,7 +30,7 @@ pub(super) fn wide_row(event: &FleetEvent) -> [String; 8] {
     [time, kind, notification, id, subject, region, principal, message]
 }
 
-pub(crate) fn event_json(event: &FleetEvent) -> Value {
+pub fn event_json(event: &FleetEvent) -> Value {
     json!({
         "id": event.id,
         "time": time_json(event.time.as_ref()),

@@ -3,8 +3,8 @@
 use std::ops::ControlFlow;
 
 use clap::Args;
-use muster::state::monitoring::events::{all_kinds, kind_name};
-use muster_proto::muster::v1::{EventsRequest, EventsResponse, FleetEvent};
+use muster_proto::v1::{EventsRequest, EventsResponse, FleetEvent};
+use muster_state::monitoring::events::{all_kinds, kind_name};
 use serde_json::{Value, json};
 use tonic::{Status, Streaming};
 

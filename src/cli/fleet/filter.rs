@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use muster_proto::muster::v1::{ClusterFilter, ClusterState};
+use muster_proto::v1::{ClusterFilter, ClusterState};
 use muster_text::go_duration;
 
 // Not doc comments: clap would print them as descriptions of the commands.

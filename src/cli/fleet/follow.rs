@@ -3,9 +3,9 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use muster::net::address::Address;
-use muster::runtime::backoff::Backoff;
-use muster::secrets::entropy;
+use muster_base::net::address::Address;
+use muster_base::runtime::backoff::Backoff;
+use muster_base::secrets::entropy;
 use muster_text::escape::escape;
 use tokio::time::{sleep, sleep_until, timeout};
 use tonic::{Code, Status, Streaming};

@@ -1,14 +1,13 @@
 //! The output formats of `muster fleet`, and clusters in each of them.
 
 use clap::ValueEnum;
-pub(super) use muster::fleet::display::{CSV_COLUMNS, format_csv};
-use muster_proto::muster::v1::{FleetCluster, ListResponse};
+use muster_proto::v1::{FleetCluster, ListResponse};
+use muster_views::fleet::format_csv;
+use muster_views::fleet::{interval_text, is_managed, labels_text, remarks, state_name};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
-use super::cluster::{
-    cluster_json, interval_text, is_managed, labels_text, remarks, state_name, time_json,
-};
+use super::cluster::{cluster_json, time_json};
 use crate::format::relative_time::{ago, in_future};
 use crate::format::table::{GrowingTable, or_dash};
 use crate::output::{self, Exit, Failure};

@@ -1,7 +1,7 @@
 //! `muster fleet label`.
 
 use clap::Args;
-use muster_proto::muster::v1::SetAttributesRequest;
+use muster_proto::v1::SetAttributesRequest;
 
 use super::change::{ChangeOptions, targets};
 use super::filter::Filter;

@@ -1,12 +1,12 @@
 //! `muster fleet list`.
 
 use clap::{Args, ValueEnum};
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     ClusterFilter, ClusterState, FleetCluster, ListOrder, ListRequest, ListResponse,
 };
+use muster_views::fleet::{STATES, is_managed};
 
-use super::cluster::is_managed;
-use super::cluster::{STATES, urgency_rank};
+use super::cluster::urgency_rank;
 use super::filter::Filter;
 use super::format::{FleetFormat, ListFormatter};
 use super::{fleet_failure, watch};

@@ -1,11 +1,11 @@
 //! `muster fleet maintenance …`.
 
 use clap::{Args, Subcommand};
-use muster::state::monitoring::selector::is_label_value;
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     ClusterFilter, EndMaintenanceRequest, ListRequest, MaintenanceWindow, SetAttributesRequest,
     StartMaintenanceRequest, SummaryRequest, SummaryResponse,
 };
+use muster_state::monitoring::selector::is_label_value;
 use prost_types::Timestamp;
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use muster_proto::muster::v1::{MaintenanceWindow, SummaryResponse};
+use muster_proto::v1::{MaintenanceWindow, SummaryResponse};
 use muster_text::format_duration;
 use serde_json::{Value, json};
 

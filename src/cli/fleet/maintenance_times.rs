@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
-use muster::backup::CronExpression;
-use muster::fleet::recurrence::{Zone, check_unambiguous};
+use muster_backup::CronExpression;
+use muster_backup::zone::Zone;
+use muster_fleet::recurrence::check_unambiguous;
 use muster_text::go_duration;
 use prost_types::Timestamp;
 

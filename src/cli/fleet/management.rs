@@ -1,7 +1,7 @@
 //! Texts and JSON about the management of one cluster.
 
-use muster::fleet::management_display::{drift_name, management_fields};
-use muster_proto::muster::v1::{ClusterManagement, FleetCluster, PolicyDrift};
+use muster_proto::v1::{ClusterManagement, FleetCluster, PolicyDrift};
+use muster_views::management::{drift_name, management_fields};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 

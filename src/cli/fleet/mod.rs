@@ -2,12 +2,12 @@
 
 mod access;
 mod change;
-pub(super) mod cluster;
+pub(crate) mod cluster;
 mod csv;
 mod describe;
 mod enroll;
 mod enrollment_token;
-pub(super) mod event;
+pub mod event;
 mod events;
 mod filter;
 mod follow;
@@ -39,7 +39,7 @@ use crate::client::remote::request_failure;
 
 /// Enroll, monitor and administer the clusters.
 #[derive(Debug, Subcommand)]
-pub(super) enum Fleet {
+pub(crate) enum Fleet {
     /// List the registered clusters with their health.
     List(Box<list::List>),
     /// Print the health of a cluster with its reason, its recent heartbeats and events, and all
@@ -81,7 +81,7 @@ pub(super) enum Fleet {
     RotateSecrets(Box<rotate::RotateSecrets>),
 }
 
-pub(super) async fn run(command: Fleet, invocation: &Invocation) -> Result<(), Failure> {
+pub(crate) async fn run(command: Fleet, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Fleet::List(command) => command.run(invocation).await,
         Fleet::Describe(command) => command.run(invocation).await,

@@ -1,7 +1,7 @@
 //! `muster fleet outage`.
 
 use clap::Args;
-use muster_proto::muster::v1::{DeclareOutageRequest, Outage as OutageMessage};
+use muster_proto::v1::{DeclareOutageRequest, Outage as OutageMessage};
 use serde_json::json;
 
 use super::cluster::time_json;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     GetLicenseDeliveryRequest, GetLicenseDeliveryResponse, ListLocksRequest, ListLocksResponse,
     ListPoliciesRequest, ListPoliciesResponse, PolicyStatus,
 };

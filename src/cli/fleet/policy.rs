@@ -2,11 +2,11 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
-use muster::state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, ROBOT_PREFIX, USER_PREFIX};
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     AccessPolicy, ConfirmPoliciesRequest, ListPoliciesRequest, ListPoliciesResponse, PolicyPlan,
     RemovePolicyRequest, SetPolicyRequest,
 };
+use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, ROBOT_PREFIX, USER_PREFIX};
 use serde_json::json;
 
 use super::policy_format::{

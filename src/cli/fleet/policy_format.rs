@@ -1,7 +1,7 @@
 //! Texts and JSON about access policies.
 
-use muster::fleet::management_display::{policy_fields, resource_text, selector_text};
-use muster_proto::muster::v1::{AccessPolicy, ListPoliciesResponse, PolicyPlan, PolicyStatus};
+use muster_proto::v1::{AccessPolicy, ListPoliciesResponse, PolicyPlan, PolicyStatus};
+use muster_views::management::{policy_fields, resource_text, selector_text};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 

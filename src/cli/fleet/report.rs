@@ -1,7 +1,7 @@
 //! `muster fleet report`.
 
 use clap::{Args, ValueEnum};
-use muster_proto::muster::v1::{ReportRequest, ReportResponse};
+use muster_proto::v1::{ReportRequest, ReportResponse};
 use tonic::Code;
 
 use super::filter::Filter;

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::muster::v1::{ClusterReport, LicenseUse, ReportResponse};
+use muster_proto::v1::{ClusterReport, LicenseUse, ReportResponse};
 use muster_text::format_duration;
+use muster_views::fleet::state_name;
 use prost_types::Duration;
 use serde_json::{Value, json};
 
-use super::cluster::{state_name, time_json};
+use super::cluster::time_json;
 use super::csv;
 use crate::format::relative_time::whole_seconds;
 use crate::format::table::{or_dash, properties, table};

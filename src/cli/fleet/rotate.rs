@@ -3,9 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use muster_proto::muster::v1::{
-    ClusterFilter, ListRequest, RotateSecretsRequest, RotateSecretsResponse,
-};
+use muster_proto::v1::{ClusterFilter, ListRequest, RotateSecretsRequest, RotateSecretsResponse};
 use muster_text::go_duration;
 use serde_json::json;
 use tonic::Status;

@@ -1,6 +1,6 @@
 //! Sets of clusters, of which a response names only the first ones.
 
-use muster_proto::muster::v1::ClusterSample;
+use muster_proto::v1::ClusterSample;
 use serde_json::{Value, json};
 
 use super::change::Plan;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use muster::state::monitoring::evaluation::PRODUCTION;
-use muster_proto::muster::v1::SetAttributesRequest;
+use muster_proto::v1::SetAttributesRequest;
+use muster_state::monitoring::evaluation::PRODUCTION;
 use muster_text::go_duration;
 use prost_types::Timestamp;
 

@@ -5,9 +5,8 @@ use std::fmt::Write as _;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use muster_proto::muster::v1::{
-    ClusterFilter, FleetCluster, ListRequest, WatchRequest, WatchResponse,
-};
+use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest, WatchRequest, WatchResponse};
+use muster_views::fleet::{CSV_COLUMNS, format_csv};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -16,9 +15,7 @@ use tonic::{Status, Streaming};
 use super::cluster::cluster_json;
 use super::csv;
 use super::follow::{Subscription, follow};
-use super::format::{
-    COLUMNS, CSV_COLUMNS, FleetFormat, WIDE_COLUMNS, format_csv, row, wide_row, yaml_documents,
-};
+use super::format::{COLUMNS, FleetFormat, WIDE_COLUMNS, row, wide_row, yaml_documents};
 use super::list::{List, Order, fetch_page};
 use super::screen::ScreenSize;
 use crate::client::connect::{Invocation, Server};
@@ -304,7 +301,7 @@ impl Subscription for Watch<'_> {
 
 #[cfg(test)]
 mod tests {
-    use muster_proto::muster::v1::ClusterState;
+    use muster_proto::v1::ClusterState;
 
     use super::super::cluster::tests::{ago, healthy, late, lost};
     use super::*;

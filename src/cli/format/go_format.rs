@@ -45,7 +45,7 @@ pub(crate) fn time_text(time: Option<&Timestamp>) -> String {
 }
 
 /// The time in RFC 3339, or Go's `<nil>` if it is not set.
-pub(crate) fn rfc3339_or_nil(time: Option<&Timestamp>) -> String {
+pub fn rfc3339_or_nil(time: Option<&Timestamp>) -> String {
     time.map_or_else(
         || "<nil>".to_owned(),
         |time| to_utc(*time).format(&Rfc3339).unwrap_or_else(|_| time_text(Some(time))),
@@ -70,7 +70,7 @@ fn to_utc(time: Timestamp) -> OffsetDateTime {
 }
 
 /// An RPC error as Go prints it: `rpc error: code = NotFound desc = …`.
-pub(crate) fn rpc_error(status: &Status) -> String {
+pub fn rpc_error(status: &Status) -> String {
     let code = status.code();
     let code = if code == Code::Cancelled { "Canceled".to_owned() } else { format!("{code:?}") };
     format!("rpc error: code = {code} desc = {}", status.message())

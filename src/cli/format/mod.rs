@@ -1,5 +1,5 @@
 //! Tables and times in the output of commands.
 
-pub(crate) mod go_format;
-pub(crate) mod relative_time;
-pub(crate) mod table;
+pub mod go_format;
+pub mod relative_time;
+pub mod table;

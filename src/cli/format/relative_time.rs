@@ -29,7 +29,7 @@ pub(crate) fn milliseconds_between(start: &Timestamp, end: &Timestamp) -> u64 {
 }
 
 /// The time in RFC 3339 without fractions of seconds, for people; `-` if it is not known.
-pub(crate) fn whole_seconds(time: Option<&Timestamp>) -> String {
+pub fn whole_seconds(time: Option<&Timestamp>) -> String {
     let time = time.map(|time| Timestamp { nanos: 0, ..*time });
     time.map_or_else(|| "-".to_owned(), |time| go_format::rfc3339_or_nil(Some(&time)))
 }

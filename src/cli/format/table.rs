@@ -3,7 +3,7 @@
 use muster_text::escape::escape_line;
 
 /// Aligns `rows` below `header`; lines have no trailing spaces.
-pub(crate) fn table<const COLUMNS: usize>(
+pub fn table<const COLUMNS: usize>(
     header: [&'static str; COLUMNS],
     rows: &[[String; COLUMNS]],
 ) -> String {
@@ -51,7 +51,7 @@ fn format_row<'a, const COLUMNS: usize>(
 }
 
 /// `name: value` lines with aligned values.
-pub(crate) fn properties(lines: &[(&str, String)]) -> String {
+pub fn properties(lines: &[(&str, String)]) -> String {
     let width = lines.iter().map(|(name, _)| name.chars().count()).max().unwrap_or(0) + 1;
     let mut text = String::new();
     for (name, value) in lines {
@@ -63,7 +63,7 @@ pub(crate) fn properties(lines: &[(&str, String)]) -> String {
 }
 
 /// The text, or `-` if it is empty.
-pub(crate) fn or_dash(text: &str) -> String {
+pub fn or_dash(text: &str) -> String {
     if text.is_empty() { "-".to_owned() } else { text.to_owned() }
 }
 

@@ -1,6 +1,6 @@
 //! Texts and JSON about incidents.
 
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     DescribeIncidentResponse, FleetIncident, IncidentDelivery, IncidentTimelineEntry,
     ListIncidentsResponse,
 };

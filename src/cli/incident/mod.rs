@@ -1,16 +1,16 @@
 //! `muster incident …`: lasting problems of clusters, regions and the group.
 
-pub(super) mod format;
-pub(super) mod summary;
+pub(crate) mod format;
+pub(crate) mod summary;
 
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
-use muster::state::limits::INCIDENTS_PER_COMMAND_MAX;
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     AcknowledgeIncidentsRequest, DescribeIncidentRequest, ListIncidentsRequest,
     ListIncidentsResponse,
 };
+use muster_state::limits::INCIDENTS_PER_COMMAND_MAX;
 use serde_json::json;
 use tonic::{Code, Status};
 
@@ -22,7 +22,7 @@ use crate::output::{self, Exit, Failure};
 
 /// Show and acknowledge incidents. Each lasting problem of a cluster, a region or the group is one.
 #[derive(Debug, Subcommand)]
-pub(super) enum Incident {
+pub(crate) enum Incident {
     /// List the open incidents, the most severe first.
     List(List),
     /// Print the problem of an incident, what to do next, its timeline, and which receivers have got
@@ -33,7 +33,7 @@ pub(super) enum Incident {
     Ack(Acknowledge),
 }
 
-pub(super) async fn run(command: Incident, invocation: &Invocation) -> Result<(), Failure> {
+pub(crate) async fn run(command: Incident, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Incident::List(command) => command.run(invocation).await,
         Incident::Describe(command) => command.run(invocation).await,
@@ -42,7 +42,7 @@ pub(super) async fn run(command: Incident, invocation: &Invocation) -> Result<()
 }
 
 #[derive(Debug, Args)]
-pub(super) struct List {
+pub(crate) struct List {
     /// Also list resolved incidents, after the open ones.
     #[arg(long)]
     all: bool,
@@ -86,7 +86,7 @@ impl List {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Describe {
+pub(crate) struct Describe {
     /// ID of the incident, as in `muster incident list`.
     id: u64,
     #[command(flatten)]
@@ -108,7 +108,7 @@ impl Describe {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Acknowledge {
+pub(crate) struct Acknowledge {
     /// IDs of up to 1,000 incidents. If one is unknown or resolved, none is acknowledged.
     #[arg(value_name = "ID", required = true)]
     ids: Vec<u64>,

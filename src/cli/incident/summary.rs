@@ -1,6 +1,6 @@
 //! The open incidents in `muster status`: one paragraph for each alert and severity.
 
-use muster_proto::muster::v1::{FleetIncident, IncidentCount, ListIncidentsResponse};
+use muster_proto::v1::{FleetIncident, IncidentCount, ListIncidentsResponse};
 use muster_text::escape::escape_line;
 use muster_text::format_duration;
 

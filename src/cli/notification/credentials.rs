@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use muster_proto::muster::v1::ReceiverCredentials;
+use muster_proto::v1::ReceiverCredentials;
 use muster_text::file_name;
 
 use crate::output::{self, Failure};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     DeliveryAttempt, FailedNotification, ListReceiversResponse, NotificationReceiver,
     NotificationReceiverKind, ReceiverStatus,
 };
@@ -188,7 +188,7 @@ pub(super) fn attempts_text(attempts: &[DeliveryAttempt]) -> String {
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
-    use muster_proto::muster::v1::FleetEvent;
+    use muster_proto::v1::FleetEvent;
 
     use super::*;
 

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     ListReceiversRequest, ListRequest, NotificationReceiver, NotificationReceiverKind,
     RemoveReceiverRequest, RetryDeliveriesRequest, SetReceiverRequest, SetReceiverResponse,
     TestReceiverRequest,
@@ -33,7 +33,7 @@ const KINDS_WITH_URL: [(&str, &str); 6] = [
 
 /// Manage the receivers of notifications about the fleet.
 #[derive(Debug, Subcommand)]
-pub(super) enum Notification {
+pub(crate) enum Notification {
     /// Add a receiver. It gets the open incidents, and all further ones. For a webhook, the secret that
     /// signs its requests is printed once.
     Add(Box<Add>),
@@ -48,7 +48,7 @@ pub(super) enum Notification {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Add {
+pub(crate) struct Add {
     /// Kind of the receiver.
     kind: ReceiverKind,
     /// Letters, digits, `-`, `_` and `.`.
@@ -103,7 +103,7 @@ pub(super) struct Add {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Named {
+pub(crate) struct Named {
     /// Name of the receiver.
     name: String,
     #[command(flatten)]
@@ -161,7 +161,7 @@ impl Severity {
     }
 }
 
-pub(super) async fn run(command: Notification, invocation: &Invocation) -> Result<(), Failure> {
+pub(crate) async fn run(command: Notification, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Notification::Add(command) => command.run(invocation).await,
         Notification::List(remote) => list(&remote, invocation).await,

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use muster::net::address::Address;
+use muster_base::net::address::Address;
 use muster_text::{TextError, parse_error};
 
 use super::context::{Context, canonical_key};
@@ -50,7 +50,7 @@ pub(crate) enum ConfigError {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ContextKind {
+pub enum ContextKind {
     /// The active context: normally a cluster.
     Active,
     /// The active enterprise context, or the active context if none is set.
@@ -58,9 +58,9 @@ pub(crate) enum ContextKind {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct NamedContext {
-    pub(crate) name: String,
-    pub(crate) context: Context,
+pub struct NamedContext {
+    pub name: String,
+    pub context: Context,
 }
 
 #[derive(Debug)]

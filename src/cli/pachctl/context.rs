@@ -27,24 +27,24 @@ pub(crate) const IMPORTED: u64 = 3;
 
 /// The known fields of a context; unset ones are empty, zero or false.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(crate) struct Context {
+pub struct Context {
     /// Where the context came from, a number of `SOURCES`.
-    pub(crate) source: u64,
+    pub source: u64,
     /// `[scheme://]host[:port]`.
-    pub(crate) pachd_address: String,
+    pub pachd_address: String,
     /// Base64 of PEM certificates that replace the system's roots.
-    pub(crate) server_cas: String,
-    pub(crate) session_token: String,
-    pub(crate) active_transaction: String,
-    pub(crate) cluster_name: String,
-    pub(crate) auth_info: String,
-    pub(crate) namespace: String,
+    pub server_cas: String,
+    pub session_token: String,
+    pub active_transaction: String,
+    pub cluster_name: String,
+    pub auth_info: String,
+    pub namespace: String,
     /// Service to local port, while a port-forward runs.
-    pub(crate) port_forwarders: BTreeMap<String, u32>,
+    pub port_forwarders: BTreeMap<String, u32>,
     /// The deployment ID, stored at the first connection.
-    pub(crate) cluster_deployment_id: String,
-    pub(crate) enterprise_server: bool,
-    pub(crate) project: String,
+    pub cluster_deployment_id: String,
+    pub enterprise_server: bool,
+    pub project: String,
 }
 
 impl std::fmt::Debug for Context {

@@ -4,8 +4,8 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use muster::net::address::Address;
-use muster_proto::enterprise_v2::{GetStateRequest, State};
+use muster_base::net::address::Address;
+use muster_pachyderm::enterprise_v2::{GetStateRequest, State};
 
 use super::config::{ConfigError, ConfigFile, ContextKind};
 use super::context::{Context, canonical_key};

@@ -1,7 +1,7 @@
 //! Creates contexts from a Kubernetes context or from an address.
 
 use clap::Args;
-use muster::net::address::Address;
+use muster_base::net::address::Address;
 
 use super::config::ConfigFile;
 use super::context::{Context, IMPORTED};

@@ -1,9 +1,9 @@
 //! `muster license delete-cluster`, which can also delete the cluster's linked OIDC clients.
 
 use clap::Args;
-use muster_proto::identity_v2::DeleteOidcClientRequest;
-use muster_proto::license_v2::DeleteClusterRequest;
-use muster_proto::muster::v1::{DescribeRequest, FleetCluster};
+use muster_pachyderm::identity_v2::DeleteOidcClientRequest;
+use muster_pachyderm::license_v2::DeleteClusterRequest;
+use muster_proto::v1::{DescribeRequest, FleetCluster};
 
 use crate::arguments::confirm;
 use crate::client::connect::Server;

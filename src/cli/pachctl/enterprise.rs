@@ -1,15 +1,15 @@
 //! `muster enterprise …`: the registration of a cluster with the enterprise server.
 
 use clap::{Args, Subcommand};
-use muster_proto::enterprise_v2::pause_status_response::PauseStatus;
-use muster_proto::enterprise_v2::{
+use muster_pachyderm::enterprise_v2::pause_status_response::PauseStatus;
+use muster_pachyderm::enterprise_v2::{
     ActivateRequest, DeactivateRequest, GetStateRequest, GetStateResponse, HeartbeatRequest,
     PauseRequest, PauseStatusRequest, State, UnpauseRequest,
 };
-use muster_proto::license_v2::{
+use muster_pachyderm::license_v2::{
     AddClusterRequest, DeleteClusterRequest, ListUserClustersRequest, UserClusterInfo,
 };
-use muster_proto::muster::v1::DescribeRequest;
+use muster_proto::v1::DescribeRequest;
 
 use super::config::{ConfigFile, ContextKind};
 use super::context::{Context, IMPORTED};
@@ -138,7 +138,7 @@ impl Register {
     /// Registers the cluster with the server, then activates the cluster. Deletes the registration
     /// if the activation fails before the cluster has used it.
     async fn run(self, cluster: &Server, server: &Server) -> Result<(), Failure> {
-        let or = |given: String, address: &muster::net::address::Address| {
+        let or = |given: String, address: &muster_base::net::address::Address| {
             if given.is_empty() { address.to_string() } else { given }
         };
         let cluster_deployment_id = if self.cluster_deployment_id.is_empty() {
@@ -249,7 +249,7 @@ fn pause_text(status: PauseStatus) -> &'static str {
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
-    use muster_proto::enterprise_v2::TokenInfo;
+    use muster_pachyderm::enterprise_v2::TokenInfo;
 
     use super::*;
     use crate::environment::Environment;

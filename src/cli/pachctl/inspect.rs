@@ -1,7 +1,7 @@
 //! `muster inspect`: information about a server.
 
 use clap::Subcommand;
-use muster_proto::admin_v2::ClusterInfo;
+use muster_pachyderm::admin_v2::ClusterInfo;
 
 use super::config::ContextKind;
 use super::document::Node;

@@ -4,16 +4,15 @@ use std::fmt::Write as _;
 use std::io::{self, BufRead, IsTerminal};
 
 use clap::{Args, Subcommand};
-use muster::license::{CODE_BYTES_MAX, TrustRoots};
-use muster::license::{SELF_ADDRESS, SELF_ID};
-use muster_proto::enterprise_v2::{
+use muster_base::license::{CODE_BYTES_MAX, SELF_ADDRESS, SELF_ID, TrustRoots};
+use muster_pachyderm::enterprise_v2::{
     ActivateRequest as EnterpriseActivateRequest, GetStateRequest, State,
 };
-use muster_proto::license_v2::{
+use muster_pachyderm::license_v2::{
     ActivateRequest, AddClusterRequest, ClusterStatus, DeleteAllRequest, GetActivationCodeRequest,
     GetActivationCodeResponse, ListClustersRequest, UpdateClusterRequest,
 };
-use muster_proto::muster::v1::GetLicenseDeliveryRequest;
+use muster_proto::v1::GetLicenseDeliveryRequest;
 use muster_text::TextError;
 
 use super::config::ContextKind;
@@ -270,7 +269,7 @@ fn format_state(response: &GetActivationCodeResponse) -> String {
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
-    use muster_proto::enterprise_v2::TokenInfo;
+    use muster_pachyderm::enterprise_v2::TokenInfo;
     use prost_types::Timestamp;
 
     use super::*;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use muster_proto::versionpb_v2::Version;
+use muster_pachyderm::versionpb_v2::Version;
 use muster_text::go_duration;
 use tokio::time::Instant;
 

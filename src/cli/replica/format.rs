@@ -1,8 +1,6 @@
 //! Formats the status of a group as tables and as JSON.
 
-use muster_proto::muster::v1::{
-    Disk, GroupHealth, GroupStatus, MemberStatus, ReplicaStatus, Report, Role,
-};
+use muster_proto::v1::{Disk, GroupHealth, GroupStatus, MemberStatus, ReplicaStatus, Report, Role};
 use muster_text::format_duration;
 use serde_json::{Value, json};
 

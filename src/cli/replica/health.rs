@@ -1,14 +1,14 @@
 //! Presents the health of a group, which the server evaluates.
 
-use muster::replica::group_health;
-use muster_proto::muster::v1::{FailureDomain, GroupHealth, GroupStatus, HealthLevel};
+use muster_proto::v1::{FailureDomain, GroupHealth, GroupStatus, HealthLevel};
 use muster_text::escape::escape;
+use muster_views::group_health;
 use serde_json::{Value, json};
 
 use crate::output::{Exit, Failure};
 
 /// The health in a response. An older release sends none, so it is evaluated here.
-pub(crate) fn health_of(group: &GroupStatus) -> GroupHealth {
+pub fn health_of(group: &GroupStatus) -> GroupHealth {
     group.health.clone().unwrap_or_else(|| group_health::evaluate(group))
 }
 
@@ -63,7 +63,7 @@ pub(crate) fn survives_json(health: &GroupHealth) -> Value {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use muster_proto::muster::v1::{Disk, ReplicaStatus, Report, Role};
+    use muster_proto::v1::{Disk, ReplicaStatus, Report, Role};
 
     use super::*;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     AbandonRequest, ConfigureMembershipRequest, GroupStatus, MintJoinTokenRequest,
     MintJoinTokenResponse, PromoteRequest, RemoveRequest, ReplaceRequest, Report,
 };

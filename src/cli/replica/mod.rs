@@ -1,12 +1,12 @@
 //! `muster replica …`: status and membership of the Raft group.
 
 mod format;
-pub(super) mod health;
+pub mod health;
 mod membership;
 mod regions;
 
 use clap::{Args, Subcommand};
-use muster_proto::muster::v1::{GroupStatus, GroupStatusRequest, Report, TransferLeaderRequest};
+use muster_proto::v1::{GroupStatus, GroupStatusRequest, Report, TransferLeaderRequest};
 use serde_json::json;
 
 use self::health::{health_of, require_healthy};
@@ -16,7 +16,7 @@ use crate::client::remote::{Format, Remote, request_failure};
 
 /// Show and change the replicas of the group.
 #[derive(Debug, Subcommand)]
-pub(super) enum Replica {
+pub(crate) enum Replica {
     /// List the replicas of the group, including unreachable ones. The exit code is 0 if the group
     /// is healthy, 7 if it is degraded and 8 if it is down.
     List(Remote),
@@ -46,7 +46,7 @@ pub(super) enum Replica {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct TransferLeader {
+pub(crate) struct TransferLeader {
     /// Name or ID of the new leader. Default: the replica with the most recent log.
     #[arg(long, value_name = "REPLICA")]
     to: Option<String>,
@@ -54,7 +54,7 @@ pub(super) struct TransferLeader {
     remote: Remote,
 }
 
-pub(super) async fn run(command: Replica, invocation: &Invocation) -> Result<(), Failure> {
+pub(crate) async fn run(command: Replica, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Replica::List(remote) => print_group(&remote, invocation, format::members_table).await,
         Replica::Status(remote) => print_group(&remote, invocation, format::group_properties).await,
@@ -72,7 +72,7 @@ pub(super) async fn run(command: Replica, invocation: &Invocation) -> Result<(),
 }
 
 /// The status of all replicas, which the server requests from its peers.
-pub(super) async fn fetch_group(server: &Server) -> Result<GroupStatus, Failure> {
+pub async fn fetch_group(server: &Server) -> Result<GroupStatus, Failure> {
     let response = server.call(server.replica().group(GroupStatusRequest {})).await;
     response
         .map_err(|status| request_failure(server, "cannot get the status of the group of", &status))

@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
-use muster_proto::muster::v1::{GroupStatus, LeaderPreference, RaftTimeouts, Report};
+use muster_proto::v1::{GroupStatus, LeaderPreference, RaftTimeouts, Report};
 use muster_text::escape::escape;
-use muster_text::format_duration;
-use muster_text::go_duration;
+use muster_text::{format_duration, go_duration};
 use serde_json::json;
 use tonic::Status;
 

@@ -11,8 +11,9 @@ use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use ca::{CERTIFICATE_VALIDITY, CertificateAuthority, CertificateUse};
 use clap::{Args, Subcommand};
-use muster::runtime::clock::{Clock, SystemClock};
+use muster_base::runtime::clock::{Clock, SystemClock};
 use muster_cluster::types::is_valid_replica_name;
 use muster_text::pem::{self, PemError};
 use rustls::pki_types::ServerName;
@@ -20,11 +21,10 @@ use time::OffsetDateTime;
 use time::format_description::well_known::Iso8601;
 
 use super::output::{self, Exit, Failure};
-use ca::{CERTIFICATE_VALIDITY, CertificateAuthority, CertificateUse};
 
 /// Create certificates for replicas and their API.
 #[derive(Debug, Subcommand)]
-pub(super) enum Tls {
+pub(crate) enum Tls {
     /// Create a CA for replicas, a CA for the API, and the certificates and keys of each replica.
     Init(Init),
     /// Create the certificates and keys of additional replicas with the CAs of `muster tls init`.
@@ -32,7 +32,7 @@ pub(super) enum Tls {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Init {
+pub(crate) struct Init {
     /// Directory to create; it must be empty or not exist.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
@@ -41,7 +41,7 @@ pub(super) struct Init {
 }
 
 #[derive(Debug, Args)]
-pub(super) struct Add {
+pub(crate) struct Add {
     /// Directory that `muster tls init` created.
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
@@ -70,7 +70,7 @@ struct Authorities {
     api: CertificateAuthority,
 }
 
-pub(super) fn run(command: &Tls) -> Result<(), Failure> {
+pub(crate) fn run(command: &Tls) -> Result<(), Failure> {
     match command {
         Tls::Init(command) => command.run(),
         Tls::Add(command) => command.run(),
@@ -257,7 +257,7 @@ fn parse_replica(text: &str) -> Result<Replica, String> {
 }
 
 /// Accepts names that are valid in a certificate.
-pub(super) fn replica_name(name: &str) -> Result<String, String> {
+pub(crate) fn replica_name(name: &str) -> Result<String, String> {
     if is_valid_replica_name(name) {
         Ok(name.to_owned())
     } else {

@@ -6,7 +6,7 @@ mod rolling;
 mod statefulset;
 
 use clap::Subcommand;
-use muster_proto::muster::v1::{GroupStatus, Report};
+use muster_proto::v1::{GroupStatus, Report};
 
 use super::output::{Exit, Failure};
 use super::replica::health::health_of;
@@ -14,12 +14,12 @@ use crate::client::connect::Invocation;
 
 /// Upgrade or restart the replicas without an outage.
 #[derive(Debug, Subcommand)]
-pub(super) enum Upgrade {
+pub(crate) enum Upgrade {
     Run(rolling::Run),
     Prepare(statefulset::Prepare),
 }
 
-pub(super) async fn run(command: Upgrade, invocation: &Invocation) -> Result<(), Failure> {
+pub(crate) async fn run(command: Upgrade, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Upgrade::Run(command) => command.run(invocation).await,
         Upgrade::Prepare(command) => command.run(invocation).await,

@@ -8,8 +8,8 @@ use std::io;
 use std::net::{IpAddr, UdpSocket};
 use std::time::Duration;
 
-use muster::net::address::Address;
-use muster::net::dial;
+use muster_base::net::address::Address;
+use muster_base::net::dial;
 use tokio::time::timeout;
 
 /// For a connection or a lookup within the cluster.

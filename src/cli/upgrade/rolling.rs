@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
-use muster_proto::muster::v1::{GroupStatus, Report};
+use muster_proto::v1::{GroupStatus, Report};
 use muster_text::escape::escape;
 use muster_text::go_duration;
 use tokio::process::Command;

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use muster::state::level::NEWEST;
-use muster_proto::muster::v1::{GroupStatus, TransferLeaderRequest};
+use muster_proto::v1::{GroupStatus, TransferLeaderRequest};
+use muster_state::level::NEWEST;
 use muster_text::escape::escape;
 use muster_text::go_duration;
 use tokio::time::Instant;

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use super::Check;
-use crate::backup::{
+use muster_backup::{
     BackupKey, BackupKeys, BackupName, BackupOptions, BackupStore, Destination, Retention,
 };
-use crate::config::resolved::RestoreChoice;
-use crate::config::values;
+
+use super::Check;
+use crate::resolved::RestoreChoice;
+use crate::values;
 
 impl Check<'_> {
     /// `None` without a schedule, or if a problem was reported.

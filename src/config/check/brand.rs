@@ -3,10 +3,10 @@
 use std::io::Read as _;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use openidconnect::url::Url;
+use url::Url;
 
 use super::Check;
-use crate::config::resolved::Brand;
+use crate::resolved::Brand;
 
 /// Each page contains the logo.
 const LOGO_KIB_MAX: u64 = 64;

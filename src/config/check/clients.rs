@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use muster_base::net::rate_limits::{AddressRules, Network, RateRules};
+
 use super::Check;
-use crate::config::resolved::ApiTlsFiles;
-use crate::config::settings::SettingSource;
-use crate::config::values;
-use crate::net::rate_limits::{AddressRules, Network, RateRules};
+use crate::resolved::ApiTlsFiles;
+use crate::settings::SettingSource;
+use crate::values;
 
 /// The replicated state has the same limit.
 const LOGIN_LIFETIME_MAX: Duration = Duration::from_mins(10);

@@ -1,6 +1,6 @@
 //! Validates the address of the console.
 
-use openidconnect::url::Url;
+use url::Url;
 
 use super::Check;
 

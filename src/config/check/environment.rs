@@ -1,12 +1,13 @@
 //! Validates Pachyderm's environment variables. Messages never contain their values, which may be
 //! secret.
 
+use muster_state::secret::without_line_break;
+
 use super::Check;
-use crate::config::auth_config::AuthConfig;
-use crate::config::resolved::PachydermEnvironment;
-use crate::config::roles;
-use crate::config::secret::Secret;
-use crate::state::secret::without_line_break;
+use crate::auth_config::AuthConfig;
+use crate::resolved::PachydermEnvironment;
+use crate::roles;
+use crate::secret::Secret;
 
 /// Muster does not create users in Determined, and has its own settings for addresses.
 const IGNORED_VARIABLES: [&str; 5] =

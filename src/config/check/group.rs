@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use muster_cluster::members::Placement;
+use muster_state::monitoring::selector::is_label_value;
 
 use super::Check;
-use crate::config::resolved::{
-    InitialMember, JoinOptions, PeerTlsFiles, RaftTimers, SnapshotOptions,
-};
-use crate::config::secret::Secret;
-use crate::config::values;
-use crate::state::monitoring::selector::is_label_value;
+use crate::resolved::{InitialMember, JoinOptions, PeerTlsFiles, RaftTimers, SnapshotOptions};
+use crate::secret::Secret;
+use crate::values;
 
 /// Longer ticks only delay the detection of a failed leader.
 const TICK_MAX: Duration = Duration::from_secs(10);

@@ -1,14 +1,14 @@
 //! Validates Pachyderm's environment variables for the identity provider. Messages never contain
 //! their values, which may be secret.
 
-use muster_proto::auth_v2::OidcConfig;
-use muster_proto::identity_v2::OidcClient;
-use muster_proto::muster::v1::ClientSettings;
+use muster_pachyderm::auth_v2::OidcConfig;
+use muster_pachyderm::identity_v2::OidcClient;
+use muster_types::v1::ClientSettings;
 
 use super::Check;
-use crate::config::auth_config::AuthConfig;
-use crate::config::identity;
-use crate::config::resolved::IdentityEnvironment;
+use crate::auth_config::AuthConfig;
+use crate::identity;
+use crate::resolved::IdentityEnvironment;
 
 impl Check<'_> {
     pub(super) fn localhost_issuer(&mut self) -> Option<String> {

@@ -20,16 +20,15 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
+use muster_base::net::address::Address;
+use muster_base::secrets::redact;
 use muster_cluster::folder;
 use muster_cluster::types::is_valid_replica_name;
 
-use super::CompatVersion;
 use super::definitions::SETTINGS;
 use super::resolved::{Config, ListenAddress};
 use super::settings::{FILE, SettingSource, Settings};
-use super::{ConfigError, values};
-use crate::net::address::Address;
-use crate::secrets::redact;
+use super::{CompatVersion, ConfigError, values};
 
 /// The default port for login callbacks, as in Pachyderm's Helm chart.
 const LOGIN_PORT: u16 = 31657;
@@ -310,7 +309,7 @@ impl Check<'_> {
         if !HEARTBEAT_GRACE.contains(&config.heartbeat_grace) {
             self.problem("heartbeat-grace", "must be 1s to 1h");
         }
-        if config.sso_lifetime.as_secs() > crate::state::limits::ID_TOKEN_SECONDS_MAX {
+        if config.sso_lifetime.as_secs() > muster_state::limits::ID_TOKEN_SECONDS_MAX {
             self.problem("sso-lifetime", "must be at most 30d");
         }
         // Every request would fail.

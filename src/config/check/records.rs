@@ -3,11 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use muster_base::runtime::telemetry::{LogFormat, LogOptions};
+use muster_state::limits::AUDIT_RECORDS_MAX;
+
 use super::Check;
-use crate::config::resolved::AuditOptions;
-use crate::config::values;
-use crate::runtime::telemetry::{LogFormat, LogOptions};
-use crate::state::limits::AUDIT_RECORDS_MAX;
+use crate::resolved::AuditOptions;
+use crate::values;
 
 impl Check<'_> {
     pub(super) fn audit(&mut self) -> Option<AuditOptions> {

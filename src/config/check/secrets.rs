@@ -3,11 +3,11 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
+use muster_base::secrets::data_key::{DataKey, KEY_TEXT_BYTES_MIN};
 use muster_text::TextError;
 
 use super::Check;
-use crate::config::secret::Secret;
-use crate::secrets::data_key::{DataKey, KEY_TEXT_BYTES_MIN};
+use crate::secret::Secret;
 
 /// The file mode bit for reading by other users.
 const OTHERS_READ: u32 = 0o004;

@@ -1,10 +1,10 @@
 use std::time::Duration;
 
 use clap::{Args as _, FromArgMatches as _};
+use muster_base::net::rate_limits::RateRules;
+use muster_base::secrets::data_key::DataKey;
 
-use crate::config::{Config, ConfigError, Flags, IdentityEnvironment, RestoreChoice, Settings};
-use crate::net::rate_limits::RateRules;
-use crate::secrets::data_key::DataKey;
+use crate::{Config, ConfigError, Flags, IdentityEnvironment, RestoreChoice, Settings};
 
 fn none(_name: &str) -> Option<String> {
     None

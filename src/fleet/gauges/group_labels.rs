@@ -43,7 +43,7 @@ impl GroupLabels {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::gauges::former_labels::FORMER_LABELS_MAX;
+    use crate::gauges::former_labels::FORMER_LABELS_MAX;
 
     fn group(region: &str) -> Group {
         (region.to_owned(), String::new())

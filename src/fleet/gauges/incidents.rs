@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use metrics::gauge;
-use muster_proto::muster::log::v1::Severity;
+use muster_base::runtime::telemetry::to_f64;
+use muster_log::Severity;
+use muster_state::State;
+use muster_state::incidents::IncidentExt as _;
+use muster_state::monitoring::events::severity_name;
 
-use crate::fleet::notifications::problem::Problem;
-use crate::runtime::telemetry::to_f64;
-use crate::state::State;
-use crate::state::incidents::IncidentExt as _;
-use crate::state::monitoring::events::severity_name;
+use crate::notifications::problem::Problem;
 
 /// Sets all series that can exist, so that each one returns to zero.
 pub(super) fn publish_incidents(state: &State) {

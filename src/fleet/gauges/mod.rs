@@ -4,25 +4,24 @@
 mod former_labels;
 mod group_labels;
 mod incidents;
-pub(crate) mod replaced_series;
-mod scan;
+pub mod replaced_series;
+pub mod scan;
 mod version_counts;
 
+use metrics::{counter, gauge};
+use muster_base::runtime::telemetry::to_f64;
+use muster_state::State;
+use muster_state::monitoring::status::Status;
+use muster_state::monitoring::transitions::Transitions;
+use parking_lot::Mutex;
 pub use replaced_series::render;
 pub use scan::FleetScanner;
 
-use metrics::{counter, gauge};
-use parking_lot::Mutex;
-
 use self::group_labels::GroupLabels;
 use self::replaced_series::Source;
-use crate::runtime::telemetry::to_f64;
-use crate::state::State;
-use crate::state::monitoring::status::Status;
-use crate::state::monitoring::transitions::Transitions;
 
 #[derive(Debug, Default)]
-pub(crate) struct FleetGauges {
+pub struct FleetGauges {
     groups: GroupLabels,
     regions: GroupLabels,
     /// The changes that are counted already. None until the replica has the current state: it
@@ -32,7 +31,7 @@ pub(crate) struct FleetGauges {
 
 impl FleetGauges {
     /// `is_current`: whether the state has all entries from before the start of the replica.
-    pub(crate) fn update(&self, state: &State, is_current: bool) {
+    pub fn update(&self, state: &State, is_current: bool) {
         replaced_series::replace(Source::Scrape, || {
             self.update_clusters(state);
             self.update_disruptions(state);

@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 
 use metrics_exporter_prometheus::PrometheusBuilder;
+use muster_base::runtime::telemetry::{METRICS, MetricKind};
 use parking_lot::Mutex;
-
-use crate::runtime::telemetry::{METRICS, MetricKind};
 
 /// What updates the gauges. No metric has two sources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Source {
+pub enum Source {
     Connectors,
     Scrape,
     Scan,
@@ -20,7 +19,7 @@ pub(crate) enum Source {
 static TEXTS: Mutex<BTreeMap<Source, String>> = Mutex::new(BTreeMap::new());
 
 /// Replaces the series of a source with those that `set_gauges` sets.
-pub(crate) fn replace(source: Source, set_gauges: impl FnOnce()) {
+pub fn replace(source: Source, set_gauges: impl FnOnce()) {
     let recorder = PrometheusBuilder::new().build_recorder();
     metrics::with_local_recorder(&recorder, || {
         let metrics = METRICS.iter().flat_map(|(_, metrics)| *metrics);

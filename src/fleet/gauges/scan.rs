@@ -6,6 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::gauge;
+use muster_base::runtime::clock::{Clock as _, SystemClock};
+use muster_base::runtime::supervisor;
+use muster_base::runtime::telemetry::to_f64;
+use muster_replica::Reader;
+use muster_state::fleet::Cluster;
+use muster_state::monitoring::status::Status;
+use muster_state::{LogTime, State};
 use tokio::time::Instant;
 
 use super::group_labels::{Group, GroupLabels};
@@ -13,13 +20,6 @@ use super::incidents::publish_incidents;
 use super::replaced_series::{self, Source};
 use super::state_label;
 use super::version_counts::VersionLabels;
-use crate::replica::Reader;
-use crate::runtime::clock::{Clock as _, SystemClock};
-use crate::runtime::supervisor;
-use crate::runtime::telemetry::to_f64;
-use crate::state::fleet::Cluster;
-use crate::state::monitoring::status::Status;
-use crate::state::{LogTime, State};
 
 /// The least time between two scans.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -159,14 +159,15 @@ impl FleetScan {
 
 #[cfg(test)]
 mod tests {
-    use muster_proto::muster::log::v1::{
+    use muster_log::caller::Who;
+    use muster_log::command::Kind;
+    use muster_log::{
         ActivateLicense, AddCluster, Caller, Command, Internal, License, SetClusterAttributes,
-        caller::Who, command::Kind,
     };
+    use muster_state::level;
     use prost_types::Timestamp;
 
     use super::*;
-    use crate::state::level;
 
     fn state(commands: Vec<Kind>) -> State {
         let mut state = State::default();

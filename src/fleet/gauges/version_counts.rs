@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use metrics::gauge;
+use muster_base::runtime::telemetry::to_f64;
+use muster_state::State;
 use muster_text::escape::escape;
 
 use super::former_labels::FormerLabels;
-use crate::runtime::telemetry::to_f64;
-use crate::state::State;
 
 /// Versions with their own label in one scrape; the least frequent ones are counted as `other`.
 const VERSIONS_PER_SCRAPE_MAX: usize = 20;
@@ -60,7 +60,7 @@ mod tests {
     use metrics_exporter_prometheus::formatting::sanitize_label_value;
 
     use super::*;
-    use crate::fleet::gauges::former_labels::FORMER_LABELS_MAX;
+    use crate::gauges::former_labels::FORMER_LABELS_MAX;
 
     #[test]
     fn unused_versions_are_reported_as_zero() {

@@ -3,16 +3,16 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::muster::log::v1::{FleetEvent, Incident, IncidentKind, Severity};
+use muster_base::runtime::clock;
+use muster_log::{FleetEvent, Incident, IncidentKind, Severity};
+use muster_state::incidents::{IncidentExt as _, UpdateExt as _};
+use muster_state::monitoring::events::severity_name;
+use muster_state::monitoring::sentences::{event_sentence, format_seconds};
+use muster_state::{LogTime, State};
 use serde_json::{Value, json};
 
 use super::links::{self, Links};
 use super::problem::Problem;
-use crate::runtime::clock;
-use crate::state::incidents::{IncidentExt as _, UpdateExt as _};
-use crate::state::monitoring::events::severity_name;
-use crate::state::monitoring::sentences::{event_sentence, format_seconds};
-use crate::state::{LogTime, State};
 
 pub(crate) const ALERTS_PATH: &str = "/api/v2/alerts";
 

@@ -4,12 +4,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{ReceiverRecord, Severity};
+use muster_log::{ReceiverRecord, Severity};
+use muster_state::State;
+use muster_state::incidents::IncidentExt as _;
+use muster_state::notifications::{bit_of, plain_events};
 
 use super::message::Notice;
-use crate::state::State;
-use crate::state::incidents::IncidentExt as _;
-use crate::state::notifications::{bit_of, plain_events};
 
 /// The notices about one subject, oldest first. They are delivered in this order.
 #[derive(Clone, Debug)]

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::muster::log::v1::{FleetEvent, Incident, IncidentChange};
+use muster_base::runtime::clock;
+use muster_log::{FleetEvent, Incident, IncidentChange};
+use muster_state::incidents::IncidentExt as _;
+use muster_state::monitoring::events::{event_id, kind_name, severity_name};
+use muster_state::monitoring::sentences::event_sentence;
+use muster_state::{LogTime, State};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use super::links::{self, Links};
 use super::message::Notice;
 use super::problem::Problem;
-use crate::runtime::clock;
-use crate::state::incidents::IncidentExt as _;
-use crate::state::monitoring::events::{event_id, kind_name, severity_name};
-use crate::state::monitoring::sentences::event_sentence;
-use crate::state::{LogTime, State};
 
 const REMINDER_TYPE: &str = "muster.IncidentReminder";
 /// The type of the sample that `muster notification test` sends.
@@ -149,7 +149,7 @@ fn incident(incident: &Incident, change: IncidentChange) -> Value {
 }
 
 /// The name of a change in events and in the API.
-pub(crate) fn change_name(change: IncidentChange) -> &'static str {
+pub fn change_name(change: IncidentChange) -> &'static str {
     match change {
         IncidentChange::Unspecified => "",
         IncidentChange::Opened => "opened",
@@ -176,7 +176,7 @@ fn combined_id(notices: &[Notice]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use muster_proto::muster::log::v1::{FleetEventKind, Severity};
+    use muster_log::{FleetEventKind, Severity};
 
     use super::*;
 

@@ -3,12 +3,11 @@
 use std::fmt;
 
 use bytes::Bytes;
-use muster_proto::muster::log::v1::{ReceiverKind, ReceiverRecord, ReencryptReceiver};
+use muster_base::secrets::data_key::{DataKey, EncryptionError, SecretEncryptionError};
+use muster_log::{ReceiverKind, ReceiverRecord, ReencryptReceiver};
+use muster_state::notifications::name_of;
 use reqwest::header::{HeaderName, HeaderValue};
 use serde::{Deserialize, Serialize};
-
-use crate::secrets::data_key::{DataKey, EncryptionError, SecretEncryptionError};
-use crate::state::notifications::name_of;
 
 /// Headers that Muster sets itself.
 const RESERVED_HEADERS: [&str; 8] = [
@@ -170,7 +169,7 @@ fn purpose(receiver: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use muster_proto::muster::log::v1::ReceiverSettings;
+    use muster_log::ReceiverSettings;
 
     use super::*;
 

@@ -7,19 +7,19 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{
+use muster_log::{
     DeliveredUpdate, FailedDelivery, Incident, ReceiverKind, ReceiverRecord, ReceiverSettings,
     RecordDeliveries, Severity,
 };
+use muster_state::incidents::IncidentExt as _;
+use muster_state::level::Feature;
+use muster_state::notifications::{Route, bit_of, name_of};
+use muster_state::{LogTime, State, limits};
 
 use super::backlog::{self, Chain, Cursor};
 use super::message::{Message, Notice, SendError};
 use super::packing;
 pub use super::packing::Delivery;
-use crate::state::incidents::IncidentExt as _;
-use crate::state::level::Feature;
-use crate::state::notifications::{Route, bit_of, name_of};
-use crate::state::{LogTime, State, limits};
 
 // Times in seconds. A grace period below a minute shortens them in proportion.
 

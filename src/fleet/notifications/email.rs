@@ -2,12 +2,12 @@
 
 use lettre::message::Mailbox;
 use lettre::message::header::{ContentType, HeaderName, HeaderValue};
-use muster_proto::muster::log::v1::ReceiverSettings;
+use muster_base::secrets::entropy;
+use muster_log::ReceiverSettings;
 
 use super::links;
 use super::message::SendError;
 use super::text::Text;
-use crate::secrets::entropy;
 
 pub(super) fn compose(
     text: &Text,
@@ -39,9 +39,9 @@ pub(super) fn compose(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::notifications::message::Message;
-    use crate::fleet::notifications::samples::{full_messages, long_links};
-    use crate::fleet::notifications::text::DETAILS_MAX;
+    use crate::notifications::message::Message;
+    use crate::notifications::samples::{full_messages, long_links};
+    use crate::notifications::text::DETAILS_MAX;
 
     #[test]
     fn text_of_clusters_adds_no_header_and_no_long_line() {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use muster_proto::muster::log::v1::Incident;
+use muster_log::Incident;
+use muster_state::State;
 use reqwest::Url;
 use serde_json::Value;
 
 use super::message::{Message, Notice};
-use crate::state::State;
 
 /// The text of a link.
 pub(super) const LABEL: &str = "Open in the console";
@@ -85,7 +85,7 @@ fn public_origin(redirect_uri: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::notifications::samples::lost;
+    use crate::notifications::samples::lost;
 
     #[test]
     fn only_a_redirect_uri_for_other_hosts_gives_an_origin() {

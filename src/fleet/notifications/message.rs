@@ -3,12 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_proto::muster::log::v1::{
-    FleetEvent, Incident, IncidentChange, IncidentUpdate, Severity,
-};
-
-use crate::state::LogTime;
-use crate::state::incidents::{IncidentExt as _, UpdateExt};
+use muster_log::{FleetEvent, Incident, IncidentChange, IncidentUpdate, Severity};
+use muster_state::LogTime;
+use muster_state::incidents::{IncidentExt as _, UpdateExt};
 
 /// Notices in one message.
 pub const NOTICES_MAX: usize = 1000;

@@ -17,7 +17,6 @@ pub mod message;
 mod packing;
 mod pagerduty;
 pub mod problem;
-pub mod receiver_url;
 #[cfg(test)]
 mod samples;
 pub mod sender;

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use muster_hooks::mutant;
-use muster_proto::muster::log::v1::{Incident, IncidentChange};
+use muster_log::{Incident, IncidentChange};
+use muster_state::LogTime;
+use muster_state::incidents::{IncidentExt as _, Incidents, UpdateExt as _};
+use muster_state::monitoring::events::cluster_of;
 
 use super::backlog::Chain;
 use super::message::{Message, NOTICES_MAX, Notice, PageAction, SUBJECTS_BYTES_MAX, subject_bytes};
-use crate::state::LogTime;
-use crate::state::incidents::{IncidentExt as _, Incidents, UpdateExt as _};
-use crate::state::monitoring::events::cluster_of;
 
 /// Incidents in one request to Alertmanager.
 const ALERTS_MAX: usize = 500;

@@ -1,14 +1,14 @@
 //! Events for the Events API v2 of `PagerDuty`.
 
-use muster_proto::muster::log::v1::Severity;
+use muster_base::runtime::clock;
+use muster_log::Severity;
+use muster_state::monitoring::events::severity_name;
 use serde_json::{Value, json};
 
 use super::links::{self, Links};
 use super::message::{Message, Notice, PageAction};
 use super::problem::Problem;
 use super::text::{self, DETAILS_MAX, TEST_SENTENCE};
-use crate::runtime::clock;
-use crate::state::monitoring::events::severity_name;
 
 const SUMMARY_BYTES_MAX: usize = 1024;
 const SOURCE_BYTES_MAX: usize = 255;
@@ -82,7 +82,7 @@ fn payload(notices: &[Notice], muster: &str) -> Option<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::notifications::samples::{full_messages, lost, marker};
+    use crate::notifications::samples::{full_messages, lost, marker};
 
     fn page(action: PageAction, notices: &[Notice]) -> Value {
         let message = Message::Page { action, key: "k".to_owned(), notices: notices.to_vec() };

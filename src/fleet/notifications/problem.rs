@@ -1,10 +1,9 @@
 //! The name of each problem, and what an operator should do about it.
 
-use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind as Kind, Incident};
-
-use crate::state::LogTime;
-use crate::state::incidents::IncidentExt as _;
-use crate::state::monitoring::sentences::{LOCKED_OUT, event_sentence, format_seconds};
+use muster_log::{FleetEvent, FleetEventKind as Kind, Incident};
+use muster_state::LogTime;
+use muster_state::incidents::IncidentExt as _;
+use muster_state::monitoring::sentences::{LOCKED_OUT, event_sentence, format_seconds};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Problem {
@@ -106,7 +105,7 @@ impl Problem {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::notifications::samples::incident;
+    use crate::notifications::samples::incident;
 
     #[test]
     fn the_advice_fits_the_cause() {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{
+use muster_log::{
     FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind, IncidentUpdate, Label,
     Severity,
 };

@@ -5,7 +5,16 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use muster_proto::muster::log::v1::{ReceiverKind, ReceiverRecord, ReceiverSettings};
+use muster_base::net::client_tls::{ClientTlsOptions, TrustedRoots};
+use muster_base::net::http_client::{HttpClient, HttpError, check_address, read_body};
+use muster_base::runtime::clock;
+use muster_base::runtime::clock::{Clock as _, SystemClock};
+use muster_base::secrets::data_key::DataKey;
+use muster_base::secrets::entropy;
+use muster_log::{ReceiverKind, ReceiverRecord, ReceiverSettings};
+use muster_replica::receiver_url;
+use muster_state::notifications::{bit_of, name_of};
+use muster_state::{LogTime, State, limits};
 use reqwest::header::{
     AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER,
 };
@@ -19,14 +28,7 @@ use super::links::{ConsoleSettings, Links};
 use super::message::{Message, SendError};
 use super::smtp::{self, Recipients, SmtpClient};
 use super::text::{self, DETAILS_MAX, Text};
-use super::{email, pagerduty, receiver_url, slack, teams, webhook_secret};
-use crate::net::client_tls::{ClientTlsOptions, TrustedRoots};
-use crate::net::http_client::{HttpClient, HttpError, check_address, read_body};
-use crate::runtime::clock::{self, Clock as _, SystemClock};
-use crate::secrets::data_key::DataKey;
-use crate::secrets::entropy;
-use crate::state::notifications::{bit_of, name_of};
-use crate::state::{LogTime, State, limits};
+use super::{email, pagerduty, slack, teams, webhook_secret};
 
 /// Statuses of a receiver that cannot process any request at the moment.
 const UNAVAILABLE: [StatusCode; 5] = [

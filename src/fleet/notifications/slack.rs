@@ -57,7 +57,7 @@ fn escape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fleet::notifications::samples::{full_messages, long_links, marker};
+    use crate::notifications::samples::{full_messages, long_links, marker};
 
     #[test]
     fn full_messages_name_all_clusters_within_the_limits_and_without_markup() {

@@ -13,6 +13,10 @@ use lettre::transport::smtp::authentication::{Credentials as Login, Mechanism};
 use lettre::transport::smtp::client::{AsyncSmtpConnection, AsyncTokioStream};
 use lettre::transport::smtp::commands::{Data, Mail, Rcpt, Starttls};
 use lettre::transport::smtp::extension::ClientId;
+use muster_base::net::client_tls::ClientTlsOptions;
+use muster_base::net::http_client::HttpError;
+use muster_base::net::outbound;
+use muster_base::net::outbound::{DnsCache, certificate_error};
 use reqwest::Url;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -23,9 +27,6 @@ use tokio_rustls::client::TlsStream;
 
 use super::credentials::Credentials;
 use super::message::SendError;
-use crate::net::client_tls::ClientTlsOptions;
-use crate::net::http_client::HttpError;
-use crate::net::outbound::{self, DnsCache, certificate_error};
 
 /// For the whole session, which has many round trips.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
@@ -253,11 +254,11 @@ impl AsyncWrite for Encrypted {
 
 #[cfg(test)]
 mod tests {
+    use muster_base::net::client_tls::TrustedRoots;
     use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::net::client_tls::TrustedRoots;
 
     /// Refuses `gone@`, delays `full@`, and repeats a login in its refusal.
     async fn serve(listener: TcpListener) -> io::Result<()> {

@@ -2,17 +2,17 @@
 
 use std::cmp::Reverse;
 
-use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind, IncidentChange, IncidentKind};
+use muster_base::runtime::clock;
+use muster_log::{FleetEvent, FleetEventKind, IncidentChange, IncidentKind};
+use muster_state::LogTime;
+use muster_state::incidents::IncidentExt as _;
+use muster_state::monitoring::events::{kind_name, severity_name};
+use muster_state::monitoring::sentences::event_sentence;
 use serde_json::Value;
 
 use super::links::Links;
 use super::message::{Message, Notice, SUBJECT_CHARS_MAX};
 use super::problem::Problem;
-use crate::runtime::clock;
-use crate::state::LogTime;
-use crate::state::incidents::IncidentExt as _;
-use crate::state::monitoring::events::{kind_name, severity_name};
-use crate::state::monitoring::sentences::event_sentence;
 
 /// Notices that a message shows in full.
 pub(super) const DETAILS_MAX: usize = 5;
@@ -296,10 +296,10 @@ mod tests {
     use std::sync::Arc;
 
     use expect_test::expect;
-    use muster_proto::muster::log::v1::{Incident, IncidentUpdate, Severity};
+    use muster_log::{Incident, IncidentUpdate, Severity};
 
     use super::*;
-    use crate::fleet::notifications::samples::{incident, lost};
+    use crate::notifications::samples::{incident, lost};
 
     fn updated(mut incident: Incident, change: IncidentChange, event: FleetEvent) -> Arc<Incident> {
         let update =
@@ -362,7 +362,7 @@ mod tests {
 
     #[test]
     fn a_start_and_an_acknowledgement_have_the_whole_note_once() {
-        let note = "n".repeat(crate::state::limits::NOTE_BYTES_MAX);
+        let note = "n".repeat(muster_state::limits::NOTE_BYTES_MAX);
         let event = FleetEvent {
             kind: FleetEventKind::IncidentAcknowledged.into(),
             principal: "user:bob".to_owned(),

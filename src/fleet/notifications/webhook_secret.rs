@@ -4,11 +4,10 @@ use aws_lc_rs::hmac;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use muster_proto::muster::log::v1::{ReceiverRecord, ReencryptReceiver};
-
-use crate::secrets::data_key::{DataKey, EncryptionError, SecretEncryptionError};
-use crate::state::LogTime;
-use crate::state::notifications::name_of;
+use muster_base::secrets::data_key::{DataKey, EncryptionError, SecretEncryptionError};
+use muster_log::{ReceiverRecord, ReencryptReceiver};
+use muster_state::LogTime;
+use muster_state::notifications::name_of;
 
 const PREFIX: &str = "whsec_";
 /// Bytes of a secret, as the specification requires.
@@ -93,10 +92,10 @@ fn purpose(receiver: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use muster_proto::muster::log::v1::ReceiverSettings;
+    use muster_base::secrets::entropy;
+    use muster_log::ReceiverSettings;
 
     use super::*;
-    use crate::secrets::entropy;
 
     #[test]
     fn signatures_are_those_of_the_specification() {

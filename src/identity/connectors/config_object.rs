@@ -5,10 +5,10 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use muster_base::net::client_tls::TrustedRoots;
 use serde_json::{Map, Value, json};
 
 use super::error::{ConnectorConfigError, invalid_setting};
-use crate::net::client_tls::TrustedRoots;
 
 /// A JSON object. Keys are removed when they are read, so that the unknown ones remain.
 #[derive(Clone)]

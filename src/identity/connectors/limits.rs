@@ -1,8 +1,9 @@
 //! Fits an identity into the limits of the replicated state, or says why that is impossible.
 
+use muster_state::auth::principal::GROUP_PREFIX;
+use muster_state::limits::{GRANT_BYTES_MAX, GROUPS_PER_PRINCIPAL_MAX, PRINCIPAL_BYTES_MAX};
+
 use super::{ConnectorError, ConnectorIdentity};
-use crate::state::auth::principal::GROUP_PREFIX;
-use crate::state::limits::{GRANT_BYTES_MAX, GROUPS_PER_PRINCIPAL_MAX, PRINCIPAL_BYTES_MAX};
 
 /// Characters of a group's name in the log.
 const LOGGED_CHARS_MAX: usize = 100;

@@ -1,7 +1,7 @@
 //! Mock connectors with one fixed user, for tests and demonstrations.
 
 use async_trait::async_trait;
-use openidconnect::url::Url;
+use url::Url;
 
 use super::config_object::{ConfigObject, check_required};
 use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};

@@ -5,7 +5,7 @@
 //! [`Connector`] adds what all types share: restrictions, limits, timeouts and warnings.
 
 mod authproxy;
-mod check;
+pub mod check;
 mod config_object;
 mod connector;
 mod crowd;
@@ -24,6 +24,9 @@ pub mod saml;
 use std::sync::Arc;
 use std::time::Duration;
 
+use muster_base::net::client_tls::TrustedRoots;
+use muster_base::runtime::clock::Clock;
+
 pub use self::check::{CheckReport, CheckStep};
 use self::config_object::ConfigObject;
 pub use self::config_object::parse_config;
@@ -36,8 +39,6 @@ pub use self::interface::{
 };
 pub use self::ldap::{MessageDecoder, MessageError};
 pub use self::restrictions::{drop_reserved_groups, reserved_group_prefix};
-use crate::net::client_tls::TrustedRoots;
-use crate::runtime::clock::Clock;
 
 /// The supported types of connectors, by their name in Dex.
 const TYPES: &[(&str, Constructor)] = &[

@@ -1,17 +1,17 @@
 //! JSON over HTTP, for the connectors whose identity provider has a REST API.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use openidconnect::url::form_urlencoded;
+use muster_base::net::client_tls::ClientTlsOptions;
+use muster_base::net::http_client::{HttpClient, HttpError, read_body};
 use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Method, Url};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use url::form_urlencoded;
 
 use super::ConnectorOptions;
 use super::config_object::{ConfigObject, decode_pem};
 use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
-use crate::net::client_tls::ClientTlsOptions;
-use crate::net::http_client::{HttpClient, HttpError, read_body};
 
 /// Size of a response: a page of 1,000 groups with all their properties has about 2 MiB.
 const BODY_BYTES_MAX: usize = 4 << 20;

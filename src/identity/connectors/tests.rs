@@ -1,9 +1,9 @@
 //! Mock connectors, restrictions and invalid configurations.
 
+use muster_base::runtime::clock::SystemClock;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::runtime::clock::SystemClock;
 
 fn options(allow_mocks: bool) -> ConnectorOptions {
     ConnectorOptions {

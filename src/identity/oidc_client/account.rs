@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use muster_proto::auth_v2::OidcConfig;
+use muster_pachyderm::auth_v2::OidcConfig;
 use openidconnect::RefreshToken;
 use serde_json::{Map, Value};
 

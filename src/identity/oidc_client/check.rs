@@ -1,6 +1,6 @@
 //! Checks of an issuer and of the client credentials that need no user.
 
-use muster_proto::auth_v2::OidcConfig;
+use muster_pachyderm::auth_v2::OidcConfig;
 use openidconnect::RequestTokenError;
 
 use super::error::OidcError;

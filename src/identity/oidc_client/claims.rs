@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use muster_proto::auth_v2::OidcConfig;
+use muster_pachyderm::auth_v2::OidcConfig;
 use serde_json::{Map, Value};
 
 use super::error::OidcError;

@@ -4,21 +4,21 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_proto::auth_v2::OidcConfig;
+use muster_base::net::http_client::HttpError;
+use muster_pachyderm::auth_v2::OidcConfig;
 use openidconnect::core::CoreJsonWebKey;
-use openidconnect::url::Url;
 use openidconnect::{
     AsyncHttpClient, DiscoveryError, HttpRequest, HttpResponse, IssuerUrl, JsonWebKeySet,
 };
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::Value;
 use tokio::time::{Instant, timeout};
+use url::Url;
 
 use super::error::OidcError;
 use super::http_client::{HttpClients, IssuerClient};
 use super::overrides::DiscoveryOverrides;
 use super::types::{Metadata, reduce_metadata};
-use crate::net::http_client::HttpError;
 
 const METADATA_TTL: Duration = Duration::from_mins(15);
 /// How long a failure is cached, because each login would wait for the timeout.

@@ -1,4 +1,4 @@
-use crate::net::http_client::HttpError;
+use muster_base::net::http_client::HttpError;
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum OidcError {

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use muster_base::net::http_client::HttpError;
 use muster_cluster::types::Timestamp;
-use muster_proto::auth_v2::OidcConfig;
+use muster_pachyderm::auth_v2::OidcConfig;
+use muster_state::secret::{Digest, is_same, nonce_digest};
 use openidconnect::core::CoreJwsSigningAlgorithm;
 use openidconnect::http::Request;
 use openidconnect::http::header::{ACCEPT, AUTHORIZATION};
@@ -18,8 +20,6 @@ use super::discovery::RemoteProvider;
 use super::error::OidcError;
 use super::jwt::{self, JwtError};
 use super::types::{OauthClient, TokenEndpointResponse, TokenErrorResponse};
-use crate::net::http_client::HttpError;
-use crate::state::secret::{Digest, is_same, nonce_digest};
 
 /// Allowed clock skew, in seconds.
 const CLOCK_SKEW_SECONDS_MAX: u64 = 60;

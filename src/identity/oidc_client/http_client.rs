@@ -3,13 +3,12 @@
 use std::future::Future;
 use std::pin::Pin;
 
+use muster_base::net::client_tls::ClientTlsOptions;
+use muster_base::net::http_client::{HttpClient, HttpError, read_body};
 use openidconnect::http::StatusCode;
 use openidconnect::http::header::CONTENT_TYPE;
-use openidconnect::url::Url;
 use openidconnect::{AsyncHttpClient, HttpRequest, HttpResponse};
-
-use crate::net::client_tls::ClientTlsOptions;
-use crate::net::http_client::{HttpClient, HttpError, read_body};
+use url::Url;
 
 /// Size of a response: discovery documents and key sets have a few KiB.
 const BODY_BYTES_MAX: usize = 1 << 20;
@@ -97,8 +96,9 @@ impl<'c> AsyncHttpClient<'c> for IssuerClient {
 
 #[cfg(test)]
 mod tests {
+    use muster_base::net::client_tls::TrustedRoots;
+
     use super::*;
-    use crate::net::client_tls::TrustedRoots;
 
     fn url(text: &str) -> Url {
         Url::parse(text).unwrap()

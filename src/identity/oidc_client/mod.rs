@@ -17,11 +17,11 @@ mod overrides;
 mod relying_party;
 mod types;
 
-pub use crate::net::http_client::HttpError;
 pub use account::Account;
 pub use authorization_error::AuthorizationError;
 pub use claims::OidcUser;
 pub(crate) use claims::{has_groups_overage, warn_groups_overage, warn_repeated_group};
 pub use error::OidcError;
+pub use muster_base::net::http_client::HttpError;
 pub(crate) use overrides::DiscoveryOverrides;
 pub use relying_party::{AuthorizationUrl, CodeExchange, LoginSecrets, RelyingParty};

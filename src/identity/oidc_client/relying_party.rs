@@ -3,13 +3,16 @@
 use std::fmt;
 use std::sync::Arc;
 
-use muster_proto::auth_v2::OidcConfig;
+use muster_base::net::client_tls::{ClientTlsOptions, TrustedRoots};
+use muster_base::runtime::clock::Clock;
+use muster_pachyderm::auth_v2::OidcConfig;
+use muster_state::secret::Digest;
 use openidconnect::core::{CoreAuthenticationFlow, CoreClientAuthMethod};
-use openidconnect::url::Url;
 use openidconnect::{
     AuthType, ClientId, ClientSecret, CsrfToken, Nonce, PkceCodeChallenge, PkceCodeVerifier,
     RedirectUrl, Scope,
 };
+use url::Url;
 
 use super::claims::{Claims, OidcUser, needs_userinfo, string_claim, user_from_claims};
 use super::discovery::{ProviderCache, RemoteProvider};
@@ -19,9 +22,6 @@ use super::http_client::HttpClients;
 use super::jwt;
 use super::overrides::DiscoveryOverrides;
 use super::types::{OauthClient, TokenEndpointResponse};
-use crate::net::client_tls::{ClientTlsOptions, TrustedRoots};
-use crate::runtime::clock::Clock;
-use crate::state::secret::Digest;
 
 const OPENID: &str = "openid";
 const TOKEN_BYTES_MAX: usize = 256 << 10;

@@ -5,11 +5,11 @@
 //! for all together.
 
 use imbl::OrdMap;
-use muster_proto::muster::log::v1::{AuditRecord, AuditTally};
+use muster_log::{AuditRecord, AuditTally};
 
 use super::ANONYMOUS;
-use crate::state::limits;
-use crate::state::time::LogTime;
+use crate::limits;
+use crate::time::LogTime;
 
 /// Principal, method or error of the record for all kinds beyond the limits.
 const OVERFLOW: &str = "(others)";

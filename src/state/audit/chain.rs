@@ -6,10 +6,11 @@
 //! rpc, resource, refusal and request ID, each as its length in bytes (eight bytes, big-endian) and
 //! its UTF-8; and the count as eight bytes, big-endian.
 
-use muster_proto::muster::log::v1::AuditRecord;
+use muster_log::AuditRecord;
 use sha2::{Digest as _, Sha256};
 
-use crate::state::secret::{self, Digest};
+use crate::secret;
+use crate::secret::Digest;
 
 const DOMAIN: &[u8] = b"muster audit record 1\0";
 

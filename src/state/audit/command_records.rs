@@ -1,14 +1,14 @@
-use muster_proto::muster::log::v1::caller::Who;
-use muster_proto::muster::log::v1::{AuditRecord, Command, reply};
+use muster_log::caller::Who;
+use muster_log::{AuditRecord, Command, reply};
 use muster_text::escape::escape;
 
-use crate::state::level::Feature;
-use crate::state::{State, command, limits};
+use crate::level::Feature;
+use crate::{State, command, limits};
 
 /// Which successful executions of a command have their own record. Commands that need no role or
 /// have no effect can be repeated at will, and must not displace the records of others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::state) enum RecordPolicy {
+pub(crate) enum RecordPolicy {
     Always,
     /// Up to a number per principal and method in a window; further ones are aggregated.
     Limited,
@@ -20,7 +20,7 @@ pub(in crate::state) enum RecordPolicy {
 
 /// The record of a command before its execution, without the result; none if the command is not
 /// audited.
-pub(in crate::state) fn record_of(state: &State, command: &Command) -> Option<AuditRecord> {
+pub(crate) fn record_of(state: &State, command: &Command) -> Option<AuditRecord> {
     let caller = command.caller.as_ref();
     let is_internal = caller.is_some_and(|caller| matches!(caller.who, Some(Who::Internal(_))));
     let audited = command::audited_command(command.kind.as_ref()?, is_internal, state)?;
@@ -48,13 +48,13 @@ pub(in crate::state) fn record_of(state: &State, command: &Command) -> Option<Au
 
 /// Whether the command has no record of its own: either further commands complete it, and the last
 /// one is recorded; or it continues a recorded login by issuing tokens.
-pub(in crate::state) fn has_no_record(done: &reply::Kind) -> bool {
+pub(crate) fn has_no_record(done: &reply::Kind) -> bool {
     matches!(done, reply::Kind::TokensRemoved(removed) if removed.more)
         || matches!(done, reply::Kind::Granted(_))
 }
 
 /// Truncates a text and replaces control characters, which could forge lines.
-pub(in crate::state) fn sanitized(text: &str, bytes_max: usize) -> String {
+pub(crate) fn sanitized(text: &str, bytes_max: usize) -> String {
     let mut sanitized = String::with_capacity(text.len().min(bytes_max));
     for c in text.chars().map(|c| if c.is_control() { char::REPLACEMENT_CHARACTER } else { c }) {
         if sanitized.len() + c.len_utf8() > bytes_max {

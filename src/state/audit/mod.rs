@@ -18,25 +18,25 @@ mod reserve;
 use std::sync::Arc;
 
 use imbl::{OrdMap, Vector};
-use muster_proto::muster::log::v1::{
+use muster_log::caller::Who;
+use muster_log::{
     AuditRecord, Caller, ConfigureAudit, Context, RecordCalls, Rejection, RejectionKind,
-    ServedCall, caller::Who, reply,
+    ServedCall, reply,
 };
 
-pub use self::aggregation::{AggregationKey, FreeSlots, host};
-
 use self::aggregation::AggregationWindow;
+pub use self::aggregation::{AggregationKey, FreeSlots, host};
 use self::chain::ChainLink;
 use self::command_records::RecordPolicy;
 use self::reserve::Reserve;
-use crate::state::access::AccessRule;
-use crate::state::auth::AuthState;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::level::Feature;
-use crate::state::secret::Digest;
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::AuthState;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
+use crate::secret::Digest;
+use crate::time::LogTime;
+use crate::{State, limits, rejection};
 
 /// Principal of a caller without a known token.
 pub const ANONYMOUS: &str = "anonymous";
@@ -222,7 +222,7 @@ impl AuditLog {
     }
 
     /// Whether the records have no gaps and the hash chain of the newest ones is valid.
-    pub(in crate::state) fn is_consistent(&self) -> bool {
+    pub(crate) fn is_consistent(&self) -> bool {
         let first = self.anchor.sequence.saturating_add(1);
         let numbered = self.iter().zip(first..).all(|(record, number)| record.sequence == number);
         let newest = self.last().sequence.saturating_sub(VERIFIED_LINKS).max(self.anchor.sequence);
@@ -240,7 +240,7 @@ impl AuditLog {
         numbered && previous.is_some() && is_reserve_older
     }
 
-    pub(in crate::state) fn is_bounded(&self) -> bool {
+    pub fn is_bounded(&self) -> bool {
         let max = usize::try_from(limits::AUDIT_RECORDS_MAX).unwrap_or(usize::MAX);
         let reserve_max = usize::try_from(limits::AUDIT_RESERVE_MAX).unwrap_or(usize::MAX);
         self.records.len() <= max && self.reserve.len() <= reserve_max && self.window.is_bounded()

@@ -1,15 +1,16 @@
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{AuditRecord, AuditRecords, AuditState, record::Kind};
+use muster_log::record::Kind;
+use muster_log::{AuditRecord, AuditRecords, AuditState};
 
 use super::aggregation::AggregationWindow;
 use super::chain::ChainLink;
 use super::{AuditLog, Retention};
-use crate::state::snapshot::{RecordChunks, StateLoadError, read_digest};
-use crate::state::time::LogTime;
+use crate::snapshot::{RecordChunks, StateLoadError, read_digest};
+use crate::time::LogTime;
 
 impl AuditLog {
-    pub(in crate::state) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
+    pub(crate) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
         let own = AuditState {
             anchor_sequence: self.anchor.sequence,
             anchor_hash: self.anchor.hash.to_vec().into(),
@@ -25,10 +26,7 @@ impl AuditLog {
         std::iter::once(Kind::Audit(own)).chain(reserve).chain(records)
     }
 
-    pub(in crate::state) fn load_state(
-        &mut self,
-        stored: AuditState,
-    ) -> Result<(), StateLoadError> {
+    pub(crate) fn load_state(&mut self, stored: AuditState) -> Result<(), StateLoadError> {
         self.anchor = ChainLink {
             sequence: stored.anchor_sequence,
             hash: read_digest("anchor_hash", &stored.anchor_hash)?,
@@ -40,10 +38,7 @@ impl AuditLog {
     }
 
     /// Verifies the hash chain: a broken one means that the snapshot is damaged.
-    pub(in crate::state) fn load_records(
-        &mut self,
-        stored: AuditRecords,
-    ) -> Result<(), StateLoadError> {
+    pub(crate) fn load_records(&mut self, stored: AuditRecords) -> Result<(), StateLoadError> {
         if stored.are_displaced {
             return self.load_reserve(stored.records);
         }

@@ -7,9 +7,9 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet, Vector};
-use muster_proto::muster::log::v1::AuditRecord;
+use muster_log::AuditRecord;
 
-use crate::state::limits;
+use crate::limits;
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reserve {

@@ -1,20 +1,18 @@
 use std::sync::Arc;
 
 use muster_hooks::mutant;
-use muster_proto::auth_v2::{Permission, ResourceType};
-use muster_proto::muster::log::v1::{
-    self, Caller, LicenseState, Rejection, RejectionKind, caller::Who,
-};
+use muster_log::caller::Who;
+use muster_log::{Caller, LicenseState, Rejection, RejectionKind};
+use muster_pachyderm::auth_v2::{Permission, ResourceType};
 
-use crate::state::access::AccessRule;
-use crate::state::auth::AuthState;
-use crate::state::auth::bindings::Resource;
-use crate::state::auth::principal::{self, Principal};
-use crate::state::auth::roles::{self, Role};
-use crate::state::auth::tokens::AuthToken;
-use crate::state::secret;
-use crate::state::time::LogTime;
-use crate::state::{State, rejection};
+use crate::access::AccessRule;
+use crate::auth::bindings::Resource;
+use crate::auth::principal::Principal;
+use crate::auth::roles::Role;
+use crate::auth::tokens::AuthToken;
+use crate::auth::{AuthState, principal, roles};
+use crate::time::LogTime;
+use crate::{State, rejection, secret};
 
 /// Which of the requested permissions a principal has, ordered by number.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -42,7 +40,8 @@ impl State {
     ) -> Result<Principal, Rejection> {
         let who = caller.and_then(|caller| caller.who.as_ref());
         if let Some(Who::Internal(part)) = who {
-            let part = v1::Internal::try_from(*part).unwrap_or(v1::Internal::Unspecified);
+            let part =
+                muster_log::Internal::try_from(*part).unwrap_or(muster_log::Internal::Unspecified);
             return Ok(Principal::Internal(part));
         }
         let permission = match need {
@@ -127,7 +126,7 @@ impl AuthState {
         })
     }
 
-    pub(in crate::state) fn require_permissions(
+    pub(crate) fn require_permissions(
         &self,
         principal: &Principal,
         requested: &[Permission],
@@ -180,7 +179,7 @@ impl AuthState {
         &self,
         principal: &str,
         requested: &[Permission],
-        resource: &v1::Resource,
+        resource: &muster_log::Resource,
     ) -> Result<Authorization, Rejection> {
         if resource.r#type != i32::from(ResourceType::SpecRepo) {
             return self.authorize(principal, requested, &Resource::from_proto(resource)?);

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use muster_proto::auth_v2::ResourceType;
-use muster_proto::muster::log::v1::{self, Rejection, RejectionKind};
+use muster_log::{Rejection, RejectionKind};
+use muster_pachyderm::auth_v2::ResourceType;
 
-use crate::state::auth::roles::{self, Role};
-use crate::state::{limits, rejection};
+use crate::auth::roles;
+use crate::auth::roles::Role;
+use crate::{limits, rejection};
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Resource {
@@ -31,7 +32,7 @@ pub struct Bindings {
 impl Resource {
     /// Converts a resource from protobuf. Spec repos have no role bindings. Fails if the type has
     /// no role bindings, or a repo's name is not `<project>/<repo>`.
-    pub fn from_proto(given: &v1::Resource) -> Result<Resource, Rejection> {
+    pub fn from_proto(given: &muster_log::Resource) -> Result<Resource, Rejection> {
         limits::check_text("resource.name", &given.name, limits::PRINCIPAL_BYTES_MAX)?;
         match ResourceType::try_from(given.r#type) {
             Ok(ResourceType::Cluster) => Ok(Resource::Cluster),
@@ -85,8 +86,8 @@ impl Resource {
         }
     }
 
-    pub(in crate::state) fn to_proto(&self) -> v1::Resource {
-        v1::Resource { r#type: self.kind().into(), name: self.name() }
+    pub(crate) fn to_proto(&self) -> muster_log::Resource {
+        muster_log::Resource { r#type: self.kind().into(), name: self.name() }
     }
 
     pub(super) fn rejection(&self, kind: RejectionKind) -> Rejection {
@@ -114,16 +115,11 @@ impl Bindings {
         self.by_resource.values().map(|binding| 1 + binding.len()).sum()
     }
 
-    pub(in crate::state) fn create(&mut self, resource: Resource) {
+    pub(crate) fn create(&mut self, resource: Resource) {
         self.by_resource.entry(resource).or_default();
     }
 
-    pub(in crate::state) fn set(
-        &mut self,
-        resource: &Resource,
-        principal: &str,
-        roles: Vec<&'static Role>,
-    ) {
+    pub(crate) fn set(&mut self, resource: &Resource, principal: &str, roles: Vec<&'static Role>) {
         let Some(binding) = self.by_resource.get_mut(resource) else {
             return;
         };
@@ -137,7 +133,7 @@ impl Bindings {
 
 /// Finds roles by name. Rejects unknown ones and those that do not apply to this resource type
 /// (D-31).
-pub(in crate::state) fn find_roles(
+pub(crate) fn find_roles(
     names: &[String],
     kind: ResourceType,
     has_viewer: bool,
@@ -162,7 +158,7 @@ pub(in crate::state) fn find_roles(
     Ok(roles)
 }
 
-pub(super) fn describe(resource: Option<&v1::Resource>) -> String {
+pub(super) fn describe(resource: Option<&muster_log::Resource>) -> String {
     let Some(resource) = resource else { return String::new() };
     let kind = ResourceType::try_from(resource.r#type).unwrap_or_default().as_str_name();
     format!("{kind} {}", resource.name).trim_end().to_owned()

@@ -2,16 +2,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
-    GroupsClaim, ModifyMembers, Rejection, RejectionKind, SetGroups, reply,
-};
+use muster_log::{GroupsClaim, ModifyMembers, Rejection, RejectionKind, SetGroups, reply};
+use muster_pachyderm::auth_v2::Permission;
 
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::{self, Principal};
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::names::check_group_visible;
-use crate::state::{LogTime, State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::names::check_group_visible;
+use crate::{LogTime, State, limits, rejection};
 
 /// Memberships, indexed by principal and by group.
 #[derive(Clone, Debug, Default)]
@@ -49,7 +48,7 @@ impl GroupMemberships {
         self.by_principal.keys()
     }
 
-    pub(in crate::state) fn iter(
+    pub(crate) fn iter(
         &self,
     ) -> impl Iterator<Item = (&Arc<str>, &OrdMap<Arc<str>, MembershipSource>)> {
         self.by_principal.iter()
@@ -60,14 +59,14 @@ impl GroupMemberships {
         self.by_principal.len() + self.memberships
     }
 
-    pub(in crate::state) fn add_principal(&mut self, principal: &str) {
+    pub(crate) fn add_principal(&mut self, principal: &str) {
         if !self.by_principal.contains_key(principal) {
             self.by_principal.insert(Arc::from(principal), OrdMap::new());
         }
     }
 
     /// Replaces the sources of a membership; without a source, it is deleted.
-    pub(in crate::state) fn set(&mut self, principal: &str, group: &str, source: MembershipSource) {
+    pub(crate) fn set(&mut self, principal: &str, group: &str, source: MembershipSource) {
         self.add_principal(principal);
         let Some(groups) = self.by_principal.get_mut(principal) else {
             return;
@@ -108,7 +107,7 @@ impl GroupMemberships {
         Ok(())
     }
 
-    pub(in crate::state) fn is_consistent(&self) -> bool {
+    pub(crate) fn is_consistent(&self) -> bool {
         let by_principal: usize = self.by_principal.values().map(OrdMap::len).sum();
         let by_group: usize = self.members.values().map(OrdSet::len).sum();
         by_principal == self.memberships && by_group == self.memberships

@@ -1,20 +1,20 @@
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use muster_proto::muster::log::v1::{
+use muster_log::{
     DeleteExpiredLogins, FinishLogin, GroupsClaim, LoginRecord, Rejection, RejectionKind,
     StartLogin, reply,
 };
 
-use crate::state::access::AccessRule;
-use crate::state::auth::groups;
-use crate::state::auth::principal::{self, Principal};
-use crate::state::auth::unfinished_logins::UnfinishedLogins;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::level::Feature;
-use crate::state::secret::{self, Digest};
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::auth::unfinished_logins::UnfinishedLogins;
+use crate::auth::{groups, principal};
+use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
+use crate::secret::Digest;
+use crate::time::LogTime;
+use crate::{State, limits, rejection, secret};
 
 /// Pending logins by the digest of their OIDC `state` parameter (D-29).
 #[derive(Clone, Debug, Default)]
@@ -116,7 +116,7 @@ impl OidcLogins {
         }
     }
 
-    pub(in crate::state) fn records(&self) -> impl Iterator<Item = LoginRecord> {
+    pub(crate) fn records(&self) -> impl Iterator<Item = LoginRecord> {
         self.by_digest.iter().map(|(digest, login)| {
             let (subject, groups) = match &login.progress {
                 LoginProgress::SignedIn { subject, groups } => (subject.clone(), groups.clone()),
@@ -136,11 +136,7 @@ impl OidcLogins {
         })
     }
 
-    pub(in crate::state) fn load(
-        &mut self,
-        digest: Digest,
-        record: LoginRecord,
-    ) -> Result<(), Rejection> {
+    pub(crate) fn load(&mut self, digest: Digest, record: LoginRecord) -> Result<(), Rejection> {
         let nonce = read_nonce(&record.nonce, &record.nonce_digest)?;
         let progress = match (record.finished, record.subject) {
             (false, _) => LoginProgress::Started,

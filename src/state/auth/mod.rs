@@ -17,13 +17,13 @@ pub(super) mod unused_root_token;
 use std::sync::Arc;
 
 use muster_hooks::mutant;
-use muster_proto::auth_v2::{Permission as P, ResourceType};
-use muster_proto::muster::log::v1::{
+use muster_log::{
     ActivateAuth, ConfigureAuth, CreateRoleBinding, DeactivateAuth, DeleteExpiredTokens,
     ForgetRevokedTokens, GroupsClaim, IssueRobotToken, IssueUserToken, LicenseState,
     ModifyRoleBinding, OidcConfig, Rejection, RejectionKind, RestoreToken, RevokeToken,
     RevokeTokensOf, RotateRootToken, TokenIssued, TokensRemoved, reply,
 };
+use muster_pachyderm::auth_v2::{Permission as P, ResourceType};
 
 use self::bindings::{Bindings, Resource};
 use self::groups::GroupMemberships;
@@ -31,13 +31,14 @@ use self::logins::{LoginProgress, OidcLogins};
 use self::principal::Principal;
 use self::tokens::AuthTokens;
 use self::unused_root_token::UnusedRoot;
-use crate::state::access::AccessRule::{self, Internal, Open, Permission, Token};
-use crate::state::command::{DONE, ReplicatedCommand, without_credentials};
-use crate::state::level::Feature;
-use crate::state::names::check_principal_visible;
-use crate::state::secret::{self, Digest};
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::access::AccessRule::{Internal, Open, Permission, Token};
+use crate::command::{DONE, ReplicatedCommand, without_credentials};
+use crate::level::Feature;
+use crate::names::check_principal_visible;
+use crate::secret::Digest;
+use crate::time::LogTime;
+use crate::{State, limits, rejection, secret};
 
 #[derive(Clone, Debug, Default)]
 pub struct AuthState {

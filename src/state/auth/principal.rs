@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{Internal, Rejection, RejectionKind};
+use muster_log::{Internal, Rejection, RejectionKind};
 
-use crate::state::{limits, rejection};
+use crate::{limits, rejection};
 
 /// The root user, who always has the role clusterAdmin.
 pub const ROOT: &str = "pach:root";

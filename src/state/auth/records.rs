@@ -1,21 +1,22 @@
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{
+use muster_log::record::Kind;
+use muster_log::{
     BindingRecord, BindingRecords, EndedTokenRecord, EndedTokenRecords, LoginRecords,
     MembershipRecord, MembershipRecords, RevocationRecord, RevocationRecords, TokenRecord,
-    TokenRecords, record::Kind,
+    TokenRecords,
 };
 
-use crate::state::auth::AuthState;
-use crate::state::auth::bindings::{self, Resource};
-use crate::state::auth::groups::MembershipSource;
-use crate::state::auth::revocation_list::RevokedToken;
-use crate::state::secret::Digest;
-use crate::state::snapshot::{RecordChunks, StateLoadError, read_digest};
-use crate::state::time::LogTime;
+use crate::auth::bindings::Resource;
+use crate::auth::groups::MembershipSource;
+use crate::auth::revocation_list::RevokedToken;
+use crate::auth::{AuthState, bindings};
+use crate::secret::Digest;
+use crate::snapshot::{RecordChunks, StateLoadError, read_digest};
+use crate::time::LogTime;
 
 impl AuthState {
-    pub(in crate::state) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
+    pub(crate) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
         let configuration = self.configuration.as_deref().cloned().map(Kind::AuthConfiguration);
         let bindings = RecordChunks::of(self.binding_records())
             .map(|entries| Kind::Bindings(BindingRecords { entries }));
@@ -95,10 +96,7 @@ impl AuthState {
         })
     }
 
-    pub(in crate::state) fn load_bindings(
-        &mut self,
-        records: BindingRecords,
-    ) -> Result<(), StateLoadError> {
+    pub(crate) fn load_bindings(&mut self, records: BindingRecords) -> Result<(), StateLoadError> {
         for record in records.entries {
             let resource = record
                 .resource
@@ -115,10 +113,7 @@ impl AuthState {
         Ok(())
     }
 
-    pub(in crate::state) fn load_tokens(
-        &mut self,
-        records: TokenRecords,
-    ) -> Result<(), StateLoadError> {
+    pub(crate) fn load_tokens(&mut self, records: TokenRecords) -> Result<(), StateLoadError> {
         for record in records.tokens {
             let digest = read_digest("digest", &record.digest)?;
             if self.tokens.last_digest().is_some_and(|last| *last >= digest) {
@@ -131,7 +126,7 @@ impl AuthState {
     }
 
     /// Must be loaded before the tokens, which are then counted as valid or revoked.
-    pub(in crate::state) fn load_subject_revocations(
+    pub(crate) fn load_subject_revocations(
         &mut self,
         records: RevocationRecords,
     ) -> Result<(), StateLoadError> {
@@ -146,7 +141,7 @@ impl AuthState {
         Ok(())
     }
 
-    pub(in crate::state) fn load_revocation_list(
+    pub(crate) fn load_revocation_list(
         &mut self,
         records: EndedTokenRecords,
     ) -> Result<(), StateLoadError> {
@@ -164,7 +159,7 @@ impl AuthState {
         Ok(())
     }
 
-    pub(in crate::state) fn load_memberships(&mut self, records: MembershipRecords) {
+    pub(crate) fn load_memberships(&mut self, records: MembershipRecords) {
         for record in records.memberships {
             if record.group.is_empty() {
                 self.groups.add_principal(&record.principal);
@@ -180,10 +175,7 @@ impl AuthState {
         }
     }
 
-    pub(in crate::state) fn load_logins(
-        &mut self,
-        records: LoginRecords,
-    ) -> Result<(), StateLoadError> {
+    pub(crate) fn load_logins(&mut self, records: LoginRecords) -> Result<(), StateLoadError> {
         for record in records.logins {
             let digest: Digest = read_digest("digest", &record.digest)?;
             let loaded = self.logins.load(digest, record);
@@ -192,10 +184,7 @@ impl AuthState {
         Ok(())
     }
 
-    pub(in crate::state) fn load_configuration(
-        &mut self,
-        configuration: muster_proto::muster::log::v1::OidcConfig,
-    ) {
+    pub(crate) fn load_configuration(&mut self, configuration: muster_log::OidcConfig) {
         self.configuration = Some(Arc::new(configuration));
     }
 }

@@ -2,9 +2,9 @@
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::state::limits;
-use crate::state::secret::Digest;
-use crate::state::time::LogTime;
+use crate::limits;
+use crate::secret::Digest;
+use crate::time::LogTime;
 
 /// The newest revoked tokens, each until it would have expired.
 #[derive(Clone, Debug, Default)]

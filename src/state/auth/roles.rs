@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use muster_proto::auth_v2::Permission as P;
-use muster_proto::auth_v2::ResourceType::{self, Cluster, Project, Repo};
+use muster_pachyderm::auth_v2::ResourceType::{Cluster, Project, Repo};
+use muster_pachyderm::auth_v2::{Permission as P, ResourceType};
 
 pub struct Role {
     /// Name of the role; case-sensitive.

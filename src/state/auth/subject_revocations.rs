@@ -6,8 +6,8 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use muster_hooks::mutant;
 
-use crate::state::auth::tokens::AuthToken;
-use crate::state::limits;
+use crate::auth::tokens::AuthToken;
+use crate::limits;
 
 /// Revocations by subject. Each is stored until all of its tokens are deleted.
 #[derive(Clone, Debug, Default)]

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use muster_hooks::mutant;
-use muster_proto::muster::log::v1::{Rejection, RejectionKind, TokensRemoved};
+use muster_log::{Rejection, RejectionKind, TokensRemoved};
 
-use crate::state::auth::revocation_list::{RevocationList, RevokedToken};
-use crate::state::auth::subject_revocations::SubjectRevocations;
-use crate::state::secret::Digest;
-use crate::state::time::LogTime;
-use crate::state::{limits, rejection};
+use crate::auth::revocation_list::{RevocationList, RevokedToken};
+use crate::auth::subject_revocations::SubjectRevocations;
+use crate::secret::Digest;
+use crate::time::LogTime;
+use crate::{limits, rejection};
 
 /// All stored tokens, including expired and revoked ones that are not deleted yet.
 #[derive(Clone, Debug, Default)]
@@ -85,11 +85,11 @@ impl AuthTokens {
     }
 
     /// The principals that have unrevoked tokens.
-    pub(in crate::state) fn subjects(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn subjects(&self) -> impl Iterator<Item = &str> {
         self.unrevoked_counts.keys().map(AsRef::as_ref)
     }
 
-    pub(in crate::state) fn subject_revocations_len(&self) -> usize {
+    pub(crate) fn subject_revocations_len(&self) -> usize {
         self.subject_revocations.len()
     }
 
@@ -97,7 +97,7 @@ impl AuthTokens {
         &self.subject_revocations
     }
 
-    pub(in crate::state) fn revocation_list_len(&self) -> usize {
+    pub fn revocation_list_len(&self) -> usize {
         self.revocation_list.len()
     }
 
@@ -187,13 +187,7 @@ impl AuthTokens {
 
     /// Adds a token that the log entry at index `issued` issues. A revoked token becomes valid
     /// again: the caller has the token itself, not only a backup of its digest.
-    pub(in crate::state) fn insert(
-        &mut self,
-        digest: Digest,
-        subject: &str,
-        expires: LogTime,
-        issued: u64,
-    ) {
+    pub(crate) fn insert(&mut self, digest: Digest, subject: &str, expires: LogTime, issued: u64) {
         self.revocation_list.remove(&digest);
         let subject = self.shared_subject(subject);
         let token = AuthToken { subject: Arc::clone(&subject), expires, issued_index: issued };
@@ -342,7 +336,7 @@ impl AuthTokens {
         }
     }
 
-    pub(in crate::state) fn is_consistent(&self) -> bool {
+    pub(crate) fn is_consistent(&self) -> bool {
         let expiring = self.by_digest.values().filter(|it| it.expires != LogTime::NEVER).count();
         let revoked =
             self.by_digest.values().filter(|it| self.subject_revocations.covers(it)).count();
@@ -354,7 +348,7 @@ impl AuthTokens {
     }
 
     /// Whether each subject revocation has undeleted tokens, and none is later than `index`.
-    pub(in crate::state) fn are_subject_revocations_consistent(&self, index: u64) -> bool {
+    pub(crate) fn are_subject_revocations_consistent(&self, index: u64) -> bool {
         self.subject_revocations.len() <= limits::SUBJECT_REVOCATIONS_MAX
             && self
                 .subject_revocations
@@ -363,7 +357,7 @@ impl AuthTokens {
     }
 
     /// Whether the revocation list is consistent, and none of its tokens is stored.
-    pub(in crate::state) fn is_revocation_list_consistent(&self, index: u64) -> bool {
+    pub(crate) fn is_revocation_list_consistent(&self, index: u64) -> bool {
         self.revocation_list.is_consistent(index)
             && self.revocation_list.iter().all(|(digest, _)| !self.by_digest.contains_key(digest))
     }

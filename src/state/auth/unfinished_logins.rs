@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::state::secret::Digest;
-use crate::state::time::LogTime;
+use crate::secret::Digest;
+use crate::time::LogTime;
 
 /// Logins of one address, ordered by expiry.
 type AddressLogins = OrdSet<(LogTime, Digest)>;

@@ -2,20 +2,19 @@
 //! not be administered. So for a few minutes, until the token is used, a repeated activation
 //! replaces it. As with the first activation, any caller can do this.
 
-use muster_proto::muster::log::v1::{
-    ActivateAuth, Caller, Rejection, RejectionKind, UnusedRootToken, caller::Who,
-};
+use muster_log::caller::Who;
+use muster_log::{ActivateAuth, Caller, Rejection, RejectionKind, UnusedRootToken};
 
 use super::{AuthState, principal};
-use crate::state::audit::AppliedEntry;
-use crate::state::secret::{self, Digest};
-use crate::state::snapshot::{self, StateLoadError};
-use crate::state::time::LogTime;
-use crate::state::{limits, rejection};
+use crate::audit::AppliedEntry;
+use crate::secret::Digest;
+use crate::snapshot::StateLoadError;
+use crate::time::LogTime;
+use crate::{limits, rejection, secret, snapshot};
 
 /// A generated root token that has not been used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::state) struct UnusedRoot {
+pub(crate) struct UnusedRoot {
     digest: Digest,
     /// The last instant at which it can be replaced.
     until: LogTime,
@@ -26,11 +25,11 @@ impl UnusedRoot {
         UnusedRoot { digest, until: now.plus_seconds(limits::ACTIVATION_RETRY_SECONDS) }
     }
 
-    pub(in crate::state) fn record(self) -> UnusedRootToken {
+    pub(crate) fn record(self) -> UnusedRootToken {
         UnusedRootToken { digest: self.digest.to_vec().into(), until_us: self.until.0 }
     }
 
-    pub(in crate::state) fn load(record: &UnusedRootToken) -> Result<UnusedRoot, StateLoadError> {
+    pub(crate) fn load(record: &UnusedRootToken) -> Result<UnusedRoot, StateLoadError> {
         let digest = snapshot::read_digest("digest", &record.digest)?;
         Ok(UnusedRoot { digest, until: LogTime(record.until_us) })
     }
@@ -48,7 +47,7 @@ impl AuthState {
     }
 
     /// Marks the root token as used if the caller has it.
-    pub(in crate::state) fn mark_root_used(&mut self, caller: Option<&Caller>) {
+    pub(crate) fn mark_root_used(&mut self, caller: Option<&Caller>) {
         if let Some(Who::TokenDigest(digest)) = caller.and_then(|caller| caller.who.as_ref())
             && self.is_unused_root(digest)
         {

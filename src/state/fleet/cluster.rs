@@ -3,18 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::AddCluster;
+use muster_log::AddCluster;
 
 use super::OtherSecrets;
 use super::texts::{PackedTexts, Texts};
-use crate::state::monitoring::attributes::{Attributes, Report};
-use crate::state::monitoring::counts::CountedBy;
-use crate::state::monitoring::health::ClusterHealth;
-use crate::state::monitoring::selector::{self, Selector};
-use crate::state::monitoring::sentences::LOCKED_OUT;
-use crate::state::monitoring::status::Status;
-use crate::state::secret::Digest;
-use crate::state::time::LogTime;
+use crate::monitoring::attributes::{Attributes, Report};
+use crate::monitoring::counts::CountedBy;
+use crate::monitoring::health::ClusterHealth;
+use crate::monitoring::selector;
+use crate::monitoring::selector::Selector;
+use crate::monitoring::sentences::LOCKED_OUT;
+use crate::monitoring::status::Status;
+use crate::secret::Digest;
+use crate::time::LogTime;
 
 /// Version of a cluster that never sent a heartbeat.
 const VERSION_UNKNOWN: &str = "unknown";
@@ -22,7 +23,7 @@ const VERSION_UNKNOWN: &str = "unknown";
 /// One registered cluster. There can be a million, so memory matters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
-    pub(in crate::state) texts: PackedTexts,
+    pub(crate) texts: PackedTexts,
     pub created_at: LogTime,
     pub last_heartbeat: LogTime,
     /// Whether auth was on at the last heartbeat.
@@ -34,8 +35,8 @@ pub struct Cluster {
     /// As of the last heartbeat of `muster agent`.
     pub report: Option<Arc<Report>>,
     pub health: ClusterHealth,
-    pub(in crate::state) secret: Digest,
-    pub(in crate::state) other_secrets: Option<Box<OtherSecrets>>,
+    pub(crate) secret: Digest,
+    pub(crate) other_secrets: Option<Box<OtherSecrets>>,
 }
 
 impl Cluster {
@@ -152,7 +153,7 @@ impl Cluster {
     }
 
     /// Each key for which [`Cluster::label`] has a value, with that value.
-    pub(in crate::state) fn selectable_labels(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub(crate) fn selectable_labels(&self) -> impl Iterator<Item = (&str, &str)> {
         let configured = self.attributes.as_ref().map(|it| &it.labels);
         let reported = self.report.iter().flat_map(|it| &it.labels);
         let reported =
@@ -168,7 +169,7 @@ impl Cluster {
     }
 
     /// Why the cluster is not available although heartbeats may arrive; empty = no such reason.
-    pub(in crate::state) fn problem(&self) -> &str {
+    pub fn problem(&self) -> &str {
         if self.health.is_locked_out() {
             return LOCKED_OUT;
         }
@@ -184,11 +185,11 @@ impl Cluster {
     }
 
     /// The state without further information.
-    pub(in crate::state) fn derived_status(&self) -> Status {
+    pub(crate) fn derived_status(&self) -> Status {
         if self.last_heartbeat == LogTime::NEVER { Status::Pending } else { Status::Healthy }
     }
 
-    pub(in crate::state) fn counted_by(&self) -> CountedBy {
+    pub(crate) fn counted_by(&self) -> CountedBy {
         CountedBy {
             region: self.shared_region().map(Arc::clone).unwrap_or_default(),
             tier: self.attributes.as_ref().map(|it| Arc::clone(&it.tier)).unwrap_or_default(),

@@ -2,22 +2,23 @@
 
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{
+use muster_log::{
     Beat, BeatOutcome, FleetEvent, FleetEventKind, HeartbeatsRecorded, RecordHeartbeats, Rejection,
     RejectionKind, reply,
 };
 
 use super::Fleet;
-use crate::state::access::AccessRule::{self, Open};
-use crate::state::auth::principal::Principal;
-use crate::state::command::ReplicatedCommand;
-use crate::state::level::Feature;
-use crate::state::license::StoredLicense;
-use crate::state::monitoring::attributes::check_report;
-use crate::state::names::check_visible;
-use crate::state::secret::{self, Digest};
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::access::AccessRule::Open;
+use crate::auth::principal::Principal;
+use crate::command::ReplicatedCommand;
+use crate::level::Feature;
+use crate::license::StoredLicense;
+use crate::monitoring::attributes::check_report;
+use crate::names::check_visible;
+use crate::secret::Digest;
+use crate::time::LogTime;
+use crate::{State, limits, rejection, secret};
 
 /// Records each heartbeat with a valid ID and secret; the reply contains the license as of this
 /// entry. Without a license nothing is recorded (D-08).
@@ -72,7 +73,7 @@ impl ReplicatedCommand for RecordHeartbeats {
 }
 
 /// Checks first ID and secret, then the license, and records the heartbeat.
-pub(in crate::state) fn record_heartbeat(
+pub fn record_heartbeat(
     fleet: &mut Fleet,
     licensing: &StoredLicense,
     now: LogTime,

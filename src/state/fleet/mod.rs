@@ -11,26 +11,26 @@ use std::collections::BinaryHeap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-pub use self::registration::OWN_ID;
 pub use cluster::Cluster;
 pub use heartbeats::check_heartbeat;
-pub(super) use heartbeats::record_heartbeat;
+pub use heartbeats::record_heartbeat;
 use imbl::OrdMap;
-use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind, Severity};
-pub(crate) use registration::count_licensed_clusters;
+use muster_log::{FleetEvent, FleetEventKind, Severity};
+pub use registration::count_licensed_clusters;
 pub(super) use registration::{check_registration, cluster_unknown, is_first_registration, upsert};
 pub(super) use secrets::{OtherSecrets, PreviousSecret};
 pub(super) use texts::Texts;
 
-use crate::state::auth::principal::Principal;
-use crate::state::limits;
-use crate::state::monitoring::attributes::Attributes;
-use crate::state::monitoring::changes::ChangeLog;
-use crate::state::monitoring::counts::{ClusterCounts, CountedBy};
-use crate::state::monitoring::transitions::Transitions;
-use crate::state::monitoring::{DeletedAttributes, Monitoring, cluster_event};
-use crate::state::secret::Digest;
-use crate::state::time::LogTime;
+pub use self::registration::OWN_ID;
+use crate::auth::principal::Principal;
+use crate::limits;
+use crate::monitoring::attributes::Attributes;
+use crate::monitoring::changes::ChangeLog;
+use crate::monitoring::counts::{ClusterCounts, CountedBy};
+use crate::monitoring::transitions::Transitions;
+use crate::monitoring::{DeletedAttributes, Monitoring, cluster_event};
+use crate::secret::Digest;
+use crate::time::LogTime;
 
 #[derive(Clone, Debug, Default)]
 pub struct Fleet {
@@ -262,14 +262,14 @@ impl Fleet {
     }
 
     /// Whether the ID and the secret are valid at `now`.
-    pub(super) fn accepts_secret(&self, id: &str, secret: &Digest, now: LogTime) -> bool {
+    pub fn accepts_secret(&self, id: &str, secret: &Digest, now: LogTime) -> bool {
         self.get(id).is_some_and(|cluster| cluster.accepts_secret(secret, now))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use muster_proto::muster::log::v1::AddCluster;
+    use muster_log::AddCluster;
 
     use super::*;
 

@@ -2,24 +2,26 @@
 
 use std::sync::Arc;
 
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
+use muster_log::command::Kind;
+use muster_log::{
     AddCluster, Command, DeleteCluster, Rejection, RejectionKind, RemoveLicenseAndClusters,
-    UpdateCluster, command::Kind, reply,
+    UpdateCluster, reply,
 };
+use muster_pachyderm::auth_v2::Permission;
 
 use super::secrets::NO_SECRET;
 use super::{Cluster, Fleet};
-use crate::state::access::AccessRule::{self, PermissionIfAuthOn};
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand, changed_fields};
-use crate::state::enterprise::Enterprise;
-use crate::state::level::Feature;
-use crate::state::management::clusters::ManagedClusters;
-use crate::state::names::check_visible;
-use crate::state::secret::{self, Digest};
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::access::AccessRule::PermissionIfAuthOn;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand, changed_fields};
+use crate::enterprise::Enterprise;
+use crate::level::Feature;
+use crate::management::clusters::ManagedClusters;
+use crate::names::check_visible;
+use crate::secret::Digest;
+use crate::time::LogTime;
+use crate::{State, limits, rejection, secret};
 
 /// ID and address with which `license activate` registers the server itself.
 pub const OWN_ID: &str = "localhost";
@@ -60,7 +62,7 @@ impl State {
     /// this response. Returns false when the command has no generated secret. `registered` is the
     /// time of the first request: a cluster that was deleted and registered again since keeps its
     /// secret.
-    pub(in crate::state) fn renew_generated_secret(
+    pub(crate) fn renew_generated_secret(
         &mut self,
         command: &AddCluster,
         registered: LogTime,
@@ -80,7 +82,7 @@ impl State {
         true
     }
 
-    pub(in crate::state) fn cluster_changed(&self, after: &State, id: &str) -> bool {
+    pub(crate) fn cluster_changed(&self, after: &State, id: &str) -> bool {
         self.fleet.get(id) != after.fleet.get(id)
     }
 }
@@ -136,20 +138,20 @@ impl ReplicatedCommand for AddCluster {
 
 /// Whether a command is a registration that, unless it is rejected, adds a cluster or returns a
 /// cached response. Only one with a generated secret can be executed again.
-pub(in crate::state) fn is_first_registration(command: &Command) -> bool {
+pub(crate) fn is_first_registration(command: &Command) -> bool {
     matches!(&command.kind, Some(Kind::AddCluster(it))
         if !it.secret_generated || (command.request_id.is_empty() && it.id != OWN_ID))
 }
 
 /// Number of clusters that the license limits: all except the server itself.
-pub(crate) fn count_licensed_clusters(fleet: &Fleet, enterprise: &Enterprise) -> u64 {
+pub fn count_licensed_clusters(fleet: &Fleet, enterprise: &Enterprise) -> u64 {
     let own = enterprise
         .registration()
         .is_some_and(|own| !own.is_remote() && fleet.get(&own.id).is_some());
     u64::try_from(fleet.len()).unwrap_or(u64::MAX) - u64::from(own)
 }
 
-pub(in crate::state) fn check_registration(command: &AddCluster) -> Result<Digest, Rejection> {
+pub(crate) fn check_registration(command: &AddCluster) -> Result<Digest, Rejection> {
     if command.id.is_empty() {
         return Err(rejection::new(RejectionKind::ClusterIdEmpty));
     }
@@ -168,7 +170,7 @@ fn check_addresses(address: &str, user_address: &str, deployment: &str) -> Resul
 }
 
 /// Registers the server itself or updates its entry; requires no active license.
-pub(in crate::state) fn upsert(
+pub(crate) fn upsert(
     fleet: &mut Fleet,
     now: LogTime,
     command: &AddCluster,
@@ -275,7 +277,7 @@ impl ReplicatedCommand for UpdateCluster {
 }
 
 /// The rejection contains the ID only if that is within its limits.
-pub(in crate::state) fn cluster_unknown(id: &str) -> Rejection {
+pub(crate) fn cluster_unknown(id: &str) -> Rejection {
     match limits::check_text("id", id, limits::TEXT_BYTES_MAX) {
         Ok(()) => rejection::with_subject(RejectionKind::ClusterUnknown, id),
         Err(refused) => refused,

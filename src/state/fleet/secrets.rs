@@ -3,30 +3,30 @@
 use muster_hooks::mutant;
 
 use super::Cluster;
-use crate::state::limits;
-use crate::state::secret::{self, Digest};
-use crate::state::time::LogTime;
+use crate::secret::Digest;
+use crate::time::LogTime;
+use crate::{limits, secret};
 
 /// The secret of a cluster that an agent registered: no text has this digest.
 pub(super) const NO_SECRET: Digest = [0; 32];
 
 /// What only some clusters have besides their secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::state) struct OtherSecrets {
-    pub(in crate::state) previous: Option<PreviousSecret>,
+pub(crate) struct OtherSecrets {
+    pub(crate) previous: Option<PreviousSecret>,
     /// Of `muster agent`, so that the agent and pachd never replace each other's secret.
-    pub(in crate::state) agent: Option<Digest>,
+    pub(crate) agent: Option<Digest>,
     /// No longer valid, although pachd has not used a newer one. It tells the rejected heartbeats
     /// of the cluster from those of other callers.
-    pub(in crate::state) retired: Option<Digest>,
+    pub(crate) retired: Option<Digest>,
 }
 
 /// A replaced secret that is still valid (D-09): the cluster must not lose its license between the
 /// change in the server and the change in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::state) struct PreviousSecret {
-    pub(in crate::state) secret: Digest,
-    pub(in crate::state) valid_until: LogTime,
+pub(crate) struct PreviousSecret {
+    pub(crate) secret: Digest,
+    pub(crate) valid_until: LogTime,
 }
 
 impl PreviousSecret {
@@ -38,7 +38,7 @@ impl PreviousSecret {
 
 impl OtherSecrets {
     /// As a cluster stores them: nothing if there are none.
-    pub(in crate::state) fn boxed(self) -> Option<Box<OtherSecrets>> {
+    pub(crate) fn boxed(self) -> Option<Box<OtherSecrets>> {
         (self != OtherSecrets::default()).then(|| Box::new(self))
     }
 
@@ -64,7 +64,7 @@ impl Cluster {
     }
 
     /// Whether this was the secret of the cluster, which has not used a newer one.
-    pub(in crate::state) fn had_secret(&self, secret: &Digest) -> bool {
+    pub(crate) fn had_secret(&self, secret: &Digest) -> bool {
         self.other_secrets.as_deref().is_some_and(|other| {
             is(other.retired, secret) || is(other.previous.map(|it| it.secret), secret)
         })
@@ -89,24 +89,24 @@ impl Cluster {
         });
     }
 
-    pub(in crate::state) fn is_agent_secret(&self, secret: &Digest) -> bool {
+    pub(crate) fn is_agent_secret(&self, secret: &Digest) -> bool {
         self.other_secrets.as_deref().is_some_and(|other| is(other.agent, secret))
     }
 
-    pub(in crate::state) fn set_agent_secret(&mut self, secret: Digest) {
+    pub(crate) fn set_agent_secret(&mut self, secret: Digest) {
         self.change_other_secrets(|other| other.agent = Some(secret));
     }
 
     /// Keeps the previous secret during a rotation, even after a heartbeat with the new one: pachd
     /// tries a secret before it stores it.
-    pub(in crate::state) fn hold_previous_secret(&mut self, now: LogTime) {
+    pub(crate) fn hold_previous_secret(&mut self, now: LogTime) {
         if let Some(previous) = self.previous_secret_mut() {
             previous.valid_until = now.plus_seconds(limits::ROTATION_SECONDS_MAX);
         }
     }
 
     /// Lets the secret that a rotation has kept end after these seconds.
-    pub(in crate::state) fn release_previous_secret(&mut self, now: LogTime, seconds: u64) {
+    pub(crate) fn release_previous_secret(&mut self, now: LogTime, seconds: u64) {
         if let Some(previous) = self.previous_secret_mut().filter(|it| it.is_held(now)) {
             previous.valid_until = now.plus_seconds(seconds);
         }

@@ -7,20 +7,20 @@ use std::fmt;
 const MORE: u8 = 0x7f;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::state) struct Texts<'a> {
-    pub(in crate::state) version: &'a str,
-    pub(in crate::state) client_id: &'a str,
-    pub(in crate::state) address: &'a str,
-    pub(in crate::state) user_address: &'a str,
-    pub(in crate::state) deployment_id: &'a str,
+pub(crate) struct Texts<'a> {
+    pub(crate) version: &'a str,
+    pub(crate) client_id: &'a str,
+    pub(crate) address: &'a str,
+    pub(crate) user_address: &'a str,
+    pub(crate) deployment_id: &'a str,
 }
 
 /// Each text follows its length, which is the sum of ASCII bytes.
 #[derive(Clone, PartialEq, Eq)]
-pub(in crate::state) struct PackedTexts(Box<str>);
+pub(crate) struct PackedTexts(Box<str>);
 
 impl Texts<'_> {
-    pub(in crate::state) fn pack(self) -> PackedTexts {
+    pub(crate) fn pack(self) -> PackedTexts {
         let Texts { version, client_id, address, user_address, deployment_id } = self;
         let texts = [version, client_id, address, user_address, deployment_id];
         let more = usize::from(MORE);
@@ -37,7 +37,7 @@ impl Texts<'_> {
 
 impl PackedTexts {
     #[inline]
-    pub(in crate::state) fn unpack(&self) -> Texts<'_> {
+    pub(crate) fn unpack(&self) -> Texts<'_> {
         let mut rest = &*self.0;
         let mut next = || {
             let more = rest.bytes().take_while(|byte| *byte == MORE).count();

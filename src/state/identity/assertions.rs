@@ -1,17 +1,17 @@
 //! SAML assertions that were posted. An assertion answers one login, so its record only has to last
 //! as long as a login can.
 
-use muster_proto::muster::log::v1::{AcceptAssertion, AssertionRecord, Grant, Rejection, reply};
+use muster_log::{AcceptAssertion, AssertionRecord, Grant, Rejection, reply};
 
 use super::codes;
 use super::grants::{grant_invalid, principal_of};
 use super::sign_ins::require_feature;
 use super::table::Row;
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::time::LogTime;
+use crate::{State, limits, rejection};
 
 impl Row for AssertionRecord {
     const MAX: usize = limits::ASSERTIONS_MAX;

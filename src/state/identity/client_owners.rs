@@ -5,11 +5,11 @@
 //! `muster` names the deployment in its request. pachctl does not, so it gets only a client that
 //! shows no sign of use.
 
-use muster_proto::muster::log::v1::{ClientOwner, OidcClient};
+use muster_log::{ClientOwner, OidcClient};
 
 use super::clients::OidcClients;
-use crate::state::time::LogTime;
-use crate::state::{State, limits};
+use crate::time::LogTime;
+use crate::{State, limits};
 
 /// The client ID of every cluster whose operator has not chosen one.
 const DEFAULT_ID: &str = "pachd";
@@ -82,7 +82,7 @@ impl OidcClients {
     }
 
     /// Records that the heartbeat of a cluster names the client.
-    pub(in crate::state) fn record_heartbeat(&mut self, id: &str, cluster_id: &str, now: LogTime) {
+    pub(crate) fn record_heartbeat(&mut self, id: &str, cluster_id: &str, now: LogTime) {
         let is_new =
             |it: &OidcClient| it.owner.as_ref().is_none_or(|it| it.cluster_id != cluster_id);
         if self.get(id).is_some_and(is_new) {

@@ -1,21 +1,21 @@
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     ClientCreated, ClientSettings, CreateClient, DeleteClient, OidcClient, Rejection,
     RejectionKind, UpdateClient, reply,
 };
+use muster_pachyderm::auth_v2::Permission;
 use prost::Message as _;
 
 use super::client_owners::{deployment_id, new_owner};
 use super::sign_ins::require_feature;
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand, changed_fields};
-use crate::state::level::Feature;
-use crate::state::names::check_visible;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand, changed_fields};
+use crate::level::Feature;
+use crate::names::check_visible;
+use crate::{State, limits, rejection};
 
 #[derive(Clone, Debug, Default)]
 pub struct OidcClients {

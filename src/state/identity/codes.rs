@@ -1,19 +1,17 @@
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use muster_proto::muster::log::v1::{
-    CodeRecord, Grant, IssueCode, Rejection, RejectionKind, reply,
-};
+use muster_log::{CodeRecord, Grant, IssueCode, Rejection, RejectionKind, reply};
 use prost::Message as _;
 
 use super::grants::{grant_id_of, user_of};
 use super::sign_ins::require_feature;
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::secret::{self, Digest};
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::secret::Digest;
+use crate::time::LogTime;
+use crate::{State, limits, rejection, secret};
 
 /// Codes by digest, including redeemed ones, to detect reuse.
 #[derive(Clone, Debug, Default)]
@@ -71,7 +69,7 @@ impl AuthorizationCodes {
         self.by_digest.get_max().map(|(digest, _)| digest)
     }
 
-    pub(in crate::state) fn is_consistent(&self) -> bool {
+    pub(crate) fn is_consistent(&self) -> bool {
         self.by_digest.len() == self.by_issue_time.len() && self.len() <= limits::CODES_MAX
     }
 }

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     ConfigureAuth, ConfigureIdentity, IdentityConfig, OidcConfig, Rejection, RejectionKind, reply,
 };
+use muster_pachyderm::auth_v2::Permission;
 
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand, without_credentials};
-use crate::state::level::Feature;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand, without_credentials};
+use crate::level::Feature;
+use crate::{State, limits, rejection};
 
 impl ReplicatedCommand for ConfigureIdentity {
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterIdentitySetConfig);

@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     Connector, CreateConnector, DeleteConnector, Rejection, RejectionKind, UpdateConnector, reply,
 };
+use muster_pachyderm::auth_v2::Permission;
 
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::level::Feature;
-use crate::state::names::check_visible;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
+use crate::names::check_visible;
+use crate::{State, limits, rejection};
 
 #[derive(Clone, Debug, Default)]
 pub struct ConnectorConfigs {

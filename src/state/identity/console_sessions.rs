@@ -1,18 +1,18 @@
 //! Sessions of the web console. A session only holds a token for a browser, so it has the roles of
 //! that token, and ends when the token is revoked.
 
-use muster_proto::muster::log::v1::{
+use muster_log::{
     ConsoleSession, EndConsoleSession, Rejection, RejectionKind, StartConsoleSession, reply,
 };
 use prost::Message as _;
 
 use super::sign_ins::require_feature;
 use super::table::Row;
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::time::LogTime;
+use crate::{State, limits, rejection};
 
 impl Row for ConsoleSession {
     const MAX: usize = limits::CONSOLE_SESSIONS_MAX;

@@ -1,18 +1,16 @@
 //! Logins of devices without a browser (RFC 8628), from their start until a user has signed in.
 
-use muster_proto::muster::log::v1::{
-    DenyDeviceLogin, DeviceLogin, Rejection, StartDeviceLogin, reply,
-};
+use muster_log::{DenyDeviceLogin, DeviceLogin, Rejection, StartDeviceLogin, reply};
 use prost::Message as _;
 
 use super::grants::grant_invalid;
 use super::sign_ins::require_feature;
 use super::table::Row;
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::time::LogTime;
-use crate::state::{State, limits};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::time::LogTime;
+use crate::{State, limits};
 
 impl Row for DeviceLogin {
     const MAX: usize = limits::DEVICE_LOGINS_MAX;

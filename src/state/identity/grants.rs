@@ -1,19 +1,19 @@
 //! Grants: started with an authorization code, extended with refresh tokens, and revoked when a
 //! code or refresh token is reused, or with all tokens of their user.
 
-use muster_proto::muster::log::v1::{
+use muster_log::{
     CodeRecord, EndGrant, ForgetGrants, Grant, GrantEnded, Granted, Person, RedeemCode,
     RefreshGrant, RefreshRecord, Rejection, RejectionKind, reply,
 };
 
 use super::{clients, codes};
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::{Principal, USER_PREFIX};
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::level::Feature;
-use crate::state::secret::{self, Digest};
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::{Principal, USER_PREFIX};
+use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
+use crate::secret::Digest;
+use crate::time::LogTime;
+use crate::{State, limits, rejection, secret};
 
 /// Bytes of a code's digest that form the grant ID.
 const ID_BYTES: usize = 16;

@@ -3,17 +3,17 @@
 
 use std::sync::Arc;
 
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     PublishSigningKey, Rejection, RejectionKind, RetiredKey, SigningKey, SigningKeysRecord,
     TurnSigningKeys, reply,
 };
+use muster_pachyderm::auth_v2::Permission;
 
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::time::LogTime;
+use crate::{State, limits, rejection};
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SigningKeys {
@@ -98,7 +98,7 @@ impl SigningKeys {
         self.next = None;
     }
 
-    pub(in crate::state) fn is_consistent(&self) -> bool {
+    pub(crate) fn is_consistent(&self) -> bool {
         let mut kids: Vec<&str> = self.published().map(|key| key.kid.as_str()).collect();
         let all = kids.len();
         kids.sort_unstable();

@@ -24,10 +24,10 @@ mod wrong_passwords;
 
 use std::sync::Arc;
 
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     BootstrapIdentity, DeleteIdentity, Grant, IdentityConfig, Rejection, TokensRemoved, reply,
 };
+use muster_pachyderm::auth_v2::Permission;
 use muster_text::go_duration;
 
 use self::clients::OidcClients;
@@ -37,11 +37,11 @@ use self::keys::SigningKeys;
 use self::refresh_tokens::RefreshTokens;
 use self::revoked_grants::RevokedGrants;
 use self::sign_ins::SignIns;
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::time::LogTime;
-use crate::state::{State, limits};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::time::LogTime;
+use crate::{State, limits};
 
 #[derive(Clone, Debug, Default)]
 pub struct IdentityState {

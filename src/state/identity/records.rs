@@ -1,17 +1,18 @@
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{
+use muster_log::record::Kind;
+use muster_log::{
     ClientRecords, CodeRecords, ConnectorRecords, EndedGrants, IdentityConfig, RefreshRecords,
-    SigningKeysRecord, record::Kind,
+    SigningKeysRecord,
 };
 
 use super::IdentityState;
 use super::keys::SigningKeys;
-use crate::state::snapshot::{RecordChunks, StateLoadError, read_digest};
-use crate::state::time::LogTime;
+use crate::snapshot::{RecordChunks, StateLoadError, read_digest};
+use crate::time::LogTime;
 
 impl IdentityState {
-    pub(in crate::state) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
+    pub(crate) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
         let config = self.config.as_deref().cloned().map(Kind::IdentityConfig);
         let connectors = RecordChunks::of(self.connectors.iter().cloned())
             .map(|connectors| Kind::Connectors(ConnectorRecords { connectors }));
@@ -28,11 +29,11 @@ impl IdentityState {
         config.into_iter().chain(connectors).chain(clients).chain(granted).chain(sign_ins)
     }
 
-    pub(in crate::state) fn load_config(&mut self, config: IdentityConfig) {
+    pub(crate) fn load_config(&mut self, config: IdentityConfig) {
         self.config = Some(Arc::new(config));
     }
 
-    pub(in crate::state) fn load_connectors(
+    pub(crate) fn load_connectors(
         &mut self,
         records: ConnectorRecords,
     ) -> Result<(), StateLoadError> {
@@ -45,10 +46,7 @@ impl IdentityState {
         Ok(())
     }
 
-    pub(in crate::state) fn load_clients(
-        &mut self,
-        records: ClientRecords,
-    ) -> Result<(), StateLoadError> {
+    pub(crate) fn load_clients(&mut self, records: ClientRecords) -> Result<(), StateLoadError> {
         for client in records.clients {
             if self.clients.last_id().is_some_and(|last| last >= client.id.as_str()) {
                 return Err(StateLoadError::OrderWrong("clients"));
@@ -58,14 +56,11 @@ impl IdentityState {
         Ok(())
     }
 
-    pub(in crate::state) fn load_keys(&mut self, record: SigningKeysRecord) {
+    pub(crate) fn load_keys(&mut self, record: SigningKeysRecord) {
         self.keys = SigningKeys::from_record(record);
     }
 
-    pub(in crate::state) fn load_codes(
-        &mut self,
-        records: CodeRecords,
-    ) -> Result<(), StateLoadError> {
+    pub(crate) fn load_codes(&mut self, records: CodeRecords) -> Result<(), StateLoadError> {
         for code in records.codes {
             let digest = read_digest("digest of a code", &code.digest)?;
             if self.codes.last().is_some_and(|last| *last >= digest) {
@@ -76,7 +71,7 @@ impl IdentityState {
         Ok(())
     }
 
-    pub(in crate::state) fn load_refresh_tokens(
+    pub(crate) fn load_refresh_tokens(
         &mut self,
         records: RefreshRecords,
     ) -> Result<(), StateLoadError> {
@@ -89,7 +84,7 @@ impl IdentityState {
         Ok(())
     }
 
-    pub(in crate::state) fn load_revoked_grants(&mut self, records: &EndedGrants) {
+    pub(crate) fn load_revoked_grants(&mut self, records: &EndedGrants) {
         for ended in &records.ended {
             self.revoked_grants.insert(&ended.grant_id, LogTime(ended.until_us));
         }

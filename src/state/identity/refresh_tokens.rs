@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use muster_proto::muster::log::v1::{Grant, RefreshRecord};
+use muster_log::{Grant, RefreshRecord};
 
 use super::grants::user_of;
-use crate::state::limits;
-use crate::state::time::LogTime;
+use crate::limits;
+use crate::time::LogTime;
 
 #[derive(Clone, Debug, Default)]
 pub struct RefreshTokens {
@@ -106,7 +106,7 @@ impl RefreshTokens {
         self.families.get_max().map(|(id, _)| id.as_ref())
     }
 
-    pub(in crate::state) fn is_consistent(&self) -> bool {
+    pub(crate) fn is_consistent(&self) -> bool {
         let all = self.families.len();
         all == self.by_expiry.len()
             && all == self.by_owner.len()

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use muster_proto::muster::log::v1::{EndedGrant, EndedGrants, RevokedUser};
+use muster_log::{EndedGrant, EndedGrants, RevokedUser};
 
-use crate::state::limits;
-use crate::state::snapshot::RecordChunks;
-use crate::state::time::LogTime;
+use crate::limits;
+use crate::snapshot::RecordChunks;
+use crate::time::LogTime;
 
 #[derive(Clone, Debug, Default)]
 pub struct RevokedGrants {
@@ -81,7 +81,7 @@ impl RevokedGrants {
         RecordChunks::of(grants).map(|ended| EndedGrants { ended, users: Vec::new() }).chain(users)
     }
 
-    pub(in crate::state) fn is_consistent(&self) -> bool {
+    pub(crate) fn is_consistent(&self) -> bool {
         self.grants.is_consistent(limits::REVOKED_GRANTS_MAX)
             && self.users.is_consistent(limits::REVOKED_USERS_MAX)
     }

@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     BrowserSession, EndSessions, Grant, LogoutNotice, Rejection, SessionsEnded, reply,
 };
+use muster_pachyderm::auth_v2::Permission;
 
 use super::IdentityState;
 use super::grants::{grant_invalid, principal_of, user_of};
 use super::sign_ins::require_feature;
 use super::table::Row;
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::ReplicatedCommand;
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::ReplicatedCommand;
+use crate::time::LogTime;
+use crate::{State, limits, rejection};
 
 impl Row for BrowserSession {
     const MAX: usize = limits::SESSIONS_MAX;

@@ -1,16 +1,16 @@
 //! The short-lived records of logins, which are stored and deleted together.
 
-use muster_proto::muster::log::v1::{
+use muster_log::{
     AssertionRecord, BrowserSession, ConsoleSession, DeviceLogin, LogoutNotice, Rejection,
     RejectionKind, SignInRecords, WrongPasswords,
 };
 use prost::Message;
 
 use super::table::{Row, Table};
-use crate::state::level::Feature;
-use crate::state::snapshot::RecordChunks;
-use crate::state::time::LogTime;
-use crate::state::{State, rejection};
+use crate::level::Feature;
+use crate::snapshot::RecordChunks;
+use crate::time::LogTime;
+use crate::{State, rejection};
 
 #[derive(Clone, Debug, Default)]
 pub struct SignIns {
@@ -26,7 +26,7 @@ pub struct SignIns {
 macro_rules! tables {
     ($($table:ident),+) => {
         impl SignIns {
-            pub(in crate::state) fn len(&self) -> usize {
+            pub(crate) fn len(&self) -> usize {
                 [$(self.$table.len()),+].iter().sum()
             }
 
@@ -44,7 +44,7 @@ macro_rules! tables {
                 ))+
             }
 
-            pub(in crate::state) fn load(&mut self, records: SignInRecords) {
+            pub(crate) fn load(&mut self, records: SignInRecords) {
                 $(for row in records.$table {
                     self.$table.set(row);
                 })+

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use crate::state::limits;
-use crate::state::time::LogTime;
+use crate::limits;
+use crate::time::LogTime;
 
 pub trait Row: Clone {
     /// Rows in the table.

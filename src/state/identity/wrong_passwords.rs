@@ -1,18 +1,16 @@
 //! The group's count of wrong passwords for each login name. Each one adds an interval to the time
 //! at which all are forgotten, as in a token bucket.
 
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
-    CountWrongPassword, Rejection, UnlockPassword, WrongPasswords, reply,
-};
+use muster_log::{CountWrongPassword, Rejection, UnlockPassword, WrongPasswords, reply};
+use muster_pachyderm::auth_v2::Permission;
 
 use super::sign_ins::require_feature;
 use super::table::Row;
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::time::LogTime;
+use crate::{State, limits, rejection};
 
 /// Seconds for which an unlock is kept. Replicas also count attempts in progress in memory, and
 /// start again when they see it.

@@ -1,27 +1,27 @@
 //! Opens, escalates, acknowledges and resolves incidents. Each change is also an event.
 
 use muster_hooks::mutant;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     AcknowledgeIncidents, FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind,
     IncidentUpdate, Label, Rejection, RejectionKind, SetClusterAttributes, Severity, reply,
 };
 
 use super::{IncidentExt as _, UpdateExt as _};
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::fleet::Cluster;
-use crate::state::level::Feature;
-use crate::state::monitoring::Monitoring;
-use crate::state::monitoring::events::{event_id, kind_name};
-use crate::state::monitoring::sentences::format_seconds;
-use crate::state::names::check_visible;
-use crate::state::{LogTime, State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::fleet::Cluster;
+use crate::level::Feature;
+use crate::monitoring::Monitoring;
+use crate::monitoring::events::{event_id, kind_name};
+use crate::monitoring::sentences::format_seconds;
+use crate::names::check_visible;
+use crate::{LogTime, State, limits, rejection};
 
 impl Monitoring {
     /// Opens an incident for the problem that `event` describes, or escalates the open one. Nothing
     /// happens if the problem is known. A lower severity is a new incident.
-    pub(in crate::state) fn raise(
+    pub(crate) fn raise(
         &mut self,
         kind: IncidentKind,
         subject: &str,
@@ -84,12 +84,7 @@ impl Monitoring {
     }
 
     /// Resolves the open incident of a subject, if there is one.
-    pub(in crate::state) fn resolve(
-        &mut self,
-        kind: IncidentKind,
-        subject: &str,
-        mut end: FleetEvent,
-    ) {
+    pub(crate) fn resolve(&mut self, kind: IncidentKind, subject: &str, mut end: FleetEvent) {
         let Some(incident) = self.incidents.find_open(kind, subject) else { return };
         if end.duration_us == 0 {
             end.duration_us = self.now().0.saturating_sub(incident.opened().0);
@@ -99,7 +94,7 @@ impl Monitoring {
     }
 
     /// The end of an incident whose cluster is muted or in maintenance, while the problem persists.
-    pub(in crate::state) fn silencing(&self, incident: &Incident, cluster: &Cluster) -> FleetEvent {
+    pub(crate) fn silencing(&self, incident: &Incident, cluster: &Cluster) -> FleetEvent {
         let now = self.now();
         let left = |end: LogTime| match end.0.saturating_sub(now.0).div_ceil(1_000_000) {
             0 => String::new(),
@@ -118,7 +113,7 @@ impl Monitoring {
 
     /// Makes the open incidents of a kind equal to the `problems`, by the subjects of these events.
     /// `end` returns the event for an incident whose problem is gone.
-    pub(in crate::state) fn update_all(
+    pub(crate) fn update_all(
         &mut self,
         kind: IncidentKind,
         problems: Vec<FleetEvent>,
@@ -170,7 +165,7 @@ impl Monitoring {
 }
 
 /// An incident without an ID and updates.
-pub(in crate::state) fn new_incident(
+pub(crate) fn new_incident(
     kind: IncidentKind,
     subject: &str,
     event: &FleetEvent,
@@ -191,13 +186,13 @@ pub(in crate::state) fn new_incident(
 }
 
 /// The end of an incident for which there is no other type of event.
-pub(in crate::state) fn resolution(incident: &Incident, why: &str) -> FleetEvent {
+pub(crate) fn resolution(incident: &Incident, why: &str) -> FleetEvent {
     general_event(FleetEventKind::IncidentResolved, incident, why)
 }
 
 /// As [`resolution`], if the problem may persist. `how` is a word such as `muted`, which people see
 /// in place of `resolved`.
-pub(in crate::state) fn closure(incident: &Incident, how: &str, why: &str) -> FleetEvent {
+pub(crate) fn closure(incident: &Incident, how: &str, why: &str) -> FleetEvent {
     FleetEvent { current: how.to_owned(), ..resolution(incident, why) }
 }
 

@@ -2,13 +2,11 @@
 
 use std::sync::LazyLock;
 
-use muster_proto::muster::log::v1::{
-    FleetEvent, Incident, IncidentChange, IncidentUpdate, Severity,
-};
+use muster_log::{FleetEvent, Incident, IncidentChange, IncidentUpdate, Severity};
 
 use super::CLUSTER_KINDS;
-use crate::state::monitoring::selector;
-use crate::state::time::LogTime;
+use crate::monitoring::selector;
+use crate::time::LogTime;
 
 /// In place of an event that a damaged record lacks.
 static NO_EVENT: LazyLock<FleetEvent> = LazyLock::new(FleetEvent::default);

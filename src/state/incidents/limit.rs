@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{Incident, IncidentKind};
+use muster_log::{Incident, IncidentKind};
 
 use super::{IncidentExt as _, Incidents};
-use crate::state::limits;
+use crate::limits;
 
 impl Incidents {
     /// Makes room for another incident of a subject that has no open one. What must stay beyond the

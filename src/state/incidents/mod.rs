@@ -12,16 +12,17 @@ mod pages;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet, Vector};
-use muster_proto::muster::log::v1::{
+use muster_log::record::Kind;
+use muster_log::{
     FleetEventKind, Incident, IncidentBurst, IncidentChange, IncidentCounters, IncidentKind,
-    IncidentRecords, IncidentUpdate, Severity, record::Kind,
+    IncidentRecords, IncidentUpdate, Severity,
 };
 
-pub(in crate::state) use self::changes::{closure, new_incident, resolution};
+pub(crate) use self::changes::{closure, new_incident, resolution};
 pub use self::incident::{IncidentExt, UpdateExt};
-use crate::state::limits;
-use crate::state::snapshot::{RecordChunks, StateLoadError};
-use crate::state::time::LogTime;
+use crate::limits;
+use crate::snapshot::{RecordChunks, StateLoadError};
+use crate::time::LogTime;
 
 /// The kinds whose subject is a cluster.
 pub const CLUSTER_KINDS: [IncidentKind; 4] = [
@@ -110,7 +111,7 @@ impl Incidents {
     }
 
     /// Whether a problem opens or changes an incident.
-    pub(in crate::state) fn is_news(
+    pub(crate) fn is_news(
         &self,
         kind: IncidentKind,
         subject: &str,
@@ -122,7 +123,7 @@ impl Incidents {
     }
 
     /// Notes whether the problem of an open incident is absent. Returns for how many microseconds.
-    pub(in crate::state) fn set_calm(
+    pub(crate) fn set_calm(
         &mut self,
         kind: IncidentKind,
         subject: &str,
@@ -139,22 +140,22 @@ impl Incidents {
     }
 
     /// After the labels of a cluster may have changed.
-    pub(in crate::state) fn route_cluster_again(&mut self, id: &str) {
+    pub(crate) fn route_cluster_again(&mut self, id: &str) {
         let open = CLUSTER_KINDS.map(|kind| self.find_open(kind, id).map(|it| it.id));
         self.unrouted.extend(open.into_iter().flatten());
     }
 
     /// After a receiver has changed.
-    pub(in crate::state) fn route_all_again(&mut self) {
+    pub(crate) fn route_all_again(&mut self) {
         self.unrouted = self.open.iter().copied().collect();
     }
 
-    pub(in crate::state) fn take_unrouted(&mut self) -> Option<u64> {
+    pub(crate) fn take_unrouted(&mut self) -> Option<u64> {
         self.unrouted.pop_front()
     }
 
     /// Addresses the current problem of an open incident, and all later updates, to more receivers.
-    pub(in crate::state) fn address(&mut self, id: u64, receivers: u64) {
+    pub(crate) fn address(&mut self, id: u64, receivers: u64) {
         let new = self.get(id).map_or(0, |it| receivers & !it.audience());
         if new != 0 {
             self.queue_problem(id, new);
@@ -162,7 +163,7 @@ impl Incidents {
     }
 
     /// The new destination of a receiver needs the start of each incident whose end it will get.
-    pub(in crate::state) fn send_again(&mut self, bit: u64) {
+    pub(crate) fn send_again(&mut self, bit: u64) {
         let open = self.open().filter(|it| it.audience() & bit != 0);
         let ids = open.chain(self.undelivered(bit)).map(|it| it.id);
         for id in ids.collect::<Vec<_>>() {
@@ -181,7 +182,7 @@ impl Incidents {
     }
 
     /// A receiver has got the updates of an incident up to an event.
-    pub(in crate::state) fn deliver(&mut self, id: u64, sequence: u64, bit: u64) {
+    pub(crate) fn deliver(&mut self, id: u64, sequence: u64, bit: u64) {
         self.change(id, |incident| {
             let delivered =
                 incident.updates.iter_mut().filter(|it| it.event().sequence <= sequence);
@@ -190,7 +191,7 @@ impl Incidents {
     }
 
     /// Frees the bit of a removed receiver.
-    pub(in crate::state) fn forget_receiver(&mut self, bit: u64) {
+    pub(crate) fn forget_receiver(&mut self, bit: u64) {
         let addressed = self.iter().filter(|it| it.audience() & bit != 0).map(|it| it.id);
         for id in addressed.collect::<Vec<_>>() {
             self.change(id, |incident| {
@@ -203,7 +204,7 @@ impl Incidents {
     }
 
     /// Removes some of the finished incidents that are too old or too many.
-    pub(in crate::state) fn remove_expired(&mut self, now: LogTime) {
+    pub(crate) fn remove_expired(&mut self, now: LogTime) {
         for _ in 0..limits::INCIDENTS_PER_COMMAND_MAX {
             let is_full = self.finished.len() > limits::RESOLVED_INCIDENTS_MAX;
             match self.finished.get_min().copied() {
@@ -268,7 +269,7 @@ impl Incidents {
         }
     }
 
-    pub(in crate::state) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
+    pub(crate) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
         let counters = IncidentCounters { last_id: self.last_id, bursts: self.bursts.clone() };
         let counters = (self.last_id > 0).then_some(Kind::IncidentCounters(counters));
         let incidents = RecordChunks::of(self.iter().map(|it| it.as_ref().clone()));
@@ -277,14 +278,11 @@ impl Incidents {
             .chain(incidents.map(|incidents| Kind::Incidents(IncidentRecords { incidents })))
     }
 
-    pub(in crate::state) fn load_counters(&mut self, counters: IncidentCounters) {
+    pub(crate) fn load_counters(&mut self, counters: IncidentCounters) {
         (self.last_id, self.bursts) = (counters.last_id, counters.bursts);
     }
 
-    pub(in crate::state) fn load(
-        &mut self,
-        records: IncidentRecords,
-    ) -> Result<(), StateLoadError> {
+    pub(crate) fn load(&mut self, records: IncidentRecords) -> Result<(), StateLoadError> {
         for incident in records.incidents {
             let previous = self.all.get_max().map_or(0, |(id, _)| *id);
             if incident.id <= previous || incident.id > self.last_id {
@@ -296,7 +294,7 @@ impl Incidents {
     }
 
     /// Whether the updates are in a possible order, and only for the `receivers` that exist.
-    pub(in crate::state) fn is_consistent(&self, receivers: u64) -> bool {
+    pub(crate) fn is_consistent(&self, receivers: u64) -> bool {
         self.iter().all(|incident| {
             let mut changes = incident.updates.iter().map(IncidentUpdate::change);
             let is_last = self.find_open(incident.kind(), &incident.subject) == Some(incident);

@@ -1,10 +1,10 @@
 //! Which incidents share a page. A pager has an alert for each page, and must get its end under the
 //! same key from any leader, so the key is part of the state.
 
-use muster_proto::muster::log::v1::{FleetEvent, IncidentBurst};
+use muster_log::{FleetEvent, IncidentBurst};
 
 use super::Incidents;
-use crate::state::monitoring::events::event_id;
+use crate::monitoring::events::event_id;
 
 /// Incidents of clusters with the same severity that get their own page in a grace period.
 const OWN_PAGES_MAX: u32 = 10;

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{ManagedCluster, Rejection, SyncReport};
+use muster_log::{ManagedCluster, Rejection, SyncReport};
+use muster_pachyderm::auth_v2::Permission;
 
-use crate::state::auth::principal::Principal;
-use crate::state::{State, limits};
+use crate::auth::principal::Principal;
+use crate::{State, limits};
 
 #[derive(Clone, Debug, Default)]
 pub struct ManagedClusters {
@@ -55,20 +55,20 @@ impl ManagedClusters {
     }
 
     /// Its clients stay, without a link.
-    pub(in crate::state) fn remove(&mut self, id: &str) {
+    pub(crate) fn remove(&mut self, id: &str) {
         for client in self.by_id.remove(id).iter().flat_map(|it| &it.clients) {
             self.by_client.remove(client.as_str());
         }
     }
 
     /// After the deletion of a client: a new one with its ID does not belong to the cluster.
-    pub(in crate::state) fn unlink(&mut self, client: &str) {
+    pub(crate) fn unlink(&mut self, client: &str) {
         if let Some(id) = self.by_client.get(client).cloned() {
             self.modify(&id, |cluster| cluster.clients.retain(|it| it != client));
         }
     }
 
-    pub(in crate::state) fn unlink_all(&mut self) {
+    pub(crate) fn unlink_all(&mut self) {
         for client in self.by_client.clone().keys() {
             self.unlink(client);
         }
@@ -89,7 +89,7 @@ impl ManagedClusters {
 impl State {
     /// Before a cluster is deleted, or the secret of its agent replaced. That keeps locks from the
     /// cluster, so the `licenseAdmin` tokens that Pachyderm's chart needs must not allow it.
-    pub(in crate::state) fn check_removal_of_agent(
+    pub(crate) fn check_removal_of_agent(
         &self,
         caller: &Principal,
         id: &str,

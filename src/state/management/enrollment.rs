@@ -3,22 +3,22 @@
 
 use std::sync::Arc;
 
-use muster_proto::auth_v2::Permission as P;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     AddCluster, CreateClient, EnrollCluster, EnrolledAttributes, EnrollmentToken, OidcClient,
     Rejection, RejectionKind, SetClusterAttributes, Texts, UpdateClient, UpdateCluster, reply,
 };
+use muster_pachyderm::auth_v2::Permission as P;
 
 use super::enrollment_tokens::{describe, id_of};
 use super::{require_feature, sorted};
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::fleet::cluster_unknown;
-use crate::state::monitoring::attributes::{AttributeChange, describe_change, invalid};
-use crate::state::names::check_visible;
-use crate::state::secret::{self, Digest};
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::fleet::cluster_unknown;
+use crate::monitoring::attributes::{AttributeChange, describe_change, invalid};
+use crate::names::check_visible;
+use crate::secret::Digest;
+use crate::{State, limits, rejection, secret};
 
 /// How long the replaced secret of a client stays valid, in which the enrollment configures pachd.
 const PREVIOUS_SECRET_SECONDS: u64 = 60 * 60;

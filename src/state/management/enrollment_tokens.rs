@@ -4,18 +4,18 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     CreateEnrollmentToken, EnrollmentToken, Rejection, RejectionKind, RevokeEnrollmentToken, reply,
 };
 
 use super::enrollment::attribute_change;
 use super::{ADMINISTRATOR, require_feature};
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::monitoring::attributes::{AttributeChange, invalid};
-use crate::state::names::check_visible;
-use crate::state::{LogTime, State, limits, rejection, secret};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::monitoring::attributes::{AttributeChange, invalid};
+use crate::names::check_visible;
+use crate::{LogTime, State, limits, rejection, secret};
 
 /// Bytes of a token's digest that form its ID.
 const ID_BYTES: usize = 6;
@@ -55,7 +55,7 @@ impl EnrollmentTokens {
         self.by_id.insert(id_of(&token.digest), Arc::new(token));
     }
 
-    pub(in crate::state) fn retain(&mut self, keeps: impl Fn(&EnrollmentToken) -> bool) {
+    pub(crate) fn retain(&mut self, keeps: impl Fn(&EnrollmentToken) -> bool) {
         self.by_id = self.by_id.clone().into_iter().filter(|(_, token)| keeps(token)).collect();
     }
 }

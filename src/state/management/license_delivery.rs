@@ -1,10 +1,10 @@
 //! Which clusters have not fetched the license since it was replaced.
 
-use muster_proto::muster::log::v1::{Beat, License};
+use muster_log::{Beat, License};
 
 use super::Management;
-use crate::state::fleet::Cluster;
-use crate::state::{LogTime, State};
+use crate::fleet::Cluster;
+use crate::{LogTime, State};
 
 impl State {
     /// After a command, with the license from before it.
@@ -38,7 +38,7 @@ impl Management {
     }
 
     /// After an accepted heartbeat.
-    pub(in crate::state) fn record_heartbeat(&mut self, heartbeat: &Beat) {
+    pub(crate) fn record_heartbeat(&mut self, heartbeat: &Beat) {
         let revision = self.counters.license_revision;
         if heartbeat.report.is_none()
             && self.clusters.get(&heartbeat.id).is_some_and(|it| it.fetched_license != revision)

@@ -6,21 +6,21 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     FleetEventKind, LockApplied, LockUser, Person, Rejection, RejectionKind, RevokeTokensOf,
     UnlockUser, UserLock, reply,
 };
+use muster_pachyderm::auth_v2::Permission;
 
 use super::policies::is_mistyped_user;
 use super::require_feature;
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::{Principal, USER_PREFIX};
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::identity::grants::principal_of;
-use crate::state::monitoring::attributes::invalid;
-use crate::state::names::check_visible;
-use crate::state::{LogTime, State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::{Principal, USER_PREFIX};
+use crate::command::{DONE, ReplicatedCommand};
+use crate::identity::grants::principal_of;
+use crate::monitoring::attributes::invalid;
+use crate::names::check_visible;
+use crate::{LogTime, State, limits, rejection};
 
 /// Tokens of one spelling that the entry of a lock deletes. Further ones are invalid, and are deleted
 /// later.
@@ -66,7 +66,7 @@ impl Locks {
         newer.map(|(_, lock)| lock.as_ref())
     }
 
-    pub(in crate::state) fn require_unlocked(&self, user: &str) -> Result<(), Rejection> {
+    pub(crate) fn require_unlocked(&self, user: &str) -> Result<(), Rejection> {
         if self.is_locked(user) { Err(rejection::new(RejectionKind::UserLocked)) } else { Ok(()) }
     }
 
@@ -148,7 +148,7 @@ impl State {
 
     /// Lets all clusters apply and confirm the locks again. After the backup of a restore, a user may
     /// have been unlocked and got new tokens.
-    pub(in crate::state) fn repeat_locks(&mut self) {
+    pub(crate) fn repeat_locks(&mut self) {
         for lock in self.management.locks.clone().after(0).filter(|it| !it.is_unlocked) {
             let revision = self.management.next_revision(self.time);
             let id_tokens_until_us = self.id_tokens_until();

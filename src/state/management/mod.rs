@@ -19,21 +19,21 @@ pub mod users;
 
 use std::sync::Arc;
 
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     FleetEvent, FleetEventKind, License, LostTime, ManagementCounters, Rejection, RejectionKind,
 };
+use muster_pachyderm::auth_v2::Permission;
 
 use self::clusters::ManagedClusters;
 use self::enrollment_tokens::EnrollmentTokens;
 use self::locks::Locks;
 use self::policies::Policies;
 use self::users::KnownUsers;
-use crate::state::access::AccessRule;
-use crate::state::auth::bindings::Resource;
-use crate::state::auth::principal::Principal;
-use crate::state::level::Feature;
-use crate::state::{LogTime, State, rejection};
+use crate::access::AccessRule;
+use crate::auth::bindings::Resource;
+use crate::auth::principal::Principal;
+use crate::level::Feature;
+use crate::{LogTime, State, rejection};
 
 /// Who may decide about the roles in managed clusters, which makes them an administrator there.
 const ADMINISTRATOR: AccessRule = AccessRule::PermissionIfAuthOn(Permission::ClusterModifyBindings);

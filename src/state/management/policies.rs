@@ -3,28 +3,29 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use muster_proto::auth_v2::{Permission, ResourceType};
-use muster_proto::muster::log::v1::{
+use muster_log::{
     AccessPolicy, FleetEventKind, PolicyRecord, Rejection, RejectionKind, RemoveAccessPolicy,
     SetAccessPolicy, reply,
 };
-use muster_proto::muster::v1;
+use muster_pachyderm::auth_v2::{Permission, ResourceType};
+use muster_types::v1;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 
 use super::{ADMINISTRATOR, require_feature, sorted};
-use crate::state::access::AccessRule;
-use crate::state::auth::bindings::find_roles;
-use crate::state::auth::principal::{
+use crate::access::AccessRule;
+use crate::auth::bindings::find_roles;
+use crate::auth::principal::{
     ALL_CLUSTER_USERS, GROUP_PREFIX, Principal, ROBOT_PREFIX, USER_PREFIX,
 };
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::fleet::Cluster;
-use crate::state::monitoring::attributes::{Attributes, invalid};
-use crate::state::monitoring::selector::{self, Selector};
-use crate::state::names::check_visible;
-use crate::state::secret::Digest;
-use crate::state::{State, limits, rejection};
+use crate::command::{DONE, ReplicatedCommand};
+use crate::fleet::Cluster;
+use crate::monitoring::attributes::{Attributes, invalid};
+use crate::monitoring::selector;
+use crate::monitoring::selector::Selector;
+use crate::names::check_visible;
+use crate::secret::Digest;
+use crate::{State, limits, rejection};
 
 #[derive(Clone, Debug, Default)]
 pub struct Policies {
@@ -196,7 +197,7 @@ impl Policies {
 impl State {
     /// Whether other policies select a cluster with these new attributes. That needs the permission
     /// to change the policies themselves.
-    pub(in crate::state) fn check_policy_selection(
+    pub(crate) fn check_policy_selection(
         &self,
         caller: &Principal,
         cluster: &Cluster,

@@ -1,14 +1,15 @@
 //! The snapshot records of the management, and its invariants.
 
-use muster_proto::muster::log::v1::{ManagementCounters, ManagementRecords, record::Kind};
+use muster_log::record::Kind;
+use muster_log::{ManagementCounters, ManagementRecords};
 
 use super::Management;
 use super::policies::Policy;
-use crate::state::snapshot::{RecordChunks, StateLoadError};
-use crate::state::{State, limits};
+use crate::snapshot::{RecordChunks, StateLoadError};
+use crate::{State, limits};
 
 impl Management {
-    pub(in crate::state) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
+    pub(crate) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
         /// The records of one list.
         macro_rules! chunks {
             ($field:ident: $rows:expr) => {
@@ -31,7 +32,7 @@ impl Management {
     }
 
     /// The number of items in all records.
-    pub(in crate::state) fn items(&self) -> usize {
+    pub(crate) fn items(&self) -> usize {
         usize::from(self.counters != ManagementCounters::default())
             + self.lost.len()
             + self.clusters.iter().count()
@@ -41,10 +42,7 @@ impl Management {
             + self.users.iter().count()
     }
 
-    pub(in crate::state) fn load(
-        &mut self,
-        records: ManagementRecords,
-    ) -> Result<(), StateLoadError> {
+    pub(crate) fn load(&mut self, records: ManagementRecords) -> Result<(), StateLoadError> {
         let ManagementRecords {
             counters,
             lost,
@@ -75,8 +73,8 @@ impl Management {
         Ok(())
     }
 
-    /// See [`crate::state::invariants::first_broken`].
-    pub(in crate::state) fn first_broken(&self, state: &State) -> Option<&'static str> {
+    /// See [`crate::invariants::first_broken`].
+    pub(crate) fn first_broken(&self, state: &State) -> Option<&'static str> {
         if !self.clusters.is_consistent(state) {
             return Some("MANAGEMENT-1");
         }

@@ -3,14 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use muster_proto::muster::log::v1::{ConfirmPolicies, LostTime, Rejection, reply};
+use muster_log::{ConfirmPolicies, LostTime, Rejection, reply};
 
 use super::{ADMINISTRATOR, Management, require_feature};
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::level::Feature;
-use crate::state::{LogTime, State, limits};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
+use crate::{LogTime, State, limits};
 
 impl Management {
     /// The users that agents report as locked after a restore, and that are not locked here.
@@ -29,7 +29,7 @@ impl Management {
 
 impl State {
     /// After a restore has moved the time forward from that of the backup.
-    pub(in crate::state) fn record_lost_time(&mut self, backup: LogTime) {
+    pub(crate) fn record_lost_time(&mut self, backup: LogTime) {
         if !self.has(Feature::CentralManagement) {
             return;
         }

@@ -1,17 +1,17 @@
 //! The rotation of the secrets of a cluster and of its OIDC client. An operator requests it, and the
 //! agent submits new secrets, gives them to pachd and reports that. Until then both secrets are valid.
 
-use muster_proto::muster::log::v1::{
+use muster_log::{
     Rejection, RejectionKind, RequestRotation, Rotation, SubmitSecrets, UpdateClient,
     UpdateCluster, reply,
 };
 
 use super::{ADMINISTRATOR, require_feature, sorted};
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand, changed_fields};
-use crate::state::monitoring::attributes::invalid;
-use crate::state::{State, limits, rejection, secret};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand, changed_fields};
+use crate::monitoring::attributes::invalid;
+use crate::{State, limits, rejection, secret};
 
 /// How long the previous secrets outlast a rotation, for requests that pachd has started.
 const FINISHED_SECONDS: u64 = 10;

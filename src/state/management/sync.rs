@@ -1,11 +1,12 @@
 //! What an agent fetches for its cluster, and what it reports.
 
-use muster_proto::muster::log::v1::{
+use muster_log::{
     KnownUser, PolicyDrift, RecordSyncs, Rejection, RejectionKind, SyncRecord, SyncReport,
     UserLock, reply,
 };
-use muster_proto::muster::v1::{
-    self, ClusterPolicies, GroupChange, LockChange, SecretRotation, SyncRequest, SyncResponse,
+use muster_types::v1;
+use muster_types::v1::{
+    ClusterPolicies, GroupChange, LockChange, SecretRotation, SyncRequest, SyncResponse,
     SyncRevisions,
 };
 use prost::Message;
@@ -13,13 +14,13 @@ use prost::Message;
 use super::locks::check_user;
 use super::rotation::agent_name;
 use super::{Management, policies, require_feature};
-use crate::state::access::AccessRule;
-use crate::state::audit::command_records::sanitized;
-use crate::state::auth::principal::{GROUP_PREFIX, Principal};
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::fleet::Cluster;
-use crate::state::secret::{self, Digest, cluster_secret_digest};
-use crate::state::{LogTime, State, limits, rejection};
+use crate::access::AccessRule;
+use crate::audit::command_records::sanitized;
+use crate::auth::principal::{GROUP_PREFIX, Principal};
+use crate::command::{DONE, ReplicatedCommand};
+use crate::fleet::Cluster;
+use crate::secret::{Digest, cluster_secret_digest};
+use crate::{LogTime, State, limits, rejection, secret};
 
 /// The locks of a response end with the one that exceeds this size, and so do its groups.
 const CHANGES_BYTES_TARGET: usize = 64 << 10;

@@ -5,13 +5,13 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use muster_proto::muster::log::v1::{Grant, KnownUser};
+use muster_log::{Grant, KnownUser};
 use prost::Message as _;
 
 use super::sorted;
-use crate::state::identity::grants::user_of;
-use crate::state::level::Feature;
-use crate::state::{State, limits};
+use crate::identity::grants::user_of;
+use crate::level::Feature;
+use crate::{State, limits};
 
 /// The principal in lower case, and as it is spelled.
 type Key = (Arc<str>, Arc<str>);
@@ -90,7 +90,7 @@ impl KnownUsers {
 
 impl State {
     /// Records a login or a refresh. `is_new_login`: the user has just come from the connector.
-    pub(in crate::state) fn record_user(&mut self, grant: &Grant, is_new_login: bool) {
+    pub(crate) fn record_user(&mut self, grant: &Grant, is_new_login: bool) {
         let Some(person) = grant.person.as_ref().filter(|it| !it.email.is_empty()) else { return };
         if !self.has(Feature::CentralManagement) {
             return;

@@ -3,23 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     AgentReport, ClusterAttributes, Label, Rejection, RejectionKind, SetClusterAttributes, reply,
 };
+use muster_pachyderm::auth_v2::Permission;
 
-use crate::state::access::AccessRule;
-use crate::state::audit::command_records::sanitized;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::fleet::{Cluster, Fleet, cluster_unknown};
-use crate::state::level::Feature;
-use crate::state::monitoring::maintenance::check_texts;
-use crate::state::monitoring::selector;
-use crate::state::monitoring::sentences::format_seconds;
-use crate::state::names::check_visible;
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::audit::command_records::sanitized;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::fleet::{Cluster, Fleet, cluster_unknown};
+use crate::level::Feature;
+use crate::monitoring::maintenance::check_texts;
+use crate::monitoring::selector;
+use crate::monitoring::sentences::format_seconds;
+use crate::names::check_visible;
+use crate::time::LogTime;
+use crate::{State, limits, rejection};
 
 /// The attributes of a cluster that operators set. Clusters with the same ones may share them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -61,7 +61,7 @@ impl Attributes {
         Attributes { muted: false, muted_until: LogTime::NEVER, mute_reason: String::new(), ..self }
     }
 
-    pub(in crate::state) fn load(record: &ClusterAttributes) -> Attributes {
+    pub(crate) fn load(record: &ClusterAttributes) -> Attributes {
         Attributes {
             region: Arc::from(record.region.as_str()),
             tier: Arc::from(record.tier.as_str()),
@@ -77,7 +77,7 @@ impl Attributes {
         }
     }
 
-    pub(in crate::state) fn to_proto(&self) -> ClusterAttributes {
+    pub(crate) fn to_proto(&self) -> ClusterAttributes {
         ClusterAttributes {
             region: self.region.as_ref().to_owned(),
             tier: self.tier.as_ref().to_owned(),
@@ -162,7 +162,7 @@ fn describe_maintenance(until: LogTime, name: &str, reason: &str, now: LogTime) 
 }
 
 /// What a command changes, such as `muted, label team=data`.
-pub(in crate::state) fn describe_change(change: &SetClusterAttributes, now: LogTime) -> String {
+pub(crate) fn describe_change(change: &SetClusterAttributes, now: LogTime) -> String {
     let named = |name: &str, value: &Option<String>| {
         value
             .as_ref()
@@ -206,7 +206,7 @@ pub(in crate::state) fn describe_change(change: &SetClusterAttributes, now: LogT
 }
 
 impl Report {
-    pub(in crate::state) fn load(record: &AgentReport) -> Report {
+    pub(crate) fn load(record: &AgentReport) -> Report {
         Report {
             region: Arc::from(record.region.as_str()),
             labels: load_labels(&record.labels),
@@ -216,7 +216,7 @@ impl Report {
         }
     }
 
-    pub(in crate::state) fn to_proto(&self) -> AgentReport {
+    pub(crate) fn to_proto(&self) -> AgentReport {
         AgentReport {
             region: self.region.as_ref().to_owned(),
             labels: label_records(&self.labels),
@@ -276,7 +276,7 @@ fn check_interval(milliseconds: u64) -> Result<(), Rejection> {
 }
 
 /// `problem` contains no text of the caller, in which clients could find messages of Pachyderm.
-pub(crate) fn invalid(field: &str, problem: &'static str) -> Rejection {
+pub fn invalid(field: &str, problem: &'static str) -> Rejection {
     rejection::with_subject(RejectionKind::FieldInvalid, &format!("{field}: {problem}"))
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use imbl::Vector;
 
-use crate::state::limits;
+use crate::limits;
 
 #[derive(Clone, Debug, Default)]
 pub struct ChangeLog {
@@ -16,16 +16,16 @@ pub struct ChangeLog {
 }
 
 impl ChangeLog {
-    pub(in crate::state) fn start_entry(&mut self, index: u64) {
+    pub(crate) fn start_entry(&mut self, index: u64) {
         self.index = index;
     }
 
     /// After loading a state with this index.
-    pub(in crate::state) fn start_after(&mut self, index: u64) {
+    pub(crate) fn start_after(&mut self, index: u64) {
         *self = ChangeLog { index, known_after: index, ..ChangeLog::default() };
     }
 
-    pub(in crate::state) fn add(&mut self, id: &Arc<str>) {
+    pub(crate) fn add(&mut self, id: &Arc<str>) {
         self.changes.push_back((self.index, Arc::clone(id)));
         if self.changes.len() > limits::CLUSTER_CHANGES_MAX
             && let Some((index, _)) = self.changes.pop_front()
@@ -35,7 +35,7 @@ impl ChangeLog {
     }
 
     /// The entry may affect any cluster.
-    pub(in crate::state) fn add_all(&mut self) {
+    pub(crate) fn add_all(&mut self) {
         self.changes.clear();
         self.known_after = self.index;
     }

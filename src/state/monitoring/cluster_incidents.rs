@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind, IncidentKind, Severity};
+use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
 
-use crate::state::fleet::{Cluster, Fleet};
-use crate::state::incidents::{CLUSTER_KINDS, closure, resolution};
-use crate::state::monitoring::attributes::Attributes;
-use crate::state::monitoring::evaluation::{Evaluation, event_kind, loss_severity};
-use crate::state::monitoring::sentences::UNOBSERVED;
-use crate::state::monitoring::status::Status;
-use crate::state::monitoring::{Monitoring, cluster_event};
-use crate::state::time::LogTime;
+use crate::fleet::{Cluster, Fleet};
+use crate::incidents::{CLUSTER_KINDS, closure, resolution};
+use crate::monitoring::attributes::Attributes;
+use crate::monitoring::evaluation::{Evaluation, event_kind, loss_severity};
+use crate::monitoring::sentences::UNOBSERVED;
+use crate::monitoring::status::Status;
+use crate::monitoring::{Monitoring, cluster_event};
+use crate::time::LogTime;
 
 impl Fleet {
     /// Changes the health of a cluster to what it should be now.
@@ -38,7 +38,7 @@ impl Fleet {
 
     /// Opens, escalates and resolves the incidents of a cluster, and records the `facts`. A fact that
     /// changes an incident is the event of that change.
-    pub(in crate::state) fn update_incidents(&mut self, id: &str, facts: Vec<FleetEvent>) {
+    pub(crate) fn update_incidents(&mut self, id: &str, facts: Vec<FleetEvent>) {
         let Some((id, cluster)) = self.get_shared(id).filter(|_| self.monitoring.has_incidents)
         else {
             return;
@@ -173,7 +173,7 @@ impl Monitoring {
     }
 
     /// Records the deletion of a cluster, which resolves its incidents.
-    pub(in crate::state) fn record_deletion(&mut self, deletion: FleetEvent) {
+    pub(crate) fn record_deletion(&mut self, deletion: FleetEvent) {
         let (id, mut deletion) = (deletion.subject.clone(), Some(deletion));
         for kind in CLUSTER_KINDS {
             if let Some(incident) = self.incidents.find_open(kind, &id) {
@@ -189,7 +189,7 @@ impl Monitoring {
     }
 
     /// After all clusters were deleted.
-    pub(in crate::state) fn resolve_all_clusters(&mut self, principal: &str) {
+    pub(crate) fn resolve_all_clusters(&mut self, principal: &str) {
         for kind in CLUSTER_KINDS {
             self.update_all(kind, Vec::new(), |incident| FleetEvent {
                 principal: principal.to_owned(),

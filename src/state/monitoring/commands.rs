@@ -1,23 +1,22 @@
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     ConfigureMonitoring, DeclareOutage, EvaluateFleet, FleetEvent, FleetEventKind, Rejection,
     RejectionKind, Severity, reply,
 };
+use muster_pachyderm::auth_v2::Permission;
 
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::fleet::Fleet;
-use crate::state::level::Feature;
-use crate::state::monitoring::Monitoring;
-use crate::state::monitoring::attributes::invalid;
-use crate::state::monitoring::counts::ClusterCounts;
-use crate::state::monitoring::outages::Outage;
-use crate::state::monitoring::selector;
-use crate::state::monitoring::sentences::format_seconds;
-use crate::state::monitoring::status::Status;
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::fleet::Fleet;
+use crate::level::Feature;
+use crate::monitoring::attributes::invalid;
+use crate::monitoring::counts::ClusterCounts;
+use crate::monitoring::outages::Outage;
+use crate::monitoring::sentences::format_seconds;
+use crate::monitoring::status::Status;
+use crate::monitoring::{Monitoring, selector};
+use crate::time::LogTime;
+use crate::{State, limits, rejection};
 
 impl ReplicatedCommand for EvaluateFleet {
     const ACCESS: AccessRule = AccessRule::Internal;
@@ -75,7 +74,7 @@ impl Fleet {
 
 impl Monitoring {
     /// A heartbeat is the evidence that the group is available.
-    pub(in crate::state) fn report_heartbeat(&mut self, counts: &ClusterCounts, now: LogTime) {
+    pub(crate) fn report_heartbeat(&mut self, counts: &ClusterCounts, now: LogTime) {
         if self.has_incidents
             && let Some(outage) = self.outages.report_heartbeat(now)
         {

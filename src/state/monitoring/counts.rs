@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use muster_proto::muster::log::v1::Rejection;
+use muster_log::Rejection;
 
-use crate::state::monitoring::status::Status;
-use crate::state::{limits, rejection};
+use crate::monitoring::status::Status;
+use crate::{limits, rejection};
 
 /// What the numbers depend on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::state) struct CountedBy {
-    pub(in crate::state) region: Arc<str>,
-    pub(in crate::state) tier: Arc<str>,
-    pub(in crate::state) status: Status,
-    pub(in crate::state) in_maintenance: bool,
-    pub(in crate::state) muted: bool,
+pub(crate) struct CountedBy {
+    pub(crate) region: Arc<str>,
+    pub(crate) tier: Arc<str>,
+    pub(crate) status: Status,
+    pub(crate) in_maintenance: bool,
+    pub(crate) muted: bool,
 }
 
 /// The clusters of one region and tier.
@@ -84,11 +84,11 @@ impl ClusterCounts {
         Err(rejection::too_many("regions and tiers", limits::REGION_TIERS_MAX))
     }
 
-    pub(in crate::state) fn add(&mut self, id: &Arc<str>, by: CountedBy) {
+    pub(crate) fn add(&mut self, id: &Arc<str>, by: CountedBy) {
         self.change(id, by, true);
     }
 
-    pub(in crate::state) fn remove(&mut self, id: &Arc<str>, by: CountedBy) {
+    pub(crate) fn remove(&mut self, id: &Arc<str>, by: CountedBy) {
         self.change(id, by, false);
     }
 

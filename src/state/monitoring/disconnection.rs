@@ -3,13 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use muster_proto::muster::log::v1::{
-    Disruption, FleetEvent, FleetEventKind, GroupMemberState, Severity,
-};
+use muster_log::{Disruption, FleetEvent, FleetEventKind, GroupMemberState, Severity};
 
-use crate::state::monitoring::Monitoring;
-use crate::state::monitoring::outages::Outage;
-use crate::state::time::LogTime;
+use crate::monitoring::Monitoring;
+use crate::monitoring::outages::Outage;
+use crate::time::LogTime;
 
 /// The longest time between the loss of a region and its report by the leader, in microseconds.
 const DETECTION_TIME: u64 = 15_000_000;
@@ -36,7 +34,7 @@ impl Monitoring {
     }
 
     /// A heartbeat from a disconnected region shows that its clusters reach other replicas.
-    pub(in crate::state) fn report_heard(&mut self, region: &str) {
+    pub(crate) fn report_heard(&mut self, region: &str) {
         if self.has_incidents
             && let Some(it) = self.disconnected_regions.iter_mut().find(|it| it.region == region)
         {

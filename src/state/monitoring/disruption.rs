@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind, IncidentKind, Severity};
+use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
 
-use crate::state::monitoring::Monitoring;
-use crate::state::monitoring::counts::ClusterCounts;
-use crate::state::monitoring::disconnection::region_event;
+use crate::monitoring::Monitoring;
+use crate::monitoring::counts::ClusterCounts;
+use crate::monitoring::disconnection::region_event;
 
 /// Smaller regions are never disrupted.
 const CLUSTERS_MIN: u64 = 10;

@@ -1,12 +1,13 @@
 //! When a cluster was down: from its first missing heartbeat until the next one arrives, if it
 //! became MISSING in between.
 
-use muster_proto::muster::log::v1::{self as log, Downtime};
+use muster_log as log;
+use muster_log::Downtime;
 
-use crate::state::limits;
-use crate::state::monitoring::health::ClusterHealth;
-use crate::state::monitoring::status::Status;
-use crate::state::time::LogTime;
+use crate::limits;
+use crate::monitoring::health::ClusterHealth;
+use crate::monitoring::status::Status;
+use crate::time::LogTime;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Downtimes {

@@ -1,13 +1,13 @@
 //! Evaluates the health of one cluster at a time.
 
-use muster_proto::muster::log::v1::{FleetEventKind, Severity};
+use muster_log::{FleetEventKind, Severity};
 
-use crate::state::fleet::Cluster;
-use crate::state::monitoring::Monitoring;
-use crate::state::monitoring::health::{GAPS, INTERVAL_DEFAULT_MS, IntervalSource};
-use crate::state::monitoring::silence::Silence;
-use crate::state::monitoring::status::Status;
-use crate::state::time::LogTime;
+use crate::fleet::Cluster;
+use crate::monitoring::Monitoring;
+use crate::monitoring::health::{GAPS, INTERVAL_DEFAULT_MS, IntervalSource};
+use crate::monitoring::silence::Silence;
+use crate::monitoring::status::Status;
+use crate::time::LogTime;
 
 /// The tier whose lost clusters are critical.
 pub const PRODUCTION: &str = "production";

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind, Severity};
+use muster_log::{FleetEvent, FleetEventKind, Severity};
 
-use crate::state::limits;
-use crate::state::snapshot::StateLoadError;
-use crate::state::time::LogTime;
+use crate::limits;
+use crate::snapshot::StateLoadError;
+use crate::time::LogTime;
 
 /// Crockford's Base32.
 const ULID_DIGITS: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
@@ -116,7 +116,7 @@ impl EventLog {
     }
 
     /// Whether the index and the limit are correct.
-    pub(in crate::state) fn is_consistent(&self) -> bool {
+    pub(crate) fn is_consistent(&self) -> bool {
         let of_clusters = self.events.values().filter_map(|event| cluster_of(event)).count();
         of_clusters == self.by_cluster.len() && self.events.len() <= limits::EVENTS_MAX
     }

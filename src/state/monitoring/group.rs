@@ -1,21 +1,21 @@
 //! Events and incidents that are not about clusters: replicas, the license, a restore, receivers.
 
-use muster_proto::muster::log::v1::{
+use muster_log::{
     FleetEvent, FleetEventKind, GroupMemberState, Incident, IncidentKind, RecordServerEvent,
     Rejection, RejectionKind, Severity, reply,
 };
 
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::fleet::count_licensed_clusters;
-use crate::state::incidents::{IncidentExt as _, closure, resolution};
-use crate::state::license::effective_expiry;
-use crate::state::monitoring::Monitoring;
-use crate::state::monitoring::disconnection::{disconnected, region_event};
-use crate::state::notifications::name_of;
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::fleet::count_licensed_clusters;
+use crate::incidents::{IncidentExt as _, closure, resolution};
+use crate::license::effective_expiry;
+use crate::monitoring::Monitoring;
+use crate::monitoring::disconnection::{disconnected, region_event};
+use crate::notifications::name_of;
+use crate::time::LogTime;
+use crate::{State, limits, rejection};
 
 const DAY: u64 = 24 * 60 * 60;
 /// Days before the end of the license at which there is an event, and how urgent it is.
@@ -126,7 +126,7 @@ impl State {
         self.fleet.monitoring.incidents.remove_expired(self.time);
     }
 
-    pub(in crate::state) fn evaluate_receivers(&mut self) {
+    pub(crate) fn evaluate_receivers(&mut self) {
         let failing = self.failing_receivers();
         self.fleet.monitoring.update_all(IncidentKind::Receiver, failing, |incident| {
             match self.receivers.get(&incident.subject) {

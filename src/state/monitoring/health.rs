@@ -1,11 +1,11 @@
 //! The stored health of a cluster.
 
-use muster_proto::muster::log::v1 as log;
+use muster_log as log;
 
-use crate::state::monitoring::downtime::Downtimes;
-use crate::state::monitoring::evaluation::Evaluation;
-use crate::state::monitoring::status::Status;
-use crate::state::time::LogTime;
+use crate::monitoring::downtime::Downtimes;
+use crate::monitoring::evaluation::Evaluation;
+use crate::monitoring::status::Status;
+use crate::time::LogTime;
 
 /// Number of stored gaps between heartbeats.
 pub(super) const GAPS: usize = 8;
@@ -25,7 +25,7 @@ pub struct ClusterHealth {
     /// Its problem was notified.
     pub alerted: bool,
     /// There was a notification about its problem, which must be ended.
-    pub(in crate::state) notified: bool,
+    pub(crate) notified: bool,
     pub flapping: bool,
     /// As of the last evaluation.
     pub in_maintenance: bool,
@@ -188,12 +188,12 @@ impl ClusterHealth {
     }
 
     /// The last heartbeat before the cluster had a problem; `NEVER` without a problem.
-    pub(in crate::state) fn available_until(&self) -> LogTime {
+    pub(crate) fn available_until(&self) -> LogTime {
         self.irregular.as_ref().map_or(LogTime::NEVER, |it| it.available_until)
     }
 
     /// Whether pachd sends a secret that is no longer valid, and has disabled its features.
-    pub(in crate::state) fn is_locked_out(&self) -> bool {
+    pub(crate) fn is_locked_out(&self) -> bool {
         self.irregular.as_ref().is_some_and(|it| it.locked_out != LogTime::NEVER)
     }
 
@@ -214,7 +214,7 @@ impl ClusterHealth {
     }
 
     /// A new secret corrects the wrong one.
-    pub(in crate::state) fn forget_rejected_secret(&mut self) {
+    pub(crate) fn forget_rejected_secret(&mut self) {
         self.change_irregular(|it| it.secret_rejected = LogTime::NEVER);
     }
 
@@ -222,7 +222,7 @@ impl ClusterHealth {
         self.irregular.as_ref().map_or(LogTime::NEVER, |it| it.secret_rejected)
     }
 
-    pub(in crate::state) fn load(record: &log::ClusterHealth, derived: Status) -> ClusterHealth {
+    pub(crate) fn load(record: &log::ClusterHealth, derived: Status) -> ClusterHealth {
         let mut gaps = [ShortGap::default(); GAPS];
         for (gap, stored) in gaps.iter_mut().zip(record.gaps_ms.iter()) {
             *gap = ShortGap::new(*stored);
@@ -254,7 +254,7 @@ impl ClusterHealth {
     }
 
     /// None if it has only the state that follows from the last heartbeat.
-    pub(in crate::state) fn to_proto(&self, derived: Status) -> Option<log::ClusterHealth> {
+    pub(crate) fn to_proto(&self, derived: Status) -> Option<log::ClusterHealth> {
         let irregular = self.irregular.as_deref().cloned().unwrap_or_default();
         let record = log::ClusterHealth {
             status: if self.status == derived { 0 } else { self.status.to_proto().into() },

@@ -3,16 +3,16 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{Beat, FleetEvent, FleetEventKind, Severity};
+use muster_log::{Beat, FleetEvent, FleetEventKind, Severity};
 
-use crate::state::fleet::{Cluster, Fleet};
-use crate::state::monitoring::attributes::Report;
-use crate::state::monitoring::counts::CountedBy;
-use crate::state::monitoring::sentences::UNOBSERVED;
-use crate::state::monitoring::status::Status;
-use crate::state::monitoring::{Monitoring, cluster_event};
-use crate::state::secret;
-use crate::state::time::LogTime;
+use crate::fleet::{Cluster, Fleet};
+use crate::monitoring::attributes::Report;
+use crate::monitoring::counts::CountedBy;
+use crate::monitoring::sentences::UNOBSERVED;
+use crate::monitoring::status::Status;
+use crate::monitoring::{Monitoring, cluster_event};
+use crate::secret;
+use crate::time::LogTime;
 
 /// How long a cluster counts as locked out after a rejected heartbeat, if only its agent sends
 /// valid ones: until the next hourly heartbeat of pachd is missing. After an upgrade, pachd may
@@ -28,7 +28,7 @@ const REJECTION_SECONDS: u64 = 60;
 
 /// What a heartbeat changed, except for the times of heartbeats.
 #[derive(Clone, Debug)]
-pub(in crate::state) struct HeartbeatChange {
+pub(crate) struct HeartbeatChange {
     counted_by: CountedBy,
     /// There was a notification about its problem.
     notified: bool,
@@ -43,7 +43,7 @@ pub(in crate::state) struct HeartbeatChange {
 impl Monitoring {
     /// Completes a heartbeat of pachd with the report of the agent, and one of the agent with what
     /// only pachd knows.
-    pub(in crate::state) fn merge_senders<'a>(
+    pub(crate) fn merge_senders<'a>(
         &self,
         cluster: &mut Cluster,
         heartbeat: &'a Beat,
@@ -88,7 +88,7 @@ impl Monitoring {
 
     /// Updates the health of a cluster before its heartbeat is stored. Returns what else than the
     /// time changes, which is rare.
-    pub(in crate::state) fn observe_heartbeat(
+    pub(crate) fn observe_heartbeat(
         &self,
         cluster: &mut Cluster,
         heartbeat: &Beat,
@@ -208,7 +208,7 @@ impl HeartbeatChange {
 
 impl Fleet {
     /// Updates counts and records events after a heartbeat changed more than its time.
-    pub(in crate::state) fn finish_heartbeat(&mut self, id: &str, change: HeartbeatChange) {
+    pub(crate) fn finish_heartbeat(&mut self, id: &str, change: HeartbeatChange) {
         let Some((id, cluster)) = self.get_shared(id) else { return };
         self.recount(&id, Some(change.counted_by.clone()), Some(cluster.counted_by()));
         let event = |kind| cluster_event(kind, &id, &cluster);
@@ -255,7 +255,7 @@ impl Fleet {
 
     /// Records that a heartbeat with a wrong secret arrived for a registered cluster. Anybody can
     /// send such heartbeats, so the state changes only for a secret that the cluster had.
-    pub(in crate::state) fn record_rejected_secret(&mut self, heartbeat: &Beat, now: LogTime) {
+    pub(crate) fn record_rejected_secret(&mut self, heartbeat: &Beat, now: LogTime) {
         let id = heartbeat.id.as_str();
         if !self.monitoring.has_incidents {
             return self.record_rejection_at_level_2(id, now);

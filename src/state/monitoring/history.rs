@@ -1,9 +1,9 @@
 //! The recent heartbeats of a cluster, including those that did not arrive.
 
-use crate::state::fleet::Cluster;
-use crate::state::monitoring::Monitoring;
-use crate::state::monitoring::silence::Silence;
-use crate::state::time::LogTime;
+use crate::fleet::Cluster;
+use crate::monitoring::Monitoring;
+use crate::monitoring::silence::Silence;
+use crate::time::LogTime;
 
 /// Shown heartbeats that did not arrive between two that did.
 const ABSENT_MAX: u64 = 8;

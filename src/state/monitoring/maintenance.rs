@@ -3,24 +3,24 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     EndMaintenance, MaintenanceWindow, Rejection, RejectionKind, StartMaintenance, reply,
 };
+use muster_pachyderm::auth_v2::Permission;
 
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::fleet::{Cluster, cluster_unknown};
-use crate::state::level::Feature;
-use crate::state::monitoring::attributes::invalid;
-use crate::state::monitoring::selector::Selector;
-use crate::state::monitoring::selector_index::{SELECTORS_MAX, SelectorIndex};
-use crate::state::monitoring::sentences::format_seconds;
-use crate::state::names::check_visible;
-use crate::state::snapshot::StateLoadError;
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::fleet::{Cluster, cluster_unknown};
+use crate::level::Feature;
+use crate::monitoring::attributes::invalid;
+use crate::monitoring::selector::Selector;
+use crate::monitoring::selector_index::{SELECTORS_MAX, SelectorIndex};
+use crate::monitoring::sentences::format_seconds;
+use crate::names::check_visible;
+use crate::snapshot::StateLoadError;
+use crate::time::LogTime;
+use crate::{State, limits, rejection};
 
 /// Of a cron expression: enough to list all minutes of an hour.
 pub const SCHEDULE_BYTES_MAX: usize = 256;

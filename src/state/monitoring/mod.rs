@@ -4,7 +4,7 @@
 //! leader sends [`EvaluateFleet`] with the clusters whose deadline has passed, and each replica
 //! evaluates them with the same functions.
 //!
-//! [`EvaluateFleet`]: muster_proto::muster::log::v1::EvaluateFleet
+//! [`EvaluateFleet`]: muster_log::EvaluateFleet
 
 pub mod attributes;
 pub mod changes;
@@ -34,15 +34,12 @@ pub mod transitions;
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use muster_proto::muster::log::v1::{
-    self as log, DeletedAttributesRecords, FleetEvent, FleetEventKind, FleetEventRecords,
-    GroupMemberState, MonitoringRecord, record::Kind,
+use muster_log as log;
+use muster_log::record::Kind;
+use muster_log::{
+    DeletedAttributesRecords, FleetEvent, FleetEventKind, FleetEventRecords, GroupMemberState,
+    MonitoringRecord,
 };
-
-use crate::state::fleet::{Cluster, Fleet};
-use crate::state::incidents::Incidents;
-use crate::state::snapshot::{RecordChunks, StateLoadError};
-use crate::state::time::LogTime;
 
 use self::attributes::Attributes;
 use self::events::EventLog;
@@ -50,6 +47,10 @@ use self::level2::{Disruptions, EventWindows};
 use self::maintenance::MaintenanceWindows;
 use self::outages::Outages;
 use self::silence::GRACE_DEFAULT;
+use crate::fleet::{Cluster, Fleet};
+use crate::incidents::Incidents;
+use crate::snapshot::{RecordChunks, StateLoadError};
+use crate::time::LogTime;
 
 /// What the evaluation of all clusters depends on.
 #[derive(Clone, Debug, Default)]
@@ -64,7 +65,7 @@ pub struct Monitoring {
     outages: Outages,
     maintenance: MaintenanceWindows,
     events: EventLog,
-    pub(in crate::state) incidents: Incidents,
+    pub(crate) incidents: Incidents,
     members: Vec<GroupMemberState>,
     /// Ordered by region.
     disconnected_regions: Vec<log::Disruption>,
@@ -82,7 +83,7 @@ pub struct Monitoring {
 }
 
 impl Monitoring {
-    pub(in crate::state) fn enable(&mut self, has_incidents: bool) {
+    pub(crate) fn enable(&mut self, has_incidents: bool) {
         (self.is_enabled, self.has_incidents) = (true, has_incidents);
         if has_incidents {
             (self.disruptions, self.event_windows) = Default::default();
@@ -90,7 +91,7 @@ impl Monitoring {
     }
 
     /// The time of the current entry.
-    pub(in crate::state) fn now(&self) -> LogTime {
+    pub(crate) fn now(&self) -> LogTime {
         self.entry.1
     }
 
@@ -98,7 +99,7 @@ impl Monitoring {
         self.is_enabled
     }
 
-    pub(in crate::state) fn start_entry(&mut self, index: u64, time: LogTime) {
+    pub(crate) fn start_entry(&mut self, index: u64, time: LogTime) {
         self.entry = (index, time);
     }
 
@@ -120,7 +121,7 @@ impl Monitoring {
     }
 
     /// Records an event of the current entry.
-    pub(in crate::state) fn record_event(&mut self, event: FleetEvent) {
+    pub(crate) fn record_event(&mut self, event: FleetEvent) {
         if self.has_incidents {
             self.recorded(event);
         } else if self.is_enabled {
@@ -131,12 +132,12 @@ impl Monitoring {
     }
 
     /// Records an event of the current entry, and returns it with its number and time.
-    pub(in crate::state) fn recorded(&mut self, event: FleetEvent) -> Arc<FleetEvent> {
+    pub(crate) fn recorded(&mut self, event: FleetEvent) -> Arc<FleetEvent> {
         let (index, time) = self.entry;
         self.events.record(FleetEvent { index, time_us: time.0, ..event })
     }
 
-    pub(in crate::state) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
+    pub(crate) fn records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
         let (disruptions, fleet_disrupted_us) = self.disruptions.records();
         let record = MonitoringRecord {
             grace_ms: self.grace / 1000,
@@ -162,10 +163,7 @@ impl Monitoring {
         record.map(Kind::Monitoring).into_iter().chain(events).chain(self.incidents.records())
     }
 
-    pub(in crate::state) fn load(
-        &mut self,
-        record: MonitoringRecord,
-    ) -> Result<(), StateLoadError> {
+    pub(crate) fn load(&mut self, record: MonitoringRecord) -> Result<(), StateLoadError> {
         *self = Monitoring {
             is_enabled: self.is_enabled,
             has_incidents: self.has_incidents,
@@ -186,20 +184,13 @@ impl Monitoring {
         Ok(())
     }
 
-    pub(in crate::state) fn load_events(
-        &mut self,
-        records: FleetEventRecords,
-    ) -> Result<(), StateLoadError> {
+    pub(crate) fn load_events(&mut self, records: FleetEventRecords) -> Result<(), StateLoadError> {
         self.events.load_events(records.events)
     }
 }
 
 /// An event of a cluster, without its number, time and index.
-pub(in crate::state) fn cluster_event(
-    kind: FleetEventKind,
-    id: &str,
-    cluster: &Cluster,
-) -> FleetEvent {
+pub(crate) fn cluster_event(kind: FleetEventKind, id: &str, cluster: &Cluster) -> FleetEvent {
     FleetEvent {
         kind: kind.into(),
         subject: id.to_owned(),
@@ -211,10 +202,10 @@ pub(in crate::state) fn cluster_event(
 
 /// Attributes of deleted clusters with the time of their deletion, for a later registration with the
 /// same ID.
-pub(in crate::state) type DeletedAttributes = OrdMap<Arc<str>, (LogTime, Arc<Attributes>)>;
+pub(crate) type DeletedAttributes = OrdMap<Arc<str>, (LogTime, Arc<Attributes>)>;
 
 impl Fleet {
-    pub(in crate::state) fn monitoring_records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
+    pub(crate) fn monitoring_records(&self) -> impl Iterator<Item = Kind> + Send + '_ {
         let deleted = self.deleted_attributes.iter().map(|(id, (deleted, attributes))| {
             log::DeletedAttributes {
                 id: id.as_ref().to_owned(),
@@ -227,7 +218,7 @@ impl Fleet {
         self.monitoring.records().chain(deleted)
     }
 
-    pub(in crate::state) fn load_deleted_attributes(&mut self, records: DeletedAttributesRecords) {
+    pub(crate) fn load_deleted_attributes(&mut self, records: DeletedAttributesRecords) {
         for record in records.clusters {
             let attributes = Attributes::load(&record.attributes.unwrap_or_default());
             let deleted = (LogTime(record.deleted_us), Arc::new(attributes));

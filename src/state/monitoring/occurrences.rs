@@ -3,15 +3,13 @@
 
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{
-    FleetEvent, FleetEventKind, MaintenanceWindow, NextOccurrence,
-};
+use muster_log::{FleetEvent, FleetEventKind, MaintenanceWindow, NextOccurrence};
 
-use crate::state::fleet::Fleet;
-use crate::state::monitoring::attributes::Attributes;
-use crate::state::monitoring::maintenance::{MaintenanceWindows, ParsedWindow, clusters_text};
-use crate::state::monitoring::selector::Selector;
-use crate::state::time::LogTime;
+use crate::fleet::Fleet;
+use crate::monitoring::attributes::Attributes;
+use crate::monitoring::maintenance::{MaintenanceWindows, ParsedWindow, clusters_text};
+use crate::monitoring::selector::Selector;
+use crate::time::LogTime;
 
 /// A start that is recorded less late than this, in microseconds, has the whole duration in its event.
 const PUNCTUAL_US: u64 = 60_000_000;

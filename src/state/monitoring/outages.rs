@@ -5,10 +5,10 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use muster_proto::muster::log::v1 as log;
+use muster_log as log;
 
-use crate::state::limits;
-use crate::state::time::LogTime;
+use crate::limits;
+use crate::time::LogTime;
 
 /// The longest time between two reports of one leader without an outage, in microseconds. The leader
 /// reports every five seconds.
@@ -84,7 +84,7 @@ impl Outages {
     }
 
     /// Adds an outage of the clusters in `region`, and merges it with those that it overlaps.
-    pub(in crate::state) fn insert(&mut self, region: &str, outage: Outage) {
+    pub(crate) fn insert(&mut self, region: &str, outage: Outage) {
         let most = if region.is_empty() { limits::OUTAGES_MAX } else { limits::REGION_OUTAGES_MAX };
         let outages = self.by_region.entry(Arc::from(region)).or_default();
         let mut merged = outage;
@@ -130,12 +130,7 @@ impl Outages {
     }
 
     /// Whether the group was available for all clusters from `start` to `end`.
-    pub(in crate::state) fn is_available(
-        &self,
-        region: &str,
-        start: LogTime,
-        end: LogTime,
-    ) -> bool {
+    pub(crate) fn is_available(&self, region: &str, start: LogTime, end: LogTime) -> bool {
         let overlaps = |region: &str| {
             let outage = self.of_region(region).and_then(|it| it.range(start..).next());
             outage.is_some_and(|(_, outage_start)| *outage_start <= end)

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use muster_proto::muster::log::v1::Rejection;
+use muster_log::Rejection;
 
-use crate::state::limits;
-use crate::state::monitoring::attributes::invalid;
+use crate::limits;
+use crate::monitoring::attributes::invalid;
 
 /// Keys of selectors for the attributes with these names, which no label can have.
 pub const REGION: &str = "region";

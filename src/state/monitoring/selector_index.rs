@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::OrdMap;
 
-use crate::state::monitoring::selector::{Condition, Requirement, Selector};
+use crate::monitoring::selector::{Condition, Requirement, Selector};
 
 /// A set of selectors, with one bit for the position of each.
 type Mask = u128;

@@ -1,11 +1,11 @@
 //! Sentences about events and states, for people.
 
-use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind as Kind};
+use muster_log::{FleetEvent, FleetEventKind as Kind};
 
-use crate::state::fleet::Cluster;
-use crate::state::monitoring::Monitoring;
-use crate::state::monitoring::status::Status;
-use crate::state::time::LogTime;
+use crate::fleet::Cluster;
+use crate::monitoring::Monitoring;
+use crate::monitoring::status::Status;
+use crate::time::LogTime;
 
 /// The problem of a cluster that sends a secret which is no longer valid.
 pub const LOCKED_OUT: &str = "its secret was replaced and is rejected: register it again";

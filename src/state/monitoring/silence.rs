@@ -7,9 +7,9 @@
 
 use muster_hooks::mutant;
 
-use crate::state::monitoring::outages::Outage;
-use crate::state::monitoring::status::Status;
-use crate::state::time::LogTime;
+use crate::monitoring::outages::Outage;
+use crate::monitoring::status::Status;
+use crate::time::LogTime;
 
 const MINUTE: u64 = 60_000_000;
 

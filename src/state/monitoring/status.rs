@@ -1,4 +1,4 @@
-use muster_proto::muster::log::v1::HealthStatus;
+use muster_log::HealthStatus;
 
 /// The state of a cluster, ordered by severity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,7 +52,7 @@ impl Status {
         }
     }
 
-    pub(in crate::state) fn to_proto(self) -> HealthStatus {
+    pub(crate) fn to_proto(self) -> HealthStatus {
         match self {
             Status::Pending => HealthStatus::Pending,
             Status::Healthy => HealthStatus::Healthy,
@@ -63,7 +63,7 @@ impl Status {
         }
     }
 
-    pub(in crate::state) fn from_proto(status: HealthStatus) -> Option<Status> {
+    pub(crate) fn from_proto(status: HealthStatus) -> Option<Status> {
         match status {
             HealthStatus::Unspecified => None,
             HealthStatus::Pending => Some(Status::Pending),

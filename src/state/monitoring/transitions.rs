@@ -2,7 +2,7 @@
 
 use imbl::OrdMap;
 
-use crate::state::monitoring::status::Status;
+use crate::monitoring::status::Status;
 
 /// The changes that were applied after a log entry.
 #[derive(Clone, Debug, Default)]
@@ -15,11 +15,11 @@ pub struct Transitions {
 
 impl Transitions {
     /// After loading a state with this index.
-    pub(in crate::state) fn start_after(&mut self, index: u64) {
+    pub(crate) fn start_after(&mut self, index: u64) {
         *self = Transitions { loaded: index, counts: OrdMap::new() };
     }
 
-    pub(in crate::state) fn add(&mut self, from: Status, to: Status) {
+    pub(crate) fn add(&mut self, from: Status, to: Status) {
         if from != to {
             *self.counts.entry((from, to)).or_default() += 1;
         }

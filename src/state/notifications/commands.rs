@@ -1,19 +1,19 @@
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::{
+use muster_log::{
     DeliveryResult, FailedDelivery, ReceiverKind, ReceiverRecord, RecordDeliveries,
     ReencryptReceiver, Rejection, RejectionKind, RemoveReceiver, RetryDeliveries, SetReceiver,
     reply,
 };
+use muster_pachyderm::auth_v2::Permission;
 
-use crate::state::access::AccessRule;
-use crate::state::auth::principal::Principal;
-use crate::state::command::{DONE, ReplicatedCommand};
-use crate::state::level::Feature;
-use crate::state::monitoring::attributes::invalid;
-use crate::state::monitoring::events::severity_name;
-use crate::state::notifications::{bit_of, check, needs_incidents, urls_of};
-use crate::state::time::LogTime;
-use crate::state::{State, limits, rejection};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
+use crate::monitoring::attributes::invalid;
+use crate::monitoring::events::severity_name;
+use crate::notifications::{bit_of, check, needs_incidents, urls_of};
+use crate::time::LogTime;
+use crate::{State, limits, rejection};
 
 /// Only administrators have this permission.
 const OPERATOR_CHANGE: AccessRule =

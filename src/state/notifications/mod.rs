@@ -2,26 +2,26 @@
 //! notifications, see `actors::notifier`.
 
 mod commands;
-mod preview;
+pub mod preview;
 mod routing;
 
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use muster_proto::muster::log::v1::{
+use muster_log::record::Kind;
+use muster_log::{
     ReceiverKind, ReceiverRecord, ReceiverRecords, ReceiverSettings, Rejection, RejectionKind,
-    Severity, record::Kind,
+    Severity,
 };
 
 pub use self::commands::{has_new_destination, resource as audited_resource};
 pub use self::preview::preview;
 pub use self::routing::{Route, bit_of, plain_events, queue_len};
-
-use crate::state::monitoring::attributes::invalid;
-use crate::state::monitoring::events::EventLog;
-use crate::state::monitoring::selector::{Selector, is_label_value};
-use crate::state::snapshot::{RecordChunks, StateLoadError};
-use crate::state::{limits, rejection};
+use crate::monitoring::attributes::invalid;
+use crate::monitoring::events::EventLog;
+use crate::monitoring::selector::{Selector, is_label_value};
+use crate::snapshot::{RecordChunks, StateLoadError};
+use crate::{limits, rejection};
 
 /// Starts the stored form of an encrypted URL.
 pub const ENCRYPTED_URL_PREFIX: &str = "encrypted:";
@@ -195,7 +195,7 @@ fn is_email_address(text: &str) -> bool {
     })
 }
 
-/// Whether only groups with [`Feature::Incidents`](crate::state::level::Feature::Incidents) can have
+/// Whether only groups with [`Feature::Incidents`](crate::level::Feature::Incidents) can have
 /// these settings.
 pub fn needs_incidents(settings: &ReceiverSettings) -> bool {
     settings.kind() > ReceiverKind::Webhook

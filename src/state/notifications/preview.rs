@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{ReceiverRecord, Rejection, SetReceiver};
+use muster_log::{ReceiverRecord, Rejection, SetReceiver};
 
-use crate::state::State;
-use crate::state::auth::principal::Principal;
-use crate::state::command::ReplicatedCommand as _;
+use crate::State;
+use crate::auth::principal::Principal;
+use crate::command::ReplicatedCommand as _;
 
 /// The receiver as the command would store it. The caller's permission is not checked.
 pub fn preview(command: &SetReceiver, state: &State) -> Result<Arc<ReceiverRecord>, Rejection> {

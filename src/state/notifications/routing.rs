@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{
+use muster_log::{
     FleetEvent, FleetEventKind, Incident, IncidentKind, ReceiverKind, ReceiverRecord,
     ReceiverSettings, Severity,
 };
 
 use super::Receivers;
-use crate::state::State;
-use crate::state::fleet::Cluster;
-use crate::state::incidents::IncidentExt as _;
-use crate::state::monitoring::events::is_about_cluster;
-use crate::state::monitoring::selector::Selector;
+use crate::State;
+use crate::fleet::Cluster;
+use crate::incidents::IncidentExt as _;
+use crate::monitoring::events::is_about_cluster;
+use crate::monitoring::selector::Selector;
 
 /// The conditions of a receiver.
 #[derive(Debug)]
@@ -95,7 +95,7 @@ pub fn queue_len(receiver: &ReceiverRecord, state: &State) -> u64 {
 
 impl Receivers {
     /// The bits of all receivers.
-    pub(in crate::state) fn slots(&self) -> u64 {
+    pub(crate) fn slots(&self) -> u64 {
         self.iter().fold(0, |bits, receiver| bits | bit_of(receiver))
     }
 
@@ -109,7 +109,7 @@ impl Receivers {
 
 impl State {
     /// Addresses the incidents that an entry has opened or changed to the receivers that match.
-    pub(in crate::state) fn route_incidents(&mut self) {
+    pub(crate) fn route_incidents(&mut self) {
         let mut next = self.fleet.monitoring.incidents.take_unrouted();
         if next.is_none() {
             return;

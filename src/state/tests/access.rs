@@ -3,12 +3,13 @@
 use std::fmt::Write as _;
 
 use expect_test::expect;
-use muster_proto::muster::log::v1::{Caller, RejectionKind, caller::Who};
+use muster_log::caller::Who;
+use muster_log::{Caller, RejectionKind};
+use muster_state::LogTime;
+use muster_state::access::AccessRule;
+use muster_state::auth::roles;
+use muster_state::rpcs::{AuditPolicy, RPCS, Rpc};
 
-use super::super::LogTime;
-use super::super::access::AccessRule;
-use super::super::auth::roles;
-use super::super::rpcs::{AuditPolicy, RPCS, Rpc};
 use super::auth_commands::AUTH_ON;
 use super::{ScriptReplica, token_digest};
 

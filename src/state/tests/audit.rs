@@ -2,13 +2,12 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use expect_test::{Expect, expect};
-use muster_proto::muster::log::v1::{
-    AuditRecord, ConfigureAudit, Context, RecordCalls, ServedCall, record::Kind as Stored,
-};
+use muster_log::record::Kind as Stored;
+use muster_log::{AuditRecord, ConfigureAudit, Context, RecordCalls, ServedCall};
+use muster_state::audit::chain::{ChainError, ChainLink};
+use muster_state::snapshot::StateLoadError;
+use muster_state::{State, limits};
 
-use super::super::audit::chain::{ChainError, ChainLink};
-use super::super::snapshot::StateLoadError;
-use super::super::{State, limits};
 use super::{ScriptLine, ScriptReplica};
 
 impl ScriptLine<'_> {
@@ -418,7 +417,7 @@ fn audit_records_contain_no_secrets() {
     assert!(!records.contains("planted"), "{records}");
 }
 
-fn stored_records() -> Vec<muster_proto::muster::log::v1::Record> {
+fn stored_records() -> Vec<muster_log::Record> {
     let replica = replica_after(
         "
         configure-audit records=3 as=internal

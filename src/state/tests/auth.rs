@@ -1,9 +1,9 @@
 use expect_test::{Expect, expect};
-use muster_proto::muster::log::v1::{
-    Caller, Command, Internal, Record, StartLogin, caller::Who, command::Kind, record,
-};
+use muster_log::caller::Who;
+use muster_log::command::Kind;
+use muster_log::{Caller, Command, Internal, Record, StartLogin, record};
+use muster_state::{LogTime, State, secret};
 
-use super::super::{LogTime, State, secret};
 use super::ScriptReplica;
 use super::auth_commands::AUTH_ON;
 

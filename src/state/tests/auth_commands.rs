@@ -1,18 +1,19 @@
 //! Script commands for auth.
 
-use muster_proto::auth_v2::{Permission, ResourceType};
-use muster_proto::muster::log::v1::{
+use muster_log::command::Kind;
+use muster_log::{
     ActivateAuth, ConfigureAuth, CreateRoleBinding, DeactivateAuth, DeleteExpiredLogins,
     DeleteExpiredTokens, FinishLogin, ForgetRevokedTokens, GroupsClaim, IssueRobotToken,
     IssueUserToken, ModifyMembers, ModifyRoleBinding, OidcConfig, Resource, RestoreToken,
-    RevokeToken, RevokeTokensOf, RotateRootToken, SetGroups, StartLogin, command::Kind,
+    RevokeToken, RevokeTokensOf, RotateRootToken, SetGroups, StartLogin,
 };
+use muster_pachyderm::auth_v2::{Permission, ResourceType};
+use muster_state::access::AccessRule;
+use muster_state::auth::authorization::roles_for;
+use muster_state::auth::bindings;
+use muster_state::auth::logins::LoginProgress;
+use muster_state::{LogTime, secret};
 
-use super::super::access::AccessRule;
-use super::super::auth::authorization::roles_for;
-use super::super::auth::bindings;
-use super::super::auth::logins::LoginProgress;
-use super::super::{LogTime, secret};
 use super::{ScriptLine, ScriptReplica, format_rejection, token_digest};
 
 impl ScriptLine<'_> {

@@ -1,4 +1,5 @@
-use super::super::{LogTime, invariants};
+use muster_state::{LogTime, invariants};
+
 use super::ScriptReplica;
 
 #[test]

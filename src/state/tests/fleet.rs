@@ -1,10 +1,10 @@
 use expect_test::expect;
+use muster_log::BeatOutcome;
+use muster_log::command::Kind;
+use muster_state::license::StoredLicense;
+use muster_state::secret::cluster_secret_digest;
+use muster_state::{LogTime, State, fleet, level, limits};
 
-use muster_proto::muster::log::v1::{BeatOutcome, command::Kind};
-
-use super::super::license::StoredLicense;
-use super::super::secret::cluster_secret_digest;
-use super::super::{LogTime, State, fleet, level, limits};
 use super::{ScriptReplica, check, command, format_reply};
 
 #[test]

@@ -1,12 +1,13 @@
 use expect_test::{Expect, expect};
-use muster_proto::muster::log::v1::{
+use muster_log::command::Kind;
+use muster_log::{
     BrowserSession, EndGrant, ForgetGrants, Grant, IssueCode, Person, PublishSigningKey,
-    RedeemCode, RefreshGrant, SigningKey, TokensRemoved, TurnSigningKeys, command::Kind, reply,
+    RedeemCode, RefreshGrant, SigningKey, TokensRemoved, TurnSigningKeys, reply,
 };
+use muster_state::identity::grants;
+use muster_state::identity::keys::KeyRotationStep;
+use muster_state::{LogTime, State, level, limits, secret};
 
-use super::super::identity::{grants, keys::KeyRotationStep};
-use super::super::secret;
-use super::super::{LogTime, State, level, limits};
 use super::auth_commands::AUTH_ON;
 use super::{ScriptLine, ScriptReplica, command, token_digest};
 
@@ -130,7 +131,7 @@ pub(super) fn check_at_level(level: u32, script: &str, expected: &Expect) {
         let who = if line.contains(" as=") { "" } else { " as=internal" };
         output.push_str(&replica.run_line(&format!("{line}{who}")));
         output.push('\n');
-        assert_eq!(super::super::invariants::first_broken(&replica.state), None, "{line}");
+        assert_eq!(muster_state::invariants::first_broken(&replica.state), None, "{line}");
     }
     expected.assert_eq(&output);
     let loaded = State::from_records(replica.state.records()).unwrap();

@@ -1,6 +1,6 @@
 use expect_test::expect;
+use muster_state::limits;
 
-use super::super::limits;
 use super::{ScriptReplica, check};
 
 #[test]
@@ -107,6 +107,13 @@ fn request_id_length_is_limited() {
     );
 }
 
+fn cached_responses(replica: &ScriptReplica) -> usize {
+    match replica.state.records().next().unwrap().kind {
+        Some(muster_log::record::Kind::Summary(summary)) => summary.answers.try_into().unwrap(),
+        other => panic!("{other:?}"),
+    }
+}
+
 #[test]
 fn oldest_responses_are_evicted_first() {
     let mut replica = ScriptReplica::default();
@@ -114,8 +121,8 @@ fn oldest_responses_are_evicted_first() {
         let line = format!("delete c request=r{n}");
         replica.state.apply(&super::command(&line), 1, super::LogTime(0));
     }
-    assert_eq!(replica.state.idempotency_cache.len(), limits::CACHED_RESPONSES_MAX);
+    assert_eq!(cached_responses(&replica), limits::CACHED_RESPONSES_MAX);
     replica.now = limits::CACHED_RESPONSE_SECONDS_MAX + 1;
     replica.run_line("delete c request=later");
-    assert_eq!(replica.state.idempotency_cache.len(), 1);
+    assert_eq!(cached_responses(&replica), 1);
 }

@@ -1,11 +1,12 @@
 use expect_test::{Expect, expect};
-use muster_proto::muster::log::v1::{
+use muster_log::command::Kind;
+use muster_log::{
     BootstrapIdentity, ClientOwner, ConfigureIdentity, Connector, ConnectorRecords, CreateClient,
     CreateConnector, DeleteClient, DeleteConnector, DeleteIdentity, IdentityConfig, OidcClient,
-    Record, Texts, UpdateClient, UpdateConnector, command::Kind, record,
+    Record, Texts, UpdateClient, UpdateConnector, record,
 };
+use muster_state::{State, level, limits};
 
-use super::super::{State, level, limits};
 use super::auth_commands::AUTH_ON;
 use super::{ScriptLine, ScriptReplica};
 

@@ -2,18 +2,18 @@
 
 use std::fmt::Write as _;
 
-use muster_proto::muster::log::v1::{
-    Caller, Command, FleetEventKind, Internal, caller::Who, command::Kind,
-};
+use muster_fleet::notifications::dispatcher::Dispatcher;
+use muster_fleet::notifications::message::{Message, Notice};
+use muster_log::caller::Who;
+use muster_log::command::Kind;
+use muster_log::{Caller, Command, FleetEventKind, Internal};
+use muster_state::incidents::{IncidentExt as _, UpdateExt};
+use muster_state::monitoring::events::kind_name;
+use muster_state::monitoring::sentences::event_sentence;
+use muster_state::{LogTime, State, level};
 
 use super::ScriptReplica;
 use super::monitoring::{evaluate, monitored, monitored_at};
-use crate::fleet::notifications::dispatcher::Dispatcher;
-use crate::fleet::notifications::message::{Message, Notice};
-use crate::state::incidents::{IncidentExt as _, UpdateExt};
-use crate::state::monitoring::events::kind_name;
-use crate::state::monitoring::sentences::event_sentence;
-use crate::state::{LogTime, State, level};
 
 /// Each incident with the minutes and types of its updates.
 fn timelines(replica: &ScriptReplica) -> Vec<String> {
@@ -30,7 +30,7 @@ fn timelines(replica: &ScriptReplica) -> Vec<String> {
 }
 
 /// Everything that a receiver gets within a minute, if it accepts all messages.
-fn received(replica: &mut ScriptReplica, name: &str) -> Vec<String> {
+pub(super) fn received(replica: &mut ScriptReplica, name: &str) -> Vec<String> {
     let (mut dispatcher, mut lines) = (Dispatcher::default(), Vec::new());
     let list = |notices: &[Notice]| match notices {
         [one] => format!("{} {}", kind_name(one.event().kind()), one.event().subject),

@@ -1,8 +1,8 @@
 //! Behaviour that depends on the feature level, tested at both levels.
 
 use expect_test::{Expect, expect};
+use muster_state::{LogTime, State, level, limits};
 
-use super::super::{LogTime, State, level, limits};
 use super::{ScriptReplica, command};
 
 const OLD_LEVEL: u32 = level::OLDEST;

@@ -1,8 +1,8 @@
 use expect_test::expect;
-use muster_proto::muster::log::v1::License;
+use muster_log::License;
+use muster_state::{LogTime, State, license, limits};
 use prost_types::Timestamp;
 
-use super::super::{LogTime, State, license, limits};
 use super::{ScriptReplica, check};
 
 #[test]

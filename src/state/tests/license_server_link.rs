@@ -1,6 +1,6 @@
 use expect_test::expect;
+use muster_state::State;
 
-use super::super::State;
 use super::{ScriptReplica, check};
 
 #[test]

@@ -3,20 +3,21 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster_proto::muster::log::v1::{
+use muster_log::command::Kind;
+use muster_log::{
     AccessPolicy, ConfigureIdentity, ConfirmPolicies, CreateEnrollmentToken, EnrollCluster,
     EnrolledAttributes, EnrollmentToken, IdentityConfig, Label, LockUser, OidcClient, RecordSyncs,
     RemoveAccessPolicy, RequestRotation, RevokeEnrollmentToken, SetAccessPolicy, SubmitSecrets,
-    UnlockUser, command::Kind,
+    UnlockUser,
 };
-use muster_proto::muster::v1::{SyncReport, SyncRequest, SyncResponse, SyncRevisions};
+use muster_state::management::enrollment_tokens::id_of;
+use muster_state::monitoring::sentences::event_sentence;
+use muster_state::secret::cluster_secret_digest;
+use muster_state::{LogTime, State, level};
+use muster_types::v1::{SyncReport, SyncRequest, SyncResponse, SyncRevisions};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::super::management::enrollment_tokens::id_of;
-use super::super::monitoring::sentences::event_sentence;
-use super::super::secret::cluster_secret_digest;
-use super::super::{LogTime, State, level};
 use super::auth_commands::AUTH_ON;
 use super::{ScriptLine, ScriptReplica, command, digest, format_reply, token_digest};
 
@@ -222,7 +223,7 @@ impl World {
             let (line, expected) = line.trim().split_once(" => ").unwrap();
             let content = |state: &State| {
                 let clients: Vec<_> = state.identity().clients().iter().cloned().collect();
-                (state.management.records().collect::<Vec<_>>(), state.fleet().len(), clients)
+                (management_records(state), state.fleet().len(), clients)
             };
             let before = content(&self.replica.state);
             assert_eq!(self.run_line(line), expected, "{line}");
@@ -239,6 +240,11 @@ impl World {
 
 fn check(script: &str) {
     World::at_level(level::NEWEST).check(script);
+}
+
+fn management_records(state: &State) -> Vec<muster_log::record::Kind> {
+    let kinds = state.records().filter_map(|record| record.kind);
+    kinds.filter(|kind| matches!(kind, muster_log::record::Kind::Management(_))).collect()
 }
 
 #[test]
@@ -589,7 +595,7 @@ fn older_replicas_in_the_group_prevent_all_management() {
          activate code=b expires=2000 as=root => activated until=2000
          restore-state => restored at=11",
     );
-    assert_eq!(world.replica.state.management.records().count(), 0);
+    assert_eq!(management_records(&world.replica.state), []);
 }
 
 /// What an agent knows: whether each user is locked, and whose tokens it must still revoke.

@@ -1,18 +1,19 @@
 use std::fmt::Write as _;
 
 use expect_test::{Expect, expect};
-use muster_proto::muster::log::v1::{
+use muster_fleet::recurrence::next_occurrences;
+use muster_log::command::Kind;
+use muster_log::{
     AcknowledgeIncidents, AgentReport, ConfigureMonitoring, DeclareOutage, EndMaintenance,
     EvaluateFleet, FleetEventKind, GroupMemberState, Label, MaintenanceWindow, NextOccurrence,
-    Outage, SetClusterAttributes, StartMaintenance, command::Kind,
+    Outage, SetClusterAttributes, StartMaintenance,
 };
+use muster_state::monitoring::events::{kind_name, severity_name};
+use muster_state::monitoring::sentences::event_sentence;
+use muster_state::monitoring::status::Status;
+use muster_state::{State, level};
 
-use super::super::monitoring::events::{kind_name, severity_name};
-use super::super::monitoring::sentences::event_sentence;
-use super::super::monitoring::status::Status;
-use super::super::{State, level};
 use super::{ScriptLine, ScriptReplica};
-use crate::fleet::recurrence::next_occurrences;
 
 impl ScriptLine<'_> {
     pub(super) fn monitoring_command(&self, verb: &str) -> Option<Kind> {

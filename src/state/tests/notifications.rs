@@ -1,17 +1,17 @@
 use std::fmt::Write as _;
 
 use expect_test::{Expect, expect};
-use muster_proto::muster::log::v1::{
+use muster_log::command::Kind;
+use muster_log::{
     DeliveryResult, FailedDelivery, ReceiverKind, ReceiverRecord, ReceiverSettings,
     RecordDeliveries, ReencryptReceiver, RemoveReceiver, RetryDeliveries, SetReceiver, Severity,
-    command::Kind,
 };
+use muster_state::incidents::IncidentExt as _;
+use muster_state::level::Feature;
+use muster_state::monitoring::sentences::event_sentence;
+use muster_state::notifications::{bit_of, queue_len, urls_of};
+use muster_state::{LogTime, State, invariants, level, limits};
 
-use super::super::incidents::IncidentExt as _;
-use super::super::level::Feature;
-use super::super::monitoring::sentences::event_sentence;
-use super::super::notifications::{bit_of, queue_len, urls_of};
-use super::super::{LogTime, State, invariants, level, limits};
 use super::monitoring::{evaluate, monitored};
 use super::{ScriptLine, ScriptReplica};
 
@@ -414,7 +414,7 @@ fn only_a_new_destination_gets_the_open_incidents_again() {
     ] {
         let mut replica = monitored(&format!("{LOST}1 {mail} urls=u to=a@x"), 197);
         let before = replica.state.receivers().get("r").unwrap().as_ref().clone();
-        replica.state.fleet.monitoring.incidents.deliver(1, u64::MAX, bit_of(&before));
+        super::incidents::received(&mut replica, "r");
         let reply = replica.run_line(&format!("{mail} replace {change}"));
         assert!(!reply.starts_with("rejected"), "{change}: {reply}");
         assert_eq!(

@@ -1,8 +1,8 @@
 use expect_test::expect;
-use muster_proto::muster::log::v1::RestoreCause;
+use muster_log::RestoreCause;
+use muster_state::restore::{INDEX_MARGIN, RestoreOptions, TIME_MARGIN_SECONDS};
+use muster_state::{LogTime, State, limits};
 
-use super::super::restore::{INDEX_MARGIN, RestoreOptions, TIME_MARGIN_SECONDS};
-use super::super::{LogTime, State, limits};
 use super::{ScriptLine, ScriptReplica, check, command, format_reply};
 
 impl ScriptReplica {

@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use muster_proto::muster::log::v1::{Caller, Command, Reply, caller::Who, command::Kind, reply};
+use muster_log::caller::Who;
+use muster_log::command::Kind;
+use muster_log::{Caller, Command, Reply, reply};
+use muster_state::auth::principal::ROOT;
+use muster_state::{LogTime, State, level};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::super::auth::principal::ROOT;
-use super::super::{LogTime, State, level};
 use super::{ScriptReplica, command};
 
 const SEEDS: u64 = 20;

@@ -1,9 +1,9 @@
 //! Revocation of tokens: single ones, and all tokens of a principal with one entry.
 
 use expect_test::{Expect, expect};
-use muster_proto::muster::log::v1::{RevocationRecords, record};
+use muster_log::{RevocationRecords, record};
+use muster_state::{LogTime, State, invariants, limits};
 
-use super::super::{LogTime, State, invariants, limits};
 use super::auth_commands::AUTH_ON;
 use super::{ScriptReplica, command};
 
@@ -433,7 +433,7 @@ fn snapshot_requires_revocations_before_tokens() {
     }
     replica.run_line("revoke-of robot:a once=1 as=root");
     let good: Vec<_> = replica.state.records().collect();
-    let place = |records: &[muster_proto::muster::log::v1::Record]| {
+    let place = |records: &[muster_log::Record]| {
         records.iter().position(|it| matches!(it.kind, Some(record::Kind::Revocations(_)))).unwrap()
     };
     let mut late = good.clone();

@@ -1,12 +1,12 @@
 //! Sessions, assertions, wrong passwords and devices.
 
-use muster_proto::muster::log::v1::{
+use expect_test::expect;
+use muster_log::command::Kind;
+use muster_log::{
     AcceptAssertion, AssertionRecord, ConsoleSession, CountWrongPassword, DenyDeviceLogin,
     DeviceLogin, EndConsoleSession, EndSessions, Person, StartConsoleSession, StartDeviceLogin,
-    UnlockPassword, command::Kind,
+    UnlockPassword,
 };
-
-use expect_test::expect;
 
 use super::grants::{check, check_at_level};
 use super::{ScriptLine, token_digest};

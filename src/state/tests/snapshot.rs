@@ -1,8 +1,8 @@
-use muster_proto::muster::log::v1::{Record, record};
+use muster_log::{Record, record};
+use muster_state::snapshot::StateLoadError;
+use muster_state::{State, level};
 use prost::Message as _;
 
-use super::super::snapshot::StateLoadError;
-use super::super::{State, level};
 use super::ScriptReplica;
 
 fn replica_with_data() -> ScriptReplica {

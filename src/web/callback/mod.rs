@@ -8,6 +8,11 @@ use std::sync::Arc;
 use actix_web::http::header::RETRY_AFTER;
 use actix_web::web::{self, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse};
+use muster_base::net::rate_limits::Limit;
+use muster_replica::CallError;
+use muster_server::context::ServerContext;
+use muster_server::local_api::LocalApi;
+use muster_server::login::{AuthorizationResponse, LoginFlow, LoginFlowError, LoginOutcome};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 
@@ -16,11 +21,6 @@ use super::page::security_headers;
 use super::server::{client_addresses, get_or_head};
 use super::workers::{Pages, Routes};
 use super::{console, json_api};
-use crate::api::LocalApi;
-use crate::context::ServerContext;
-use crate::identity::login::{AuthorizationResponse, LoginFlow, LoginFlowError, LoginOutcome};
-use crate::net::rate_limits::Limit;
-use crate::replica::CallError;
 
 /// The same path as in Pachyderm.
 pub(super) const PATH: &str = "/authorization-code/callback";

@@ -4,7 +4,7 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::{ACCEPT, ContentType};
 use actix_web::{HttpRequest, HttpResponse};
 
-use crate::web::page::Message;
+use crate::page::Message;
 
 const START_AGAIN: &str = "Start again from your terminal or application.";
 const RELOAD_LATER: &str =

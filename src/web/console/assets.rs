@@ -7,7 +7,7 @@ use actix_web::{HttpRequest, HttpResponse};
 use sha2::{Digest as _, Sha256};
 
 use super::download::compressed;
-use crate::web::theme::theme;
+use crate::theme::theme;
 
 /// htmx 4.0.1, `dist/htmx.min.js` of the npm package `htmx.org`. Its license is beside it.
 const HTMX: &str = include_str!("assets/htmx.min.js");

@@ -3,10 +3,10 @@
 use actix_web::http::header::{HeaderValue, SET_COOKIE};
 use actix_web::{HttpRequest, HttpResponse};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
+use muster_server::context::ServerContext;
 
-use crate::context::ServerContext;
-use crate::web::cookies::{YEAR_SECONDS, find, header};
-use crate::web::server::is_https;
+use crate::cookies::{YEAR_SECONDS, find, header};
+use crate::server::is_https;
 
 #[derive(Clone, Copy)]
 pub(super) enum Cookie {

@@ -6,12 +6,11 @@ use askama::Template;
 use futures::future::LocalBoxFuture;
 use tonic::Status;
 
-use super::Outcome;
 use super::command::Command;
 use super::frame::Frame;
-use super::problem;
 use super::visit::Visit;
-use crate::web::http_status;
+use super::{Outcome, problem};
+use crate::http_status;
 
 #[derive(Template)]
 #[template(path = "console/form.html")]

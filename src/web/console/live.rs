@@ -7,12 +7,12 @@ use std::time::Duration;
 use actix_web::HttpResponse;
 use bytes::Bytes;
 use futures::stream;
+use muster_server::context::ServerContext;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::Outcome;
 use super::visit::{Visit, is_confirmed};
-use crate::context::ServerContext;
 
 /// A page is updated at most this often.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

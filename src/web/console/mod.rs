@@ -21,6 +21,8 @@ use actix_web::middleware::DefaultHeaders;
 use actix_web::web::{self, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse, guard};
 use futures::future::LocalBoxFuture;
+use muster_server::context::ServerContext;
+use muster_server::local_api::LocalApi;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
@@ -36,8 +38,6 @@ use self::visit::Visit;
 use super::cross_site;
 use super::page::Message;
 use super::server::{FORM_TIMEOUT, get_or_head};
-use crate::api::LocalApi;
-use crate::context::ServerContext;
 
 pub(super) const PREFIX: &str = "/console";
 

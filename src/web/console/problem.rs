@@ -3,8 +3,12 @@
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
 use askama::Template;
-use muster_proto::auth_v2::Permission;
-use muster_proto::muster::log::v1::RejectionKind;
+use muster_log::RejectionKind;
+use muster_pachyderm::auth_v2::Permission;
+use muster_replica::status::rejection;
+use muster_state::access::AccessRule;
+use muster_state::auth::roles::ROLES;
+use muster_state::rpcs::{RPCS, Rpc};
 use tonic::{Code, Status};
 
 use super::Outcome;
@@ -12,12 +16,8 @@ use super::command::Command;
 use super::frame::Frame;
 use super::text::sentence;
 use super::visit::Visit;
-use crate::api;
-use crate::state::access::AccessRule;
-use crate::state::auth::roles::ROLES;
-use crate::state::rpcs::{RPCS, Rpc};
-use crate::web::http_status;
-use crate::web::page::{Message, form_policy};
+use crate::http_status;
+use crate::page::{Message, form_policy};
 
 #[derive(Template)]
 #[template(path = "console/problem.html")]
@@ -50,7 +50,7 @@ pub(super) fn explain(visit: &Visit, status: &Status) -> String {
             if visit.is_post() { change } else { "" }
         );
     }
-    match api::rejection(status) {
+    match rejection(status) {
         Some(it) if it.kind() == RejectionKind::NotAuthorized => {
             let needed = it.permissions.iter().filter_map(|it| Permission::try_from(*it).ok());
             let roles = ROLES.into_iter().filter(|role| needed.clone().all(|it| role.permits(it)));
@@ -84,8 +84,5 @@ pub(super) fn outdated_form(visit: &Visit) -> HttpResponse {
 
 /// A page that shows nothing of the console.
 pub(super) fn bare(message: &Message<'_>) -> HttpResponse {
-    crate::web::page::render(
-        HttpResponse::build(message.status).insert_header(form_policy()),
-        message,
-    )
+    crate::page::render(HttpResponse::build(message.status).insert_header(form_policy()), message)
 }

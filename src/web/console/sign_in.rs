@@ -5,28 +5,28 @@ use std::time::Duration;
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse};
 use askama::Template;
-use muster_proto::auth_v2::api_client::ApiClient as AuthClient;
-use muster_proto::auth_v2::{
+use muster_base::secrets::entropy;
+use muster_log::{Context, Internal};
+use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
+use muster_pachyderm::auth_v2::{
     AuthenticateRequest, GetOidcLoginRequest, RevokeAuthTokenRequest, WhoAmIRequest,
 };
-use muster_proto::muster::log::v1::{Context, Internal};
-use muster_proto::muster::v1::StatusRequest;
-use muster_proto::muster::v1::replica_client::ReplicaClient;
-use openidconnect::url::Url;
+use muster_proto::v1::StatusRequest;
+use muster_proto::v1::replica_client::ReplicaClient;
+use muster_replica::{Call, CallOrigin};
+use muster_server::context::ServerContext;
+use muster_server::login::console_sessions::{ConsoleSessions, SessionKind};
+use muster_state::level::Feature;
 use tokio::time::Instant;
 use tonic::Status;
+use url::Url;
 
 use super::Outcome;
 use super::cookies::{Cookie, Cookies};
 use super::problem::explain;
 use super::visit::{Visit, caller, own_page, redirect, url};
-use crate::context::ServerContext;
-use crate::identity::login::console_sessions::{ConsoleSessions, SessionKind};
-use crate::replica::{Call, CallOrigin};
-use crate::secrets::entropy;
-use crate::state::level::Feature;
-use crate::web::http_status;
-use crate::web::server::client_addresses;
+use crate::http_status;
+use crate::server::client_addresses;
 
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 const LINK_INVALID: &str = "this link was used already or has expired: run muster console again";
@@ -166,7 +166,7 @@ fn other_callback_origin(visit: &Visit) -> Option<String> {
 }
 
 /// The response to a successful callback, if this browser has started the login in the console.
-pub(in crate::web) fn continue_login(
+pub(crate) fn continue_login(
     server: &'static ServerContext,
     request: &HttpRequest,
     state: &str,

@@ -3,13 +3,13 @@
 use std::fmt;
 
 use askama::filters::HtmlSafe;
-use muster_proto::muster::v1::ClusterState;
+use muster_proto::v1::ClusterState;
+use muster_state::auth::principal::USER_PREFIX;
 use muster_text::format_duration;
+use muster_views::fleet::rfc3339;
 use prost_types::Timestamp;
 
 use super::visit::{Visit, url};
-use crate::fleet::display::rfc3339;
-use crate::state::auth::principal::USER_PREFIX;
 
 /// A `<time>` element with the exact time as its title; a dash if there is no time.
 #[derive(Clone, Debug, Default)]

@@ -7,24 +7,24 @@ use actix_web::http::header::{ContentType, LOCATION, SET_COOKIE};
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpRequest, HttpResponse};
 use askama::Template;
-use muster_proto::muster::log::v1::caller::Who;
-use muster_proto::muster::log::v1::{Caller, RejectionKind};
-use muster_proto::muster::v1::fleet_client::FleetClient;
-use muster_proto::muster::v1::incident_client::IncidentClient;
-use muster_proto::muster::v1::replica_client::ReplicaClient;
-use openidconnect::url::form_urlencoded;
+use muster_base::net::metadata::TOKEN;
+use muster_base::secrets::entropy;
+use muster_log::caller::Who;
+use muster_log::{Caller, RejectionKind};
+use muster_proto::v1::fleet_client::FleetClient;
+use muster_proto::v1::incident_client::IncidentClient;
+use muster_proto::v1::replica_client::ReplicaClient;
+use muster_server::context::ServerContext;
+use muster_server::local_api::{LocalApi, LocalChannel};
+use muster_server::login::console_sessions::{ConsoleSessions, OpenSession};
+use muster_state::{State, rpcs, secret};
 use tokio::time::Instant;
 use tonic::codegen::http::HeaderValue;
+use url::form_urlencoded;
 
 use super::cookies::{Cookie, Cookies};
 use super::download::compressed;
-use crate::api::{LocalApi, LocalChannel};
-use crate::context::ServerContext;
-use crate::identity::login::console_sessions::{ConsoleSessions, OpenSession};
-use crate::net::metadata::TOKEN;
-use crate::secrets::entropy;
-use crate::state::{State, rpcs, secret};
-use crate::web::cross_site;
+use crate::cross_site;
 
 /// A page waits this long for a quorum, so that an election goes unnoticed.
 pub(super) const QUORUM_TIMEOUT: Duration = Duration::from_secs(4);

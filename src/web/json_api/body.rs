@@ -7,13 +7,13 @@ use actix_web::http::header::CONTENT_ENCODING;
 use actix_web::web::Payload;
 use actix_web::{HttpMessage as _, HttpRequest};
 use futures::StreamExt as _;
+use muster_base::net::rate_limits::retry;
+use muster_state::limits::REQUEST_BYTES_MAX;
+use muster_state::rpcs::Rpc;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::Status;
 
 use super::error::ApiError;
-use crate::net::rate_limits::retry;
-use crate::state::limits::REQUEST_BYTES_MAX;
-use crate::state::rpcs::Rpc;
 
 /// JSON is longer than protobuf, to which the limit of the RPC applies afterwards.
 const JSON_FACTOR: usize = 2;

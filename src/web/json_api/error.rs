@@ -9,7 +9,7 @@ use serde_json::json;
 use tonic::Status;
 
 use super::headers;
-use crate::web::http_status;
+use crate::http_status;
 
 #[derive(Debug)]
 pub(super) struct ApiError {

@@ -2,6 +2,7 @@
 
 use actix_web::http::header::AUTHORIZATION;
 use actix_web::{HttpRequest, HttpResponseBuilder};
+use muster_base::net::metadata::{TOKEN, WARNINGS};
 use muster_text::go_duration;
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use tonic::Status;
@@ -9,8 +10,7 @@ use tonic::codegen::http::{HeaderMap, HeaderName, HeaderValue};
 use tonic::metadata::MetadataMap;
 
 use super::error::ApiError;
-use crate::net::metadata::{TOKEN, WARNINGS};
-use crate::web::cross_site;
+use crate::cross_site;
 
 pub(super) const TIMEOUT: &str = "muster-timeout";
 pub(super) const WARNING: &str = "muster-warning";

@@ -108,11 +108,11 @@ fn invalid_field(descriptor: &MessageDescriptor, value: &Value) -> Option<String
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::web::json_api::methods;
+    use crate::json_api::methods;
 
     #[test]
     fn nesting_that_a_service_cannot_decode_is_refused() {
-        use muster_proto::identity_v2::CreateIdpConnectorRequest;
+        use muster_pachyderm::identity_v2::CreateIdpConnectorRequest;
         let input =
             methods::find("/identity_v2.API/CreateIDPConnector").unwrap().descriptor.input();
         let results = (1..140).map(|depth| {

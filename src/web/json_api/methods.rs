@@ -2,10 +2,10 @@
 
 use std::sync::LazyLock;
 
+use muster_state::rpcs::{RPCS, Rpc};
 use prost_reflect::{DescriptorError, DescriptorPool, MethodDescriptor};
 
 use super::PREFIX;
-use crate::state::rpcs::{RPCS, Rpc};
 
 pub(super) struct Method {
     pub(super) rpc: &'static Rpc,

@@ -19,6 +19,8 @@ use actix_web::http::header::{self, ContentType};
 use actix_web::middleware::DefaultHeaders;
 use actix_web::web::{self, Payload, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse};
+use muster_server::context::ServerContext;
+use muster_server::local_api::LocalApi;
 use serde_json::json;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -26,8 +28,6 @@ use tonic::codegen::http::uri::PathAndQuery;
 use self::codec::Encoded;
 use self::error::ApiError;
 use super::cross_site;
-use crate::api::LocalApi;
-use crate::context::ServerContext;
 
 pub(super) const PREFIX: &str = "/api";
 const DOCUMENT_PATH: &str = "/openapi.json";

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use muster_state::access::AccessRule;
+use muster_state::limits::REQUEST_ID_BYTES_MAX;
 use serde_json::{Map, Value, json};
 
 use super::headers::{TIMEOUT, WARNING};
 use super::methods::{self, Method};
 use super::schemas::{Schemas, comment, described, reference};
-use crate::state::access::AccessRule;
-use crate::state::limits::REQUEST_ID_BYTES_MAX;
 
 pub(super) const USAGE: &str = "Each RPC of Muster is a POST with `Content-Type: application/json` \
     and the JSON mapping of protobuf. While auth is on, send `Authorization: Bearer TOKEN`.";

@@ -1,16 +1,15 @@
 //! Gauges computed from the state for each scrape. The `muster-cluster` crate sets the Raft gauges.
 
 use metrics::gauge;
+use muster_base::runtime::telemetry::to_f64;
+use muster_fleet::gauges::FleetGauges;
+use muster_replica::{Problem, Reader};
+use muster_state::State;
+use muster_state::license::effective_expiry;
+use muster_state::notifications::queue_len;
 use prost_types::Timestamp;
 
-use crate::fleet::gauges::FleetGauges;
-use crate::replica::{Problem, Reader};
-use crate::runtime::telemetry::to_f64;
-use crate::state::State;
-use crate::state::license::effective_expiry;
-use crate::state::notifications::queue_len;
-
-/// Sets all gauges, except for those of [`crate::fleet::gauges::scan`]: the cost does not depend on
+/// Sets all gauges, except for those of [`muster_fleet::gauges::scan`]: the cost does not depend on
 /// the number of clusters.
 pub(super) fn update_gauges(reader: &Reader, fleet: &FleetGauges) {
     let is_current = reader.has_caught_up();

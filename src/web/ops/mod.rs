@@ -10,13 +10,13 @@ use std::time::Duration;
 use actix_web::dev::Server;
 use actix_web::web::{self, ServiceConfig};
 use actix_web::{App, HttpRequest, HttpResponse, HttpServer};
+use muster_base::net::connection_limits::Connections;
+use muster_base::runtime::watchdog::RuntimeWatchdog;
+use muster_fleet::gauges::FleetGauges;
+use muster_replica::{Reader, Replica};
 use parking_lot::Mutex;
 
 use super::server::get_or_head;
-use crate::fleet::gauges::FleetGauges;
-use crate::net::connection_limits::Connections;
-use crate::replica::{Reader, Replica};
-use crate::runtime::watchdog::RuntimeWatchdog;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -2,9 +2,9 @@
 //! one browser are independent.
 
 use actix_web::http::header::HeaderMap;
+use muster_identity::issuer::Issuer;
 
-use crate::identity::provider::issuer::Issuer;
-use crate::web::cookies::{YEAR_SECONDS, all, find, header};
+use crate::cookies::{YEAR_SECONDS, all, find, header};
 
 const PREFIX: &str = "muster-login-";
 /// Additional prefix, with which browsers restrict a cookie to this host and to HTTPS.

@@ -7,8 +7,7 @@ use actix_web::http::Method;
 use actix_web::http::header::{self, HeaderValue};
 use actix_web::middleware::Next;
 use actix_web::{Error, HttpMessage as _, HttpResponse};
-
-use crate::identity::provider::ProviderView;
+use muster_server::provider::ProviderView;
 
 /// For any origin.
 const DOCUMENTS: [&str; 2] = ["/.well-known/openid-configuration", "/keys"];

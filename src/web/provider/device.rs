@@ -2,12 +2,12 @@
 
 use actix_web::HttpResponse;
 use actix_web::http::StatusCode;
-use muster_proto::muster::log::v1::DeviceLogin;
+use muster_log::DeviceLogin;
 
 use super::login::{add_cookie, mark_as_stale, too_many};
 use super::pages::{self, DeviceCodeForm, DeviceConfirmation};
 use super::request::ProviderRequest;
-use crate::web::page::{form_policy, render};
+use crate::page::{form_policy, render};
 
 impl ProviderRequest {
     /// `/device`: asks for the user code, and then for a confirmation. A link from another person

@@ -3,22 +3,22 @@
 use actix_web::http::header::{HeaderName, LOCATION, RETRY_AFTER, SET_COOKIE};
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpResponse, Route};
-use openidconnect::url::Url;
+use muster_base::net::rate_limits::Limit;
+use muster_identity::connectors::BrowserRequest;
+use muster_server::provider::authorization_request::{
+    AuthorizationRejection, AuthorizationRequest, Parameters, RequestError,
+};
+use muster_server::provider::{
+    CallbackOutcome, LoginError, PendingLogin, SIGNED_OUT, SignedIn, StartedTransaction,
+};
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
 use tracing::Instrument as _;
+use url::Url;
 
 use super::cookies::{self, Cookie};
 use super::pages::{self, ConnectorSelection, PasswordForm, RequestForm};
 use super::request::ProviderRequest;
-use crate::identity::connectors::BrowserRequest;
-use crate::identity::provider::authorization_request::{
-    AuthorizationRejection, AuthorizationRequest, Parameters, RequestError,
-};
-use crate::identity::provider::{
-    CallbackOutcome, LoginError, PendingLogin, SIGNED_OUT, SignedIn, StartedTransaction,
-};
-use crate::net::rate_limits::Limit;
-use crate::web::page::{Message, form_policy, render, submitting_form_policy};
+use crate::page::{Message, form_policy, render, submitting_form_policy};
 
 const FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 /// Characters that are encoded in a segment of a path.

@@ -2,14 +2,14 @@
 
 use actix_web::HttpResponse;
 use actix_web::http::{Method, StatusCode};
+use muster_server::provider::SIGNED_OUT;
+use muster_server::provider::logout::LogoutError;
 
 use super::cookies::Cookie;
 use super::login::{add_cookie, mark_as_stale, redirect};
 use super::pages::{self, LogoutForm};
 use super::request::ProviderRequest;
-use crate::identity::provider::SIGNED_OUT;
-use crate::identity::provider::logout::LogoutError;
-use crate::web::page::{form_policy, render};
+use crate::page::{form_policy, render};
 
 impl ProviderRequest {
     /// `/logout`. Ends the session of the application's ID token at once, and another one of this

@@ -18,14 +18,14 @@ use actix_web::http::header::{CACHE_CONTROL, ContentType};
 use actix_web::middleware::from_fn;
 use actix_web::web::{self, ServiceConfig};
 use actix_web::{HttpResponse, Resource, Route, Scope, guard};
+use muster_server::context::ServerContext;
+use muster_server::provider::discovery;
 use tokio::time::Instant;
 
 use self::request::{ProviderRequest, ServerState, read_form, strip_issuer_path};
 use super::page::security_headers;
 use super::server::get_or_head;
 use super::workers::{Pages, Routes};
-use crate::context::ServerContext;
-use crate::identity::provider::discovery;
 
 /// For the generation of the first signing key.
 const KEY_TIMEOUT: Duration = Duration::from_secs(5);

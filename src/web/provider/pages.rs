@@ -2,13 +2,13 @@
 
 use actix_web::http::StatusCode;
 use askama::Template;
-use muster_proto::muster::log::v1::{DeviceLogin, RejectionKind};
+use muster_identity::connectors::ConnectorError;
+use muster_log::{DeviceLogin, RejectionKind};
+use muster_replica::CallError;
+use muster_server::provider::LoginError;
+use muster_server::provider::authorization_request::{AuthorizationRejection, RequestError};
 
-use crate::identity::connectors::ConnectorError;
-use crate::identity::provider::LoginError;
-use crate::identity::provider::authorization_request::{AuthorizationRejection, RequestError};
-use crate::replica::CallError;
-use crate::web::page::Message;
+use crate::page::Message;
 
 #[derive(Template)]
 #[template(path = "connector_selection.html")]

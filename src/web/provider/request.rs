@@ -12,23 +12,23 @@ use actix_web::http::header::{HeaderValue, STRICT_TRANSPORT_SECURITY, USER_AGENT
 use actix_web::http::{ConnectionType, Method, StatusCode, Uri};
 use actix_web::middleware::Next;
 use actix_web::{Error, FromRequest, HttpMessage as _, HttpRequest, HttpResponse, web};
-use muster_proto::muster::log::v1::caller::Who;
-use muster_proto::muster::log::v1::{Anonymous, Caller, Context, ServedCall};
+use muster_base::net::rate_limits::{Limit, SecretAttempt, display_network};
+use muster_base::secrets::entropy;
+use muster_identity::issuer::Issuer;
+use muster_log::caller::Who;
+use muster_log::{Anonymous, Caller, Context, ServedCall};
+use muster_replica::CallOrigin;
+use muster_server::actors::audit::LoginProblem;
+use muster_server::context::ServerContext;
+use muster_server::provider::authorization_request::Parameters;
+use muster_server::provider::{Provider, ProviderView, Visitor};
+use muster_state::secret::{is_same, token_digest};
 use tokio::time::Instant;
 
 use super::cookies::Cookie;
 use super::pages;
-use crate::actors::audit::LoginProblem;
-use crate::context::ServerContext;
-use crate::identity::provider::authorization_request::Parameters;
-use crate::identity::provider::issuer::Issuer;
-use crate::identity::provider::{Provider, ProviderView, Visitor};
-use crate::net::rate_limits::{Limit, SecretAttempt, display_network};
-use crate::replica::CallOrigin;
-use crate::secrets::entropy;
-use crate::state::secret::{is_same, token_digest};
-use crate::web::page::Message;
-use crate::web::server::{Encrypted, FORM_TIMEOUT, client_addresses, is_from_trusted_proxy};
+use crate::page::Message;
+use crate::server::{Encrypted, FORM_TIMEOUT, client_addresses, is_from_trusted_proxy};
 
 const FORM_BYTES_MAX: usize = 64 << 10;
 /// A SAML response with certificates and a thousand groups.

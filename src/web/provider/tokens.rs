@@ -6,12 +6,12 @@ use std::time::Duration;
 use actix_web::http::StatusCode;
 use actix_web::http::header::{AUTHORIZATION, PRAGMA, RETRY_AFTER, WWW_AUTHENTICATE};
 use actix_web::{HttpResponse, HttpResponseBuilder};
+use muster_base::net::rate_limits::Limit;
+use muster_server::provider::{TokenError, TokenRequest};
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::request::ProviderRequest;
-use crate::identity::provider::{TokenError, TokenRequest};
-use crate::net::rate_limits::Limit;
 
 /// For one request. Shorter than the timeout of applications, which is 3.5 s for some, so that they
 /// receive the error and can retry.

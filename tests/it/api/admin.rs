@@ -1,9 +1,9 @@
 //! Identity, version and health of a server, and its configuration from the environment.
 
 use expect_test::expect;
-use muster_proto::admin_v2::InspectClusterRequest;
-use muster_proto::pfs_v2::Project;
-use muster_proto::versionpb_v2::Version;
+use muster_pachyderm::admin_v2::InspectClusterRequest;
+use muster_pachyderm::pfs_v2::Project;
+use muster_pachyderm::versionpb_v2::Version;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 

@@ -1,10 +1,9 @@
 //! Connections without complete or valid requests: they are closed and do not affect other clients.
 
-use std::fs;
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};

@@ -4,10 +4,10 @@ use std::fs;
 use std::future::poll_fn;
 
 use http_body_util::{BodyExt as _, Full};
-use muster_proto::auth_v2::ModifyMembersRequest;
-use muster_proto::license_v2::{AddClusterRequest, ListClustersRequest, UpdateClusterRequest};
-use muster_proto::muster::v1::ListAuditRequest;
-use muster_proto::muster::v1::audit_client::AuditClient;
+use muster_pachyderm::auth_v2::ModifyMembersRequest;
+use muster_pachyderm::license_v2::{AddClusterRequest, ListClustersRequest, UpdateClusterRequest};
+use muster_proto::v1::ListAuditRequest;
+use muster_proto::v1::audit_client::AuditClient;
 use tonic::codec::CompressionEncoding;
 use tonic::codegen::{Bytes, Service as _, http};
 use tonic::{Code, Request, Status};

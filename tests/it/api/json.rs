@@ -1,6 +1,6 @@
 //! The JSON API, and the links of notifications to the console.
 
-use muster::state::rpcs::RPCS;
+use muster_state::rpcs::RPCS;
 use serde_json::{Value, json};
 
 use super::json_client::{JSON, Server};
@@ -51,7 +51,7 @@ async fn every_rpc_is_documented_and_has_the_denials_and_audit_records_of_grpc()
         (&expiring, 401, "TOKEN_EXPIRED"),
         (&robot, 403, "NOT_AUTHORIZED"),
     ] {
-        let request = with_token(muster_proto::license_v2::ListClustersRequest {}, token);
+        let request = with_token(muster_pachyderm::license_v2::ListClustersRequest {}, token);
         let grpc = client.license.clone().list_clusters(request).await.unwrap_err();
         let response = server.call("license_v2.API/ListClusters", token, "");
         assert_eq!(response.head.contains("www-authenticate: Bearer"), status == 401);

@@ -1,8 +1,8 @@
 //! What one cluster reports does not use up the labels of metrics.
 
-use muster::fleet::heartbeat_metadata::insert_report;
-use muster_proto::license_v2::HeartbeatRequest;
-use muster_proto::muster::v1::AgentReport;
+use muster_pachyderm::license_v2::HeartbeatRequest;
+use muster_proto::v1::AgentReport;
+use muster_types::heartbeat_metadata::insert_report;
 use tonic::Request;
 
 use crate::support::replicas::Replicas;

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use http_body_util::StreamBody;
-use muster::state::access::AccessRule;
-use muster::state::rpcs::{RPCS, Rpc};
-use muster_proto::auth_v2::{
+use muster_pachyderm::auth_v2::{
     AuthenticateRequest, GetOidcLoginRequest, OidcConfig, SetConfigurationRequest, WhoAmIRequest,
 };
-use muster_proto::google::rpc::{RetryInfo, Status as Details};
-use muster_proto::license_v2::HeartbeatRequest;
+use muster_pachyderm::google::rpc::{RetryInfo, Status as Details};
+use muster_pachyderm::license_v2::HeartbeatRequest;
+use muster_state::access::AccessRule;
+use muster_state::rpcs::{RPCS, Rpc};
 use prost::Message as _;
 use prost_types::FileDescriptorSet;
 use tokio::task::JoinSet;
@@ -27,11 +27,9 @@ use crate::support::auth::{
 };
 use crate::support::authority::code;
 use crate::support::client::Client;
-use crate::support::http;
 use crate::support::mock_oidc_provider::MockOidcProvider;
-use crate::support::ports;
 use crate::support::replicas::{Replicas, Setup};
-use crate::support::wait;
+use crate::support::{http, ports, wait};
 
 const MEMBER: &str = "grpc://member:30650";
 const ID_OR_SECRET_INVALID: &str = "cluster ID or secret is not valid";

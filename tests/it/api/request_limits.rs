@@ -1,8 +1,8 @@
 //! Requests that change or search many clusters: their limits, dry runs and failures.
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use muster_proto::muster::v1::fleet_client::FleetClient;
-use muster_proto::muster::v1::{ClusterFilter, EventsRequest, ListRequest, SetAttributesRequest};
+use muster_proto::v1::fleet_client::FleetClient;
+use muster_proto::v1::{ClusterFilter, EventsRequest, ListRequest, SetAttributesRequest};
 use tonic::Code;
 use tonic::codec::CompressionEncoding;
 

@@ -7,9 +7,9 @@ use std::net::TcpStream;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
-use muster_proto::muster::v1::console_client::ConsoleClient;
-use muster_proto::muster::v1::fleet_client::FleetClient;
-use muster_proto::muster::v1::{CreateConsoleLinkRequest, WatchRequest};
+use muster_proto::v1::console_client::ConsoleClient;
+use muster_proto::v1::fleet_client::FleetClient;
+use muster_proto::v1::{CreateConsoleLinkRequest, WatchRequest};
 use tonic::body::Body;
 use tonic::codegen::Service as _;
 use tonic::codegen::http::{Request, Response};

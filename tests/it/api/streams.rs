@@ -4,10 +4,10 @@
 use std::fs;
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use muster_proto::auth_v2::RevokeAuthTokenRequest;
-use muster_proto::muster::v1::audit_client::AuditClient;
-use muster_proto::muster::v1::fleet_client::FleetClient;
-use muster_proto::muster::v1::{EventsRequest, ExportAuditRequest, WatchRequest, WatchResponse};
+use muster_pachyderm::auth_v2::RevokeAuthTokenRequest;
+use muster_proto::v1::audit_client::AuditClient;
+use muster_proto::v1::fleet_client::FleetClient;
+use muster_proto::v1::{EventsRequest, ExportAuditRequest, WatchRequest, WatchResponse};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 

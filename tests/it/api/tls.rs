@@ -4,16 +4,15 @@ use std::fs;
 use std::path::Path;
 
 use base64::Engine as _;
-use muster_proto::identity_v2::{IdentityServerConfig, SetIdentityServerConfigRequest};
+use muster_pachyderm::identity_v2::{IdentityServerConfig, SetIdentityServerConfigRequest};
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint};
 
 use crate::support::auth::{ROOT_TOKEN, activate_auth, with_token};
 use crate::support::authority::code;
 use crate::support::cli::Cli;
 use crate::support::client::Client;
-use crate::support::http;
 use crate::support::replicas::{Replicas, Setup};
-use crate::support::wait;
+use crate::support::{http, wait};
 
 #[tokio::test]
 async fn replica_with_a_certificate_of_another_ca_cannot_join() {

@@ -1,8 +1,8 @@
 //! Which calls the audit log records, what it says of them, and which records it keeps.
 
-use muster_proto::license_v2::{AddClusterRequest, GetActivationCodeRequest};
-use muster_proto::muster::v1::membership_client::MembershipClient;
-use muster_proto::muster::v1::{
+use muster_pachyderm::license_v2::{AddClusterRequest, GetActivationCodeRequest};
+use muster_proto::v1::membership_client::MembershipClient;
+use muster_proto::v1::{
     ConfigureMembershipRequest, DiagnosticsRequest, LeaderPreference, RaftTimeouts,
 };
 use serde_json::Value;
@@ -77,7 +77,7 @@ async fn no_role_displaces_the_records_of_others() {
     assert_eq!(resources(&cli, "AddCluster")[..2], ["cluster:c99", "cluster:c98"]);
     assert!(cli.ok(&["audit", "verify"]).starts_with("verified 30 records"));
 
-    let save = with_token(muster_proto::muster::v1::SaveSnapshotRequest {}, ROOT_TOKEN);
+    let save = with_token(muster_proto::v1::SaveSnapshotRequest {}, ROOT_TOKEN);
     client.replica.clone().save_snapshot(save).await.unwrap();
     replicas.restart(0);
     assert_eq!(resources(&cli, "ModifyRoleBinding"), binding);

@@ -3,16 +3,18 @@
 use std::fs;
 use std::path::Path;
 
-use muster::state::rpcs::RPCS;
-use muster_proto::auth_v2::{
+use muster_pachyderm::auth_v2::{
     ExtractAuthTokensRequest, GetRobotTokenRequest, SetConfigurationRequest,
 };
-use muster_proto::license_v2::{AddClusterRequest, GetActivationCodeRequest, ListClustersRequest};
-use muster_proto::muster::v1::membership_client::MembershipClient;
-use muster_proto::muster::v1::{
+use muster_pachyderm::license_v2::{
+    AddClusterRequest, GetActivationCodeRequest, ListClustersRequest,
+};
+use muster_proto::v1::membership_client::MembershipClient;
+use muster_proto::v1::{
     ConfigureMembershipRequest, GroupStatusRequest, JoinRequest, MintJoinTokenRequest,
     PromoteRequest, RemoveRequest, SaveSnapshotRequest,
 };
+use muster_state::rpcs::RPCS;
 use serde_json::Value;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;

@@ -1,12 +1,12 @@
 //! Access of each kind of caller to each RPC, and rejected requests.
 
-use muster::state::access::AccessRule;
-use muster::state::auth::roles::ROLES;
-use muster::state::rpcs::RPCS;
-use muster_proto::auth_v2::{
+use muster_pachyderm::auth_v2::{
     AuthorizeRequest, ModifyRoleBindingRequest, Resource, RestoreAuthTokenRequest,
     RevokeAuthTokenRequest, TokenInfo, WhoAmIRequest,
 };
+use muster_state::access::AccessRule;
+use muster_state::auth::roles::ROLES;
+use muster_state::rpcs::RPCS;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Channel;

@@ -1,11 +1,11 @@
 //! Repeated, interrupted and misdirected activations, which must not lock out any cluster.
 
-use muster_proto::admin_v2::ClusterInfo;
-use muster_proto::auth_v2::{
+use muster_pachyderm::admin_v2::ClusterInfo;
+use muster_pachyderm::auth_v2::{
     ActivateResponse, GetConfigurationResponse, OidcConfig, SetConfigurationRequest,
 };
-use muster_proto::identity_v2::{IdentityServerConfig, OidcClient};
-use muster_proto::license_v2::HeartbeatRequest;
+use muster_pachyderm::identity_v2::{IdentityServerConfig, OidcClient};
+use muster_pachyderm::license_v2::HeartbeatRequest;
 use tonic::Code;
 
 use crate::support::auth::{ROOT_TOKEN, owned, root_cli};

@@ -1,7 +1,7 @@
 //! Access ends when a user leaves a group, gets a new password, or has all tokens revoked.
 
-use muster::runtime::clock::{Clock as _, SystemClock};
-use muster_proto::auth_v2::{
+use muster_base::runtime::clock::{Clock as _, SystemClock};
+use muster_pachyderm::auth_v2::{
     AuthenticateRequest, GetOidcLoginRequest, ModifyMembersRequest, OidcConfig,
     SetConfigurationRequest,
 };

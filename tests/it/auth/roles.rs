@@ -3,7 +3,7 @@
 use std::fs;
 
 use futures::future::join_all;
-use muster_proto::auth_v2::{
+use muster_pachyderm::auth_v2::{
     ActivateRequest, AuthorizeRequest, DeactivateRequest, GetConfigurationRequest,
     GetPermissionsForPrincipalRequest, GetPermissionsRequest, GetRoleBindingRequest,
     GetUsersRequest, ModifyMembersRequest, OidcConfig, Permission, RevokeAuthTokenRequest,
@@ -229,7 +229,7 @@ async fn expired_license_locks_out_all_but_administrators_and_pipelines() {
     let client = replicas.client(0);
     let token = create_robot_token(&client, "r", 0).await;
     restore(&client, token_info("pipeline:default/edges", "a-pipeline-token", None)).await.unwrap();
-    let request = muster_proto::license_v2::ActivateRequest {
+    let request = muster_pachyderm::license_v2::ActivateRequest {
         activation_code: code(),
         expires: Some(timestamp(1_600_000_000)),
     };

@@ -1,12 +1,12 @@
 //! Auth tokens: expiry, revocation, extract and restore.
 
 use futures::StreamExt as _;
-use muster::runtime::clock::{Clock as _, SystemClock};
-use muster_proto::auth_v2::{
+use muster_base::runtime::clock::{Clock as _, SystemClock};
+use muster_pachyderm::auth_v2::{
     DeleteExpiredAuthTokensRequest, ExtractAuthTokensRequest, GetRobotTokenRequest,
     RevokeAuthTokenRequest, RevokeAuthTokensForUserRequest, TokenInfo,
 };
-use muster_proto::license_v2;
+use muster_pachyderm::license_v2;
 use prost_types::Timestamp;
 use tokio::task::JoinSet;
 use tonic::{Code, Status};

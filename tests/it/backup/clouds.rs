@@ -8,7 +8,7 @@ use aws_lc_rs::encoding::AsDer as _;
 use aws_lc_rs::rsa::{KeyPair, KeySize};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
-use muster::backup::BackupName;
+use muster_backup::BackupName;
 use serde_json::json;
 use sha2::{Digest as _, Sha256};
 

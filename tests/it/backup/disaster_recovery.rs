@@ -7,7 +7,7 @@
 use std::fs;
 use std::path::Path;
 
-use muster_proto::muster::v1::restore_client::RestoreClient;
+use muster_proto::v1::restore_client::RestoreClient;
 use tonic::Code;
 
 use crate::support::auth::{ROOT_TOKEN, create_robot_token, start_with_auth, who_am_i, with_token};
@@ -86,7 +86,7 @@ async fn restored_snapshot_has_the_same_content() {
     assert_ne!(old.id, new.id);
     assert!(new.applied_index > old.applied_index + 1_000_000, "the index jumps forward");
     assert!(new.term > old.term && new.quarantined);
-    let time = |status: &muster_proto::muster::v1::ReplicaStatus| {
+    let time = |status: &muster_proto::v1::ReplicaStatus| {
         status.applied_time.as_ref().map(|time| (time.seconds, time.nanos))
     };
     assert!(time(&new) > time(&old), "log time jumps forward");
@@ -179,7 +179,7 @@ async fn restore_can_drop_all_tokens_except_the_root_token() {
     let mut replicas = start_with_auth(1).await;
     let token = create_robot_token(&replicas.client(0), "r", 0).await;
     let mut replica = replicas.client(0).replica;
-    let request = muster_proto::muster::v1::SaveSnapshotRequest {};
+    let request = muster_proto::v1::SaveSnapshotRequest {};
     let file =
         replica.save_snapshot(with_token(request, ROOT_TOKEN)).await.unwrap().into_inner().path;
     restore(&mut replicas, &Cli::new(), &file, &["--drop-tokens"]);
@@ -187,7 +187,7 @@ async fn restore_can_drop_all_tokens_except_the_root_token() {
     assert_eq!(who_am_i(&client, ROOT_TOKEN).await.unwrap().username, "pach:root");
     assert!(who_am_i(&client, &token).await.is_err());
     let mut restore = RestoreClient::new(client.channel.clone());
-    let request = muster_proto::muster::v1::ConfirmRestoreRequest {};
+    let request = muster_proto::v1::ConfirmRestoreRequest {};
     let stranger = restore.confirm(request).await.unwrap_err();
     assert_eq!(stranger.code(), Code::Unauthenticated, "{stranger:?}");
     restore.confirm(with_token(request, ROOT_TOKEN)).await.unwrap();

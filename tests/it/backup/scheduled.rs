@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use muster::backup::BackupName;
+use muster_backup::BackupName;
 use serde_json::Value;
 
 use crate::support::authority::code;

@@ -7,11 +7,11 @@
 use std::process::Output;
 
 use expect_test::expect;
-use muster_proto::admin_v2::ClusterInfo;
-use muster_proto::auth_v2::{
+use muster_pachyderm::admin_v2::ClusterInfo;
+use muster_pachyderm::auth_v2::{
     ActivateResponse, AuthenticateResponse, SetConfigurationRequest, WhoAmIResponse,
 };
-use muster_proto::identity_v2::{
+use muster_pachyderm::identity_v2::{
     CreateOidcClientResponse, GetIdentityServerConfigResponse, IdentityServerConfig, OidcClient,
 };
 

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 use expect_test::expect;
-use muster::config::is_text_field;
+use muster_config::is_text_field;
 use serde_json::{Value, json};
 
 use crate::support::auth::{ROOT_TOKEN, activate_enterprise, root_cli, start_setup_with_auth};

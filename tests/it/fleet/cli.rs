@@ -4,9 +4,9 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, TryStreamExt as _};
-use muster_proto::license_v2::AddClusterRequest;
-use muster_proto::muster::v1::fleet_client::FleetClient;
-use muster_proto::muster::v1::{ListRequest, WatchRequest};
+use muster_pachyderm::license_v2::AddClusterRequest;
+use muster_proto::v1::fleet_client::FleetClient;
+use muster_proto::v1::{ListRequest, WatchRequest};
 use serde_json::Value;
 
 use crate::support::authority::code;

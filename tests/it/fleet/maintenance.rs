@@ -4,8 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::{fs, io, thread};
 
-use muster_proto::muster::v1::fleet_client::FleetClient;
-use muster_proto::muster::v1::{ListOrder, ListRequest};
+use muster_proto::v1::fleet_client::FleetClient;
+use muster_proto::v1::{ListOrder, ListRequest};
 use prost_types::Timestamp;
 use serde_json::Value;
 use tempfile::TempDir;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 
 use aws_lc_rs::hmac;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use muster::state::level;
-use muster_proto::muster::v1::fleet_client::FleetClient;
-use muster_proto::muster::v1::{ClusterFilter, EventsRequest, SetAttributesRequest};
+use muster_proto::v1::fleet_client::FleetClient;
+use muster_proto::v1::{ClusterFilter, EventsRequest, SetAttributesRequest};
+use muster_state::level;
 use serde_json::{Value, json};
 
 use crate::support::alertmanager::Alertmanager;

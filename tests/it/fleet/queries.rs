@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 
-use muster_proto::muster::v1::fleet_client::FleetClient;
-use muster_proto::muster::v1::{
+use muster_proto::v1::fleet_client::FleetClient;
+use muster_proto::v1::{
     ClusterFilter, ClusterState, DeclareOutageRequest, DescribeRequest, DescribeResponse,
     EventsRequest, ListOrder, ListRequest, MaintenanceWindow, SetAttributesRequest,
     StartMaintenanceRequest, SummaryRequest, WatchRequest, WatchResponse,
@@ -232,7 +232,7 @@ async fn maintenance_and_outages_are_checked() {
     );
     let summary = fleet(&client).summary(SummaryRequest {}).await.unwrap().into_inner();
     assert_eq!((summary.in_maintenance, summary.maintenance.len()), (3, 1));
-    let outage = muster_proto::muster::v1::Outage {
+    let outage = muster_proto::v1::Outage {
         start: Some(timestamp(now.seconds)),
         end: Some(timestamp(now.seconds + 600)),
         region: String::new(),

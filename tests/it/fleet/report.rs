@@ -1,7 +1,7 @@
 //! `muster fleet report`, and muting with an end and a reason.
 
-use muster_proto::muster::v1::ReportRequest;
-use muster_proto::muster::v1::fleet_client::FleetClient;
+use muster_proto::v1::ReportRequest;
+use muster_proto::v1::fleet_client::FleetClient;
 use serde_json::{Value, json};
 
 use crate::support::authority::code;

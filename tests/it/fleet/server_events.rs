@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use muster_proto::muster::v1::EventsRequest;
-use muster_proto::muster::v1::fleet_client::FleetClient;
+use muster_proto::v1::EventsRequest;
+use muster_proto::v1::fleet_client::FleetClient;
 use rcgen::{CertificateParams, KeyPair};
 use time::{Duration, OffsetDateTime};
 use tonic::Status;

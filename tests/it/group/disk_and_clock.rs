@@ -5,9 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use muster_proto::license_v2::ClusterStatus;
-use muster_proto::muster::v1::fleet_client::FleetClient;
-use muster_proto::muster::v1::{
+use muster_pachyderm::license_v2::ClusterStatus;
+use muster_proto::v1::fleet_client::FleetClient;
+use muster_proto::v1::{
     ClusterFilter, ClusterState, DescribeRequest, Disk, Role, SetAttributesRequest,
 };
 use tonic::{Code, Status};

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use muster_proto::auth_v2::WhoAmIRequest;
-use muster_proto::license_v2::HeartbeatRequest;
+use muster_pachyderm::auth_v2::WhoAmIRequest;
+use muster_pachyderm::license_v2::HeartbeatRequest;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use tokio::task::JoinHandle;

@@ -1,6 +1,6 @@
 //! The health of the group, as any gRPC client receives it.
 
-use muster_proto::muster::v1::{FailureDomain, GroupHealth, GroupStatusRequest, HealthLevel};
+use muster_proto::v1::{FailureDomain, GroupHealth, GroupStatusRequest, HealthLevel};
 
 use crate::support::replicas::{Replicas, Setup};
 use crate::support::wait;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use muster_proto::license_v2::ListClustersRequest;
-use muster_proto::muster::v1::DescribeRequest;
-use muster_proto::muster::v1::fleet_client::FleetClient;
+use muster_pachyderm::license_v2::ListClustersRequest;
+use muster_proto::v1::DescribeRequest;
+use muster_proto::v1::fleet_client::FleetClient;
 use tonic::{Code, Request};
 
 use crate::support::auth::{ROOT_TOKEN, activate_auth, with_token};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use muster_proto::license_v2::{ListClustersRequest, ListClustersResponse};
-use muster_proto::{enterprise_v2, license_v2};
+use muster_pachyderm::license_v2::{ListClustersRequest, ListClustersResponse};
+use muster_pachyderm::{enterprise_v2, license_v2};
 use tonic::{Code, Request, Response, Status};
 
 use crate::support::client::Client;

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use muster::state::level;
+use muster_state::level;
 
 use super::failover::Load;
 use crate::support::authority::code;
@@ -18,16 +18,21 @@ use crate::support::{skip, wait};
 struct Release {
     commit: &'static str,
     feature_level: u32,
-    /// Its message when it finds data of this release.
+    /// The end of its message when it finds data of this release.
     refusal: &'static str,
 }
 
 const FIRST: Release =
-    Release { commit: "be311d8", feature_level: 1, refusal: "has format 3, this version knows 1" };
+    Release { commit: "be311d8", feature_level: 1, refusal: "this version knows 1" };
 const SECOND: Release = Release {
     commit: "930c416",
     feature_level: 2,
-    refusal: "has format 3, but this release supports only up to 2",
+    refusal: "but this release supports only up to 2",
+};
+const PREVIOUS: Release = Release {
+    commit: "8390cc7",
+    feature_level: 3,
+    refusal: "but this release supports only up to 3",
 };
 
 impl Release {
@@ -83,13 +88,8 @@ async fn wait_feature_level(replicas: &Replicas, level: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rolling_upgrade_from_the_first_release_loses_no_acknowledged_write() {
-    upgrade_by_hand(&FIRST).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn rolling_upgrade_from_the_second_release_loses_no_acknowledged_write() {
-    upgrade_by_hand(&SECOND).await;
+async fn rolling_upgrade_from_the_previous_release_loses_no_acknowledged_write() {
+    upgrade_by_hand(&PREVIOUS).await;
 }
 
 async fn upgrade_by_hand(release: &Release) {
@@ -114,13 +114,13 @@ async fn upgrade_by_hand(release: &Release) {
     load.wait_acknowledged(100).await;
     load.stop_and_check(&replicas).await;
 
-    assert_downgrade_is_refused(&mut replicas, 2, release);
+    check_downgrade(&mut replicas, 2, release);
 }
 
 #[tokio::test]
 async fn a_replica_can_return_to_the_last_release_until_all_are_upgraded() {
-    let Some(released) = SECOND.binary() else { return };
-    let mut replicas = SECOND.start(&released, Setup::default()).await;
+    let Some(released) = PREVIOUS.binary() else { return };
+    let mut replicas = PREVIOUS.start(&released, Setup::default()).await;
     replicas.restart(0);
     replicas.client(0).add("new", "grpc://new.example:30650").await.unwrap();
     assert_eq!(replicas.terminate(0).code(), Some(0));
@@ -144,29 +144,29 @@ fn stored_data(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 /// The earlier release stops at data that it does not support, and the current one continues with it.
-fn assert_downgrade_is_refused(replicas: &mut Replicas, at: usize, release: &Release) {
+/// A release with the same feature level runs.
+fn check_downgrade(replicas: &mut Replicas, at: usize, release: &Release) {
     replicas.terminate(at);
     let before = stored_data(&replicas.data_folder(at));
     let mut command = with_binary(&release.binary().unwrap(), &replicas.command(at));
     replicas.launch_command(at, &mut command);
+    if release.feature_level == level::NEWEST {
+        replicas.wait_replica_ready(at);
+        return;
+    }
     let code = replicas.wait_exit(at).code();
     let printed = replicas.log_text(at);
     let last = printed.lines().rfind(|line| !line.starts_with("  try:")).unwrap_or_default();
     assert_eq!(code, Some(EXIT_REJECTED), "{last}");
-    assert!(last.contains(release.refusal), "{last}");
+    assert!(last.contains(&format!("has format {}, {}", level::NEWEST, release.refusal)), "{last}");
     assert!(stored_data(&replicas.data_folder(at)) == before, "the data was changed");
     replicas.launch(at);
     replicas.wait_replica_ready(at);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn upgrade_run_restarts_one_replica_of_the_first_release_at_a_time() {
-    upgrade_with_upgrade_run(&FIRST).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn upgrade_run_restarts_one_replica_of_the_second_release_at_a_time() {
-    upgrade_with_upgrade_run(&SECOND).await;
+async fn upgrade_run_restarts_one_replica_of_the_previous_release_at_a_time() {
+    upgrade_with_upgrade_run(&PREVIOUS).await;
 }
 
 /// The test is the service manager: the command creates a file, and waits until it is deleted.
@@ -213,7 +213,7 @@ async fn upgrade_with_upgrade_run(release: &Release) {
     wait_feature_level(&replicas, level::NEWEST).await;
     load.wait_acknowledged(20).await;
     // Without a snapshot, unlike above.
-    assert_downgrade_is_refused(&mut replicas, 1, release);
+    check_downgrade(&mut replicas, 1, release);
     load.stop_and_check(&replicas).await;
 }
 
@@ -229,4 +229,28 @@ fn upgrade_run_stops_at_a_failed_command_and_needs_a_healthy_group() {
     let ran = cli.run(&["upgrade", "run", "--timeout=1s", &address, "--", "echo", "{name}"]);
     assert_eq!((ran.code, ran.out.as_str()), (7, ""), "{ran:?}");
     assert!(ran.err.contains("should be stopped"), "{ran:?}");
+}
+
+mod older_releases {
+    use super::{FIRST, SECOND, upgrade_by_hand, upgrade_with_upgrade_run};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn rolling_upgrade_from_the_first_release_loses_no_acknowledged_write() {
+        upgrade_by_hand(&FIRST).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn rolling_upgrade_from_the_second_release_loses_no_acknowledged_write() {
+        upgrade_by_hand(&SECOND).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn upgrade_run_restarts_one_replica_of_the_first_release_at_a_time() {
+        upgrade_with_upgrade_run(&FIRST).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn upgrade_run_restarts_one_replica_of_the_second_release_at_a_time() {
+        upgrade_with_upgrade_run(&SECOND).await;
+    }
 }

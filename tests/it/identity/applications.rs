@@ -1,6 +1,6 @@
 //! The kinds of clients: public ones, devices, services, and those whose secret is replaced.
 
-use muster::identity::provider::pkce;
+use muster_identity::pkce;
 use serde_json::{Value, json};
 
 use crate::support::auth::{ROOT_TOKEN, leader, root_cli};

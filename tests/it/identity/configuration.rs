@@ -1,7 +1,7 @@
 //! `identity_v2.API`: connectors, clients and settings, each request at another replica, and their
 //! configuration from the environment.
 
-use muster_proto::identity_v2::{
+use muster_pachyderm::identity_v2::{
     CreateOidcClientRequest, DeleteAllRequest, DeleteIdpConnectorRequest, DeleteOidcClientRequest,
     IdentityServerConfig, IdpConnector, OidcClient, UpdateOidcClientRequest,
 };

@@ -1,6 +1,6 @@
 //! Logins through external identity providers: tokens follow the users and groups there.
 
-use muster_proto::identity_v2::{
+use muster_pachyderm::identity_v2::{
     DeleteIdpConnectorRequest, DeleteOidcClientRequest, OidcClient, UpdateOidcClientRequest,
 };
 use serde_json::{Value, json};

@@ -5,12 +5,12 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 use std::sync::Arc;
 
-use muster::identity::connectors::{
+use muster_base::net::client_tls::TrustedRoots;
+use muster_base::runtime::clock::SystemClock;
+use muster_identity::connectors::{
     Connector, ConnectorConfigError, ConnectorError, ConnectorIdentity, ConnectorOptions,
     LoginRequirements,
 };
-use muster::net::client_tls::TrustedRoots;
-use muster::runtime::clock::SystemClock;
 use serde_json::{Value, json};
 
 use crate::support::ldap_server::LdapServer;

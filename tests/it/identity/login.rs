@@ -1,10 +1,10 @@
 //! Sign-in at a server through an OpenID Connect provider. `tests/login` tests it with a browser.
 
-use muster_proto::auth_v2::{
+use muster_pachyderm::auth_v2::{
     AuthenticateRequest, GetConfigurationRequest, GetOidcLoginRequest, OidcConfig,
     SetConfigurationRequest,
 };
-use muster_proto::identity_v2::OidcClient;
+use muster_pachyderm::identity_v2::OidcClient;
 use serde_json::Value;
 use tonic::{Code, Status};
 

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use muster::identity::connectors::{
+use muster_base::net::client_tls::TrustedRoots;
+use muster_base::runtime::clock::SystemClock;
+use muster_identity::connectors::{
     BrowserRequest, Connector, ConnectorCallback, ConnectorError, ConnectorIdentity,
     ConnectorLoginRequest, ConnectorOptions, LoginRequirements,
 };
-use muster::net::client_tls::TrustedRoots;
-use muster::runtime::clock::SystemClock;
-use openidconnect::url::Url;
 use serde_json::{Value, json};
+use url::Url;
 
 use crate::support::mock_oidc_provider::{CLIENT_CREDENTIALS, MockOidcProvider};
 use crate::support::wait;

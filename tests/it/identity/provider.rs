@@ -4,8 +4,8 @@
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
-use muster_proto::identity_v2::{DeleteIdpConnectorRequest, IdentityServerConfig, OidcClient};
-use muster_proto::muster::v1::StatusRequest;
+use muster_pachyderm::identity_v2::{DeleteIdpConnectorRequest, IdentityServerConfig, OidcClient};
+use muster_proto::v1::StatusRequest;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;

@@ -3,14 +3,14 @@
 use std::cell::RefCell;
 
 use clap::{Arg, Command};
-use muster::config::{Flags, Settings};
+use muster_config::{Flags, Settings};
 
 use super::list::List;
 use super::sources::{SOURCES, captures};
 
 /// All commands with their names, such as `muster fleet list`.
 pub(super) fn commands() -> Vec<(String, Command)> {
-    let mut program = muster_cli::definitions().disable_help_subcommand(true);
+    let mut program = muster_program::definitions().disable_help_subcommand(true);
     program.build();
     let mut commands = Vec::new();
     let mut pending = vec![(program.get_name().to_owned(), program)];

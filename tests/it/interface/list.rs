@@ -1,9 +1,8 @@
 //! A list of items of the interface, and its comparison with the released list.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fmt, fs};
 
 /// Items with their properties. As text, each item is a line such as `item: property property`.
 #[derive(Debug, Default)]

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster::runtime::telemetry::METRICS;
+use muster_base::runtime::telemetry::METRICS;
 use regex_lite::Regex;
 
 use super::list::{List, is_new_release};

@@ -1,18 +1,15 @@
 //! RPCs, their messages, and the types of events.
 
-use muster::state::monitoring::events::kind_name;
-use muster_proto::muster::log::v1::FleetEventKind;
+use muster_log::FleetEventKind;
+use muster_state::monitoring::events::kind_name;
 use prost::Message as _;
 use prost_types::field_descriptor_proto::Label;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorProto, FileDescriptorSet};
 
 use super::list::List;
 
-/// The messages of the log and of snapshots. Samples of stored data check their compatibility.
-const STORED_PACKAGE: &str = "muster.log.v1";
-
-fn files() -> Vec<FileDescriptorProto> {
-    FileDescriptorSet::decode(muster_proto::DESCRIPTORS).unwrap().file
+fn files(descriptors: &[u8]) -> Vec<FileDescriptorProto> {
+    FileDescriptorSet::decode(descriptors).unwrap().file
 }
 
 fn add_types(
@@ -46,9 +43,9 @@ fn rpcs_and_their_fields_stay() {
     let typed = |is_stream: bool, name: &str| {
         format!("{}{}", name.trim_start_matches('.'), if is_stream { "[]" } else { "" })
     };
-    for file in files() {
+    for file in files(muster_proto::DESCRIPTORS) {
         let package = file.package();
-        if package == STORED_PACKAGE || package == "google.protobuf" {
+        if package == "google.protobuf" {
             continue;
         }
         add_types(&mut list, package, &file.message_type, &file.enum_type);
@@ -69,7 +66,7 @@ fn rpcs_and_their_fields_stay() {
 #[test]
 fn event_types_stay() {
     let mut list = List::default();
-    let enums = files().into_iter().flat_map(|file| file.enum_type);
+    let enums = files(muster_log::DESCRIPTORS).into_iter().flat_map(|file| file.enum_type);
     let values = enums.filter(|it| it.name() == "FleetEventKind").flat_map(|it| it.value);
     for value in values.filter(|value| value.number() != 0) {
         list.add_item(&kind_name(FleetEventKind::try_from(value.number()).unwrap()));

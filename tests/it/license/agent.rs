@@ -5,15 +5,16 @@ use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::time::{Duration, Instant};
 
-use muster_proto::admin_v2::ClusterInfo;
-use muster_proto::auth_v2::{AuthorizeRequest, ResourceType, RevokeAuthTokenRequest};
-use muster_proto::enterprise_v2::{GetStateResponse, PauseRequest, PauseStatusRequest, State};
-use muster_proto::license_v2::{self, ClusterStatus};
-use muster_proto::muster::v1::fleet_client::FleetClient;
-use muster_proto::muster::v1::{
+use muster_pachyderm::admin_v2::ClusterInfo;
+use muster_pachyderm::auth_v2::{AuthorizeRequest, ResourceType, RevokeAuthTokenRequest};
+use muster_pachyderm::enterprise_v2::{GetStateResponse, PauseRequest, PauseStatusRequest, State};
+use muster_pachyderm::license_v2;
+use muster_pachyderm::license_v2::ClusterStatus;
+use muster_pachyderm::versionpb_v2::Version;
+use muster_proto::v1::fleet_client::FleetClient;
+use muster_proto::v1::{
     ClusterFilter, ClusterState, FleetCluster, IntervalSource, ListRequest, SetAttributesRequest,
 };
-use muster_proto::versionpb_v2::Version;
 use tempfile::TempDir;
 use tonic::Request;
 use tonic::metadata::MetadataValue;
@@ -25,10 +26,9 @@ use crate::support::authority::code;
 use crate::support::cli::Cli;
 use crate::support::client::Client;
 use crate::support::mock_pachd::{CONNECTION_REFUSED, Database, MockPachd, responds};
-use crate::support::ports;
 use crate::support::process::{EXIT_DAMAGED, Process, tail};
 use crate::support::replicas::{Replicas, Setup, muster};
-use crate::support::wait;
+use crate::support::{ports, wait};
 
 /// An agent on the loopback with a short heartbeat interval.
 struct Agent {
@@ -624,7 +624,7 @@ async fn only_the_rejection_of_its_own_secret_makes_a_cluster_unhealthy() {
     let mut agent = Agent::prepare();
     agent.launch(&[]);
     agent.wait_started().await;
-    let request = muster_proto::enterprise_v2::ActivateRequest {
+    let request = muster_pachyderm::enterprise_v2::ActivateRequest {
         license_server: replicas.pachd_address(0),
         id: "pach-7".to_owned(),
         secret: "of-agent".to_owned(),

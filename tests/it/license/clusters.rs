@@ -3,8 +3,8 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
-use muster_proto::enterprise_v2::State;
-use muster_proto::license_v2::{
+use muster_pachyderm::enterprise_v2::State;
+use muster_pachyderm::license_v2::{
     AddClusterRequest, ClusterStatus, HeartbeatRequest, UpdateClusterRequest,
 };
 use serde_json::json;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use muster_proto::enterprise_v2::State;
+use muster_pachyderm::enterprise_v2::State;
 use tokio::time::timeout;
 
 use crate::support::auth::{SELF_ADDRESS, activate_enterprise};

@@ -2,8 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use muster_proto::auth_v2::ActivateRequest;
-use muster_proto::enterprise_v2::State;
+use muster_pachyderm::auth_v2::ActivateRequest;
+use muster_pachyderm::enterprise_v2::State;
 use tonic::Code;
 
 use crate::support::auth::{SELF_ADDRESS, activate_enterprise, register_itself};

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use muster_proto::identity_v2::OidcClient;
-use muster_proto::license_v2::AddClusterRequest;
+use muster_pachyderm::identity_v2::OidcClient;
+use muster_pachyderm::license_v2::AddClusterRequest;
 
 use crate::support::auth::{ROOT_TOKEN, owned, root_cli, start_setup_with_auth, with_token};
 use crate::support::identity_admin::{IdentityAdmin, setup_with_data_key};

@@ -1,6 +1,6 @@
 //! A server that is registered with another license server, and the grace period of a license.
 
-use muster_proto::enterprise_v2::{HeartbeatRequest, State};
+use muster_pachyderm::enterprise_v2::{HeartbeatRequest, State};
 use serde_json::json;
 use tonic::Code;
 
@@ -63,7 +63,7 @@ async fn enterprise_state_follows_another_license_server() {
     let client = replicas.client(replicas.follower().await);
     upstream_client.delete("other").await.unwrap();
     wait_state(&client, State::HeartbeatFailed).await;
-    let request = muster_proto::license_v2::AddClusterRequest {
+    let request = muster_pachyderm::license_v2::AddClusterRequest {
         id: "other".to_owned(),
         address: "grpc://other:1650".to_owned(),
         secret: secret.clone(),

@@ -4,13 +4,14 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use muster::agent::{AgentCredentials, ROBOT};
-use muster_proto::auth_v2::OidcConfig;
-use muster_proto::enterprise_v2::{self, State};
-use muster_proto::license_v2;
-use muster_proto::muster::v1::fleet_client::FleetClient;
-use muster_proto::muster::v1::management_client::ManagementClient;
-use muster_proto::muster::v1::{self as api, AccessPolicy, ClusterManagement};
+use muster_agent::{AgentCredentials, ROBOT};
+use muster_pachyderm::auth_v2::OidcConfig;
+use muster_pachyderm::enterprise_v2::State;
+use muster_pachyderm::{enterprise_v2, license_v2};
+use muster_proto::v1 as api;
+use muster_proto::v1::fleet_client::FleetClient;
+use muster_proto::v1::management_client::ManagementClient;
+use muster_proto::v1::{AccessPolicy, ClusterManagement};
 use tonic::Request;
 use tonic::transport::Channel;
 

@@ -3,7 +3,7 @@
 use std::fs;
 
 use expect_test::{expect, expect_file};
-use muster::state::limits;
+use muster_state::limits;
 use serde_json::{Value, json};
 
 use crate::support::auth::{create_robot_token, root_cli, start_setup_with_auth, use_token};

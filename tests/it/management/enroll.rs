@@ -4,10 +4,10 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 
 use expect_test::expect;
-use muster::agent::{AgentCredentials, ROBOT};
-use muster_proto::auth_v2::OidcConfig;
-use muster_proto::enterprise_v2::State;
-use muster_proto::license_v2::HeartbeatRequest;
+use muster_agent::{AgentCredentials, ROBOT};
+use muster_pachyderm::auth_v2::OidcConfig;
+use muster_pachyderm::enterprise_v2::State;
+use muster_pachyderm::license_v2::HeartbeatRequest;
 use serde_json::json;
 
 use super::administrator::{Administrator, enroll};

@@ -1,7 +1,7 @@
 //! `muster auth lock` and its related commands, with clusters in each state.
 
 use expect_test::expect;
-use muster::agent::ROBOT;
+use muster_agent::ROBOT;
 use serde_json::json;
 
 use super::administrator::Administrator;

@@ -1,7 +1,7 @@
 //! `muster fleet rotate-secrets`, and the delivery of a renewed license.
 
 use expect_test::expect;
-use muster_proto::enterprise_v2::State;
+use muster_pachyderm::enterprise_v2::State;
 
 use super::administrator::{Administrator, enroll};
 use crate::support::authority::Authority;

@@ -1,15 +1,15 @@
 //! The services `Management` and `Agent`, and their guards.
 
-use muster::state::access::AccessRule;
-use muster::state::rpcs::RPCS;
-use muster_proto::muster::v1::agent_client::AgentClient;
-use muster_proto::muster::v1::fleet_client::FleetClient;
-use muster_proto::muster::v1::management_client::ManagementClient;
-use muster_proto::muster::v1::{
+use muster_proto::v1::agent_client::AgentClient;
+use muster_proto::v1::fleet_client::FleetClient;
+use muster_proto::v1::management_client::ManagementClient;
+use muster_proto::v1::{
     AccessPolicy, CreateEnrollmentTokenRequest, DescribeLockRequest, DescribeRequest, EnrollAction,
     EnrollClient, EnrollRequest, GetAccessRequest, LockState, LockUserRequest, SetPolicyRequest,
     SyncReport, SyncRequest, SyncResponse, SyncRevisions, UnlockUserRequest,
 };
+use muster_state::access::AccessRule;
+use muster_state::rpcs::RPCS;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::MetadataMap;

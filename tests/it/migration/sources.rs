@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::process::{Command, Stdio};
 
 use expect_test::expect;
-use muster_proto::auth_v2::{AuthenticateRequest, GetGroupsRequest, Groups};
+use muster_pachyderm::auth_v2::{AuthenticateRequest, GetGroupsRequest, Groups};
 use prost::Message as _;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};

@@ -1,6 +1,7 @@
 //! Rules for the sources of this project.
 
+mod crates;
+mod forbidden_names;
 mod links;
-mod module_dependencies;
 mod reference;
 mod requirements;

@@ -5,12 +5,12 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use muster_proto::auth_v2::{GetConfigurationRequest, OidcConfig, SetConfigurationRequest};
-use muster_proto::enterprise_v2::State;
-use muster_proto::identity_v2::{OidcClient, UpdateOidcClientRequest};
-use muster_proto::license_v2;
-use muster_proto::muster::v1::membership_client::MembershipClient;
-use muster_proto::muster::v1::{ConfigureMembershipRequest, StatusRequest};
+use muster_pachyderm::auth_v2::{GetConfigurationRequest, OidcConfig, SetConfigurationRequest};
+use muster_pachyderm::enterprise_v2::State;
+use muster_pachyderm::identity_v2::{OidcClient, UpdateOidcClientRequest};
+use muster_pachyderm::license_v2;
+use muster_proto::v1::membership_client::MembershipClient;
+use muster_proto::v1::{ConfigureMembershipRequest, StatusRequest};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 use tonic::{Code, Status};

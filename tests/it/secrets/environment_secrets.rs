@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use muster_proto::auth_v2::{GetConfigurationRequest, SetConfigurationRequest};
-use muster_proto::identity_v2::{GetOidcClientRequest, UpdateOidcClientRequest};
+use muster_pachyderm::auth_v2::{GetConfigurationRequest, SetConfigurationRequest};
+use muster_pachyderm::identity_v2::{GetOidcClientRequest, UpdateOidcClientRequest};
 
 use crate::support::auth::{ROOT_TOKEN, environment, who_am_i, with_token};
 use crate::support::client::Client;

@@ -7,36 +7,33 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
-use muster_proto::auth_v2::{
+use muster_pachyderm::auth_v2::{
     AuthenticateRequest, GetConfigurationRequest, GetOidcLoginRequest, GetRobotTokenRequest,
     OidcConfig, RestoreAuthTokenRequest, RevokeAuthTokenRequest, RotateRootTokenRequest,
     SetConfigurationRequest, TokenInfo, WhoAmIRequest,
 };
-use muster_proto::enterprise_v2::ActivateRequest as JoinRequest;
-use muster_proto::identity_v2::{
+use muster_pachyderm::enterprise_v2::ActivateRequest as JoinRequest;
+use muster_pachyderm::identity_v2::{
     CreateIdpConnectorRequest, CreateOidcClientRequest, IdpConnector, OidcClient,
     UpdateIdpConnectorRequest, UpdateOidcClientRequest,
 };
-use muster_proto::license_v2::{
+use muster_pachyderm::license_v2::{
     ActivateRequest, AddClusterRequest, GetActivationCodeRequest, HeartbeatRequest,
     UpdateClusterRequest,
 };
-use muster_proto::muster::v1::membership_client::MembershipClient;
-use muster_proto::muster::v1::notification_client::NotificationClient;
-use muster_proto::muster::v1::{
-    JoinRequest as AdmitRequest, MintJoinTokenRequest, TestReceiverRequest,
-};
+use muster_proto::v1::membership_client::MembershipClient;
+use muster_proto::v1::notification_client::NotificationClient;
+use muster_proto::v1::{JoinRequest as AdmitRequest, MintJoinTokenRequest, TestReceiverRequest};
 
 use crate::support::auth::{
     ROOT_TOKEN, activate_auth, create_robot_token, leader, root_cli, with_token,
 };
 use crate::support::authority::{Authority, VALID_EXPIRY, code};
 use crate::support::client::Client;
-use crate::support::http;
 use crate::support::mock_oidc_provider::MockOidcProvider;
 use crate::support::replicas::{Replicas, Setup};
 use crate::support::webhook_server::WebhookServer;
-use crate::support::{bundle, ports, wait};
+use crate::support::{bundle, http, ports, wait};
 
 /// The address of a cluster, which is not secret.
 const ADDRESS: &str = "grpc://planted-address-that-is-no-secret.example:30650";

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use muster_proto::license_v2::HeartbeatRequest;
+use muster_pachyderm::license_v2::HeartbeatRequest;
 use tonic::{Code, Request};
 
 use crate::support::authority::code;

@@ -1,10 +1,10 @@
 //! Replicas with auth on, and requests to them.
 
-use muster_proto::auth_v2::{
+use muster_pachyderm::auth_v2::{
     ActivateRequest, GetRobotTokenRequest, ModifyRoleBindingRequest, Resource, ResourceType,
     RestoreAuthTokenRequest, TokenInfo, WhoAmIRequest, WhoAmIResponse,
 };
-use muster_proto::license_v2::AddClusterRequest;
+use muster_pachyderm::license_v2::AddClusterRequest;
 use prost_types::Timestamp;
 use sha2::{Digest as _, Sha256};
 use tonic::{Request, Status};

@@ -3,19 +3,21 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use muster::state::level;
-use muster_proto::admin_v2::InspectClusterRequest;
-use muster_proto::admin_v2::{ClusterInfo, api_client::ApiClient as AdminClient};
-use muster_proto::auth_v2::api_client::ApiClient as AuthClient;
-use muster_proto::enterprise_v2::{self, api_client::ApiClient as EnterpriseClient};
-use muster_proto::identity_v2::api_client::ApiClient as IdentityClient;
-use muster_proto::license_v2::{
-    self, AddClusterRequest, ClusterStatus, HeartbeatRequest, UpdateClusterRequest,
-    UserClusterInfo, api_client::ApiClient as LicenseClient,
+use muster_pachyderm::admin_v2::api_client::ApiClient as AdminClient;
+use muster_pachyderm::admin_v2::{ClusterInfo, InspectClusterRequest};
+use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
+use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
+use muster_pachyderm::identity_v2::api_client::ApiClient as IdentityClient;
+use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
+use muster_pachyderm::license_v2::{
+    AddClusterRequest, ClusterStatus, HeartbeatRequest, UpdateClusterRequest, UserClusterInfo,
 };
-use muster_proto::muster::v1::replica_client::ReplicaClient;
-use muster_proto::muster::v1::{ReplicaStatus, SaveSnapshotResponse};
-use muster_proto::versionpb_v2::{Version, api_client::ApiClient as VersionClient};
+use muster_pachyderm::versionpb_v2::Version;
+use muster_pachyderm::versionpb_v2::api_client::ApiClient as VersionClient;
+use muster_pachyderm::{enterprise_v2, license_v2};
+use muster_proto::v1::replica_client::ReplicaClient;
+use muster_proto::v1::{ReplicaStatus, SaveSnapshotResponse};
+use muster_state::level;
 use tokio::runtime::{Builder, Runtime};
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
@@ -234,14 +236,14 @@ impl Client {
     }
 
     pub(crate) async fn status(&self) -> Result<ReplicaStatus, Status> {
-        let request = muster_proto::muster::v1::StatusRequest {};
+        let request = muster_proto::v1::StatusRequest {};
         Ok(self.replica.clone().status(request).await?.into_inner())
     }
 
     /// Waits until a new group uses the rules of this release.
     pub(crate) async fn wait_newest_level(&self) {
         wait::until_ok("the feature level of this release", || async {
-            let request = with_token(muster_proto::muster::v1::StatusRequest {}, ROOT_TOKEN);
+            let request = with_token(muster_proto::v1::StatusRequest {}, ROOT_TOKEN);
             let status = self.replica.clone().status(request).await;
             let level = status.map_err(|error| error.to_string())?.into_inner().feature_level;
             if level == level::NEWEST { Ok(()) } else { Err(format!("level {level}")) }
@@ -250,7 +252,7 @@ impl Client {
     }
 
     pub(crate) async fn save_snapshot(&self) -> Result<SaveSnapshotResponse, Status> {
-        let request = muster_proto::muster::v1::SaveSnapshotRequest {};
+        let request = muster_proto::v1::SaveSnapshotRequest {};
         Ok(self.replica.clone().save_snapshot(request).await?.into_inner())
     }
 }

@@ -2,11 +2,12 @@
 
 use std::fs;
 
-use muster_proto::identity_v2::{
+use muster_pachyderm::identity_v2::api_client::ApiClient;
+use muster_pachyderm::identity_v2::{
     CreateIdpConnectorRequest, CreateOidcClientRequest, GetIdentityServerConfigRequest,
     GetIdpConnectorRequest, GetOidcClientRequest, IdentityServerConfig, IdpConnector,
     ListIdpConnectorsRequest, ListOidcClientsRequest, OidcClient, SetIdentityServerConfigRequest,
-    UpdateIdpConnectorRequest, UpdateOidcClientRequest, api_client::ApiClient,
+    UpdateIdpConnectorRequest, UpdateOidcClientRequest,
 };
 use tempfile::TempDir;
 use tonic::Status;

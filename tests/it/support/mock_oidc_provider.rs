@@ -11,9 +11,9 @@ use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
-use muster::runtime::clock::{Clock as _, SystemClock};
-use openidconnect::url::{Url, form_urlencoded};
+use muster_base::runtime::clock::{Clock as _, SystemClock};
 use serde_json::{Value, json};
+use url::{Url, form_urlencoded};
 
 /// Client ID and secret of the connector.
 pub(crate) const CLIENT_CREDENTIALS: (&str, &str) = ("muster", "the provider's secret");

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use muster::runtime::clock::{Clock as _, SystemClock};
-use muster_proto::admin_v2::ClusterInfo;
-use muster_proto::auth_v2::{self as auth, OidcConfig, Resource, ResourceType};
-use muster_proto::enterprise_v2::{self as enterprise, EnterpriseConfig, LicenseRecord, State};
-use muster_proto::versionpb_v2::Version;
+use muster_base::runtime::clock::{Clock as _, SystemClock};
+use muster_pachyderm::admin_v2::ClusterInfo;
+use muster_pachyderm::auth_v2::{OidcConfig, Resource, ResourceType};
+use muster_pachyderm::enterprise_v2::{EnterpriseConfig, LicenseRecord, State};
+use muster_pachyderm::versionpb_v2::Version;
+use muster_pachyderm::{auth_v2 as auth, enterprise_v2 as enterprise};
 use prost::Message;
 use tonic::Status;
 

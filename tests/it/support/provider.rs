@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use muster_proto::identity_v2::{IdentityServerConfig, IdpConnector, OidcClient};
-use openidconnect::url::{Url, form_urlencoded};
+use muster_pachyderm::identity_v2::{IdentityServerConfig, IdpConnector, OidcClient};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use url::{Url, form_urlencoded};
 
 use super::auth::{owned, start_setup_with_auth};
 use super::client::Client;

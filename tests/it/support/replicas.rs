@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 
-use muster_proto::muster::v1::Role;
+use muster_proto::v1::Role;
 use tempfile::TempDir;
 
 use super::authority::{Authority, code};

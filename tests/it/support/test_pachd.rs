@@ -4,9 +4,9 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use muster_proto::enterprise_v2::{ActivateRequest, EnterpriseConfig, LicenseRecord};
-use muster_proto::license_v2::HeartbeatRequest;
-use muster_proto::license_v2::api_client::ApiClient;
+use muster_pachyderm::enterprise_v2::{ActivateRequest, EnterpriseConfig, LicenseRecord};
+use muster_pachyderm::license_v2::HeartbeatRequest;
+use muster_pachyderm::license_v2::api_client::ApiClient;
 use tonic::Status;
 
 use super::mock_pachd::{MockPachd, RecordedRequest};

@@ -6,10 +6,8 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
-use muster_proto::muster::v1::notification_client::NotificationClient;
-use muster_proto::muster::v1::{
-    NotificationReceiver, NotificationReceiverKind, SetReceiverRequest,
-};
+use muster_proto::v1::notification_client::NotificationClient;
+use muster_proto::v1::{NotificationReceiver, NotificationReceiverKind, SetReceiverRequest};
 use serde_json::Value;
 
 use super::auth::{ROOT_TOKEN, with_token};

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use muster_proto::license_v2::ActivateRequest;
-use muster_proto::license_v2::api_client::ApiClient;
-use muster_proto::muster::v1::membership_client::MembershipClient;
-use muster_proto::muster::v1::{ConfigureMembershipRequest, LeaderPreference};
+use muster_pachyderm::license_v2::ActivateRequest;
+use muster_pachyderm::license_v2::api_client::ApiClient;
+use muster_proto::v1::membership_client::MembershipClient;
+use muster_proto::v1::{ConfigureMembershipRequest, LeaderPreference};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::RegionArgs;

@@ -12,14 +12,14 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{Args, ValueEnum as _};
+use groups::Groups;
+use network::{Layout, Network};
+use scenarios::Scenario;
 
 use super::RealArgs;
 use super::environment::Environment;
 use crate::history::TestResult;
 use crate::report::print_line;
-use groups::Groups;
-use network::{Layout, Network};
-use scenarios::Scenario;
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct RegionArgs {

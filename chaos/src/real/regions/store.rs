@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use muster_proto::license_v2::api_client::ApiClient;
-use muster_proto::license_v2::{AddClusterRequest, HeartbeatRequest, ListClustersRequest};
-use muster_proto::muster::v1::fleet_client::FleetClient;
-use muster_proto::muster::v1::replica_client::ReplicaClient;
-use muster_proto::muster::v1::{DescribeRequest, Role, StatusRequest};
+use muster_pachyderm::license_v2::api_client::ApiClient;
+use muster_pachyderm::license_v2::{AddClusterRequest, HeartbeatRequest, ListClustersRequest};
+use muster_proto::v1::fleet_client::FleetClient;
+use muster_proto::v1::replica_client::ReplicaClient;
+use muster_proto::v1::{DescribeRequest, Role, StatusRequest};
 use tonic::{Code, Status};
 
 use super::etcd::EtcdClient;

@@ -1,7 +1,9 @@
 //! The appends that a follower has not acknowledged.
 
-use super::{NO_SNAPSHOTS, test_group::TestGroup};
-use crate::{core::append_window::MESSAGES_MAX, types::ReplicaId};
+use super::NO_SNAPSHOTS;
+use super::test_group::TestGroup;
+use crate::core::append_window::MESSAGES_MAX;
+use crate::types::ReplicaId;
 
 const WINDOW_BYTES: usize = 64 << 10;
 

@@ -7,15 +7,11 @@ use protobuf::Message as _;
 use raft::eraftpb::{Entry, Message, MessageType};
 
 use super::single_core;
-use crate::{
-    core::{
-        Core, Input, Output, Proposal,
-        message::{Kind, PeerMessage, SnapshotOffer},
-        timers::splitmix,
-    },
-    snapshot::SnapshotMeta,
-    types::{ClockReading, GroupId, ReplicaId, Timestamp},
-};
+use crate::core::message::{Kind, PeerMessage, SnapshotOffer};
+use crate::core::timers::splitmix;
+use crate::core::{Core, Input, Output, Proposal};
+use crate::snapshot::SnapshotMeta;
+use crate::types::{ClockReading, GroupId, ReplicaId, Timestamp};
 
 const SEEDS: u64 = 60;
 

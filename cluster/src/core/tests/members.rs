@@ -2,21 +2,17 @@
 
 use bytes::Bytes;
 
-use super::{NO_SNAPSHOTS, test_group::TestGroup};
-use crate::{
-    client_sessions::Envelope,
-    core::{
-        Input, NotReady, PromotionBlocker, RaftRole, SnapshotPolicy, last_conf,
-        message::{Forward, Kind, PeerMessage},
-    },
-    disk::DiskHealth,
-    members::{
-        JoinDigest, MemberRole, MembershipCommand, MembershipOutcome, MembershipRejection,
-        Placement,
-    },
-    stall::StallAction,
-    types::{ReplicaId, RequestId},
+use super::NO_SNAPSHOTS;
+use super::test_group::TestGroup;
+use crate::client_sessions::Envelope;
+use crate::core::message::{Forward, Kind, PeerMessage};
+use crate::core::{Input, NotReady, PromotionBlocker, RaftRole, SnapshotPolicy, last_conf};
+use crate::disk::DiskHealth;
+use crate::members::{
+    JoinDigest, MemberRole, MembershipCommand, MembershipOutcome, MembershipRejection, Placement,
 };
+use crate::stall::StallAction;
+use crate::types::{ReplicaId, RequestId};
 
 fn ids(ids: &[u64]) -> Vec<ReplicaId> {
     ids.iter().copied().map(ReplicaId).collect()

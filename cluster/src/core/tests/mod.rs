@@ -9,10 +9,8 @@ mod scenarios;
 mod test_group;
 
 use super::{Core, CoreConfig, Input, MembershipPolicy, Output, SnapshotPolicy};
-use crate::{
-    log::LoadedLog,
-    types::{ClockReading, GroupId, GroupMember, ReplicaId},
-};
+use crate::log::LoadedLog;
+use crate::types::{ClockReading, GroupId, GroupMember, ReplicaId};
 
 const NO_SNAPSHOTS: SnapshotPolicy = SnapshotPolicy {
     every_entries: u64::MAX,

@@ -2,22 +2,16 @@
 
 use bytes::Bytes;
 use protobuf::Message as _;
-use raft::{
-    ReadOnlyOption, StateRole,
-    eraftpb::{Entry, Message, MessageType},
-};
+use raft::eraftpb::{Entry, Message, MessageType};
+use raft::{ReadOnlyOption, StateRole};
 
-use super::{NO_SNAPSHOTS, single_core, step, test_group::TestGroup};
-use crate::{
-    client_sessions::Envelope,
-    core::{
-        Core, CoreError, Input, Output, Proposal,
-        message::{Kind, PeerMessage},
-        raft_conf, raft_config,
-    },
-    members::ConfChange,
-    types::{ClockReading, ReplicaId, RequestId},
-};
+use super::test_group::TestGroup;
+use super::{NO_SNAPSHOTS, single_core, step};
+use crate::client_sessions::Envelope;
+use crate::core::message::{Kind, PeerMessage};
+use crate::core::{Core, CoreError, Input, Output, Proposal, raft_conf, raft_config};
+use crate::members::ConfChange;
+use crate::types::{ClockReading, ReplicaId, RequestId};
 
 fn change(core: &mut Core, step: &ConfChange) {
     core.membership.conf = step.apply_to(&core.membership.conf);

@@ -1,17 +1,14 @@
 //! Groups in several regions: timeouts, leader placement, observers and snapshots.
 
-use super::{NO_SNAPSHOTS, test_group::TestGroup};
-use crate::{
-    core::{
-        Input, SnapshotPolicy, TimeoutTicks,
-        message::{Kind, PeerMessage, Pong},
-    },
-    members::{
-        LeaderPreference, MembershipCommand, MembershipOutcome, MembershipRejection, Placement,
-        Timeouts,
-    },
-    types::ReplicaId,
+use super::NO_SNAPSHOTS;
+use super::test_group::TestGroup;
+use crate::core::message::{Kind, PeerMessage, Pong};
+use crate::core::{Input, SnapshotPolicy, TimeoutTicks};
+use crate::members::{
+    LeaderPreference, MembershipCommand, MembershipOutcome, MembershipRejection, Placement,
+    Timeouts,
 };
+use crate::types::ReplicaId;
 
 const SNAPSHOTS: SnapshotPolicy =
     SnapshotPolicy { every_entries: 10, keep_entries: 2, ..NO_SNAPSHOTS };

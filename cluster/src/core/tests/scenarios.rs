@@ -2,16 +2,13 @@
 
 use bytes::Bytes;
 
-use super::{NO_SNAPSHOTS, test_group::TestGroup};
-use crate::{
-    client_sessions::Envelope,
-    core::{
-        Input, Output, RaftRole, SnapshotPolicy,
-        message::{Forward, Kind, PeerMessage},
-    },
-    disk::DiskHealth,
-    types::{ClockReading, ReplicaId, RequestId},
-};
+use super::NO_SNAPSHOTS;
+use super::test_group::TestGroup;
+use crate::client_sessions::Envelope;
+use crate::core::message::{Forward, Kind, PeerMessage};
+use crate::core::{Input, Output, RaftRole, SnapshotPolicy};
+use crate::disk::DiskHealth;
+use crate::types::{ClockReading, ReplicaId, RequestId};
 
 #[test]
 fn three_replicas_elect_one_leader_and_replicate() {

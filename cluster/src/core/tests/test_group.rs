@@ -7,26 +7,23 @@ use protobuf::Message as _;
 use raft::eraftpb::{Message, MessageType};
 
 use super::member;
-use crate::{
-    client_sessions::{Envelope, ReplicatedState},
-    core::{
-        Core, CoreConfig, CoreError, Input, MembershipPolicy, Output, Proposal, RaftRole,
-        SnapshotPolicy,
-        message::{Kind, PeerMessage},
-        reconcile,
-        timers::splitmix,
-    },
-    disk::DiskHealth,
-    log::{EntryId, LoadedLog, LogBatch, LogEntry},
-    members::{
-        GroupRecord, MembershipCommand, MembershipOutcome, MembershipRejection, MembershipRequest,
-        Placement,
-    },
-    snapshot::SnapshotMeta,
-    stall::StallAction,
-    state_machine::{CommittedCommand, LoadError, StateMachine},
-    types::{ClockReading, GroupId, GroupMember, ReplicaId, RequestId, Timestamp},
+use crate::client_sessions::{Envelope, ReplicatedState};
+use crate::core::message::{Kind, PeerMessage};
+use crate::core::timers::splitmix;
+use crate::core::{
+    Core, CoreConfig, CoreError, Input, MembershipPolicy, Output, Proposal, RaftRole,
+    SnapshotPolicy, reconcile,
 };
+use crate::disk::DiskHealth;
+use crate::log::{EntryId, LoadedLog, LogBatch, LogEntry};
+use crate::members::{
+    GroupRecord, MembershipCommand, MembershipOutcome, MembershipRejection, MembershipRequest,
+    Placement,
+};
+use crate::snapshot::SnapshotMeta;
+use crate::stall::StallAction;
+use crate::state_machine::{CommittedCommand, LoadError, StateMachine};
+use crate::types::{ClockReading, GroupId, GroupMember, ReplicaId, RequestId, Timestamp};
 
 /// Stores all commands and the current format; the response is the number of commands.
 pub(super) struct CommandLog(pub(super) Vec<Bytes>, pub(super) u32);

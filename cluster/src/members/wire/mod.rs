@@ -4,6 +4,7 @@ mod outcome;
 mod request;
 
 use bytes::Bytes;
+use outcome::{OutcomeMessage, RejectionMessage};
 use prost::Message as _;
 
 use super::{
@@ -12,7 +13,6 @@ use super::{
     Placement, Timeouts, Tombstone,
 };
 use crate::types::{GroupId, GroupMember, ReplicaId, RequestId, Timestamp};
-use outcome::{OutcomeMessage, RejectionMessage};
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct StoredConf {

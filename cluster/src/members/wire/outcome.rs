@@ -1,11 +1,9 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use crate::{
-    disk::DiskHealth,
-    members::{MembershipOutcome, MembershipRejection},
-    types::{ReplicaId, Timestamp},
-};
+use crate::disk::DiskHealth;
+use crate::members::{MembershipOutcome, MembershipRejection};
+use crate::types::{ReplicaId, Timestamp};
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct OutcomeMessage {

@@ -5,10 +5,10 @@ use super::{
     ChangeMessage, MemberMessage, PreferenceMessage, RejectionMessage, TimeoutsMessage,
     TokenMessage,
 };
-use crate::{
-    members::{Formats, JoinDigest, MembershipCommand, MembershipRejection, MembershipRequest},
-    types::{GroupMember, ReplicaId, Timestamp},
+use crate::members::{
+    Formats, JoinDigest, MembershipCommand, MembershipRejection, MembershipRequest,
 };
+use crate::types::{GroupMember, ReplicaId, Timestamp};
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct CancelMessage {

@@ -1,21 +1,22 @@
 //! The caller's identity, permission checks and roles.
 
-use muster_proto::auth_v2::{
+use muster_log::Rejection;
+use muster_pachyderm::auth_v2::{
     AuthorizeRequest, AuthorizeResponse, GetPermissionsForPrincipalRequest, GetPermissionsRequest,
     GetPermissionsResponse, GetRolesForPermissionRequest, GetRolesForPermissionResponse,
     Permission, Resource as WireResource, ResourceType, Role as WireRole, WhoAmIRequest,
     WhoAmIResponse,
 };
-use muster_proto::muster::log::v1::Rejection;
+use muster_replica::status::required;
+use muster_replica::{Call, CallError};
+use muster_state::auth::authorization::EffectivePermissions;
+use muster_state::auth::bindings::Resource;
+use muster_state::auth::roles::Role;
+use muster_state::auth::{AuthState, authorization, roles};
 use tonic::{Request, Status};
 
 use super::bindings::resource_record;
-use super::{AuthService, required, with_context};
-use crate::replica::{Call, CallError};
-use crate::state::auth::AuthState;
-use crate::state::auth::authorization::{self, EffectivePermissions};
-use crate::state::auth::bindings::Resource;
-use crate::state::auth::roles::{self, Role};
+use super::{AuthService, with_context};
 
 impl AuthService {
     pub(super) async fn caller_identity(

@@ -1,16 +1,18 @@
 //! Role bindings.
 
-use muster_proto::auth_v2::{
+use muster_log as log;
+use muster_log::ModifyRoleBinding;
+use muster_pachyderm::auth_v2::{
     GetRoleBindingRequest, GetRoleBindingResponse, ModifyRoleBindingRequest,
     ModifyRoleBindingResponse, Resource as WireResource, RoleBinding, Roles,
 };
-use muster_proto::muster::log::v1::{self as log, ModifyRoleBinding};
+use muster_replica::Call;
+use muster_replica::status::required;
+use muster_state::auth::bindings::{Binding, Resource};
 use tonic::{Request, Status};
 
-use super::{AuthService, required};
-use crate::api::search::Search;
-use crate::replica::Call;
-use crate::state::auth::bindings::{Binding, Resource};
+use super::AuthService;
+use crate::search::Search;
 
 /// The metadata key of requests that belong to a client's transaction.
 const TRANSACTION: &str = "pach-transaction";

@@ -1,18 +1,19 @@
 //! The OIDC configuration for logins.
 
-use muster_proto::auth_v2::{
+use muster_base::secrets::data_key::SecretEncryptionError;
+use muster_identity::oidc_config::{DecryptedOidcConfig, encrypt_oidc_config};
+use muster_log::ConfigureAuth;
+use muster_pachyderm::auth_v2::{
     GetConfigurationRequest, GetConfigurationResponse, OidcConfig, SetConfigurationRequest,
     SetConfigurationResponse,
 };
-use muster_proto::muster::log::v1::ConfigureAuth;
+use muster_replica::Call;
+use muster_server::login::LoginFlow;
 use tokio::time::timeout_at;
 use tonic::transport::Uri;
 use tonic::{Code, Request, Status};
 
 use super::AuthService;
-use crate::identity::login::{DecryptedOidcConfig, LoginFlow, encrypt_oidc_config};
-use crate::replica::Call;
-use crate::secrets::data_key::SecretEncryptionError;
 
 impl AuthService {
     pub(super) async fn configuration(
@@ -108,7 +109,15 @@ fn check_url(text: &str) -> Result<(), &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::login::valid_oidc_config;
+
+    fn valid_oidc_config() -> OidcConfig {
+        OidcConfig {
+            issuer: "http://pachd:1658/".to_owned(),
+            client_id: "pachd".to_owned(),
+            redirect_uri: "http://localhost:30657/authorization-code/callback".to_owned(),
+            ..OidcConfig::default()
+        }
+    }
 
     #[test]
     fn each_field_is_validated() {

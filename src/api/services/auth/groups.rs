@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use muster_proto::auth_v2::{
+use muster_log::{ModifyMembers, SetGroups};
+use muster_pachyderm::auth_v2::{
     GetGroupsForPrincipalRequest, GetGroupsRequest, GetGroupsResponse, GetUsersRequest,
     GetUsersResponse, ModifyMembersRequest, ModifyMembersResponse, SetGroupsForUserRequest,
     SetGroupsForUserResponse,
 };
-use muster_proto::muster::log::v1::{ModifyMembers, SetGroups};
+use muster_replica::Call;
 use tonic::{Request, Status};
 
 use super::AuthService;
-use crate::replica::Call;
 
 impl AuthService {
     pub(super) async fn set_groups(

@@ -1,18 +1,17 @@
 //! Login through an OIDC provider.
 
-use muster_proto::auth_v2::{
+use muster_base::net::rate_limits::display_network;
+use muster_log::RejectionKind;
+use muster_pachyderm::auth_v2::{
     AuthenticateRequest, AuthenticateResponse, GetOidcLoginRequest, GetOidcLoginResponse,
 };
-use muster_proto::muster::log::v1::RejectionKind;
-use tonic::{Code, Request, Status};
+use muster_replica::{Call, CallError};
+use muster_server::login::{LoginFlow, LoginFlowError};
+use muster_state::rejection;
+use tonic::{Request, Status};
 
 use super::{AuthService, with_context};
-use crate::api::middleware::rate_limit::ClientAddress;
-use crate::identity::login::{LoginFlow, LoginFlowError};
-use crate::identity::oidc_client::OidcError;
-use crate::net::rate_limits::display_network;
-use crate::replica::{Call, CallError};
-use crate::state::rejection;
+use crate::middleware::rate_limit::ClientAddress;
 
 impl AuthService {
     pub(super) async fn start_login(
@@ -64,32 +63,5 @@ impl AuthService {
             ));
         };
         Ok(AuthenticateResponse { pach_token: token? })
-    }
-}
-
-/// These texts contain nothing from a provider or a token: clients search error texts for
-/// substrings that deactivate their enterprise features.
-impl From<LoginFlowError> for Status {
-    fn from(error: LoginFlowError) -> Status {
-        let text = error.to_string();
-        let code = match error {
-            LoginFlowError::Call(error) => return error.into(),
-            LoginFlowError::NotConfigured => Code::Unknown,
-            LoginFlowError::SecretEncryption(_) | LoginFlowError::NoKeyForVerifier => {
-                Code::FailedPrecondition
-            }
-            LoginFlowError::Pending => Code::Unavailable,
-            LoginFlowError::Oidc(error) => match error {
-                OidcError::RequestFailed(_) | OidcError::Timeout => Code::Unavailable,
-                OidcError::Discovery(_) | OidcError::InvalidUrl(_) => Code::FailedPrecondition,
-                OidcError::CodeRejected
-                | OidcError::ClientRejected
-                | OidcError::IssuerMismatch
-                | OidcError::InvalidToken(_)
-                | OidcError::InvalidClaims(_)
-                | OidcError::EmailUnverified => Code::Unauthenticated,
-            },
-        };
-        Status::new(code, text)
     }
 }

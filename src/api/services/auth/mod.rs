@@ -8,8 +8,8 @@ mod login;
 mod pagination;
 mod tokens;
 
-use muster_proto::auth_v2::api_server::Api;
-use muster_proto::auth_v2::{
+use muster_pachyderm::auth_v2::api_server::Api;
+use muster_pachyderm::auth_v2::{
     ActivateRequest, ActivateResponse, AuthenticateRequest, AuthenticateResponse, AuthorizeRequest,
     AuthorizeResponse, DeactivateRequest, DeactivateResponse, DeleteExpiredAuthTokensRequest,
     DeleteExpiredAuthTokensResponse, ExtractAuthTokensRequest, ExtractAuthTokensResponse,
@@ -25,15 +25,14 @@ use muster_proto::auth_v2::{
     SetConfigurationRequest, SetConfigurationResponse, SetGroupsForUserRequest,
     SetGroupsForUserResponse, WhoAmIRequest, WhoAmIResponse,
 };
+use muster_replica::Call;
+use muster_server::context::ServerContext;
+use muster_state::State;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use crate::api::middleware::admission::RequestAdmission;
-use crate::api::middleware::concurrency::AddressLimits;
-use crate::api::status::required;
-use crate::context::ServerContext;
-use crate::replica::Call;
-use crate::state::State;
+use crate::middleware::admission::RequestAdmission;
+use crate::middleware::concurrency::AddressLimits;
 
 #[derive(Clone)]
 pub(crate) struct AuthService {

@@ -2,16 +2,16 @@
 //! request them in the metadata. Without that, the response has all tokens, or an error if they are
 //! too many.
 
-use muster_proto::auth_v2::{ExtractAuthTokensResponse, TokenInfo};
+use muster_pachyderm::auth_v2::{ExtractAuthTokensResponse, TokenInfo};
+use muster_state::auth::principal;
+use muster_state::auth::tokens::{AuthToken, AuthTokens};
+use muster_state::secret::Digest;
 use prost::Message as _;
 use tonic::metadata::MetadataMap;
 use tonic::{Response, Status};
 
-use crate::api::search::Search;
-use crate::api::server::MESSAGE_BYTES_MAX;
-use crate::state::auth::principal;
-use crate::state::auth::tokens::{AuthToken, AuthTokens};
-use crate::state::secret::Digest;
+use crate::search::Search;
+use crate::server::MESSAGE_BYTES_MAX;
 
 /// Enables pagination: the maximum number of tokens per page.
 const PAGE_SIZE: &str = "muster-page-size";
@@ -109,8 +109,9 @@ fn start_position(metadata: &MetadataMap) -> Result<Option<(String, u64, Digest)
 
 #[cfg(test)]
 mod tests {
+    use muster_state::LogTime;
+
     use super::*;
-    use crate::state::LogTime;
 
     #[test]
     fn invalid_page_tokens_are_rejected() {

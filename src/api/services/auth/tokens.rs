@@ -1,6 +1,7 @@
 //! Auth tokens: activation of auth, the root token, robot tokens, revocation, extract and restore.
 
-use muster_proto::auth_v2::{
+use muster_log::{DeactivateAuth, RejectionKind, RestoreToken, RevokeToken};
+use muster_pachyderm::auth_v2::{
     ActivateRequest, ActivateResponse, DeactivateRequest, DeactivateResponse,
     DeleteExpiredAuthTokensRequest, DeleteExpiredAuthTokensResponse, ExtractAuthTokensRequest,
     ExtractAuthTokensResponse, GetRobotTokenRequest, GetRobotTokenResponse,
@@ -8,21 +9,21 @@ use muster_proto::auth_v2::{
     RevokeAuthTokenResponse, RevokeAuthTokensForUserRequest, RevokeAuthTokensForUserResponse,
     RotateRootTokenRequest, RotateRootTokenResponse, TokenInfo,
 };
-use muster_proto::muster::log::v1::{DeactivateAuth, RejectionKind, RestoreToken, RevokeToken};
+use muster_replica::status::required;
+use muster_replica::{Call, CallError};
+use muster_server::actors::session::{
+    ActivateWithRootToken, CreateRobotToken, DeleteExpired, ReplaceRootToken, RevokePrincipal,
+};
+use muster_state::auth::principal::USER_PREFIX;
+use muster_state::level::Feature;
+use muster_state::limits;
+use muster_state::secret::token_digest;
 use prost_types::Timestamp;
 use tonic::{Request, Response, Status};
 
-use super::{AuthService, pagination, required};
-use crate::actors::session::{
-    ActivateWithRootToken, CreateRobotToken, DeleteExpired, ReplaceRootToken, RevokePrincipal,
-};
-use crate::api::times::{check_time, check_ttl};
-use crate::api::warnings::with_warnings;
-use crate::replica::{Call, CallError};
-use crate::state::auth::principal::USER_PREFIX;
-use crate::state::level::Feature;
-use crate::state::limits;
-use crate::state::secret::token_digest;
+use super::{AuthService, pagination};
+use crate::times::{check_time, check_ttl};
+use crate::warnings::with_warnings;
 
 /// Shorter root tokens may be guessed.
 const ROOT_TOKEN_BYTES_SAFE: usize = 22;

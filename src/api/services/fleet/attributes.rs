@@ -1,21 +1,21 @@
 //! Changes of attributes.
 
-use muster_proto::muster::log::v1::{Label, SetClusterAttributes};
-use muster_proto::muster::v1::{ClusterFilter, SetAttributesRequest};
+use muster_fleet::schedule::COMMAND_BYTES;
+use muster_log::{Label, SetClusterAttributes};
+use muster_proto::v1::{ClusterFilter, SetAttributesRequest};
+use muster_replica::status::{id_without_spaces, partly_done};
+use muster_replica::{Call, CallError};
+use muster_server::context::ServerContext;
+use muster_state::level::Feature;
+use muster_state::monitoring::attributes::{AttributeChange, Attributes};
+use muster_state::{LogTime, State, limits};
 use prost_types::{Duration, Timestamp};
 use tonic::Status;
 
 use super::query::Query;
 use super::require_incidents;
-use crate::api::search::Search;
-use crate::api::status::{id_without_spaces, partly_done};
-use crate::api::times::check_time;
-use crate::context::ServerContext;
-use crate::fleet::schedule::COMMAND_BYTES;
-use crate::replica::{Call, CallError};
-use crate::state::level::Feature;
-use crate::state::monitoring::attributes::{AttributeChange, Attributes};
-use crate::state::{LogTime, State, limits};
+use crate::search::Search;
+use crate::times::check_time;
 
 /// IDs in a response.
 pub(super) const SHOWN_MAX: usize = 100;

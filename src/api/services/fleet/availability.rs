@@ -3,10 +3,9 @@
 use std::ops::Range;
 use std::time::Duration;
 
-use muster_proto::muster::v1::Availability;
-
-use crate::state::LogTime;
-use crate::state::monitoring::downtime::Downtimes;
+use muster_proto::v1::Availability;
+use muster_state::LogTime;
+use muster_state::monitoring::downtime::Downtimes;
 
 /// `None` if nothing is known about the period, which must not end in the future.
 pub(super) fn availability(
@@ -43,7 +42,7 @@ pub(super) fn availability(
 
 #[cfg(test)]
 mod tests {
-    use muster_proto::muster::log::v1::Downtime;
+    use muster_log::Downtime;
 
     use super::*;
 

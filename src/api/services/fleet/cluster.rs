@@ -1,17 +1,17 @@
 //! Converts clusters to messages.
 
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     ClusterState, DescribeResponse, FleetCluster, HeartbeatRecord, HeartbeatResult, IntervalSource,
 };
+use muster_state::fleet::Cluster;
+use muster_state::monitoring::status::Status as Health;
+use muster_state::monitoring::{health, history, sentences};
+use muster_state::{LogTime, State};
 use tonic::Status;
 
 use super::events::event_message;
-use crate::api::search::Search;
-use crate::api::services::management::management_message;
-use crate::state::fleet::Cluster;
-use crate::state::monitoring::status::Status as Health;
-use crate::state::monitoring::{health, history, sentences};
-use crate::state::{LogTime, State};
+use crate::search::Search;
+use crate::services::management::management_message;
 
 /// Events in a description.
 const EVENTS_MAX: usize = 10;

@@ -3,18 +3,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1 as log;
-use muster_proto::muster::v1::{EventsRequest, EventsResponse, FleetEvent};
+use muster_log as log;
+use muster_proto::v1::{EventsRequest, EventsResponse, FleetEvent};
+use muster_state::monitoring::events::{
+    EventLog, all_kinds, event_id, kind_name, parse_event_id, severity_name,
+};
+use muster_state::monitoring::sentences::event_sentence;
+use muster_state::{LogTime, State};
 use tonic::Status;
 
 use super::attributes::log_time;
-use crate::api::search::Search;
-use crate::api::stream::StreamSender;
-use crate::state::monitoring::events::{
-    EventLog, all_kinds, event_id, kind_name, parse_event_id, severity_name,
-};
-use crate::state::monitoring::sentences::event_sentence;
-use crate::state::{LogTime, State};
+use crate::search::Search;
+use crate::stream::StreamSender;
 
 /// Events in one message.
 const MESSAGE_EVENTS_MAX: usize = 500;

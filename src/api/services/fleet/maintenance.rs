@@ -4,23 +4,24 @@ use std::collections::BTreeSet;
 use std::iter::successors;
 use std::time::Duration;
 
-use muster_proto::muster::log::v1 as log;
-use muster_proto::muster::v1::{
+use muster_backup::zone::Zone;
+use muster_fleet::recurrence::{first_start, next_start};
+use muster_log as log;
+use muster_proto::v1::{
     EndMaintenanceRequest, EndMaintenanceResponse, MaintenanceWindow, StartMaintenanceRequest,
     StartMaintenanceResponse,
 };
+use muster_replica::status::required;
+use muster_replica::{Call, CallError};
+use muster_state::level::Feature;
+use muster_state::monitoring::attributes::{Attributes, invalid};
+use muster_state::monitoring::maintenance::{check_window, is_extended};
+use muster_state::{LogTime, State};
 use tonic::Status;
 
 use super::attributes::{self, log_time, milliseconds};
 use super::{FleetService, require_incidents, time};
-use crate::api::search::Search;
-use crate::api::status::required;
-use crate::fleet::recurrence::{Zone, first_start, next_start};
-use crate::replica::{Call, CallError};
-use crate::state::level::Feature;
-use crate::state::monitoring::attributes::{Attributes, invalid};
-use crate::state::monitoring::maintenance::{check_window, is_extended};
-use crate::state::{LogTime, State};
+use crate::search::Search;
 
 /// Single clusters in a summary.
 const SINGLE_CLUSTERS_MAX: usize = 100;

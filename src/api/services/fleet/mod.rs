@@ -10,27 +10,27 @@ mod report;
 mod version;
 mod watch;
 
-use muster_proto::muster::log::v1 as log;
-use muster_proto::muster::v1::{
+use muster_log as log;
+use muster_proto::v1::{
     DeclareOutageRequest, DeclareOutageResponse, DescribeRequest, DescribeResponse,
     EndMaintenanceRequest, EndMaintenanceResponse, EventsRequest, EventsResponse, ListRequest,
     ListResponse, ReportRequest, ReportResponse, SetAttributesRequest, SetAttributesResponse,
     StartMaintenanceRequest, StartMaintenanceResponse, SummaryRequest, SummaryResponse,
     WatchRequest, WatchResponse, fleet_server,
 };
+use muster_replica::staleness::response_with_age;
+use muster_replica::status::required;
+use muster_replica::{Call, StateRead};
+use muster_server::context::ServerContext;
+use muster_state::level::Feature;
+use muster_state::{LogTime, State};
 use tonic::{Request, Response, Status};
 
 use self::events::EventFilter;
 pub(crate) use self::events::event_message;
 pub(crate) use self::query::Query;
-use crate::api::middleware::admission::RequestAdmission;
-use crate::api::staleness::response_with_age;
-use crate::api::status::required;
-use crate::api::stream::{ResponseStream, StreamAdmission};
-use crate::context::ServerContext;
-use crate::replica::{Call, StateRead};
-use crate::state::level::Feature;
-use crate::state::{LogTime, State};
+use crate::middleware::admission::RequestAdmission;
+use crate::stream::{ResponseStream, StreamAdmission};
 
 #[derive(Clone)]
 pub(crate) struct FleetService {

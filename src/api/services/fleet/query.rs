@@ -2,25 +2,25 @@
 
 use std::collections::BTreeSet;
 
-use muster_proto::muster::log::v1::IncidentKind;
-use muster_proto::muster::v1::{
+use muster_log::IncidentKind;
+use muster_proto::v1::{
     ClusterCount, ClusterFilter, Disruption, FleetCluster, ListOrder, ListRequest, ListResponse,
     Outage, SummaryResponse,
 };
+use muster_replica::CallError;
+use muster_state::fleet::Cluster;
+use muster_state::incidents::IncidentExt as _;
+use muster_state::monitoring::evaluation::PRODUCTION;
+use muster_state::monitoring::selector::Selector;
+use muster_state::monitoring::status::Status as Health;
+use muster_state::{LogTime, State};
 use prost::Message as _;
 use tonic::Status;
 
 use super::attributes::milliseconds;
 use super::cluster::{fleet_cluster, state_message};
 use super::maintenance::{single_cluster_messages, window_message};
-use crate::api::search::Search;
-use crate::replica::CallError;
-use crate::state::fleet::Cluster;
-use crate::state::incidents::IncidentExt as _;
-use crate::state::monitoring::evaluation::PRODUCTION;
-use crate::state::monitoring::selector::Selector;
-use crate::state::monitoring::status::Status as Health;
-use crate::state::{LogTime, State};
+use crate::search::Search;
 
 /// Maximum and default page size.
 const PAGE_MAX: usize = 5000;
@@ -308,7 +308,7 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
     let mut outages: Vec<_> = monitoring.outages().iter().collect();
     outages.sort_by_key(|(_, outage)| std::cmp::Reverse(outage.end));
     let is_known =
-        |outage: &crate::state::monitoring::outages::Outage| outage.start != LogTime::NEVER;
+        |outage: &muster_state::monitoring::outages::Outage| outage.start != LogTime::NEVER;
     let windows = monitoring.maintenance().iter();
     SummaryResponse {
         total: u64::try_from(fleet.len()).unwrap_or(u64::MAX),
@@ -358,7 +358,7 @@ mod tests {
             let request = ListRequest::default();
             page(&Search::default(), state, LogTime(now), &Query::default(), &request).unwrap().time
         };
-        state.apply(&muster_proto::muster::log::v1::Command::default(), 1, LogTime(5_000_000));
+        state.apply(&muster_log::Command::default(), 1, LogTime(5_000_000));
         assert_eq!(time(&state, 9_000_000).unwrap().seconds, 9);
         assert_eq!(time(&state, 1_000_000).unwrap().seconds, 5);
     }

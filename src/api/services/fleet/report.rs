@@ -2,7 +2,9 @@
 
 use std::ops::Range;
 
-use muster_proto::muster::v1::{ClusterReport, LicenseUse, ReportRequest, ReportResponse};
+use muster_proto::v1::{ClusterReport, LicenseUse, ReportRequest, ReportResponse};
+use muster_state::fleet::{Cluster, count_licensed_clusters};
+use muster_state::{LogTime, State};
 use prost::Message as _;
 use tonic::Status;
 
@@ -11,9 +13,7 @@ use super::availability::availability;
 use super::cluster::state_message;
 use super::query::{MESSAGE_BYTES_TARGET, Query, page_size};
 use super::version::Version;
-use crate::api::search::Search;
-use crate::state::fleet::{Cluster, count_licensed_clusters};
-use crate::state::{LogTime, State};
+use crate::search::Search;
 
 /// The length of a period without a start: 30 days.
 const PERIOD_DEFAULT_US: u64 = 30 * 86_400 * 1_000_000;

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use muster_proto::muster::v1::{FleetCluster, WatchResponse};
+use muster_proto::v1::{FleetCluster, WatchResponse};
+use muster_state::{LogTime, State};
 use prost::Message as _;
 use tonic::Status;
 
 use super::cluster::fleet_cluster;
 use super::query::{MESSAGE_BYTES_TARGET, Query};
 use super::time;
-use crate::api::search::Search;
-use crate::api::stream::StreamSender;
-use crate::state::{LogTime, State};
+use crate::search::Search;
+use crate::stream::StreamSender;
 
 /// Clusters in one message.
 const MESSAGE_CLUSTERS_MAX: usize = 1000;

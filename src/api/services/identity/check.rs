@@ -1,22 +1,23 @@
 //! Checks a stored or a planned connector against its identity provider, and lists the results.
 
-use muster_proto::muster::v1::check_connector_response::{Step, User};
-use muster_proto::muster::v1::{
+use muster_identity::connectors::CheckReport;
+use muster_identity::validation;
+use muster_proto::v1::check_connector_response::{Step, User};
+use muster_proto::v1::{
     CheckConnectorRequest, CheckConnectorResponse, ConnectorState, ListConnectorStatesRequest,
     ListConnectorStatesResponse,
 };
+use muster_replica::status::required;
+use muster_replica::{Call, CallError};
+use muster_state::LogTime;
+use muster_state::identity::connectors as stored;
 use tonic::{Response, Status};
 
 use super::connectors::{issuer, warnings};
-use super::{ID_NOT_FOUND, IdentityService, RpcResult, required, with_warnings};
-use crate::identity::connectors::CheckReport;
-use crate::identity::provider::validation;
-use crate::replica::{Call, CallError};
-use crate::state::LogTime;
-use crate::state::identity::connectors as stored;
+use super::{ID_NOT_FOUND, IdentityService, RpcResult, with_warnings};
 
 impl IdentityService {
-    pub(in crate::api) async fn check_connector(
+    pub(crate) async fn check_connector(
         &self,
         call: Call,
         request: CheckConnectorRequest,
@@ -60,7 +61,7 @@ impl IdentityService {
         Ok(with_warnings(response(report), warnings))
     }
 
-    pub(in crate::api) async fn list_connector_states(
+    pub(crate) async fn list_connector_states(
         &self,
         call: Call,
         _: ListConnectorStatesRequest,

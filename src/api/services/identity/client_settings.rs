@@ -1,18 +1,19 @@
 //! What Muster adds to OIDC clients: settings, and two valid secrets while one is replaced.
 
-use muster_proto::muster::log::v1 as log;
-use muster_proto::muster::v1::{
+use muster_identity::{client_settings, secrets};
+use muster_log as log;
+use muster_proto::v1::{
     ConfigureClientRequest, ConfigureClientResponse, CreateClientRequest, CreateClientResponse,
     GetClientSettingsRequest, GetClientSettingsResponse, RotateClientSecretRequest,
     RotateClientSecretResponse,
 };
+use muster_replica::Call;
+use muster_replica::status::required;
+use muster_state::identity::clients::is_public;
+use muster_state::{LogTime, State};
 use tonic::{Response, Status};
 
-use super::{ID_NOT_FOUND, IdentityService, RpcResult, required, setup_error, with_warnings};
-use crate::identity::provider::{client_settings, secrets};
-use crate::replica::Call;
-use crate::state::identity::clients::is_public;
-use crate::state::{LogTime, State};
+use super::{ID_NOT_FOUND, IdentityService, RpcResult, setup_error, with_warnings};
 
 const KEEP_SECONDS_MAX: u64 = 90 * 24 * 60 * 60;
 
@@ -21,7 +22,7 @@ fn find<'s>(state: &'s State, id: &str) -> Result<&'s log::OidcClient, Status> {
 }
 
 impl IdentityService {
-    pub(in crate::api) async fn create_client_with_settings(
+    pub(crate) async fn create_client_with_settings(
         &self,
         call: Call,
         request: CreateClientRequest,
@@ -40,7 +41,7 @@ impl IdentityService {
         Ok(with_warnings(CreateClientResponse { client: Some(client) }, warning))
     }
 
-    pub(in crate::api) async fn client_settings(
+    pub(crate) async fn client_settings(
         &self,
         call: Call,
         request: GetClientSettingsRequest,
@@ -56,7 +57,7 @@ impl IdentityService {
         }))
     }
 
-    pub(in crate::api) async fn configure_client(
+    pub(crate) async fn configure_client(
         &self,
         call: Call,
         request: ConfigureClientRequest,
@@ -87,7 +88,7 @@ impl IdentityService {
         Ok(Response::new(ConfigureClientResponse {}))
     }
 
-    pub(in crate::api) async fn rotate_client_secret(
+    pub(crate) async fn rotate_client_secret(
         &self,
         call: Call,
         request: RotateClientSecretRequest,

@@ -1,23 +1,24 @@
 //! OIDC clients: applications that may request tokens from the identity provider.
 
 use bytes::Bytes;
-use muster_proto::identity_v2::{
+use muster_base::net::metadata::DEPLOYMENT_ID;
+use muster_base::secrets::entropy;
+use muster_identity::{secrets, validation};
+use muster_log as log;
+use muster_pachyderm::identity_v2::{
     CreateOidcClientRequest, CreateOidcClientResponse, DeleteOidcClientRequest,
     DeleteOidcClientResponse, GetOidcClientRequest, GetOidcClientResponse, ListOidcClientsRequest,
     ListOidcClientsResponse, OidcClient, UpdateOidcClientRequest, UpdateOidcClientResponse,
 };
-use muster_proto::muster::log::v1 as log;
+use muster_replica::Call;
+use muster_replica::status::required;
+use muster_state::State;
+use muster_state::level::Feature;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
-use super::{ID_NOT_FOUND, IdentityService, decryption_error, required, setup_error};
-use crate::api::services::id_conflicts;
-use crate::identity::provider::{secrets, validation};
-use crate::net::metadata::DEPLOYMENT_ID;
-use crate::replica::Call;
-use crate::secrets::entropy;
-use crate::state::State;
-use crate::state::level::Feature;
+use super::{ID_NOT_FOUND, IdentityService, decryption_error, setup_error};
+use crate::services::id_conflicts;
 
 /// The metadata key with the names of the fields to update, separated by commas. Without it, empty
 /// fields are not updated (D-62).

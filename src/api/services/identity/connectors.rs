@@ -1,24 +1,22 @@
 //! Connectors to external identity providers and directories.
 
-use muster_proto::identity_v2::{
+use muster_base::secrets::data_key::DataKey;
+use muster_identity::validation::CheckedConnector;
+use muster_identity::{connectors, protobuf_struct, secrets, validation};
+use muster_log::{Connector, CreateConnector, DeleteConnector, UpdateConnector};
+use muster_pachyderm::identity_v2::{
     CreateIdpConnectorRequest, CreateIdpConnectorResponse, DeleteIdpConnectorRequest,
     DeleteIdpConnectorResponse, GetIdpConnectorRequest, GetIdpConnectorResponse, IdpConnector,
     ListIdpConnectorsRequest, ListIdpConnectorsResponse, UpdateIdpConnectorRequest,
     UpdateIdpConnectorResponse,
 };
-use muster_proto::muster::log::v1::{Connector, CreateConnector, DeleteConnector, UpdateConnector};
+use muster_replica::status::required;
+use muster_replica::{Call, CallError};
+use muster_state::State;
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
-use super::{
-    ID_NOT_FOUND, IdentityService, decryption_error, required, setup_error, with_warnings,
-};
-use crate::identity::provider::secrets;
-use crate::identity::provider::validation::{self, CheckedConnector};
-use crate::identity::{connectors, protobuf_struct};
-use crate::replica::{Call, CallError};
-use crate::secrets::data_key::DataKey;
-use crate::state::State;
+use super::{ID_NOT_FOUND, IdentityService, decryption_error, setup_error, with_warnings};
 
 /// pachctl reads the configuration as an object since version 2.3, which uses this or a later minor
 /// version of grpc-go. Older versions use grpc-go 1.40 or earlier and read only the text (D-66).

@@ -8,8 +8,11 @@ mod connectors;
 mod sessions;
 mod settings;
 
-use muster_proto::identity_v2::api_server::Api;
-use muster_proto::identity_v2::{
+use muster_base::secrets::data_key::{DataKey, EncryptionError, SecretEncryptionError};
+use muster_identity::validation::ValidationError;
+use muster_log::DeleteIdentity;
+use muster_pachyderm::identity_v2::api_server::Api;
+use muster_pachyderm::identity_v2::{
     CreateIdpConnectorRequest, CreateIdpConnectorResponse, CreateOidcClientRequest,
     CreateOidcClientResponse, DeleteAllRequest, DeleteAllResponse, DeleteIdpConnectorRequest,
     DeleteIdpConnectorResponse, DeleteOidcClientRequest, DeleteOidcClientResponse,
@@ -19,17 +22,13 @@ use muster_proto::identity_v2::{
     SetIdentityServerConfigRequest, SetIdentityServerConfigResponse, UpdateIdpConnectorRequest,
     UpdateIdpConnectorResponse, UpdateOidcClientRequest, UpdateOidcClientResponse,
 };
-use muster_proto::muster::log::v1::DeleteIdentity;
+use muster_replica::Call;
+use muster_server::context::ServerContext;
+use muster_state::State;
+use muster_state::level::Feature;
 use tonic::{Request, Response, Status};
 
-use crate::api::middleware::admission::RequestAdmission;
-use crate::api::status::required;
-use crate::context::ServerContext;
-use crate::identity::provider::validation::ValidationError;
-use crate::replica::Call;
-use crate::secrets::data_key::{DataKey, EncryptionError, SecretEncryptionError};
-use crate::state::State;
-use crate::state::level::Feature;
+use crate::middleware::admission::RequestAdmission;
 
 /// Pachyderm's text for an unknown connector or client, which clients match.
 const ID_NOT_FOUND: &str = "ID does not exist";
@@ -45,7 +44,7 @@ type RpcResult<T> = Result<Response<T>, Status>;
 /// The warnings are also logged, as pachctl does not print them.
 fn with_warnings<T>(message: T, warnings: impl IntoIterator<Item = String>) -> Response<T> {
     let logged = warnings.into_iter().inspect(|it| tracing::warn!("identity provider: {it}"));
-    crate::api::warnings::with_warnings(message, logged)
+    crate::warnings::with_warnings(message, logged)
 }
 
 impl IdentityService {

@@ -1,24 +1,24 @@
 //! Browser sessions, and the locks after wrong passwords.
 
-use muster_proto::muster::log::v1 as log;
-use muster_proto::muster::v1::{
+use muster_log as log;
+use muster_proto::v1::{
     BrowserSession, ListSessionsRequest, ListSessionsResponse, RevokeSessionsRequest,
     RevokeSessionsResponse, UnlockPasswordRequest, UnlockPasswordResponse,
 };
+use muster_replica::Call;
+use muster_server::provider::wrong_passwords::count_id;
+use muster_state::LogTime;
+use muster_state::identity::grants::principal_of;
+use muster_state::identity::table::Row as _;
 use tonic::{Response, Status};
 
 use super::{ID_NOT_FOUND, IdentityService, RpcResult};
-use crate::identity::provider::wrong_passwords::count_id;
-use crate::replica::Call;
-use crate::state::LogTime;
-use crate::state::identity::grants::principal_of;
-use crate::state::identity::table::Row as _;
 
 /// Sessions in one response.
 const PAGE_MAX: usize = 500;
 
 impl IdentityService {
-    pub(in crate::api) async fn list_sessions(
+    pub(crate) async fn list_sessions(
         &self,
         call: Call,
         request: ListSessionsRequest,
@@ -39,7 +39,7 @@ impl IdentityService {
         Ok(Response::new(ListSessionsResponse { sessions, more, time: now.to_proto() }))
     }
 
-    pub(in crate::api) async fn revoke_sessions(
+    pub(crate) async fn revoke_sessions(
         &self,
         call: Call,
         request: RevokeSessionsRequest,
@@ -50,7 +50,7 @@ impl IdentityService {
         Ok(Response::new(RevokeSessionsResponse { number }))
     }
 
-    pub(in crate::api) async fn unlock_password(
+    pub(crate) async fn unlock_password(
         &self,
         call: Call,
         request: UnlockPasswordRequest,

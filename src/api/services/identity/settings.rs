@@ -1,17 +1,18 @@
 //! The issuer URL and the token lifetimes of the identity provider.
 
-use muster_proto::identity_v2::{
+use muster_identity::issuer::DEFAULT_ISSUER;
+use muster_identity::validation;
+use muster_log::{ConfigureIdentity, IdentityConfig};
+use muster_pachyderm::identity_v2::{
     GetIdentityServerConfigRequest, GetIdentityServerConfigResponse, IdentityServerConfig,
     SetIdentityServerConfigRequest, SetIdentityServerConfigResponse,
 };
-use muster_proto::muster::log::v1::{ConfigureIdentity, IdentityConfig};
+use muster_replica::Call;
+use muster_replica::status::required;
+use muster_state::State;
 use tonic::{Request, Response, Status};
 
-use super::{IdentityService, required, setup_error, with_warnings};
-use crate::identity::provider::issuer::DEFAULT_ISSUER;
-use crate::identity::provider::validation;
-use crate::replica::Call;
-use crate::state::State;
+use super::{IdentityService, setup_error, with_warnings};
 
 impl IdentityService {
     pub(super) async fn configure(

@@ -1,17 +1,17 @@
 //! Which roles policies give a principal, and why.
 
-use muster_proto::muster::v1::{AccessGrant, GetAccessRequest, GetAccessResponse};
+use muster_proto::v1::{AccessGrant, GetAccessRequest, GetAccessResponse};
+use muster_replica::CallError;
+use muster_replica::status::required;
+use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, USER_PREFIX};
+use muster_state::management::policies::{Policy, check_principal};
+use muster_state::{LogTime, State};
 use tonic::Status;
 
 use super::View;
 use super::locks::{lock_message, with_prefix};
 use super::policies::spelling_warning;
-use crate::api::services::fleet::Query;
-use crate::api::status::required;
-use crate::replica::CallError;
-use crate::state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, USER_PREFIX};
-use crate::state::management::policies::{Policy, check_principal};
-use crate::state::{LogTime, State};
+use crate::services::fleet::Query;
 
 pub(super) fn of_principal(
     view: &View<'_>,

@@ -3,25 +3,25 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_proto::muster::log::v1::SubmitSecrets;
-use muster_proto::muster::v1::{
+use muster_base::net::rate_limits::AttemptOutcome;
+use muster_log::SubmitSecrets;
+use muster_proto::v1::{
     SubmitSecretsRequest, SubmitSecretsResponse, SyncRequest, SyncResponse, agent_server,
 };
+use muster_replica::{Call, CallError, NotDone};
+use muster_server::context::ServerContext;
+use muster_state::State;
+use muster_state::secret::cluster_secret_digest;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Request, Response, Status};
 
 use super::enrollment::{client_secret_sealed, secret_digest};
 use super::require_management;
-use crate::api::caller::RequestTimeout;
-use crate::api::middleware::admission::RequestAdmission;
-use crate::api::middleware::concurrency::CallerLimits;
-use crate::api::middleware::rate_limit::ClientAddress;
-use crate::context::ServerContext;
-use crate::net::rate_limits::AttemptOutcome;
-use crate::replica::{Call, CallError, NotDone};
-use crate::state::State;
-use crate::state::secret::cluster_secret_digest;
+use crate::caller::RequestTimeout;
+use crate::middleware::admission::RequestAdmission;
+use crate::middleware::concurrency::CallerLimits;
+use crate::middleware::rate_limit::ClientAddress;
 
 /// Below the idle timeout of usual proxies.
 const WAIT_MAX: Duration = Duration::from_secs(25);

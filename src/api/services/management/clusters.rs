@@ -1,21 +1,22 @@
 //! The managed state of clusters, the delivery of the license, and requests to rotate secrets.
 
-use muster_proto::muster::log::v1::{self as log, RequestRotation};
-use muster_proto::muster::v1::{
+use muster_fleet::schedule::COMMAND_BYTES;
+use muster_log as log;
+use muster_log::RequestRotation;
+use muster_proto::v1::{
     ClusterManagement, ClusterSample, GetLicenseDeliveryRequest, GetLicenseDeliveryResponse,
     PolicyDrift, RotateSecretsRequest, RotateSecretsResponse, SampledCluster,
 };
+use muster_replica::Call;
+use muster_replica::status::{partly_done, required};
+use muster_state::fleet::Cluster;
+use muster_state::management::policies;
+use muster_state::{LogTime, State, limits};
 use prost_types::Timestamp;
 use tonic::Status;
 
 use super::{ManagementService, View};
-use crate::api::services::fleet::Query;
-use crate::api::status::{partly_done, required};
-use crate::fleet::schedule::COMMAND_BYTES;
-use crate::replica::Call;
-use crate::state::fleet::Cluster;
-use crate::state::management::policies;
-use crate::state::{LogTime, State, limits};
+use crate::services::fleet::Query;
 
 /// IDs in a sample.
 const SAMPLE_MAX: usize = 100;

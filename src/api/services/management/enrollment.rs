@@ -4,27 +4,29 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use muster_proto::muster::log::v1::{
-    self as log, AddCluster, CreateEnrollmentToken, EnrollCluster, EnrolledAttributes, Label,
-    OidcClient, RevokeEnrollmentToken, command::Kind,
+use muster_base::secrets::entropy;
+use muster_identity::secrets;
+use muster_log as log;
+use muster_log::command::Kind;
+use muster_log::{
+    AddCluster, CreateEnrollmentToken, EnrollCluster, EnrolledAttributes, Label, OidcClient,
+    RevokeEnrollmentToken,
 };
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     CreateEnrollmentTokenRequest, CreateEnrollmentTokenResponse, EnrollAction, EnrollClient,
     EnrollRequest, EnrollResponse, EnrollmentToken, ListEnrollmentTokensRequest,
     ListEnrollmentTokensResponse, RevokeEnrollmentTokenRequest, RevokeEnrollmentTokenResponse,
 };
+use muster_replica::status::required;
+use muster_replica::{Call, CallError};
+use muster_server::context::ServerContext;
+use muster_state::command::access_rule;
+use muster_state::management::enrollment_tokens::id_of;
+use muster_state::secret::{cluster_secret_digest, token_digest};
+use muster_state::{LogTime, State, limits, secret};
 use tonic::Status;
 
 use super::{ManagementService, View};
-use crate::api::status::required;
-use crate::context::ServerContext;
-use crate::identity::provider::secrets;
-use crate::replica::{Call, CallError};
-use crate::secrets::entropy;
-use crate::state::command::access_rule;
-use crate::state::management::enrollment_tokens::id_of;
-use crate::state::secret::{self, cluster_secret_digest, token_digest};
-use crate::state::{LogTime, State, limits};
 
 const TOKEN_LIFETIME: Duration = Duration::from_hours(1);
 

@@ -2,21 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::muster::log::v1::{self as log, LockUser, UnlockUser};
-use muster_proto::muster::v1::{
+use muster_log as log;
+use muster_log::{LockUser, UnlockUser};
+use muster_proto::v1::{
     ClusterLock, DescribeLockRequest, DescribeLockResponse, ListLocksRequest, ListLocksResponse,
     LockState, LockStatus, LockUserRequest, LockUserResponse, UnlockUserRequest,
     UnlockUserResponse, UserLock,
 };
+use muster_replica::{Call, CallError};
+use muster_state::auth::principal::USER_PREFIX;
+use muster_state::fleet::Cluster;
+use muster_state::management::locks::check_user;
+use muster_state::monitoring::status::Status as Health;
+use muster_state::{LogTime, State};
 use tonic::Status;
 
 use super::{ManagementService, View};
-use crate::replica::{Call, CallError};
-use crate::state::auth::principal::USER_PREFIX;
-use crate::state::fleet::Cluster;
-use crate::state::management::locks::check_user;
-use crate::state::monitoring::status::Status as Health;
-use crate::state::{LogTime, State};
 
 const PAGE_MAX: usize = 500;
 /// Clusters of each state in a description.

@@ -7,8 +7,9 @@ mod enrollment;
 mod locks;
 mod policies;
 
-use muster_proto::muster::log::v1::{Command, command, reply};
-use muster_proto::muster::v1::{
+use muster_base::net::metadata::WARNINGS;
+use muster_log::{Command, command, reply};
+use muster_proto::v1::{
     ConfirmPoliciesRequest, ConfirmPoliciesResponse, CreateEnrollmentTokenRequest,
     CreateEnrollmentTokenResponse, DescribeLockRequest, DescribeLockResponse, EnrollRequest,
     EnrollResponse, GetAccessRequest, GetAccessResponse, GetLicenseDeliveryRequest,
@@ -19,19 +20,18 @@ use muster_proto::muster::v1::{
     RotateSecretsResponse, SetPolicyRequest, UnlockUserRequest, UnlockUserResponse,
     management_server,
 };
+use muster_replica::staleness::response_with_age;
+use muster_replica::{Call, CallError, StateRead};
+use muster_server::context::ServerContext;
+use muster_state::level::Feature;
+use muster_state::{LogTime, State};
 use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
 pub(crate) use self::agent::AgentService;
 pub(crate) use self::clusters::management_message;
-use crate::api::middleware::admission::RequestAdmission;
-use crate::api::search::Search;
-use crate::api::staleness::response_with_age;
-use crate::context::ServerContext;
-use crate::net::metadata::WARNINGS;
-use crate::replica::{Call, CallError, StateRead};
-use crate::state::level::Feature;
-use crate::state::{LogTime, State};
+use crate::middleware::admission::RequestAdmission;
+use crate::search::Search;
 
 /// Warnings of one response: clients limit the size of metadata.
 const WARNINGS_MAX: usize = 3;

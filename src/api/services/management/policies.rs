@@ -2,21 +2,22 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::muster::log::v1::{
-    self as log, ConfirmPolicies, RemoveAccessPolicy, SetAccessPolicy, command::Kind,
-};
-use muster_proto::muster::v1::{
+use muster_log as log;
+use muster_log::command::Kind;
+use muster_log::{ConfirmPolicies, RemoveAccessPolicy, SetAccessPolicy};
+use muster_proto::v1::{
     AccessPolicy, ClusterSample, ConfirmPoliciesRequest, ConfirmPoliciesResponse,
     ListPoliciesRequest, ListPoliciesResponse, PolicyPlan, PolicyStatus, RemovePolicyRequest,
     SetPolicyRequest,
 };
+use muster_replica::status::required;
+use muster_replica::{Call, CallError};
+use muster_state::management::policies;
+use muster_state::management::policies::{Policy, policy_unknown};
+use muster_state::{LogTime, State};
 use tonic::Status;
 
 use super::{ManagementService, View};
-use crate::api::status::required;
-use crate::replica::{Call, CallError};
-use crate::state::management::policies::{self, Policy, policy_unknown};
-use crate::state::{LogTime, State};
 
 pub(super) async fn set(
     service: &ManagementService,

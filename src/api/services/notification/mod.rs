@@ -2,31 +2,30 @@
 
 mod settings;
 
-use muster_proto::muster::log::v1::{self as log, ReceiverKind, ReceiverRecord};
-use muster_proto::muster::v1::{
+use muster_base::secrets::data_key::DataKey;
+use muster_base::secrets::entropy;
+use muster_fleet::notifications::{credentials, encrypt_webhook_secret, is_webhook_secret};
+use muster_log as log;
+use muster_log::{ReceiverKind, ReceiverRecord};
+use muster_proto::v1::{
     CheckReceiverResponse, DeliveryAttempt, FailedNotification, ListReceiversRequest,
     ListReceiversResponse, ReceiverStatus, RemoveReceiverRequest, RemoveReceiverResponse,
     RetryDeliveriesRequest, RetryDeliveriesResponse, SetReceiverRequest, SetReceiverResponse,
     TestReceiverRequest, TestReceiverResponse, notification_server,
 };
+use muster_replica::staleness::response_with_age;
+use muster_replica::status::required;
+use muster_replica::{CallError, StateRead, receiver_url};
+use muster_server::context::ServerContext;
+use muster_state::level::Feature;
+use muster_state::notifications::{
+    audited_resource, bit_of, has_new_destination, needs_incidents, preview, queue_len, urls_of,
+};
+use muster_state::{LogTime, State};
 use tonic::{Request, Response, Status};
 
 use super::fleet::{event_message, require_monitoring};
-use crate::api::middleware::admission::RequestAdmission;
-use crate::api::staleness::response_with_age;
-use crate::api::status::required;
-use crate::context::ServerContext;
-use crate::fleet::notifications::{
-    credentials, encrypt_webhook_secret, is_webhook_secret, receiver_url,
-};
-use crate::replica::{CallError, StateRead};
-use crate::secrets::data_key::DataKey;
-use crate::secrets::entropy;
-use crate::state::level::Feature;
-use crate::state::notifications::{
-    audited_resource, bit_of, has_new_destination, needs_incidents, preview, queue_len, urls_of,
-};
-use crate::state::{LogTime, State};
+use crate::middleware::admission::RequestAdmission;
 
 #[derive(Clone)]
 pub(crate) struct NotificationService {

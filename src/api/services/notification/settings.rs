@@ -3,23 +3,21 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use muster_proto::muster::log::v1::{ReceiverKind, ReceiverRecord, ReceiverSettings, Severity};
-use muster_proto::muster::v1::{
-    NotificationReceiver, NotificationReceiverKind, ReceiverCredentials,
-};
+use muster_base::secrets::data_key::DataKey;
+use muster_fleet::notifications::credentials::Credentials;
+use muster_fleet::notifications::{check_receiver_url, credentials};
+use muster_log::{ReceiverKind, ReceiverRecord, ReceiverSettings, Severity};
+use muster_proto::v1::{NotificationReceiver, NotificationReceiverKind, ReceiverCredentials};
+use muster_replica::status::required;
+use muster_replica::{CallError, receiver_url};
+use muster_state::level::Feature;
+use muster_state::monitoring::events::severity_name;
+use muster_state::notifications::urls_of;
+use muster_state::{State, limits};
 use reqwest::Url;
 use tonic::Status;
 
-use crate::api::services::incident::min_severity;
-use crate::api::status::required;
-use crate::fleet::notifications::credentials::{self, Credentials};
-use crate::fleet::notifications::{check_receiver_url, receiver_url};
-use crate::replica::CallError;
-use crate::secrets::data_key::DataKey;
-use crate::state::level::Feature;
-use crate::state::monitoring::events::severity_name;
-use crate::state::notifications::urls_of;
-use crate::state::{State, limits};
+use crate::services::incident::min_severity;
 
 const KINDS: [(NotificationReceiverKind, ReceiverKind); 7] = [
     (NotificationReceiverKind::Alertmanager, ReceiverKind::Alertmanager),

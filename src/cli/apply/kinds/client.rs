@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use muster::identity::provider::client_settings;
-use muster::state::identity::clients;
-use muster::state::limits;
-use muster_proto::identity_v2::{DeleteOidcClientRequest, ListOidcClientsRequest, OidcClient};
-use muster_proto::muster::log::v1 as log;
-use muster_proto::muster::v1::{
+use muster_identity::client_settings;
+use muster_log as log;
+use muster_pachyderm::identity_v2::{DeleteOidcClientRequest, ListOidcClientsRequest, OidcClient};
+use muster_proto::v1::{
     ClientSettings, ConfigureClientRequest, CreateClientRequest, GetClientSettingsRequest,
 };
+use muster_state::identity::clients;
+use muster_state::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tonic::Status;

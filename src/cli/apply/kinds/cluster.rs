@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster::state::limits;
-use muster::state::monitoring::attributes::check_report;
-use muster::state::monitoring::evaluation::PRODUCTION;
-use muster_proto::muster::log::v1::{AgentReport, Label};
-use muster_proto::muster::v1::{
+use muster_log::{AgentReport, Label};
+use muster_proto::v1::{
     ClusterFilter, FleetCluster, IntervalSource, ListRequest, SetAttributesRequest,
 };
+use muster_state::limits;
+use muster_state::monitoring::attributes::check_report;
+use muster_state::monitoring::evaluation::PRODUCTION;
 use prost::Message as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use muster::identity::protobuf_struct;
-use muster::state::auth::principal::USER_PREFIX;
-use muster::state::limits;
-use muster_proto::identity_v2::{
+use muster_identity::protobuf_struct;
+use muster_pachyderm::identity_v2::{
     CreateIdpConnectorRequest, DeleteIdpConnectorRequest, IdpConnector, ListIdpConnectorsRequest,
     UpdateIdpConnectorRequest,
 };
-use muster_proto::muster::v1::{CheckConnectorRequest, ListSessionsRequest};
+use muster_proto::v1::{CheckConnectorRequest, ListSessionsRequest};
+use muster_state::auth::principal::USER_PREFIX;
+use muster_state::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};

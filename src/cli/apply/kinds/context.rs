@@ -3,8 +3,10 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster::state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX};
-use muster_proto::auth_v2::{GetConfigurationRequest, GetGroupsRequest, OidcConfig, WhoAmIRequest};
+use muster_pachyderm::auth_v2::{
+    GetConfigurationRequest, GetGroupsRequest, OidcConfig, WhoAmIRequest,
+};
+use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX};
 use tokio::sync::OnceCell;
 use tonic::Status;
 

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use muster::fleet::recurrence::Zone;
-use muster::runtime::clock::{self, Clock as _, SystemClock};
-use muster::state::limits;
-use muster_proto::muster::v1::{
+use muster_backup::zone::Zone;
+use muster_base::runtime::clock;
+use muster_base::runtime::clock::{Clock as _, SystemClock};
+use muster_proto::v1::{
     EndMaintenanceRequest, MaintenanceWindow, StartMaintenanceRequest, SummaryRequest,
 };
+use muster_state::limits;
 use prost_types::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

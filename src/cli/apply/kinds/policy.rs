@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use muster::state::limits;
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     AccessPolicy, ListPoliciesRequest, PolicyPlan, RemovePolicyRequest, SetPolicyRequest,
 };
+use muster_state::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tonic::Status;

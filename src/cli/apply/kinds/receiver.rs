@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use clap::ValueEnum as _;
-use muster::state::limits;
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     ListReceiversRequest, NotificationReceiver, ReceiverCredentials, RemoveReceiverRequest,
     SetReceiverRequest,
 };
+use muster_state::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tonic::Status;

@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster::state::auth::principal::{
-    ALL_CLUSTER_USERS, GROUP_PREFIX, ROBOT_PREFIX, ROOT, USER_PREFIX,
-};
-use muster::state::auth::roles;
-use muster::state::limits;
-use muster_proto::auth_v2::{
+use muster_pachyderm::auth_v2::{
     GetRoleBindingRequest, ModifyRoleBindingRequest, Permission, Resource, ResourceType,
 };
+use muster_state::auth::principal::{
+    ALL_CLUSTER_USERS, GROUP_PREFIX, ROBOT_PREFIX, ROOT, USER_PREFIX,
+};
+use muster_state::auth::roles;
+use muster_state::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

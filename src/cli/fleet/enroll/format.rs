@@ -1,9 +1,9 @@
 //! The plan and the result of an enrollment, as text and as JSON.
 
-use muster::agent::ROBOT;
-use muster::fleet::management_display::attributes_text;
-use muster_proto::enterprise_v2::State;
-use muster_proto::muster::v1::EnrollAction;
+use muster_agent::ROBOT;
+use muster_pachyderm::enterprise_v2::State;
+use muster_proto::v1::EnrollAction;
+use muster_views::management::attributes_text;
 use serde_json::{Value, json};
 
 use super::Enrollment;

@@ -10,11 +10,11 @@ use std::path::PathBuf;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use muster::agent::AgentCredentials;
-use muster::net::address::Address;
-use muster::net::dial::TrustedCertificates;
-use muster_proto::enterprise_v2::ActivateRequest;
-use muster_proto::muster::v1::{EnrollRequest, EnrollResponse};
+use muster_agent::AgentCredentials;
+use muster_base::net::address::Address;
+use muster_base::net::dial::TrustedCertificates;
+use muster_pachyderm::enterprise_v2::ActivateRequest;
+use muster_proto::v1::{EnrollRequest, EnrollResponse};
 use tonic::Code;
 use tonic::transport::Uri;
 

@@ -1,13 +1,14 @@
 //! The requests of an enrollment to pachd.
 
-use muster::agent::ROBOT;
-use muster_proto::auth_v2::{
+use muster_agent::ROBOT;
+use muster_pachyderm::auth_v2::{
     ActivateRequest, AuthorizeRequest, GetRobotTokenRequest, GetRoleBindingRequest,
     ModifyRoleBindingRequest, OidcConfig, Permission, Resource, ResourceType,
     SetConfigurationRequest, WhoAmIRequest,
 };
-use muster_proto::enterprise_v2::{self as enterprise, GetStateRequest, HeartbeatRequest, State};
-use muster_proto::muster::v1::ListEnrollmentTokensRequest;
+use muster_pachyderm::enterprise_v2 as enterprise;
+use muster_pachyderm::enterprise_v2::{GetStateRequest, HeartbeatRequest, State};
+use muster_proto::v1::ListEnrollmentTokensRequest;
 use tonic::{Code, Status};
 
 use crate::client::connect::Server;

@@ -1,14 +1,14 @@
 //! Finds what an enrollment has to change, without changing anything.
 
-use muster::fleet::display::is_managed;
-use muster::net::address::Address;
-use muster::secrets::entropy;
-use muster_proto::auth_v2::OidcConfig;
-use muster_proto::enterprise_v2::State;
-use muster_proto::muster::v1::{
+use muster_base::net::address::Address;
+use muster_base::secrets::entropy;
+use muster_pachyderm::auth_v2::OidcConfig;
+use muster_pachyderm::enterprise_v2::State;
+use muster_proto::v1::{
     ClusterFilter, DescribeRequest, EnrollAction, EnrollClient, EnrollRequest, EnrollResponse,
     FleetCluster, ListRequest,
 };
+use muster_views::fleet::is_managed;
 use tonic::Code;
 
 use super::Enrollment;

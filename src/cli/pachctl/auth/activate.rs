@@ -1,7 +1,7 @@
 //! Activates auth.
 
 use clap::Args;
-use muster_proto::auth_v2::ActivateRequest;
+use muster_pachyderm::auth_v2::ActivateRequest;
 use tonic::codegen::http::uri::PathAndQuery;
 
 use super::login_setup::{LoginFlags, LoginSetup, current_login};

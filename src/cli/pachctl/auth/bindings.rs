@@ -1,7 +1,7 @@
 //! Role bindings and permissions.
 
 use clap::Subcommand;
-use muster_proto::auth_v2::{
+use muster_pachyderm::auth_v2::{
     GetPermissionsForPrincipalRequest, GetPermissionsRequest, GetRoleBindingRequest,
     ModifyRoleBindingRequest, Permission, Resource, ResourceType, RoleBinding,
 };

@@ -1,8 +1,8 @@
 //! The OpenID Connect settings of the auth service.
 
 use clap::Args;
-use muster::config::{self, OidcDocument};
-use muster_proto::auth_v2::{GetConfigurationRequest, OidcConfig, SetConfigurationRequest};
+use muster_config::OidcDocument;
+use muster_pachyderm::auth_v2::{GetConfigurationRequest, OidcConfig, SetConfigurationRequest};
 
 use super::ServerArgs;
 use crate::client::connect::{Invocation, Server};
@@ -69,7 +69,7 @@ fn read(file: &str) -> Result<OidcConfig, Failure> {
     let text = input::read(file).map_err(Failure::pachctl)?;
     let given = OidcDocument::read(&text)
         .map_err(|reason| Failure::pachctl(format!("could not parse config: {reason}")))?;
-    let keys = config::read(&text).map(config::ignored_keys::<OidcDocument>);
+    let keys = muster_config::read(&text).map(muster_config::ignored_keys::<OidcDocument>);
     input::warn_of_ignored(&keys.unwrap_or_default());
     Ok(given.into())
 }

@@ -3,9 +3,9 @@
 use std::io::{self, BufRead as _, Read as _};
 use std::time::Duration;
 
-use muster_proto::auth_v2::DeactivateRequest;
-use muster_proto::enterprise_v2::HeartbeatRequest;
-use muster_proto::identity_v2::{
+use muster_pachyderm::auth_v2::DeactivateRequest;
+use muster_pachyderm::enterprise_v2::HeartbeatRequest;
+use muster_pachyderm::identity_v2::{
     DeleteAllRequest, ListIdpConnectorsRequest, ListOidcClientsRequest,
 };
 use tonic::Status;

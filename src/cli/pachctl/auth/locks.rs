@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     DescribeLockRequest, DescribeLockResponse, ListLocksRequest, LockState, LockStatus,
     LockUserRequest, UnlockUserRequest, UserLock,
 };

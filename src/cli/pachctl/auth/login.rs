@@ -4,8 +4,8 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use clap::Args;
-use muster::identity::login::device_client::{DeviceClient, DeviceError};
-use muster_proto::auth_v2::{AuthenticateRequest, GetOidcLoginRequest, GetOidcLoginResponse};
+use muster_identity::device_client::{DeviceClient, DeviceError};
+use muster_pachyderm::auth_v2::{AuthenticateRequest, GetOidcLoginRequest, GetOidcLoginResponse};
 use tokio::process::Command;
 
 use super::{IgnoredArgs, ServerArgs, read_secret, store_token};

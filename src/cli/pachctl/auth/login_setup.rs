@@ -4,10 +4,10 @@
 //! failure undoes only what this run created.
 
 use clap::Args;
-use muster::identity::provider::issuer::DEFAULT_ISSUER;
-use muster::net::metadata::{DEPLOYMENT_ID, WARNINGS};
-use muster_proto::auth_v2::{GetConfigurationRequest, OidcConfig, SetConfigurationRequest};
-use muster_proto::identity_v2::{
+use muster_base::net::metadata::{DEPLOYMENT_ID, WARNINGS};
+use muster_identity::issuer::DEFAULT_ISSUER;
+use muster_pachyderm::auth_v2::{GetConfigurationRequest, OidcConfig, SetConfigurationRequest};
+use muster_pachyderm::identity_v2::{
     CreateOidcClientRequest, DeleteOidcClientRequest, GetIdentityServerConfigRequest,
     GetOidcClientRequest, IdentityServerConfig, OidcClient, SetIdentityServerConfigRequest,
     UpdateOidcClientRequest,

@@ -13,7 +13,7 @@ mod tokens;
 use std::io::{self, IsTerminal};
 
 use clap::{Args, Subcommand};
-use muster_proto::auth_v2::{
+use muster_pachyderm::auth_v2::{
     GetGroupsForPrincipalRequest, GetGroupsRequest, GetRolesForPermissionRequest, Permission,
 };
 use muster_text::TextError;

@@ -1,8 +1,8 @@
 //! `muster auth session …`: the browser sessions at the built-in identity provider.
 
 use clap::{ArgGroup, Args, Subcommand};
-use muster::state::auth::principal::USER_PREFIX;
-use muster_proto::muster::v1::{BrowserSession, ListSessionsRequest, RevokeSessionsRequest};
+use muster_proto::v1::{BrowserSession, ListSessionsRequest, RevokeSessionsRequest};
+use muster_state::auth::principal::USER_PREFIX;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 

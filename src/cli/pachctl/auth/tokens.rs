@@ -1,7 +1,7 @@
 //! Commands that show, create and revoke tokens.
 
 use clap::{Args, ValueEnum};
-use muster_proto::auth_v2::{
+use muster_pachyderm::auth_v2::{
     GetRobotTokenRequest, RevokeAuthTokenRequest, RevokeAuthTokensForUserRequest,
     RotateRootTokenRequest, WhoAmIRequest, WhoAmIResponse,
 };

@@ -2,8 +2,8 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
-use muster_proto::identity_v2::IdpConnector;
-use muster_proto::muster::v1::{CheckConnectorRequest, CheckConnectorResponse};
+use muster_pachyderm::identity_v2::IdpConnector;
+use muster_proto::v1::{CheckConnectorRequest, CheckConnectorResponse};
 use muster_text::escape::escape;
 
 use super::{DocumentArgs, connectors, parse_failure};

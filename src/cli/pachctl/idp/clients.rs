@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use clap::Args;
-use muster::config::{self, ClientDocument};
-use muster::secrets::entropy;
-use muster_proto::identity_v2::{
+use muster_base::secrets::entropy;
+use muster_config::ClientDocument;
+use muster_pachyderm::identity_v2::{
     CreateOidcClientRequest, DeleteOidcClientRequest, GetOidcClientRequest, ListOidcClientsRequest,
     OidcClient, UpdateOidcClientRequest,
 };
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     ClientSettings, ConfigureClientRequest, CreateClientRequest, GetClientSettingsRequest,
     RotateClientSecretRequest,
 };
@@ -160,7 +160,7 @@ fn given_settings(given: &Value) -> Vec<String> {
 }
 
 fn is_known(key: &str) -> bool {
-    config::ignored_keys::<ClientDocument>(json!({ key: null })).is_empty()
+    muster_config::ignored_keys::<ClientDocument>(json!({ key: null })).is_empty()
 }
 
 pub(super) async fn get(server: &Server, id: String) -> Result<(), Failure> {

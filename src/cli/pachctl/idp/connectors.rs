@@ -1,11 +1,11 @@
 //! Connectors to upstream identity providers.
 
-use muster::identity::protobuf_struct;
-use muster_proto::identity_v2::{
+use muster_identity::protobuf_struct;
+use muster_pachyderm::identity_v2::{
     CreateIdpConnectorRequest, DeleteIdpConnectorRequest, GetIdpConnectorRequest, IdpConnector,
     ListIdpConnectorsRequest, UpdateIdpConnectorRequest,
 };
-use muster_proto::muster::v1::{ConnectorState, ListConnectorStatesRequest};
+use muster_proto::v1::{ConnectorState, ListConnectorStatesRequest};
 use muster_text::escape::escape_line;
 use muster_text::parse_error;
 use serde::Serialize;

@@ -8,9 +8,11 @@ pub(crate) mod connectors;
 use std::fmt::Display;
 
 use clap::{Args, Subcommand};
-use muster::config::{self, SettingsDocument};
-use muster_proto::identity_v2::{GetIdentityServerConfigRequest, SetIdentityServerConfigRequest};
-use muster_proto::muster::v1::{RotateSigningKeyRequest, UnlockPasswordRequest};
+use muster_config::SettingsDocument;
+use muster_pachyderm::identity_v2::{
+    GetIdentityServerConfigRequest, SetIdentityServerConfigRequest,
+};
+use muster_proto::v1::{RotateSigningKeyRequest, UnlockPasswordRequest};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -89,7 +91,7 @@ pub(crate) struct DocumentArgs {
 
 impl DocumentArgs {
     fn read(&self) -> Result<Value, Failure> {
-        input::read(&self.config).and_then(|text| config::read(&text)).map_err(parse_failure)
+        input::read(&self.config).and_then(|text| muster_config::read(&text)).map_err(parse_failure)
     }
 }
 
@@ -156,8 +158,8 @@ async fn rotate_key(server: &Server) -> Result<(), Failure> {
 
 /// Parses a document and warns about unknown keys.
 fn parse_known<T: DeserializeOwned>(given: Value) -> Result<T, Failure> {
-    input::warn_of_ignored(&config::ignored_keys::<T>(given.clone()));
-    config::document(given).map_err(parse_failure)
+    input::warn_of_ignored(&muster_config::ignored_keys::<T>(given.clone()));
+    muster_config::document(given).map_err(parse_failure)
 }
 
 fn parse_failure(reason: impl Display) -> Failure {

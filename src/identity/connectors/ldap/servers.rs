@@ -9,15 +9,15 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use openidconnect::url::Url;
+use muster_base::net::outbound::DnsCache;
 use parking_lot::Mutex;
+use url::Url;
 
 use super::super::config_object::check_required;
 use super::super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
 use super::connection::LdapConnection;
 use super::settings::LdapSettings;
 use super::transport;
-use crate::net::outbound::DnsCache;
 
 /// After this time the next attempt starts, while the earlier ones continue.
 const NEXT_ATTEMPT_AFTER: Duration = Duration::from_secs(1);

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use ldap3::{Scope, ldap_escape, parse_filter};
+use muster_base::net::client_tls::{ClientTlsOptions, TrustedRoots};
+use muster_base::runtime::clock::Clock;
 use rustls::ClientConfig;
 
 use super::super::config_object::ConfigObject;
@@ -11,8 +13,6 @@ use super::super::{ConnectorOptions, DEFAULT_PROMPT};
 use super::active_directory::{PRIMARY_GROUP, SID, TOKEN_GROUPS};
 use super::entry::LdapEntry;
 use super::servers::Servers;
-use crate::net::client_tls::{ClientTlsOptions, TrustedRoots};
-use crate::runtime::clock::Clock;
 
 pub(super) struct LdapSettings {
     pub(super) servers: Servers,

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use ldap3::asn1::{StructureTag, TagClass, parse_tag};
+use muster_base::net::outbound;
 use rustls::ClientConnection;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -21,7 +22,6 @@ use super::messages::{MessageDecoder, MessageError};
 use super::servers::Server;
 use super::settings::Encryption;
 use super::{LOGIN_TIMEOUT, tls_errors};
-use crate::net::outbound;
 
 /// Includes the TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

@@ -14,7 +14,7 @@ use super::super::{
 use super::Service;
 use super::api::{Api, TOKEN_REJECTED};
 use super::tokens::{Credentials, TokenClient};
-use crate::identity::provider::pkce::challenge_of;
+use crate::pkce::challenge_of;
 
 /// Errors in a callback for which the client's settings are to blame, not the user.
 const CLIENT_ERRORS: [&str; 8] = [

@@ -1,9 +1,9 @@
 //! Requests to the token endpoint, and the meaning of its errors.
 
-use openidconnect::url::form_urlencoded::byte_serialize;
 use reqwest::Url;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use url::form_urlencoded::byte_serialize;
 
 use super::super::rest::{RestClient, RestRequest};
 use super::super::{CheckReport, ConnectorError, with_timeout};

@@ -6,7 +6,7 @@ use super::super::ConnectorIdentity;
 use super::super::config_object::ConfigObject;
 use super::super::error::{ConnectorConfigError, ConnectorError};
 use super::modifications::GroupModifications;
-use crate::identity::oidc_client::{has_groups_overage, warn_groups_overage, warn_repeated_group};
+use crate::oidc_client::{has_groups_overage, warn_groups_overage, warn_repeated_group};
 
 /// Names of claims in one line of the log.
 const LOGGED_CLAIMS_MAX: usize = 50;

@@ -6,8 +6,10 @@ mod modifications;
 mod provider;
 
 use async_trait::async_trait;
-use muster_proto::auth_v2::OidcConfig;
-use openidconnect::url::Url;
+use muster_base::net::http_client::HttpError;
+use muster_pachyderm::auth_v2::OidcConfig;
+use muster_state::secret::nonce_digest;
+use url::Url;
 
 use self::claims::ClaimMapping;
 use self::provider::{create_relying_party, invalid_url, optional_url};
@@ -18,10 +20,9 @@ use super::{
     CheckReport, ConnectorCallback, ConnectorIdentity, ConnectorLoginRequest, ConnectorOptions,
     LoginRequirements,
 };
-use crate::identity::oidc_client::{
-    Account, AuthorizationError, CodeExchange, HttpError, LoginSecrets, OidcError, RelyingParty,
+use crate::oidc_client::{
+    Account, AuthorizationError, CodeExchange, LoginSecrets, OidcError, RelyingParty,
 };
-use crate::state::secret::nonce_digest;
 
 const OFFLINE_ACCESS: &str = "offline_access";
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use muster_base::net::client_tls::ClientTlsOptions;
 use openidconnect::IssuerUrl;
 use serde_json::json;
 
@@ -9,8 +10,7 @@ use super::super::ConnectorOptions;
 use super::super::config_object::ConfigObject;
 use super::super::error::{ConnectorConfigError, invalid_setting};
 use super::super::rest::parse_url;
-use crate::identity::oidc_client::{DiscoveryOverrides, RelyingParty};
-use crate::net::client_tls::ClientTlsOptions;
+use crate::oidc_client::{DiscoveryOverrides, RelyingParty};
 
 /// The keys of `providerDiscoveryOverrides`, and the fields that they replace.
 const ENDPOINTS: [(&str, &str); 4] = [

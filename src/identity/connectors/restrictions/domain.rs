@@ -1,6 +1,6 @@
 //! Domains of e-mail addresses (RFC 5321, section 4.1.2), compared in normalized ASCII form.
 
-use openidconnect::url::Host;
+use url::Host;
 
 const SUBDOMAINS: &str = "*.";
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::super::config_object::ConfigObject;
 use super::super::{ConnectorConfigError, ConnectorError, ConnectorIdentity};
 use super::xml::{ASSERTION, Node, shown};
-use crate::identity::oidc_client::warn_groups_overage;
+use crate::oidc_client::warn_groups_overage;
 
 /// In a setting, the NameID of the subject instead of an attribute.
 const NAME_ID: &str = "NameID";

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use muster_base::runtime::clock::Clock;
 use tokio::time::Instant;
 
 use self::assertion::Login;
@@ -33,7 +34,6 @@ use super::{
     BrowserRequest, CheckReport, ConnectorConfigError, ConnectorError, ConnectorIdentity,
     ConnectorLoginRequest, ConnectorOptions, LoginRequirements, VerifiedAssertion,
 };
-use crate::runtime::clock::Clock;
 
 /// Every rejection of an encrypted assertion takes this long, which is several times the work for
 /// the largest response. So its duration does not tell whether a changed ciphertext was readable.

@@ -4,6 +4,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use muster_base::net::client_tls::ClientTlsOptions;
+use muster_base::net::http_client::HttpClient;
 use reqwest::Url;
 
 use super::super::ConnectorOptions;
@@ -13,8 +15,6 @@ use super::attributes::AttributeMapping;
 use super::keys::{OwnKey, SigningKey};
 use super::metadata::{MetadataReader, Provider, parse_http_url};
 use super::source::{Location, ProviderSource};
-use crate::net::client_tls::ClientTlsOptions;
-use crate::net::http_client::HttpClient;
 
 /// In seconds. A larger skew keeps stolen assertions valid for longer.
 const CLOCK_SKEW_MAX: u64 = 300;

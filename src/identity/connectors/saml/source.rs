@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use muster_base::net::http_client::{HttpClient, HttpError, read_body};
 use reqwest::header::HeaderMap;
 use reqwest::{Method, Url};
 use tokio::io::AsyncReadExt as _;
@@ -12,7 +13,6 @@ use tokio::sync::Mutex;
 
 use super::super::ConnectorError;
 use super::metadata::{MetadataReader, Provider};
-use crate::net::http_client::{HttpClient, HttpError, read_body};
 
 /// The metadata of ADFS, the largest of a single provider, has about 100 KiB.
 const METADATA_BYTES_MAX: usize = 2 * 1024 * 1024;

@@ -189,5 +189,5 @@ pub(super) fn shown(text: &str) -> String {
 
 /// Seconds since the Unix epoch as RFC 3339.
 pub(super) fn format_time(seconds: u64) -> String {
-    crate::runtime::clock::rfc3339(seconds.saturating_mul(1_000_000))
+    muster_base::runtime::clock::rfc3339(seconds.saturating_mul(1_000_000))
 }

@@ -1,12 +1,12 @@
 //! Which problems of clusters are notified.
 
-use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind, Severity};
+use muster_log::{FleetEvent, FleetEventKind, Severity};
 
-use crate::state::fleet::{Cluster, Fleet};
-use crate::state::monitoring::evaluation::{Evaluation, event_kind, loss_severity};
-use crate::state::monitoring::status::Status;
-use crate::state::monitoring::{Monitoring, cluster_event};
-use crate::state::time::LogTime;
+use crate::fleet::{Cluster, Fleet};
+use crate::monitoring::evaluation::{Evaluation, event_kind, loss_severity};
+use crate::monitoring::status::Status;
+use crate::monitoring::{Monitoring, cluster_event};
+use crate::time::LogTime;
 
 /// Seconds without a first heartbeat until there is an event: a day.
 const PENDING_SECONDS: u64 = 24 * 60 * 60;
@@ -15,7 +15,7 @@ const DISRUPTION: &str = "disruption";
 
 impl Monitoring {
     /// Whether the problem of a cluster is notified, and when that must be evaluated again.
-    pub(in crate::state::monitoring) fn alerts_at_level_2(
+    pub(in crate::monitoring) fn alerts_at_level_2(
         &self,
         cluster: &Cluster,
         Evaluation { status, flapping, .. }: Evaluation,
@@ -45,7 +45,7 @@ impl Monitoring {
     }
 
     /// Records an event of a heartbeat. A disruption hides the recoveries that need no notification.
-    pub(in crate::state::monitoring) fn record_at_level_2(&mut self, event: FleetEvent) {
+    pub(in crate::monitoring) fn record_at_level_2(&mut self, event: FleetEvent) {
         let is_hidden = event.kind() == FleetEventKind::ClusterRecovered
             && event.severity() == Severity::None
             && self.disruptions.is_disrupted(&event.region);
@@ -57,7 +57,7 @@ impl Monitoring {
 
 impl Fleet {
     /// Changes the health of a cluster to what it should be now, and records an event about it.
-    pub(in crate::state::monitoring) fn evaluate_at_level_2(&mut self, id: &str, now: LogTime) {
+    pub(in crate::monitoring) fn evaluate_at_level_2(&mut self, id: &str, now: LogTime) {
         let Some(cluster) = self.get(id) else { return };
         let (evaluation, _) = self.monitoring.evaluate(cluster, now);
         if evaluation == cluster.health.evaluation() {
@@ -115,11 +115,7 @@ impl Fleet {
     }
 
     /// At most one event per hour.
-    pub(in crate::state::monitoring) fn record_rejection_at_level_2(
-        &mut self,
-        id: &str,
-        now: LogTime,
-    ) {
+    pub(in crate::monitoring) fn record_rejection_at_level_2(&mut self, id: &str, now: LogTime) {
         let last = self.get(id).map(|cluster| cluster.health.secret_rejected());
         let is_due = |last: LogTime| last == LogTime::NEVER || last.plus_seconds(3600) <= now;
         if !self.monitoring.is_enabled || !last.is_some_and(is_due) {

@@ -4,14 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{
-    Disruption, FleetEvent, FleetEventKind, MonitoringRecord, Severity,
-};
+use muster_log::{Disruption, FleetEvent, FleetEventKind, MonitoringRecord, Severity};
 
-use crate::state::monitoring::Monitoring;
-use crate::state::monitoring::counts::ClusterCounts;
-use crate::state::monitoring::status::Status;
-use crate::state::time::LogTime;
+use crate::monitoring::Monitoring;
+use crate::monitoring::counts::ClusterCounts;
+use crate::monitoring::status::Status;
+use crate::time::LogTime;
 
 /// Smaller regions are never disrupted.
 const CLUSTERS_MIN: u64 = 10;
@@ -19,7 +17,7 @@ const CLUSTERS_MIN: u64 = 10;
 const RECOVERY_PERIODS: u64 = 5;
 
 #[derive(Clone, Debug, Default)]
-pub(in crate::state::monitoring) struct Disruptions {
+pub(in crate::monitoring) struct Disruptions {
     by_region: Arc<BTreeMap<String, Disruption>>,
     /// Since when all regions are disrupted; zero = they are not.
     fleet: LogTime,
@@ -46,21 +44,21 @@ impl RegionCounts {
 }
 
 impl Disruptions {
-    pub(in crate::state::monitoring) fn is_disrupted(&self, region: &str) -> bool {
+    pub(in crate::monitoring) fn is_disrupted(&self, region: &str) -> bool {
         self.by_region.contains_key(region)
     }
 
     /// Ordered by region; the empty one are the clusters without a region.
-    pub(in crate::state::monitoring) fn regions(&self) -> impl Iterator<Item = (&str, LogTime)> {
+    pub(in crate::monitoring) fn regions(&self) -> impl Iterator<Item = (&str, LogTime)> {
         self.by_region.iter().map(|(region, it)| (region.as_str(), LogTime(it.since_us)))
     }
 
     /// Since when all regions are disrupted.
-    pub(in crate::state::monitoring) fn fleet(&self) -> Option<LogTime> {
+    pub(in crate::monitoring) fn fleet(&self) -> Option<LogTime> {
         (self.fleet != LogTime::NEVER).then_some(self.fleet)
     }
 
-    pub(in crate::state::monitoring) fn load(record: &MonitoringRecord) -> Disruptions {
+    pub(in crate::monitoring) fn load(record: &MonitoringRecord) -> Disruptions {
         let regions = record.disruptions.iter();
         Disruptions {
             by_region: Arc::new(regions.map(|it| (it.region.clone(), it.clone())).collect()),
@@ -68,7 +66,7 @@ impl Disruptions {
         }
     }
 
-    pub(in crate::state::monitoring) fn records(&self) -> (Vec<Disruption>, u64) {
+    pub(in crate::monitoring) fn records(&self) -> (Vec<Disruption>, u64) {
         (self.by_region.values().cloned().collect(), self.fleet.0)
     }
 }
@@ -76,7 +74,7 @@ impl Disruptions {
 impl Monitoring {
     /// Starts and ends disruptions. Returns whether a disruption ended: then the remaining problems
     /// must be notified.
-    pub(in crate::state::monitoring) fn update_disruptions(
+    pub(in crate::monitoring) fn update_disruptions(
         &mut self,
         counts: &ClusterCounts,
         now: LogTime,

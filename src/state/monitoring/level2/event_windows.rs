@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use muster_proto::muster::log::v1::{EventLimit, FleetEvent, Severity};
+use muster_log::{EventLimit, FleetEvent, Severity};
 
-use crate::state::monitoring::events::{EventLog, is_about_cluster};
-use crate::state::time::LogTime;
+use crate::monitoring::events::{EventLog, is_about_cluster};
+use crate::time::LogTime;
 
 /// Events of one kind and region in a window before further ones are only counted.
 const EVENTS_PER_WINDOW_MAX: u64 = 20;
@@ -15,7 +15,7 @@ const WINDOWS_MAX: usize = 1000;
 const WINDOW_SECONDS: u64 = 10 * 60;
 
 #[derive(Clone, Debug, Default)]
-pub(in crate::state::monitoring) struct EventWindows {
+pub(in crate::monitoring) struct EventWindows {
     windows: OrdMap<WindowKey, EventLimit>,
 }
 
@@ -29,7 +29,7 @@ fn window_key(window: &EventLimit) -> WindowKey {
 
 impl EventWindows {
     /// Records an event; the log sets its number. Events of clusters beyond the limit are counted.
-    pub(in crate::state::monitoring) fn record(&mut self, log: &mut EventLog, event: FleetEvent) {
+    pub(in crate::monitoring) fn record(&mut self, log: &mut EventLog, event: FleetEvent) {
         if !is_about_cluster(event.kind()) {
             log.push(event);
             return;
@@ -57,7 +57,7 @@ impl EventWindows {
     }
 
     /// Records the number of omitted events in all windows that have ended.
-    pub(in crate::state::monitoring) fn end_windows(
+    pub(in crate::monitoring) fn end_windows(
         &mut self,
         log: &mut EventLog,
         now: LogTime,
@@ -88,11 +88,11 @@ impl EventWindows {
         }
     }
 
-    pub(in crate::state::monitoring) fn records(&self) -> Vec<EventLimit> {
+    pub(in crate::monitoring) fn records(&self) -> Vec<EventLimit> {
         self.windows.values().cloned().collect()
     }
 
-    pub(in crate::state::monitoring) fn load(windows: Vec<EventLimit>) -> EventWindows {
+    pub(in crate::monitoring) fn load(windows: Vec<EventLimit>) -> EventWindows {
         EventWindows { windows: windows.into_iter().map(|it| (window_key(&it), it)).collect() }
     }
 }

@@ -1,15 +1,15 @@
 //! Events about regions, replicas, a restore and the license.
 
-use muster_proto::muster::log::v1::{FleetEvent, FleetEventKind, GroupMemberState, Severity};
+use muster_log::{FleetEvent, FleetEventKind, GroupMemberState, Severity};
 
-use crate::state::State;
-use crate::state::fleet::Fleet;
-use crate::state::monitoring::Monitoring;
-use crate::state::monitoring::disconnection::{disconnected, region_event};
-use crate::state::monitoring::group::{license_notices, member_event, quota_event};
+use crate::State;
+use crate::fleet::Fleet;
+use crate::monitoring::Monitoring;
+use crate::monitoring::disconnection::{disconnected, region_event};
+use crate::monitoring::group::{license_notices, member_event, quota_event};
 
 impl State {
-    pub(in crate::state::monitoring) fn evaluate_group_at_level_2(&mut self) {
+    pub(in crate::monitoring) fn evaluate_group_at_level_2(&mut self) {
         let Fleet { monitoring, counts, .. } = &mut self.fleet;
         let has_disruption_ended = monitoring.update_disruptions(counts, self.time);
         monitoring.event_windows.end_windows(&mut monitoring.events, self.time, self.index);
@@ -50,7 +50,7 @@ impl Monitoring {
     }
 
     /// Records which regions have disconnected or reconnected, before they are stored.
-    pub(in crate::state::monitoring) fn record_regions_at_level_2(&mut self) {
+    pub(in crate::monitoring) fn record_regions_at_level_2(&mut self) {
         let (members, before) = (self.members.clone(), self.disconnected_regions.clone());
         let regions = disconnected(&members);
         for old in before.iter().filter(|old| !regions.contains(old.region.as_str())) {
@@ -66,7 +66,7 @@ impl Monitoring {
     }
 
     /// Records whether a replica has become unreachable or reachable since the `known` report.
-    pub(in crate::state::monitoring) fn record_reachability_at_level_2(
+    pub(in crate::monitoring) fn record_reachability_at_level_2(
         &mut self,
         member: &GroupMemberState,
         known: &[GroupMemberState],

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use muster_proto::muster::log::v1::{
+use muster_log::{
     FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind, IncidentUpdate, Severity,
 };
 
-use crate::state::incidents::new_incident;
-use crate::state::monitoring::disconnection::region_event;
-use crate::state::monitoring::status::Status;
-use crate::state::{LogTime, State};
+use crate::incidents::new_incident;
+use crate::monitoring::disconnection::region_event;
+use crate::monitoring::status::Status;
+use crate::{LogTime, State};
 
 impl State {
     /// The open incidents, oldest first. At feature level 2, they have the ID 0, are not ordered,

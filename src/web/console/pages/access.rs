@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::auth_v2::api_client::ApiClient as AuthClient;
-use muster_proto::auth_v2::{
+use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
+use muster_pachyderm::auth_v2::{
     ExtractAuthTokensRequest, GetRoleBindingRequest, ModifyRoleBindingRequest, Resource,
     ResourceType, RevokeAuthTokensForUserRequest,
 };
+use muster_state::auth::roles::ROLES;
 use prost_types::Timestamp;
 use tonic::Status;
 
 use super::section::{Cell, Filter, Section, Sections, column, optional};
-use crate::state::auth::roles::ROLES;
-use crate::web::console::Outcome;
-use crate::web::console::command::muster;
-use crate::web::console::form::{Field, Form};
-use crate::web::console::text::{count, number};
-use crate::web::console::visit::{Visit, url};
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::form::{Field, Form};
+use crate::console::text::{count, number};
+use crate::console::visit::{Visit, url};
 
 const PATH: &str = "/console/access";
 const ROLES_PATH: &str = "/console/access/roles";
@@ -27,7 +27,7 @@ const FILTERS: &[Filter] =
     &[Filter { name: "text", label: "Principal", example: "Part of the name" }];
 const PRINCIPAL_HINT: &str = "Such as user:ada@example.com, group:operators or robot:ci.";
 
-pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     // Reading the tokens is audited.
     let frame = visit.frame("Roles and tokens", muster("auth get enterprise")).without_updates();
     if !visit.state.auth().is_on() {
@@ -96,7 +96,7 @@ async fn tokens(visit: &Visit) -> Result<Section, Status> {
     }))
 }
 
-pub(in crate::web::console) async fn set_roles(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn set_roles(visit: &Visit) -> Outcome {
     let principal = visit.get("principal").trim();
     let current = bindings(visit).await?.remove(principal);
     let roles = current.map_or_else(|| "fleetViewer".to_owned(), |names| names.join(","));
@@ -129,7 +129,7 @@ pub(in crate::web::console) async fn set_roles(visit: &Visit) -> Outcome {
         .await
 }
 
-pub(in crate::web::console) async fn revoke(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn revoke(visit: &Visit) -> Outcome {
     let principal = visit.get("principal").trim();
     if principal.is_empty() {
         return Err(Status::invalid_argument("the address names no principal"));

@@ -2,19 +2,19 @@
 
 use askama::Template;
 use futures::{StreamExt as _, stream};
-use muster_proto::muster::v1::audit_client::AuditClient;
-use muster_proto::muster::v1::{AuditOutcome, AuditRecord, ListAuditRequest};
+use muster_proto::v1::audit_client::AuditClient;
+use muster_proto::v1::{AuditOutcome, AuditRecord, ListAuditRequest};
 use muster_text::csv;
+use muster_views::fleet::rfc3339;
 use tonic::Status;
 
 use super::section::{Cell, Row, Section, column, optional};
 use super::{PAGE_SIZE, Tab};
-use crate::fleet::display::rfc3339;
-use crate::web::console::command::muster;
-use crate::web::console::frame::Frame;
-use crate::web::console::text::{Badge, count, number};
-use crate::web::console::visit::Visit;
-use crate::web::console::{Outcome, download};
+use crate::console::command::muster;
+use crate::console::frame::Frame;
+use crate::console::text::{Badge, count, number};
+use crate::console::visit::Visit;
+use crate::console::{Outcome, download};
 
 const PATH: &str = "/console/audit";
 const CSV_COLUMNS: [&str; 10] = [
@@ -39,7 +39,7 @@ struct Audit<'a> {
     export_url: String,
 }
 
-pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let request = ListAuditRequest { page_size: PAGE_SIZE, ..filter(visit)? };
     let listed = AuditClient::new(visit.channel()).list(request).await?.into_inner();
     let page_url = |sequence: &str| visit.url_with(PATH, &[("before", sequence)]);
@@ -105,7 +105,7 @@ fn row(visit: &Visit, record: &AuditRecord) -> Row {
     }
 }
 
-pub(in crate::web::console) async fn export(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn export(visit: &Visit) -> Outcome {
     let client = AuditClient::new(visit.channel());
     let parts =
         stream::try_unfold(Some(filter(visit)?), move |request: Option<ListAuditRequest>| {

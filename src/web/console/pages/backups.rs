@@ -1,16 +1,16 @@
 //! The scheduled backups, the quarantine after a restore, and how to restore.
 
 use askama::Template;
-use muster_proto::muster::v1::backup_client::BackupClient;
-use muster_proto::muster::v1::restore_client::RestoreClient;
-use muster_proto::muster::v1::{ListBackupsRequest, ListBackupsResponse, RestoreStatusRequest};
+use muster_proto::v1::backup_client::BackupClient;
+use muster_proto::v1::restore_client::RestoreClient;
+use muster_proto::v1::{ListBackupsRequest, ListBackupsResponse, RestoreStatusRequest};
 
 use super::verdict::Verdict;
-use crate::web::console::Outcome;
-use crate::web::console::command::{Command, muster};
-use crate::web::console::frame::Frame;
-use crate::web::console::text::{Time, count, number, sentence, span};
-use crate::web::console::visit::Visit;
+use crate::console::Outcome;
+use crate::console::command::{Command, muster};
+use crate::console::frame::Frame;
+use crate::console::text::{Time, count, number, sentence, span};
+use crate::console::visit::Visit;
 
 /// A backup that is due may take this long before it counts as overdue.
 const WRITING_SECONDS: i64 = 5 * 60;
@@ -38,7 +38,7 @@ struct Row {
     origin: &'static str,
 }
 
-pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let list = BackupClient::new(visit.channel()).list(ListBackupsRequest {}).await?.into_inner();
     let destination = if list.destination.is_empty() { "DESTINATION" } else { &list.destination };
     let command = |words: &str| muster(words).flag("--from", destination);

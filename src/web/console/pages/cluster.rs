@@ -1,10 +1,11 @@
 //! One cluster: why it has its state, what happens next, and its past.
 
 use askama::Template;
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     Availability, ClusterState, DescribeRequest, DescribeResponse, FleetCluster, HeartbeatRecord,
     HeartbeatResult, ListIncidentsRequest, ReportRequest,
 };
+use muster_views::fleet::{flags, interval_text};
 use tonic::Status;
 
 use super::events::EventList;
@@ -12,12 +13,11 @@ use super::incidents::IncidentList;
 use super::management::cluster::{ManagementCard, drift};
 use super::section::Section;
 use super::verdict::Verdict;
-use crate::fleet::display::{flags, interval_text};
-use crate::web::console::Outcome;
-use crate::web::console::command::muster;
-use crate::web::console::frame::Frame;
-use crate::web::console::text::{Badge, Time, count, or_dash, sentence, span};
-use crate::web::console::visit::{Visit, url};
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::frame::Frame;
+use crate::console::text::{Badge, Time, count, or_dash, sentence, span};
+use crate::console::visit::{Visit, url};
 
 const INCIDENTS: u32 = 10;
 
@@ -45,7 +45,7 @@ struct Cluster<'a> {
     events: EventList,
 }
 
-pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let id = visit.get("id");
     let incidents = ListIncidentsRequest {
         all: true,

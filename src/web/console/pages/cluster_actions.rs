@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::license_v2::DeleteClusterRequest;
-use muster_proto::license_v2::api_client::ApiClient as LicenseClient;
-use muster_proto::muster::v1::{ClusterFilter, SetAttributesRequest};
+use muster_pachyderm::license_v2::DeleteClusterRequest;
+use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
+use muster_proto::v1::{ClusterFilter, SetAttributesRequest};
 use tonic::Status;
 
 use super::cluster::describe;
-use crate::web::console::Outcome;
-use crate::web::console::command::muster;
-use crate::web::console::form::{Field, Form};
-use crate::web::console::text::cluster_url;
-use crate::web::console::visit::Visit;
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::form::{Field, Form};
+use crate::console::text::cluster_url;
+use crate::console::visit::Visit;
 
 const MUTE_DURATIONS: [(&str, &str); 5] = [
     ("3600", "1 hour"),
@@ -22,7 +22,7 @@ const MUTE_DURATIONS: [(&str, &str); 5] = [
     ("never", "Until it is unmuted"),
 ];
 
-pub(in crate::web::console) async fn edit(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn edit(visit: &Visit) -> Outcome {
     let cluster = describe(visit).await?.cluster.unwrap_or_default();
     let id = &cluster.id;
     let lines: Vec<String> =
@@ -70,7 +70,7 @@ pub(in crate::web::console) async fn edit(visit: &Visit) -> Outcome {
         .await
 }
 
-pub(in crate::web::console) async fn mute(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn mute(visit: &Visit) -> Outcome {
     let id = describe(visit).await?.cluster.unwrap_or_default().id;
     Form::new(visit, &format!("Mute {id}"), muster("fleet set --mute --for 1d").argument(&id), &cluster_url(&id))
         .effect("Problems of a muted cluster open no incident, so no receiver hears of its loss. Its events are still recorded.")
@@ -82,7 +82,7 @@ pub(in crate::web::console) async fn mute(visit: &Visit) -> Outcome {
             let until = seconds.parse().ok().map(|it| visit.server.now().plus_seconds(it));
             let request = SetAttributesRequest {
                 muted: Some(true),
-                muted_until: until.and_then(crate::state::LogTime::to_proto),
+                muted_until: until.and_then(muster_state::LogTime::to_proto),
                 mute_reason: visit.get("reason").trim().to_owned(),
                 ..SetAttributesRequest::default()
             };
@@ -91,7 +91,7 @@ pub(in crate::web::console) async fn mute(visit: &Visit) -> Outcome {
         .await
 }
 
-pub(in crate::web::console) async fn unmute(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn unmute(visit: &Visit) -> Outcome {
     let id = describe(visit).await?.cluster.unwrap_or_default().id;
     Form::new(
         visit,
@@ -107,7 +107,7 @@ pub(in crate::web::console) async fn unmute(visit: &Visit) -> Outcome {
     .await
 }
 
-pub(in crate::web::console) async fn delete(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn delete(visit: &Visit) -> Outcome {
     let cluster = describe(visit).await?.cluster.unwrap_or_default();
     let id = &cluster.id;
     let last = match cluster.last_heartbeat {

@@ -2,18 +2,18 @@
 
 use askama::Template;
 use futures::{StreamExt as _, stream};
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     ClusterFilter, ClusterState, FleetCluster, ListOrder, ListRequest, ListResponse,
 };
+use muster_views::fleet::{STATES, flags, format_csv, state_name};
 use tonic::{Code, Status};
 
 use super::{Choice, PAGE_SIZE, Tab, choices};
-use crate::fleet::display::{STATES, flags, format_csv, state_name};
-use crate::web::console::command::{Command, muster};
-use crate::web::console::frame::Frame;
-use crate::web::console::text::{Badge, Time, cluster_url, count, number, or_dash, sentence};
-use crate::web::console::visit::Visit;
-use crate::web::console::{Outcome, download};
+use crate::console::command::{Command, muster};
+use crate::console::frame::Frame;
+use crate::console::text::{Badge, Time, cluster_url, count, number, or_dash, sentence};
+use crate::console::visit::Visit;
+use crate::console::{Outcome, download};
 
 const PATH: &str = "/console/clusters";
 
@@ -47,7 +47,7 @@ struct Row {
     last_heartbeat: Time,
 }
 
-pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let filter = filter(visit)?;
     let request = ListRequest {
         page_size: PAGE_SIZE,
@@ -82,7 +82,7 @@ pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
 }
 
 /// Ordered by ID, so that a cluster whose state changes meanwhile is listed once.
-pub(in crate::web::console) async fn export(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn export(visit: &Visit) -> Outcome {
     let first = ListRequest { filter: Some(filter(visit)?), page_size: 1000, ..Default::default() };
     let pages =
         stream::try_unfold((visit.fleet(), Some(first)), |(mut fleet, request)| async move {

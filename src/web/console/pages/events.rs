@@ -2,18 +2,18 @@
 
 use askama::Template;
 use futures::StreamExt as _;
-use muster_proto::muster::v1::{EventsRequest, FleetEvent};
+use muster_proto::v1::{EventsRequest, FleetEvent};
+use muster_state::monitoring::events::{all_kinds, kind_name};
 use muster_text::csv;
+use muster_views::fleet::{EVENT_CSV_COLUMNS, event_csv_line};
 use tonic::Status;
 
 use super::{Choice, PAGE_SIZE, choices};
-use crate::fleet::display::{EVENT_CSV_COLUMNS, event_csv_line};
-use crate::state::monitoring::events::{all_kinds, kind_name};
-use crate::web::console::command::muster;
-use crate::web::console::frame::Frame;
-use crate::web::console::text::{Time, cluster_url, sentence};
-use crate::web::console::visit::Visit;
-use crate::web::console::{Outcome, download};
+use crate::console::command::muster;
+use crate::console::frame::Frame;
+use crate::console::text::{Time, cluster_url, sentence};
+use crate::console::visit::Visit;
+use crate::console::{Outcome, download};
 
 const PATH: &str = "/console/events";
 
@@ -88,7 +88,7 @@ struct Events<'a> {
     export_url: String,
 }
 
-pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let before_id = visit.get("before").to_owned();
     let mut events =
         newest(visit, EventsRequest { last: PAGE_SIZE + 1, before_id, ..filter(visit) }).await?;
@@ -106,7 +106,7 @@ pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
     }))
 }
 
-pub(in crate::web::console) async fn export(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn export(visit: &Visit) -> Outcome {
     let messages = visit.fleet().events(filter(visit)).await?.into_inner();
     let parts =
         messages.map(|message| message.map(|it| it.events.iter().map(event_csv_line).collect()));

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use askama::Template;
-use muster_proto::muster::v1::{ClusterCount, ClusterState, FleetCluster};
+use muster_proto::v1::{ClusterCount, ClusterState, FleetCluster};
+use muster_views::fleet::STATES;
 
-use crate::fleet::display::STATES;
-use crate::web::console::text::{Badge, cluster_url, count, number};
-use crate::web::console::visit::{Visit, url};
+use crate::console::text::{Badge, cluster_url, count, number};
+use crate::console::visit::{Visit, url};
 
 /// Clusters that get a tile with their name.
 const TILES_MAX: u64 = 60;

@@ -1,21 +1,19 @@
 //! The identity provider: its issuer, connectors, clients and browser sessions.
 
-use muster_proto::identity_v2::api_client::ApiClient as IdentityClient;
-use muster_proto::identity_v2::{
+use muster_pachyderm::identity_v2::api_client::ApiClient as IdentityClient;
+use muster_pachyderm::identity_v2::{
     GetIdentityServerConfigRequest, ListIdpConnectorsRequest, ListOidcClientsRequest,
 };
-use muster_proto::muster::v1::provider_client::ProviderClient;
-use muster_proto::muster::v1::{
-    ListConnectorStatesRequest, ListSessionsRequest, RevokeSessionsRequest,
-};
+use muster_proto::v1::provider_client::ProviderClient;
+use muster_proto::v1::{ListConnectorStatesRequest, ListSessionsRequest, RevokeSessionsRequest};
 use tonic::Status;
 
 use super::section::{Cell, Filter, Row, Section, Sections, column, optional, page_size};
-use crate::web::console::Outcome;
-use crate::web::console::command::muster;
-use crate::web::console::form::Form;
-use crate::web::console::text::{Badge, count, sentence};
-use crate::web::console::visit::{Visit, url};
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::form::Form;
+use crate::console::text::{Badge, count, sentence};
+use crate::console::visit::{Visit, url};
 
 const PATH: &str = "/console/identity";
 const FILTERS: &[Filter] = &[
@@ -23,7 +21,7 @@ const FILTERS: &[Filter] = &[
     Filter { name: "user", label: "Sessions of", example: "Whole e-mail address" },
 ];
 
-pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     // Its reads are audited.
     let frame = visit.frame("Identity", muster("idp list-connector")).without_updates();
     if !visit.state.auth().is_on() {
@@ -176,7 +174,7 @@ fn user(visit: &Visit) -> String {
     }
 }
 
-pub(in crate::web::console) async fn end_sessions(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn end_sessions(visit: &Visit) -> Outcome {
     let user = user(visit);
     let email = user
         .strip_prefix("user:")

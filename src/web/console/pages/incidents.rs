@@ -1,19 +1,19 @@
 //! The list of incidents, one incident with its timeline, and acknowledgements.
 
 use askama::Template;
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     AcknowledgeIncidentsRequest, DescribeIncidentRequest, DescribeIncidentResponse, FleetIncident,
     IncidentDelivery, ListIncidentsRequest,
 };
 use tonic::Status;
 
 use super::{PAGE_SIZE, Tab};
-use crate::web::console::Outcome;
-use crate::web::console::command::muster;
-use crate::web::console::form::{Field, Form};
-use crate::web::console::frame::Frame;
-use crate::web::console::text::{Badge, Time, cluster_url, count, number, or_dash, sentence};
-use crate::web::console::visit::{Visit, own_page, url};
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::form::{Field, Form};
+use crate::console::frame::Frame;
+use crate::console::text::{Badge, Time, cluster_url, count, number, or_dash, sentence};
+use crate::console::visit::{Visit, own_page, url};
 
 const PATH: &str = "/console/incidents";
 const ACKNOWLEDGE: &str = "/muster.v1.Incident/Acknowledge";
@@ -95,7 +95,7 @@ struct Incidents<'a> {
     next_url: Option<String>,
 }
 
-pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let (severity, cluster, all) = (visit.get("severity"), visit.get("cluster"), visit.get("all"));
     let request = ListIncidentsRequest {
         all: !all.is_empty(),
@@ -154,7 +154,7 @@ struct Incident<'a> {
     deliveries: Vec<IncidentDelivery>,
 }
 
-pub(in crate::web::console) async fn describe(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     let id = visit.request.match_info().query("id");
     let response = find(visit, id).await?;
     let incident = response.incident.unwrap_or_default();
@@ -195,7 +195,7 @@ fn parse_id(id: &str) -> Result<u64, Status> {
     id.parse().map_err(|_| Status::not_found("the ID of an incident is a number"))
 }
 
-pub(in crate::web::console) async fn acknowledge(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn acknowledge(visit: &Visit) -> Outcome {
     let ids = visit.all("id");
     let command = ids.iter().fold(muster("incident ack"), |command, id| command.argument(id));
     let incidents = count(u64::try_from(ids.len()).unwrap_or_default(), "incident");

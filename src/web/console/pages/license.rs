@@ -1,23 +1,24 @@
 //! The license, its use, and its activation.
 
 use askama::Template;
-use muster_proto::admin_v2::InspectClusterRequest;
-use muster_proto::admin_v2::api_client::ApiClient as AdminClient;
-use muster_proto::enterprise_v2::api_client::ApiClient as EnterpriseClient;
-use muster_proto::enterprise_v2::{self, GetStateRequest, State};
-use muster_proto::license_v2::api_client::ApiClient as LicenseClient;
-use muster_proto::license_v2::{ActivateRequest, AddClusterRequest};
-use muster_proto::muster::v1::ReportRequest;
+use muster_base::license::{SELF_ADDRESS, SELF_ID};
+use muster_pachyderm::admin_v2::InspectClusterRequest;
+use muster_pachyderm::admin_v2::api_client::ApiClient as AdminClient;
+use muster_pachyderm::enterprise_v2;
+use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
+use muster_pachyderm::enterprise_v2::{GetStateRequest, State};
+use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
+use muster_pachyderm::license_v2::{ActivateRequest, AddClusterRequest};
+use muster_proto::v1::ReportRequest;
 use tonic::Status;
 
 use super::verdict::Verdict;
-use crate::license::{SELF_ADDRESS, SELF_ID};
-use crate::web::console::command::muster;
-use crate::web::console::form::{Field, Form};
-use crate::web::console::frame::Frame;
-use crate::web::console::text::{Time, number, or_dash};
-use crate::web::console::visit::Visit;
-use crate::web::console::{Outcome, problem};
+use crate::console::command::muster;
+use crate::console::form::{Field, Form};
+use crate::console::frame::Frame;
+use crate::console::text::{Time, number, or_dash};
+use crate::console::visit::Visit;
+use crate::console::{Outcome, problem};
 
 #[derive(Template)]
 #[template(path = "console/license.html")]
@@ -28,7 +29,7 @@ struct License<'a> {
     facts: Vec<(&'static str, String)>,
 }
 
-pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let request = ReportRequest { page_size: 1, ..ReportRequest::default() };
     let license = visit.fleet().report(request).await?.into_inner().license.unwrap_or_default();
     Ok(visit.show(&License {
@@ -44,7 +45,7 @@ pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
     }))
 }
 
-pub(in crate::web::console) async fn activate(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn activate(visit: &Visit) -> Outcome {
     let own = EnterpriseClient::new(visit.channel()).get_state(GetStateRequest {}).await?;
     let is_first = own.into_inner().state() == State::None;
     let (command, effect) = if is_first {

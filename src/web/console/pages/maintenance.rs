@@ -1,19 +1,19 @@
 //! Running and planned maintenance, with its start and its end.
 
 use askama::Template;
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     ClusterFilter, EndMaintenanceRequest, MaintenanceWindow, SetAttributesRequest,
     StartMaintenanceRequest, SummaryRequest,
 };
 use prost_types::Timestamp;
 use tonic::Status;
 
-use crate::web::console::Outcome;
-use crate::web::console::command::muster;
-use crate::web::console::form::{Field, Form};
-use crate::web::console::frame::Frame;
-use crate::web::console::text::{Badge, Time, cluster_url, count, number, or_dash};
-use crate::web::console::visit::{Visit, url};
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::form::{Field, Form};
+use crate::console::frame::Frame;
+use crate::console::text::{Badge, Time, cluster_url, count, number, or_dash};
+use crate::console::visit::{Visit, url};
 
 const PATH: &str = "/console/maintenance";
 /// The API returns no more than this of single clusters.
@@ -54,7 +54,7 @@ struct Row {
     actions: Vec<(&'static str, String)>,
 }
 
-pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let mut fleet = visit.fleet().summary(SummaryRequest {}).await?.into_inner();
     fleet.maintenance.sort_by_key(|it| it.waiting);
     let windows = fleet.maintenance.iter().map(|it| Row::new(visit, it, window_actions(visit, it)));
@@ -123,7 +123,7 @@ impl Row {
     }
 }
 
-pub(in crate::web::console) async fn start(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn start(visit: &Visit) -> Outcome {
     let (cluster, selector) = (visit.get("cluster"), visit.get("selector").trim());
     let (name, reason) = (visit.get("name").trim(), visit.get("reason").trim());
     let command = muster("fleet maintenance start --for 1h").argument("NAME");
@@ -207,7 +207,7 @@ async fn set_cluster(
     }
 }
 
-pub(in crate::web::console) async fn end(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn end(visit: &Visit) -> Outcome {
     let (name, cluster) = (visit.get("name"), visit.get("cluster"));
     if !cluster.is_empty() {
         let command = muster("fleet maintenance end").flag("--cluster", cluster);

@@ -1,19 +1,19 @@
 //! The receivers of notifications, with the state of their deliveries.
 
 use askama::Template;
-use muster_proto::muster::v1::notification_client::NotificationClient;
-use muster_proto::muster::v1::{
+use muster_proto::v1::notification_client::NotificationClient;
+use muster_proto::v1::{
     ListReceiversRequest, NotificationReceiver, NotificationReceiverKind as Kind, ReceiverStatus,
     RemoveReceiverRequest, RetryDeliveriesRequest, TestReceiverRequest,
 };
 use tonic::Status;
 
-use crate::web::console::Outcome;
-use crate::web::console::command::muster;
-use crate::web::console::form::Form;
-use crate::web::console::frame::Frame;
-use crate::web::console::text::{Badge, Time, count, number, sentence};
-use crate::web::console::visit::{Visit, url};
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::form::Form;
+use crate::console::frame::Frame;
+use crate::console::text::{Badge, Time, count, number, sentence};
+use crate::console::visit::{Visit, url};
 
 const PATH: &str = "/console/notifications";
 const ROWS_MAX: usize = 200;
@@ -38,7 +38,7 @@ struct Row {
     actions: Vec<(&'static str, String)>,
 }
 
-pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let response = NotificationClient::new(visit.channel()).list(ListReceiversRequest {}).await?;
     let receivers = response.into_inner().receivers;
     let total = count(u64::try_from(receivers.len()).unwrap_or_default(), "receiver");
@@ -132,7 +132,7 @@ fn scope(receiver: &NotificationReceiver) -> String {
     parts.join(" ")
 }
 
-pub(in crate::web::console) async fn test(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn test(visit: &Visit) -> Outcome {
     let name = visit.get("name");
     Form::new(visit, &format!("Test {name}"), muster("notification test").argument(name), PATH)
         .effect("This replica sends a sample to the receiver now. The people behind it may be notified.")
@@ -147,7 +147,7 @@ pub(in crate::web::console) async fn test(visit: &Visit) -> Outcome {
         .await
 }
 
-pub(in crate::web::console) async fn retry(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn retry(visit: &Visit) -> Outcome {
     let name = visit.get("name");
     Form::new(visit, &format!("Retry {name}"), muster("notification retry").argument(name), PATH)
         .effect("All failed notifications are sent again, and the receiver is enabled if it was disabled.")
@@ -159,7 +159,7 @@ pub(in crate::web::console) async fn retry(visit: &Visit) -> Outcome {
         .await
 }
 
-pub(in crate::web::console) async fn remove(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
     let name = visit.get("name");
     Form::new(visit, &format!("Remove {name}"), muster("notification remove").argument(name), PATH)
         .effect("The receiver gets no further notifications, not even the end of open incidents. Its settings and credentials are deleted.")

@@ -1,7 +1,7 @@
 //! Whether Muster and all clusters are healthy, what has changed, and what to do.
 
 use askama::Template;
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     EventsRequest, FleetCluster, GroupStatusRequest, ListIncidentsRequest, ListOrder, ListRequest,
     ReportRequest, SummaryRequest, SummaryResponse,
 };
@@ -11,11 +11,11 @@ use super::events::{self, EventList};
 use super::fleet_map::{FleetMap, SQUARES_MAX};
 use super::incidents::IncidentList;
 use super::verdict::Verdict;
-use crate::web::console::Outcome;
-use crate::web::console::command::muster;
-use crate::web::console::frame::Frame;
-use crate::web::console::text::{Time, count, number};
-use crate::web::console::visit::Visit;
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::frame::Frame;
+use crate::console::text::{Time, count, number};
+use crate::console::visit::Visit;
 
 const INCIDENTS: u32 = 5;
 const EVENTS: u32 = 8;
@@ -35,7 +35,7 @@ struct Overview<'a> {
     windows: Vec<(String, Time)>,
 }
 
-pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let summary = visit.fleet().summary(SummaryRequest {}).await?.into_inner();
     let incidents = ListIncidentsRequest { limit: INCIDENTS, ..Default::default() };
     let group = async {

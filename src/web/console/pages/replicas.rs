@@ -1,20 +1,20 @@
 //! The replicas, the failures that their layout survives, and changes of the group.
 
 use askama::Template;
-use muster_proto::muster::v1::membership_client::MembershipClient;
-use muster_proto::muster::v1::{
+use muster_proto::v1::membership_client::MembershipClient;
+use muster_proto::v1::{
     Expiry, FailureDomain, GroupHealth, GroupStatus, GroupStatusRequest, PromoteRequest,
     RemoveRequest, ReplicaStatus, Report, Role, TransferLeaderRequest,
 };
 use tonic::Status;
 
 use super::verdict::Verdict;
-use crate::web::console::Outcome;
-use crate::web::console::command::muster;
-use crate::web::console::form::Form;
-use crate::web::console::frame::Frame;
-use crate::web::console::text::{Badge, count, number, or_dash, sentence, span};
-use crate::web::console::visit::{Visit, url};
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::form::Form;
+use crate::console::frame::Frame;
+use crate::console::text::{Badge, count, number, or_dash, sentence, span};
+use crate::console::visit::{Visit, url};
 
 const PATH: &str = "/console/replicas";
 const DAY_SECONDS: u64 = 24 * 60 * 60;
@@ -53,7 +53,7 @@ struct Failure {
     outcome: Badge,
 }
 
-pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let group = fetch(visit).await?;
     let health = group.health.clone().unwrap_or_default();
     let leader = group.replicas.iter().find(|it| Some(&it.id) == health.leader.as_ref());
@@ -172,7 +172,7 @@ fn expiry_text(expiry: &Expiry) -> String {
     sentence(&format!("{} {end}", expiry.what))
 }
 
-pub(in crate::web::console) async fn transfer(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn transfer(visit: &Visit) -> Outcome {
     let (Report { id, name, .. }, _) = find(visit).await?;
     let command = muster("replica transfer-leader").flag("--to", &id);
     Form::new(visit, &format!("Make {name} the leader"), command, PATH)
@@ -184,7 +184,7 @@ pub(in crate::web::console) async fn transfer(visit: &Visit) -> Outcome {
         .await
 }
 
-pub(in crate::web::console) async fn promote(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn promote(visit: &Visit) -> Outcome {
     let (Report { id, name, .. }, health) = find(visit).await?;
     Form::new(visit, &format!("Promote {name}"), muster("replica promote").argument(&id), PATH)
         .effect(format!("{name} becomes a voter. {}", quorum_text(health.voters.saturating_add(1))))
@@ -196,7 +196,7 @@ pub(in crate::web::console) async fn promote(visit: &Visit) -> Outcome {
         .await
 }
 
-pub(in crate::web::console) async fn remove(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
     let (Report { id, name, voter, .. }, health) = find(visit).await?;
     let quorum = if voter {
         quorum_text(health.voters.saturating_sub(1))

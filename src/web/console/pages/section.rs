@@ -3,9 +3,9 @@
 use askama::Template;
 
 use super::PAGE_SIZE;
-use crate::web::console::frame::Frame;
-use crate::web::console::text::{Badge, Time, count, or_dash};
-use crate::web::console::visit::Visit;
+use crate::console::frame::Frame;
+use crate::console::text::{Badge, Time, count, or_dash};
+use crate::console::visit::Visit;
 
 #[derive(Template)]
 #[template(path = "console/sections.html")]

@@ -1,11 +1,11 @@
 //! The answers to "is all well?", each in a few words.
 
 use askama::Template;
-use muster_proto::muster::v1::{ClusterCount, ClusterState, GroupHealth, HealthLevel, LicenseUse};
+use muster_proto::v1::{ClusterCount, ClusterState, GroupHealth, HealthLevel, LicenseUse};
+use muster_views::fleet::STATES;
 
-use crate::fleet::display::STATES;
-use crate::web::console::text::{Badge, Time, count, number, sentence, span};
-use crate::web::console::visit::Visit;
+use crate::console::text::{Badge, Time, count, number, sentence, span};
+use crate::console::visit::Visit;
 
 /// The license is a warning from this time before its end.
 const LICENSE_NOTICE_SECONDS: i64 = 30 * DAY_SECONDS;

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 use bolero::check;
-use muster::license::{Claims, TrustRoot, TrustRoots, issue, keygen, redact};
+use muster_base::license::{Claims, TrustRoot, TrustRoots, issue, keygen, redact};
 use muster_fuzz::Mutation;
 
 struct Signed {

@@ -4,7 +4,7 @@ use bolero::check;
 use bytes::Bytes;
 use muster_cluster::client_sessions::Envelope;
 use muster_fuzz::{Mutation, samples};
-use muster_proto::muster::log::v1::Command;
+use muster_log::Command;
 use prost::Message as _;
 
 use crate::kinds;

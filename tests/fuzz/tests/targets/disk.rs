@@ -1,8 +1,7 @@
 //! Files on the disk: the log with its watermark, and snapshots.
 
-use std::io;
-use std::slice;
 use std::sync::{Arc, Mutex};
+use std::{io, slice};
 
 use bolero::check;
 use bytes::Bytes;

@@ -3,7 +3,7 @@
 use std::fs;
 
 use bolero::check;
-use muster::config::{Config, Flags, Settings};
+use muster_config::{Config, Flags, Settings};
 use muster_fuzz::Mutation;
 
 const TOML: &str = "data = \"d\"\nname = \"a\"\ngrpc-listen = \"127.0.0.1:1\"\ntick = \"100ms\"\n\

@@ -3,8 +3,8 @@
 use bolero::check;
 use bytes::BytesMut;
 use ldap3::asn1::{PL, StructureTag, TagClass, parse_tag};
-use muster::identity::connectors::MessageDecoder;
 use muster_fuzz::Mutation;
+use muster_identity::connectors::MessageDecoder;
 use tokio_util::codec::Decoder as _;
 
 const DEPTH_MAX: usize = 16;

@@ -2,13 +2,13 @@
 
 use bolero::{TypeGenerator, check};
 use bytes::Bytes;
-use muster::replica::Machine;
-use muster::state::invariants::first_broken;
 use muster_cluster::client_sessions::{AppliedResponse, Envelope, ReplicatedState, encode_context};
 use muster_cluster::log::LogEntry;
 use muster_cluster::state_machine::StateMachine as _;
 use muster_cluster::types::Timestamp;
 use muster_fuzz::{Mutation, samples};
+use muster_replica::Machine;
+use muster_state::invariants::first_broken;
 
 /// A log entry, and what the second replica does before and after it.
 #[derive(Clone, Debug, TypeGenerator)]

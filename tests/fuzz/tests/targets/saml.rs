@@ -4,11 +4,11 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use bolero::check;
-use muster::identity::connectors::saml::OfflineVerifier;
-use muster::identity::connectors::{ConnectorConfigError, ConnectorOptions, parse_config};
-use muster::net::client_tls::TrustedRoots;
-use muster::runtime::clock::SystemClock;
+use muster_base::net::client_tls::TrustedRoots;
+use muster_base::runtime::clock::SystemClock;
 use muster_fuzz::Mutation;
+use muster_identity::connectors::saml::OfflineVerifier;
+use muster_identity::connectors::{ConnectorConfigError, ConnectorOptions, parse_config};
 
 const METADATA: &str = include_str!("../../saml/metadata.xml");
 /// When the samples were issued.

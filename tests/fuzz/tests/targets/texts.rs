@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use bolero::check;
-use muster::config::OidcDocument;
-use muster::identity::connectors::{Connector, ConnectorOptions, parse_config};
-use muster::net::address::Address;
-use muster::net::client_tls::TrustedRoots;
-use muster::runtime::clock::SystemClock;
+use muster_base::net::address::Address;
+use muster_base::net::client_tls::TrustedRoots;
+use muster_base::runtime::clock::SystemClock;
+use muster_config::OidcDocument;
 use muster_fuzz::Mutation;
+use muster_identity::connectors::{Connector, ConnectorOptions, parse_config};
 
 fn texts(of: &[&str]) -> Vec<Vec<u8>> {
     of.iter().map(|text| text.as_bytes().to_vec()).collect()

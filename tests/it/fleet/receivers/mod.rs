@@ -8,7 +8,7 @@ mod slack;
 mod teams;
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use muster::state::level;
+use muster_state::level;
 use serde_json::{Value, json};
 
 use self::pagerduty::{ROUTING_KEY, Status};

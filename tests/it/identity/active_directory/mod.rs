@@ -5,7 +5,7 @@ mod ranges;
 
 use std::fmt::Write as _;
 
-use muster::identity::connectors::ConnectorError;
+use muster_identity::connectors::ConnectorError;
 use serde_json::{Value, json};
 
 use self::domain_controller::{DomainController, PASSWORD, group, user};

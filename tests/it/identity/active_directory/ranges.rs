@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 
-use muster::identity::connectors::ConnectorError;
+use muster_identity::connectors::ConnectorError;
 use serde_json::{Value, json};
 
 use super::super::ldap_connector::check_password;

@@ -1,8 +1,8 @@
 //! What all types share: errors, refreshes, checks, paging and restrictions.
 
-use muster::identity::connectors::{Connector, ConnectorError};
-use openidconnect::url::Url;
+use muster_identity::connectors::{Connector, ConnectorError};
 use serde_json::{Value, json};
+use url::Url;
 
 use super::server::{RefreshTokens, Reply, Server, TokenEndpoint};
 use super::{

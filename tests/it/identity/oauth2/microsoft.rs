@@ -1,6 +1,6 @@
 //! The type `microsoft`.
 
-use muster::identity::connectors::{ConnectorLoginRequest, LoginRequirements};
+use muster_identity::connectors::{ConnectorLoginRequest, LoginRequirements};
 use serde_json::{Value, json};
 
 use super::server::{RefreshTokens, Reply, SECRET, Server, TokenEndpoint};

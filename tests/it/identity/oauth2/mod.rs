@@ -9,14 +9,14 @@ mod server;
 
 use std::sync::{Arc, LazyLock};
 
-use muster::identity::connectors::{
+use muster_base::net::client_tls::TrustedRoots;
+use muster_base::runtime::clock::SystemClock;
+use muster_identity::connectors::{
     BrowserRequest, Connector, ConnectorCallback, ConnectorError, ConnectorIdentity,
     ConnectorLoginRequest, ConnectorOptions, LoginRequirements,
 };
-use muster::net::client_tls::TrustedRoots;
-use muster::runtime::clock::SystemClock;
-use openidconnect::url::Url;
 use serde_json::{Value, json};
+use url::Url;
 
 use self::server::{CLIENT_ID, Parameters, SECRET, Server};
 

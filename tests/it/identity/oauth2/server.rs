@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread;
 
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
-use openidconnect::url::{Url, form_urlencoded};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
+use url::{Url, form_urlencoded};
 
 pub(super) const CLIENT_ID: &str = "muster";
 pub(super) const SECRET: &str = "se:cr&et";

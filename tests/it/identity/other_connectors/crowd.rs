@@ -1,7 +1,7 @@
 //! The connector `atlassian-crowd`, with a server that follows Crowd's API reference.
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use muster::identity::connectors::{Connector, ConnectorError, LoginRequirements};
+use muster_identity::connectors::{Connector, ConnectorError, LoginRequirements};
 use serde_json::{Value, json};
 
 use super::json_server::{JsonServer, Request, Response, json_response};

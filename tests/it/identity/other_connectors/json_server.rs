@@ -5,8 +5,8 @@ use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 
-use openidconnect::url::Url;
 use serde_json::Value;
+use url::Url;
 
 pub(super) struct Request {
     /// Method and path, such as `GET /v3`.

@@ -1,6 +1,6 @@
 //! The connector `keystone`, with a server that has the default policy of Keystone.
 
-use muster::identity::connectors::{Connector, ConnectorError, LoginRequirements};
+use muster_identity::connectors::{Connector, ConnectorError, LoginRequirements};
 use serde_json::{Value, json};
 
 use super::json_server::{JsonServer, Request, Response, json_response};

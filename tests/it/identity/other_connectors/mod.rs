@@ -8,11 +8,11 @@ mod secrets;
 
 use std::sync::Arc;
 
-use muster::identity::connectors::{
+use muster_base::net::client_tls::TrustedRoots;
+use muster_base::runtime::clock::SystemClock;
+use muster_identity::connectors::{
     Connector, ConnectorError, ConnectorIdentity, ConnectorOptions, LoginRequirements,
 };
-use muster::net::client_tls::TrustedRoots;
-use muster::runtime::clock::SystemClock;
 use serde_json::Value;
 
 fn with_groups() -> LoginRequirements {

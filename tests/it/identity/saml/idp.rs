@@ -7,7 +7,7 @@ use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use flate2::read::DeflateDecoder;
-use muster::runtime::clock::{Clock as _, SystemClock, rfc3339};
+use muster_base::runtime::clock::{Clock as _, SystemClock, rfc3339};
 use rcgen::{CertificateParams, KeyPair, PKCS_RSA_SHA256};
 use sha2::{Digest as _, Sha256};
 use time::OffsetDateTime;

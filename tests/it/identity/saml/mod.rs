@@ -2,8 +2,8 @@
 
 mod idp;
 
-use muster::runtime::clock::{Clock as _, SystemClock, rfc3339};
-use muster_proto::identity_v2::DeleteIdpConnectorRequest;
+use muster_base::runtime::clock::{Clock as _, SystemClock, rfc3339};
+use muster_pachyderm::identity_v2::DeleteIdpConnectorRequest;
 use serde_json::{Value, json};
 
 use self::idp::{AuthnRequest, Idp};

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use expect_test::expect_file;
-use muster::state::access::AccessRule;
-use muster::state::rpcs::{self, AuditPolicy, RPCS};
+use muster_state::access::AccessRule;
+use muster_state::rpcs;
+use muster_state::rpcs::{AuditPolicy, RPCS};
 use prost::Message as _;
 use prost_types::field_descriptor_proto::Label;
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto, FileDescriptorSet};

@@ -1,14 +1,14 @@
 //! `docs/reference/metrics.md`.
 
 use expect_test::expect_file;
-use muster::runtime::telemetry::{METRICS, Metric};
+use muster_base::runtime::telemetry::{METRICS, Metric};
 
 use super::{code_list, table};
 
 const INTRODUCTION: &str = "\
 # Metrics
 
-All metrics that a replica serves at `/metrics`. This page is generated from `src/runtime/telemetry/metric_table.rs`.
+All metrics that a replica serves at `/metrics`. This page is generated from `src/base/runtime/telemetry/metric_table.rs`.
 
 Most metrics appear when they are first recorded. Gauges of the license, the clusters and the audit log describe the
 replicated state, so every replica reports them: use the values of the leader, and never add up replicas.

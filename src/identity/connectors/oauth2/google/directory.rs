@@ -9,10 +9,10 @@ use serde_json::Value;
 use super::super::api::{PAGES_MAX, TOO_MANY_PAGES, in_parallel};
 use super::super::flag;
 use super::service_account::ServiceAccount;
-use crate::identity::connectors::config_object::ConfigObject;
-use crate::identity::connectors::error::invalid_setting;
-use crate::identity::connectors::rest::{RATE_LIMITED, RestClient, RestRequest, endpoint};
-use crate::identity::connectors::{
+use crate::connectors::config_object::ConfigObject;
+use crate::connectors::error::invalid_setting;
+use crate::connectors::rest::{RATE_LIMITED, RestClient, RestRequest, endpoint};
+use crate::connectors::{
     CheckReport, ConnectorConfigError, ConnectorError, ConnectorOptions, with_timeout,
 };
 

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{RSA_PKCS1_SHA256, RsaKeyPair};
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD, Engine as _};
+use muster_base::runtime::clock::Clock;
 use parking_lot::Mutex;
 use reqwest::Url;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::super::tokens::{Rejection, request_tokens};
-use crate::identity::connectors::ConnectorError;
-use crate::identity::connectors::rest::{RestClient, RestRequest};
-use crate::runtime::clock::Clock;
+use crate::connectors::ConnectorError;
+use crate::connectors::rest::{RestClient, RestRequest};
 
 const SCOPE: &str = "https://www.googleapis.com/auth/admin.directory.group.readonly";
 /// The same with a proxy.

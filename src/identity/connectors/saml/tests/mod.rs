@@ -13,15 +13,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
+use muster_base::net::client_tls::TrustedRoots;
+use muster_base::runtime::clock::Clock;
 use muster_cluster::types::Timestamp;
 use serde_json::{Value, json};
 
 use self::documents::{CALLBACK, IDP, NOW, STATE};
-use crate::identity::connectors::{
+use crate::connectors::{
     Connector, ConnectorConfigError, ConnectorError, ConnectorOptions, VerifiedAssertion,
 };
-use crate::net::client_tls::TrustedRoots;
-use crate::runtime::clock::Clock;
 
 /// In seconds.
 #[derive(Debug)]

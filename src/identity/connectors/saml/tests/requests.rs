@@ -18,7 +18,7 @@ use super::documents::{
     CALLBACK, IDP, OWN, STATE, assertion, edit, element, metadata, own_key, signed,
 };
 use super::{Fixture, merge};
-use crate::identity::connectors::{BrowserRequest, ConnectorLoginRequest, LoginRequirements};
+use crate::connectors::{BrowserRequest, ConnectorLoginRequest, LoginRequirements};
 
 pub(super) struct Sent {
     pub(super) is_post: bool,

@@ -8,7 +8,7 @@ use super::documents::{
 };
 use super::requests::send;
 use super::{Fixture, config, merge};
-use crate::identity::connectors::LoginRequirements;
+use crate::connectors::LoginRequirements;
 
 fn dex(more: &Value) -> Value {
     let certificates = format!("{}{}", OTHER.certificate_pem, IDP.certificate_pem);

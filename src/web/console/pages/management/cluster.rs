@@ -1,23 +1,23 @@
 //! The management of one cluster: what its page shows of it, and the rotation of its secrets.
 
 use askama::Template;
-use muster_proto::muster::v1::{ClusterFilter, FleetCluster, PolicyDrift, RotateSecretsRequest};
+use muster_proto::v1::{ClusterFilter, FleetCluster, PolicyDrift, RotateSecretsRequest};
+use muster_views::fleet::is_managed;
+use muster_views::management::{drift_name, management_fields, resource_text};
 use tonic::Status;
 
 use super::{api, facts, may, total};
-use crate::fleet::display::is_managed;
-use crate::fleet::management_display::{drift_name, management_fields, resource_text};
-use crate::web::console::Outcome;
-use crate::web::console::command::muster;
-use crate::web::console::form::Form;
-use crate::web::console::pages::cluster::describe;
-use crate::web::console::pages::section::{Cell, Row, Section, column, optional};
-use crate::web::console::text::{cluster_url, or_dash};
-use crate::web::console::visit::{Visit, url};
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::form::Form;
+use crate::console::pages::cluster::describe;
+use crate::console::pages::section::{Cell, Row, Section, column, optional};
+use crate::console::text::{cluster_url, or_dash};
+use crate::console::visit::{Visit, url};
 
 #[derive(Template)]
 #[template(path = "console/cluster_management.html")]
-pub(in crate::web::console::pages) struct ManagementCard {
+pub(in crate::console::pages) struct ManagementCard {
     /// Empty if the cluster was never enrolled.
     facts: Vec<(String, String)>,
     enroll_command: String,
@@ -26,7 +26,7 @@ pub(in crate::web::console::pages) struct ManagementCard {
 
 impl ManagementCard {
     /// None for an enterprise server.
-    pub(in crate::web::console::pages) fn of(
+    pub(in crate::console::pages) fn of(
         visit: &Visit,
         cluster: &FleetCluster,
     ) -> Option<ManagementCard> {
@@ -46,10 +46,7 @@ impl ManagementCard {
 }
 
 /// None without drift.
-pub(in crate::web::console::pages) fn drift(
-    visit: &Visit,
-    cluster: &FleetCluster,
-) -> Option<Section> {
+pub(in crate::console::pages) fn drift(visit: &Visit, cluster: &FleetCluster) -> Option<Section> {
     let drift = &cluster.management.as_ref()?.drift;
     let row = |it: &PolicyDrift| {
         let separator = if it.detail.is_empty() { "" } else { ": " };
@@ -76,7 +73,7 @@ pub(in crate::web::console::pages) fn drift(
     })
 }
 
-pub(in crate::web::console) async fn rotate(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn rotate(visit: &Visit) -> Outcome {
     let id = describe(visit).await?.cluster.unwrap_or_default().id;
     let command = muster("fleet rotate-secrets").argument(&id);
     Form::new(visit, &format!("Rotate the secrets of {id}"), command, &cluster_url(&id))

@@ -1,15 +1,15 @@
 //! How to enroll a cluster, and the clusters that lack an agent or the current license.
 
-use muster_proto::muster::v1::{GetLicenseDeliveryRequest, ListRequest};
+use muster_proto::v1::{GetLicenseDeliveryRequest, ListRequest};
+use muster_views::fleet::is_managed;
 use tonic::Status;
 
 use super::{Instructions, Page, api, cluster_row, enrollment_tokens, listed, total};
-use crate::fleet::display::is_managed;
-use crate::web::console::Outcome;
-use crate::web::console::command::muster;
-use crate::web::console::pages::section::{Cell, Filter, Section, column, page_size};
-use crate::web::console::text::{count, number};
-use crate::web::console::visit::Visit;
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::pages::section::{Cell, Filter, Section, column, page_size};
+use crate::console::text::{count, number};
+use crate::console::visit::Visit;
 
 pub(super) const PATH: &str = "/console/enrollment";
 
@@ -19,7 +19,7 @@ const FILTERS: &[Filter] = &[Filter { name: "text", label: "Token", example: "De
 const SEARCHED_PAGES_MAX: u32 = 10;
 const SEARCHED_PAGE_SIZE: u32 = 1000;
 
-pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let frame = visit.frame("Enrollment", muster("fleet enrollment-token list")).without_updates();
     let mut page = Page { filters: FILTERS, ..Page::new(frame) };
     page.offer("CreateEnrollmentToken", "primary", "Create a token", "/console/enrollment/token");

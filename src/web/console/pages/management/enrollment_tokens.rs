@@ -1,21 +1,21 @@
 //! Enrollment tokens: their list, their creation and their revocation.
 
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     CreateEnrollmentTokenRequest, CreateEnrollmentTokenResponse, EnrollmentToken,
     ListEnrollmentTokensRequest, RevokeEnrollmentTokenRequest,
 };
+use muster_views::management::attributes_text;
 use tonic::Status;
 
 use super::enrollment::{INSTALL_AGENT, PATH};
 use super::{Button, Instructions, Page, api, facts, may};
-use crate::fleet::management_display::attributes_text;
-use crate::web::console::Outcome;
-use crate::web::console::command::{Command, muster};
-use crate::web::console::form::{Field, Form};
-use crate::web::console::pages::cluster_actions::parse_labels;
-use crate::web::console::pages::section::{Cell, Section, column, optional};
-use crate::web::console::text::Time;
-use crate::web::console::visit::{Visit, url};
+use crate::console::Outcome;
+use crate::console::command::{Command, muster};
+use crate::console::form::{Field, Form};
+use crate::console::pages::cluster_actions::parse_labels;
+use crate::console::pages::section::{Cell, Section, column, optional};
+use crate::console::text::Time;
+use crate::console::visit::{Visit, url};
 
 const LIFETIMES: [(&str, &str); 4] =
     [("900", "15 minutes"), ("3600", "1 hour"), ("86400", "1 day"), ("604800", "7 days")];
@@ -68,7 +68,7 @@ pub(super) async fn section(visit: &Visit) -> Result<Section, Status> {
 }
 
 /// The response to the form has the token, so that it is in no address and no cookie.
-pub(in crate::web::console) async fn create(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn create(visit: &Visit) -> Outcome {
     let mut failure = Status::ok("");
     if visit.is_post() {
         match send(visit).await {
@@ -146,7 +146,7 @@ fn created_page(visit: &Visit, created: CreateEnrollmentTokenResponse) -> Page<'
     page
 }
 
-pub(in crate::web::console) async fn revoke(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn revoke(visit: &Visit) -> Outcome {
     let id = visit.get("id");
     if id.is_empty() {
         return Err(Status::invalid_argument("the address names no token"));

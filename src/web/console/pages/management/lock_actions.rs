@@ -1,18 +1,16 @@
 //! Locking and unlocking a user.
 
-use muster_proto::muster::v1::{
-    GetAccessRequest, GetAccessResponse, LockUserRequest, UnlockUserRequest,
-};
+use muster_proto::v1::{GetAccessRequest, GetAccessResponse, LockUserRequest, UnlockUserRequest};
+use muster_state::auth::principal::{ALL_CLUSTER_USERS, USER_PREFIX};
 use tonic::Status;
 
 use super::api;
 use super::locks::{PATH, lock_url};
-use crate::state::auth::principal::{ALL_CLUSTER_USERS, USER_PREFIX};
-use crate::web::console::Outcome;
-use crate::web::console::command::muster;
-use crate::web::console::form::{Field, Form};
-use crate::web::console::text::count;
-use crate::web::console::visit::{Visit, url};
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::form::{Field, Form};
+use crate::console::text::count;
+use crate::console::visit::{Visit, url};
 
 pub(super) const LOCK_PATH: &str = "/console/locks/lock";
 
@@ -30,7 +28,7 @@ async fn find_user(visit: &Visit) -> Result<GetAccessResponse, Status> {
     Ok(api(visit).get_access(GetAccessRequest { principal, filter: None }).await?.into_inner())
 }
 
-pub(in crate::web::console) async fn choose(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn choose(visit: &Visit) -> Outcome {
     let next = url(LOCK_PATH, &[("user", visit.get("user").trim())]);
     Form::new(visit, "Lock a user", muster("auth lock USER"), PATH)
         .effect("The next page states what the lock does, and asks you to confirm it.")
@@ -39,7 +37,7 @@ pub(in crate::web::console) async fn choose(visit: &Visit) -> Outcome {
         .await
 }
 
-pub(in crate::web::console) async fn lock(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn lock(visit: &Visit) -> Outcome {
     let found = find_user(visit).await?;
     let user = found.principal.as_str();
     let address = user.strip_prefix(USER_PREFIX).unwrap_or(user);
@@ -72,7 +70,7 @@ pub(in crate::web::console) async fn lock(visit: &Visit) -> Outcome {
         .await
 }
 
-pub(in crate::web::console) async fn unlock(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn unlock(visit: &Visit) -> Outcome {
     let user = find_user(visit).await?.principal;
     let address = user.strip_prefix(USER_PREFIX).unwrap_or(&user);
     let command = muster("auth unlock").argument(address);

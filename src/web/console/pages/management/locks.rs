@@ -1,18 +1,18 @@
 //! The locked users, and which clusters have confirmed each lock.
 
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     ClusterLock, DescribeLockRequest, ListLocksRequest, ListLocksResponse, LockState, LockStatus,
 };
 use tonic::Status;
 
 use super::lock_actions::LOCK_PATH;
 use super::{Button, Instructions, NOT_MANAGED, Page, api, facts, listed, user_access};
-use crate::web::console::Outcome;
-use crate::web::console::command::{Command, muster};
-use crate::web::console::pages::section::{Cell, Filter, Section, column, optional};
-use crate::web::console::pages::verdict::Verdict;
-use crate::web::console::text::{Badge, Time, cluster_url, count, number, sentence};
-use crate::web::console::visit::{Visit, url};
+use crate::console::Outcome;
+use crate::console::command::{Command, muster};
+use crate::console::pages::section::{Cell, Filter, Section, column, optional};
+use crate::console::pages::verdict::Verdict;
+use crate::console::text::{Badge, Time, cluster_url, count, number, sentence};
+use crate::console::visit::{Visit, url};
 
 pub(super) const PATH: &str = "/console/locks";
 
@@ -67,7 +67,7 @@ fn groups(status: &LockStatus) -> Vec<Group> {
     ]
 }
 
-pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let include_unlocked = !visit.get("all").is_empty();
     let found = list(visit, include_unlocked).await?;
     let (words, text, all) = if include_unlocked {
@@ -147,7 +147,7 @@ fn cells(visit: &Visit, status: &LockStatus) -> Vec<Cell> {
     vec![clusters, Cell::Text(state), Cell::text(&lock.reason), details]
 }
 
-pub(in crate::web::console) async fn describe(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     let request = DescribeLockRequest { user: visit.get("user").to_owned() };
     let found = api(visit).describe_lock(request).await?.into_inner();
     let status = found.status.unwrap_or_default();

@@ -1,24 +1,24 @@
 //! The pages that administer all clusters at once, and the parts that they share.
 
-pub(in crate::web::console) mod cluster;
-pub(in crate::web::console) mod enrollment;
-pub(in crate::web::console) mod enrollment_tokens;
-pub(in crate::web::console) mod lock_actions;
-pub(in crate::web::console) mod locks;
-pub(in crate::web::console) mod policies;
-pub(in crate::web::console) mod policy_actions;
-pub(in crate::web::console) mod user_access;
+pub(in crate::console) mod cluster;
+pub(in crate::console) mod enrollment;
+pub(in crate::console) mod enrollment_tokens;
+pub(in crate::console) mod lock_actions;
+pub(in crate::console) mod locks;
+pub(in crate::console) mod policies;
+pub(in crate::console) mod policy_actions;
+pub(in crate::console) mod user_access;
 
 use askama::Template;
-use muster_proto::muster::v1::ClusterSample;
-use muster_proto::muster::v1::management_client::ManagementClient;
+use muster_proto::v1::ClusterSample;
+use muster_proto::v1::management_client::ManagementClient;
+use muster_server::local_api::LocalChannel;
 
 use super::section::{Cell, Filter, Row, Section};
 use super::verdict::Verdict;
-use crate::api::LocalChannel;
-use crate::web::console::frame::Frame;
-use crate::web::console::text::{Badge, cluster_url, count, number, or_dash};
-use crate::web::console::visit::Visit;
+use crate::console::frame::Frame;
+use crate::console::text::{Badge, cluster_url, count, number, or_dash};
+use crate::console::visit::Visit;
 
 const NOT_MANAGED: Badge = Badge::new("idle", "Not managed");
 

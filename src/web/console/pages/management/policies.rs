@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use muster_proto::muster::v1::{ClusterSample, ListPoliciesRequest, PolicyStatus};
+use muster_proto::v1::{ClusterSample, ListPoliciesRequest, PolicyStatus};
+use muster_views::management::{policy_fields, resource_text, selector_text};
 use tonic::Status;
 
 use super::{
     Button, NOT_MANAGED, Page, api, cluster_row, facts, listed, sample_text, total, user_access,
 };
-use crate::fleet::management_display::{policy_fields, resource_text, selector_text};
-use crate::web::console::Outcome;
-use crate::web::console::command::muster;
-use crate::web::console::pages::section::{Cell, Filter, Section, column, optional};
-use crate::web::console::text::{Badge, Time, count};
-use crate::web::console::visit::{Visit, url};
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::pages::section::{Cell, Filter, Section, column, optional};
+use crate::console::text::{Badge, Time, count};
+use crate::console::visit::{Visit, url};
 
 pub(super) const PATH: &str = "/console/policies";
 pub(super) const EDIT_PATH: &str = "/console/policies/edit";
@@ -28,7 +28,7 @@ pub(super) fn policy_url(name: &str) -> String {
     url("/console/policies/policy", &[("name", name)])
 }
 
-pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let found = api(visit).list_policies(ListPoliciesRequest::default()).await?.into_inner();
     let mut page = Page::new(visit.frame("Policies", muster("fleet policy list")));
     page.filters = FILTERS;
@@ -111,7 +111,7 @@ pub(super) async fn find(visit: &Visit, name: &str) -> Result<PolicyStatus, Stat
     Ok(api(visit).list_policies(request).await?.into_inner().policies.pop().unwrap_or_default())
 }
 
-pub(in crate::web::console) async fn describe(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     let status = find(visit, visit.get("name")).await?;
     let policy = status.policy.clone().unwrap_or_default();
     let name = policy.name.as_str();

@@ -1,22 +1,22 @@
 //! Changes of access policies. Each one shows its plan before it is confirmed.
 
-use muster_proto::muster::v1::{
+use muster_proto::v1::{
     AccessPolicy, ConfirmPoliciesRequest, ListPoliciesRequest, PolicyPlan, RemovePolicyRequest,
     SetPolicyRequest,
 };
+use muster_views::management::policy_fields;
 use prost::Message;
 use sha2::{Digest, Sha256};
 use tonic::Status;
 
 use super::policies::{EDIT_PATH, PATH, find, policy_url};
 use super::{Confirmation, NOT_MANAGED, Page, api, cluster_row, facts, listed, sample_text, total};
-use crate::fleet::management_display::policy_fields;
-use crate::web::console::Outcome;
-use crate::web::console::command::{Command, muster};
-use crate::web::console::form::{Field, Form};
-use crate::web::console::pages::section::{Cell, Section, column};
-use crate::web::console::text::{Badge, count, or_dash};
-use crate::web::console::visit::{Visit, url};
+use crate::console::Outcome;
+use crate::console::command::{Command, muster};
+use crate::console::form::{Field, Form};
+use crate::console::pages::section::{Cell, Section, column};
+use crate::console::text::{Badge, count, or_dash};
+use crate::console::visit::{Visit, url};
 
 /// The fields of the form, which the plan sends again.
 const FIELDS: [&str; 7] =
@@ -26,7 +26,7 @@ const SCOPES: [(&str, &str); 2] =
 
 /// Creates a policy, or changes the one in the parameter `policy`. Sending the form shows the plan,
 /// which sends the fields again with `confirmed`.
-pub(in crate::web::console) async fn edit(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn edit(visit: &Visit) -> Outcome {
     if !visit.is_post() {
         return form(visit, &shown(visit).await?).run("Show the plan", save(visit)).await;
     }
@@ -157,7 +157,7 @@ async fn save(visit: &Visit) -> Result<String, Status> {
     Ok(if is_changed { "The policy is saved." } else { "Nothing was changed." }.to_owned())
 }
 
-pub(in crate::web::console) async fn remove(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
     let name = visit.get("name");
     let request = |dry_run| RemovePolicyRequest { name: name.to_owned(), dry_run };
     let plan = api(visit).remove_policy(request(true)).await?.into_inner();
@@ -239,7 +239,7 @@ fn plan_page<'a>(visit: &'a Visit, title: &str, command: Command, plan: &PolicyP
     page
 }
 
-pub(in crate::web::console) async fn confirm(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn confirm(visit: &Visit) -> Outcome {
     let found = api(visit).list_policies(ListPoliciesRequest::default()).await?.into_inner();
     let clusters = count(total(found.newer_state.as_ref()), "cluster");
     Form::new(visit, "Confirm the policies", muster("fleet policy confirm"), PATH)

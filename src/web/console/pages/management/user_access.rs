@@ -2,20 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::muster::v1::{AccessGrant, ClusterFilter, GetAccessRequest, GetAccessResponse};
+use muster_proto::v1::{AccessGrant, ClusterFilter, GetAccessRequest, GetAccessResponse};
+use muster_state::auth::principal::USER_PREFIX;
+use muster_views::management::resource_text;
 use tonic::Code;
 
 use super::lock_actions::LOCK_PATH;
 use super::locks::lock_url;
 use super::policies::policy_url;
 use super::{Button, NOT_MANAGED, Page, api, facts, sample_text};
-use crate::fleet::management_display::resource_text;
-use crate::state::auth::principal::USER_PREFIX;
-use crate::web::console::Outcome;
-use crate::web::console::command::muster;
-use crate::web::console::pages::section::{Cell, Filter, Row, Section, column, optional};
-use crate::web::console::text::{cluster_url, or_dash, sentence};
-use crate::web::console::visit::{Visit, url};
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::pages::section::{Cell, Filter, Row, Section, column, optional};
+use crate::console::text::{cluster_url, or_dash, sentence};
+use crate::console::visit::{Visit, url};
 
 pub(super) const PATH: &str = "/console/policies/access";
 const FILTERS: &[Filter] = &[
@@ -23,7 +23,7 @@ const FILTERS: &[Filter] = &[
     Filter { name: "cluster", label: "Only in the cluster", example: "ID" },
 ];
 
-pub(in crate::web::console) async fn page(visit: &Visit) -> Outcome {
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let (principal, cluster) = (visit.get("principal").trim(), visit.get("cluster").trim());
     let command = muster("fleet access")
         .flag("--cluster", cluster)

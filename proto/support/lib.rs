@@ -1,0 +1,7 @@
+//! What the generated messages and services use.
+
+mod codec;
+mod masked;
+
+pub use self::codec::SmallBuffers;
+pub use self::masked::Hidden;

@@ -1,0 +1,8 @@
+use muster_proto_generate::{Result, TYPES, builder, compile};
+
+/// Messages with secrets. `lib.rs` implements `Debug` for them.
+const SECRET: &[&str] = &[".muster.v1.SyncRequest", ".muster.v1.SubmitSecretsRequest"];
+
+fn main() -> Result {
+    compile(builder(SECRET), TYPES, &[])
+}

@@ -1,0 +1,22 @@
+//! The part of `muster.v1` that the layers below the API use: the protocol of agents, and the
+//! settings of clients.
+
+pub mod heartbeat_metadata;
+
+#[expect(
+    clippy::pedantic,
+    clippy::allow_attributes,
+    clippy::as_conversions,
+    clippy::allow_attributes_without_reason,
+    clippy::clone_on_ref_ptr,
+    unused_qualifications,
+    reason = "generated code"
+)]
+pub mod v1 {
+    include!(concat!(env!("OUT_DIR"), "/muster.v1.rs"));
+}
+
+muster_proto_support::masked! {
+    v1::SyncRequest { id, received, report, wait } hides { secret }
+    v1::SubmitSecretsRequest { id, rotation, client_id } hides { secret, cluster_secret, client_secret }
+}

@@ -1,0 +1,222 @@
+//! The agent: a small server that registers like a Pachyderm cluster, sends heartbeats and stores
+//! the license. For clusters whose pachd does not do this, and for other licensed software.
+//!
+//! The license stays valid until it expires if the license server is not reachable. Only an
+//! explicit rejection by that server disables it.
+//!
+//! With the credentials of an enrollment, it also manages its cluster: see [`management`].
+
+mod credentials;
+mod enterprise_state;
+mod heartbeat;
+pub mod management;
+mod pachd;
+mod record;
+mod registration;
+mod report;
+mod service;
+
+use std::fs::File;
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub use credentials::{AgentCredentials, ROBOT};
+use enterprise_state::EnterpriseState;
+pub use heartbeat::INTERVAL_MIN;
+use management::Manager;
+use muster_base::net::dial::{MESSAGE_BYTES_MAX, TrustedCertificates};
+use muster_base::runtime::clock::Clock;
+use muster_base::secrets::entropy;
+use muster_pachyderm::admin_v2::api_server::ApiServer as AdminServer;
+use muster_pachyderm::enterprise_v2::api_server::ApiServer as EnterpriseServer;
+use muster_pachyderm::versionpb_v2::Version;
+use muster_pachyderm::versionpb_v2::api_server::ApiServer as VersionServer;
+use muster_types::heartbeat_metadata;
+use muster_types::v1::AgentReport;
+pub use pachd::Pachd;
+pub use record::RecordError;
+use record::{AgentRecord, LicenseServerCredentials, RecordFile};
+use registration::Registrar;
+pub use registration::{AgentRegistration, LicenseServerToken};
+use report::ReportSettings;
+use service::AgentService;
+use tokio::net::TcpListener;
+use tokio_stream::wrappers::TcpListenerStream;
+use tokio_util::sync::CancellationToken;
+use tonic::transport::{Identity, Server, ServerTlsConfig};
+use tracing::info;
+
+const TLS_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long open connections can delay the exit.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Bytes of the encoded region and labels: leaves space for a problem and the interval in a report.
+pub const ATTRIBUTES_BYTES_MAX: usize =
+    heartbeat_metadata::REPORT_BYTES_MAX - pachd::PROBLEM_BYTES_MAX - 64;
+
+#[derive(Debug)]
+pub struct AgentOptions {
+    pub listen: SocketAddr,
+    /// Certificate chain and key in PEM; `None` for plaintext.
+    pub tls: Option<(Vec<u8>, Vec<u8>)>,
+    /// The file with the persistent state.
+    pub record: PathBuf,
+    /// Between heartbeats; `None` for the one that the license server recommends.
+    pub interval: Option<Duration>,
+    pub version: Version,
+    /// The region and the labels of the cluster, at most [`ATTRIBUTES_BYTES_MAX`].
+    pub attributes: AgentReport,
+    /// The pachd of the cluster, whose version, auth state and problems are reported.
+    pub pachd: Option<Pachd>,
+    /// If `None`, that of the pachd is registered; without a pachd, one is generated and stored.
+    pub deployment_id: Option<String>,
+    /// For connections to the license server.
+    pub roots: TrustedCertificates,
+    /// Registers the agent at the start; otherwise it waits for an activation request.
+    pub registration: Option<AgentRegistration>,
+    /// Instead of a registration: the agent manages `pachd`.
+    pub credentials: Option<AgentCredentials>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum AgentError {
+    #[error("cannot listen on {address}: {source}")]
+    Listen { address: SocketAddr, source: io::Error },
+    #[error(transparent)]
+    Record(#[from] RecordError),
+    /// Invalid certificate or key, or the server failed.
+    #[error("cannot serve: {0}")]
+    Serve(#[from] tonic::transport::Error),
+    /// The gRPC reflection service failed to start.
+    #[error("cannot start the gRPC reflection service: {0}")]
+    Reflection(#[from] tonic_reflection::server::Error),
+}
+
+/// An agent that is ready to serve.
+pub struct Agent {
+    listener: TcpListener,
+    address: SocketAddr,
+    options: AgentOptions,
+    enterprise_state: Arc<EnterpriseState>,
+    deployment_id: String,
+    /// With the lock on its record.
+    manager: Option<(Manager, File)>,
+}
+
+impl Agent {
+    /// Binds the listener and reads the persistent state, or creates it.
+    pub async fn bind(options: AgentOptions, clock: Arc<dyn Clock>) -> Result<Agent, AgentError> {
+        let listen = |source| AgentError::Listen { address: options.listen, source };
+        let listener = TcpListener::bind(options.listen).await.map_err(listen)?;
+        let address = listener.local_addr().map_err(listen)?;
+        let file = RecordFile::new(options.record.clone());
+        let mut record: AgentRecord = if let Some(record) = file.read()? {
+            record
+        } else {
+            let record = AgentRecord::new(entropy::uuid(), entropy::uuid());
+            file.write(&record)?;
+            record
+        };
+        let mut manager = None;
+        if let (Some(credentials), Some(pachd)) = (options.credentials.clone(), &options.pachd) {
+            let AgentCredentials { server, id, secret, .. } = credentials.clone();
+            record.tie = Some(LicenseServerCredentials { license_server: server, id, secret });
+            let (path, clock) = (&options.record, Arc::clone(&clock));
+            let lock = file.lock()?;
+            manager = Some((Manager::open(credentials, path, &options.roots, pachd, clock)?, lock));
+        }
+        let deployment_id =
+            options.deployment_id.clone().unwrap_or_else(|| record.deployment_id.clone());
+        // Enterprise servers ignore reports with a longer interval.
+        let interval = options.interval.map(|interval| interval.min(heartbeat::INTERVAL_MAX));
+        let interval = interval.and_then(|interval| interval.try_into().ok());
+        let report = ReportSettings {
+            version: format_version(&options.version),
+            report: AgentReport { interval, ..options.attributes.clone() },
+            pachd: options.pachd.clone(),
+        };
+        let enterprise_state =
+            Arc::new(EnterpriseState::new(file, record, clock, options.roots.clone(), report));
+        Ok(Agent { listener, address, options, enterprise_state, deployment_id, manager })
+    }
+
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Serves requests and sends heartbeats until `stop`.
+    pub async fn serve(self, stop: impl Future<Output = ()>) -> Result<(), AgentError> {
+        let service = AgentService {
+            enterprise_state: Arc::clone(&self.enterprise_state),
+            version: self.options.version.clone(),
+            deployment_id: self.deployment_id.clone(),
+            is_managing: self.manager.is_some(),
+        };
+        let (health, health_service) = tonic_health::server::health_reporter();
+        health.set_service_status("", tonic_health::ServingStatus::Serving).await;
+        let reflection = tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(muster_pachyderm::DESCRIPTORS)
+            .build_v1()?;
+        let mut server = Server::builder()
+            .http2_keepalive_interval(Some(Duration::from_mins(1)))
+            .http2_keepalive_timeout(Some(Duration::from_secs(20)));
+        if let Some((certificate, key)) = &self.options.tls {
+            let identity = Identity::from_pem(certificate, key);
+            let tls = ServerTlsConfig::new().identity(identity).timeout(TLS_HANDSHAKE_TIMEOUT);
+            server = server.tls_config(tls)?;
+        }
+        let stopping = CancellationToken::new();
+        let stop = async {
+            stop.await;
+            stopping.cancel();
+        };
+        let shutdown_timeout = async {
+            stopping.cancelled().await;
+            tokio::time::sleep(SHUTDOWN_TIMEOUT).await;
+        };
+        info!(address = %self.address, "agent is ready");
+        let serving = server
+            .add_service(health_service)
+            .add_service(reflection)
+            .add_service(
+                EnterpriseServer::new(service.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
+            )
+            .add_service(
+                AdminServer::new(service.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
+            )
+            .add_service(VersionServer::new(service))
+            .serve_with_incoming_shutdown(TcpListenerStream::new(self.listener), stop);
+        let working = async {
+            if let Some(registration) = &self.options.registration {
+                let options = &self.options;
+                let enterprise_state = &*self.enterprise_state;
+                let registrar = Registrar { registration, options, enterprise_state };
+                registrar.register_until_successful().await;
+            }
+            if let Some((manager, _)) = &self.manager {
+                Box::pin(manager.run(self.options.interval)).await;
+            }
+            // The registration must not end the `select!` below.
+            std::future::pending::<()>().await;
+        };
+        let heartbeats = heartbeat::send_heartbeats(&self.enterprise_state, self.options.interval);
+        tokio::select! {
+            served = serving => Ok(served?),
+            () = shutdown_timeout => Ok(()),
+            () = working => Ok(()),
+            () = heartbeats => Ok(()),
+        }
+    }
+}
+
+fn format_version(version: &Version) -> String {
+    format!("{}.{}.{}{}", version.major, version.minor, version.micro, version.additional)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,20 @@
+//! The gRPC API. `transport` receives a request, and `router` passes it through the `middleware` to
+//! one of the `services`, which reads the state or sends a message to an actor.
+
+mod caller;
+mod middleware;
+mod router;
+mod search;
+mod server;
+mod services;
+mod stream;
+mod times;
+mod transport;
+mod warnings;
+
+pub use server::serve;
+pub use services::auto_join::AutoJoinKey;
+pub use services::replica::{DiagnosticsSource, report};
+pub use transport::accept::Listener;
+pub use transport::http::Versions;
+pub use transport::tls::{ApiTls, ApiTlsError};

@@ -1,0 +1,34 @@
+//! Backups: snapshot files in a folder or in a bucket, written on a schedule.
+//!
+//! The name of a scheduled backup depends only on the group and the scheduled time, and the store
+//! creates each name at most once. So the store decides which backups exist: a new leader continues
+//! where the previous one stopped, and of two replicas that write the same backup, one succeeds.
+
+mod cloud;
+mod cron;
+mod destination;
+pub mod disaster_recovery;
+mod encryption;
+pub mod lineage;
+mod name;
+mod retention;
+mod schedule;
+mod store;
+pub mod zone;
+
+pub use cloud::Cloud;
+pub use cron::CronExpression;
+pub use destination::Destination;
+pub use encryption::{BackupKey, BackupKeys, CipherError};
+pub use name::{BackupKind, BackupName, whole_seconds};
+pub use retention::Retention;
+pub use schedule::Schedule;
+pub use store::{BackupError, BackupStore, StoredBackup};
+pub use zone::Zone;
+
+#[derive(Clone, Debug)]
+pub struct BackupOptions {
+    pub schedule: Schedule,
+    pub destination: Destination,
+    pub retention: Retention,
+}

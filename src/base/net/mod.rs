@@ -1,0 +1,13 @@
+//! Addresses, outgoing connections and their TLS, and limits for incoming connections and requests.
+
+pub mod address;
+pub mod bench_connection;
+pub mod client_tls;
+pub mod coalescing;
+pub mod connection_limits;
+pub mod dial;
+pub mod http_client;
+pub mod metadata;
+pub mod outbound;
+pub mod rate_limits;
+pub mod server_certificate;

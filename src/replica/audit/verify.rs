@@ -1,0 +1,129 @@
+//! Verifies the hash chain of an exported audit log offline.
+
+use std::io::BufRead;
+
+use muster_state::audit::chain::{ChainError, ChainLink};
+
+use super::line::{AuditLine, AuditLineError};
+
+/// A valid chain of audit records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VerifiedChain {
+    /// The predecessor of the first record, as stated by that record.
+    pub anchor: ChainLink,
+    pub last: ChainLink,
+    /// The number of records.
+    pub records: u64,
+}
+
+/// Why verification failed. Lines are counted from 1.
+#[derive(Debug, thiserror::Error)]
+pub enum VerifyError {
+    #[error("cannot read the file")]
+    Io(#[from] std::io::Error),
+    #[error("line {line}, after record {after}")]
+    Line {
+        line: u64,
+        /// The last valid record; 0 for none.
+        after: u64,
+        source: AuditLineError,
+    },
+    #[error("line {line}")]
+    Broken { line: u64, source: ChainError },
+    /// The record states another predecessor than the previous record.
+    #[error("line {line}: record {sequence} does not continue the previous record")]
+    Previous { line: u64, sequence: u64 },
+}
+
+/// Verifies a file of audit records up to the first invalid line.
+pub fn verify(file: impl BufRead) -> Result<VerifiedChain, VerifyError> {
+    let mut found =
+        VerifiedChain { anchor: ChainLink::default(), last: ChainLink::default(), records: 0 };
+    for (number, text) in (1..).zip(file.lines()) {
+        let line = AuditLine::read(&text?).map_err(|source| VerifyError::Line {
+            line: number,
+            after: found.last.sequence,
+            source,
+        })?;
+        let sequence = line.record.sequence;
+        if found.records == 0 {
+            // Record 1 has no predecessor.
+            let before = sequence.saturating_sub(1);
+            let hash = if before == 0 { ChainLink::default().hash } else { line.previous };
+            found.anchor = ChainLink { sequence: before, hash };
+            found.last = found.anchor;
+        }
+        if line.previous != found.last.hash {
+            return Err(VerifyError::Previous { line: number, sequence });
+        }
+        found.last = found
+            .last
+            .verify_next(&line.record)
+            .map_err(|source| VerifyError::Broken { line: number, source })?;
+        found.records += 1;
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::line::tests::lines;
+    use super::*;
+
+    fn texts(count: u64) -> Vec<String> {
+        lines(count).iter().map(AuditLine::text).collect()
+    }
+
+    fn error_message(texts: &[String]) -> String {
+        let mut messages = Vec::new();
+        let error = verify(texts.concat().as_bytes()).unwrap_err();
+        let mut next: Option<&dyn std::error::Error> = Some(&error);
+        while let Some(error) = next {
+            messages.push(error.to_string());
+            next = error.source();
+        }
+        messages.join(": ")
+    }
+
+    #[test]
+    fn complete_and_partial_exports_are_valid() {
+        let texts = texts(5);
+        let all = verify(texts.concat().as_bytes()).unwrap();
+        assert_eq!((all.records, all.anchor, all.last.sequence), (5, ChainLink::default(), 5));
+        let rest = verify(texts[3..].concat().as_bytes()).unwrap();
+        assert_eq!((rest.records, rest.anchor.sequence, rest.last), (2, 3, all.last));
+        assert_eq!(verify(&b""[..]).unwrap().records, 0);
+    }
+
+    #[test]
+    fn changed_missing_and_duplicated_records_are_reported() {
+        let lines = texts(5);
+        let mut changed = lines.clone();
+        changed[2] = changed[2].replace("AddCluster", "SubCluster");
+        assert_eq!(
+            error_message(&changed),
+            "line 3: record 3 does not have the hash that its content and the record before it give"
+        );
+        let mut left_out = lines.clone();
+        left_out.remove(2);
+        assert_eq!(
+            error_message(&left_out),
+            "line 3: record 4 does not continue the previous record"
+        );
+        let mut doubled = lines.clone();
+        doubled.insert(2, lines[1].clone());
+        assert_eq!(
+            error_message(&doubled),
+            "line 3: record 2 does not continue the previous record"
+        );
+        let mut torn = lines.clone();
+        torn[4].truncate(40);
+        assert!(error_message(&torn).starts_with("line 5, after record 4: not an audit record"));
+        // A first record that states a predecessor.
+        let foreign = lines[0].replace(&"0".repeat(64), &"1".repeat(64));
+        assert_eq!(
+            error_message(&[foreign]),
+            "line 1: record 1 does not continue the previous record"
+        );
+    }
+}

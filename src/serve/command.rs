@@ -1,0 +1,59 @@
+//! `muster serve`: runs one replica until it receives a shutdown signal.
+
+use std::env;
+use std::sync::Arc;
+
+use muster_cli::output;
+use muster_cli::output::{Exit, Failure};
+use muster_config::{Config, Flags, Settings};
+
+use crate::serve;
+
+/// Reads the settings, then prints them, checks them or serves.
+pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
+    let settings = read_settings(&flags);
+    if flags.print_config {
+        output::data(&settings.print())?;
+    }
+    let invalid = || Failure::new("invalid configuration").exit(Exit::InvalidConfig);
+    let config = Config::check(&settings)
+        .map_err(|error| error.0.into_iter().fold(invalid(), Failure::cause))?;
+    if flags.print_config && !flags.check_config {
+        return Ok(());
+    }
+    let mut files = serve::check_files(&config);
+    if flags.check_config {
+        files.extend(serve::check_peer_certificate(&config));
+        files.extend(serve::check_api_certificate(&config));
+    }
+    if !files.is_empty() {
+        return Err(files.iter().fold(invalid(), |failure, error| failure.caused_by(error)));
+    }
+    if flags.check_config {
+        for notice in &config.warnings {
+            output::write_stderr_line(&format!("warning: {notice}"));
+        }
+        return output::data("the configuration is valid\n");
+    }
+    let internal = |error| Failure::new("cannot start").caused_by(&error).exit(Exit::Internal);
+    let runtime =
+        tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(internal)?;
+    let reread = Arc::new(move || read_settings(&flags));
+    let result = runtime.block_on(serve::run(config, settings, reread));
+    // Does not wait for running tasks: all acknowledged writes are on disk.
+    runtime.shutdown_background();
+    result.map_err(|error| {
+        let code = error.exit_code();
+        let failure = Failure::new("the replica failed").caused_by(&error).exit_code(code);
+        match error.remedy() {
+            Some(remedy) => failure.hint(remedy),
+            None => failure,
+        }
+    })
+}
+
+#[expect(clippy::disallowed_methods, reason = "reads the settings from the environment")]
+fn read_settings(flags: &Flags) -> Settings {
+    Settings::merge(flags, &|name| env::var(name).ok())
+        .warn_of_unknown_variables(env::vars_os().filter_map(|(name, _)| name.into_string().ok()))
+}

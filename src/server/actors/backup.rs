@@ -1,0 +1,295 @@
+//! The backup actor owns the scheduled backups: it writes and verifies them, and deletes expired
+//! ones. It runs only if a schedule is set.
+//!
+//! Messages: none besides its timer.
+//! Timers: on the leader, the check whether a backup is due.
+
+use std::time::Duration;
+
+use actix::fut::ActorFutureExt as _;
+use actix::{Actor, Context, Handler, Message, ResponseActFuture, WrapFuture as _};
+use muster_backup::{
+    BackupError, BackupKind, BackupName, BackupOptions, BackupStore, StoredBackup, whole_seconds,
+};
+use muster_base::runtime::backoff::Backoff;
+use muster_base::runtime::supervisor;
+use muster_base::runtime::telemetry::to_f64;
+use muster_cluster::types::{GroupId, Timestamp};
+use tokio::time::{Instant, timeout};
+
+use super::ENTRY_TIMEOUT;
+use super::monitor::ServerEvent;
+use crate::context::ServerContext;
+use crate::context::mailbox::{On, ReplicaActor};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// For one backup with its verification; a network file system can block forever.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(30);
+/// Credentials without the permission to delete fail after every backup.
+const DELETION_LOG_INTERVAL: Duration = Duration::from_hours(1);
+const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
+/// How far the time of the previous leader may have been ahead.
+const CLOCK_SKEW_SECONDS_MAX: i64 = 60;
+/// After each backup. An immutability policy can protect thousands of expired backups; as the oldest
+/// are tried first, the remaining ones are protected, too.
+const REFUSED_DELETIONS_MAX: usize = 100;
+
+pub struct BackupActor {
+    backups: Backups,
+    known: Known,
+    /// After a failure: the time of the next attempt, and the delays after further failures.
+    retry: Option<(Instant, Backoff)>,
+}
+
+/// What this replica has found out about the destination.
+#[derive(Clone, Copy, Default)]
+struct Known {
+    /// The last backup that it verified.
+    verified: Option<BackupName>,
+    /// Whether it has logged that expired backups are protected, which is a lasting state.
+    has_logged_protection: bool,
+    /// When it last logged that a deletion failed.
+    deletion_logged: Option<Instant>,
+}
+
+/// The backups of this group.
+#[derive(Clone, Copy)]
+struct Backups {
+    server: &'static ServerContext,
+    options: &'static BackupOptions,
+}
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct BackUpIfDue;
+
+impl Actor for BackupActor {
+    type Context = Context<BackupActor>;
+}
+
+impl ReplicaActor for BackupActor {
+    const NAME: &'static str = "backup";
+
+    fn start_timers(&self, context: &mut Self::Context) {
+        let Backups { server, options } = self.backups;
+        for operation in ["backup", "retention"] {
+            metrics::counter!("muster_backup_failures_total", "operation" => operation).absolute(0);
+        }
+        metrics::counter!("muster_backups_total").absolute(0);
+        // Until the store was read, the last scheduled backup counts as missing.
+        set_due(options.schedule.up_to(self.backups.now()));
+        // On all replicas, because a former leader must forget its failures.
+        server.backup.every((CHECK_INTERVAL, On::AllReplicas), BackUpIfDue, server, context);
+    }
+}
+
+impl Handler<BackUpIfDue> for BackupActor {
+    type Result = ResponseActFuture<Self, ()>;
+
+    fn handle(&mut self, _: BackUpIfDue, _: &mut Self::Context) -> Self::Result {
+        let (backups, mut known) = (self.backups, self.known);
+        let is_due = backups.server.replica.is_leader() && !backups.is_current(known.verified);
+        self.retry = self.retry.filter(|_| is_due);
+        if !is_due || self.retry.is_some_and(|(at, _)| Instant::now() < at) {
+            return Box::pin(actix::fut::ready(()));
+        }
+        let attempt = async move {
+            let attempt = timeout(ATTEMPT_TIMEOUT, Box::pin(backups.back_up(&mut known)));
+            (backups.server.stopping.run_until_cancelled(attempt).await, known)
+        };
+        Box::pin(attempt.into_actor(self).map(|(result, known), this, _| {
+            this.known = known;
+            match result {
+                None => this.retry = None,
+                Some(Ok(Ok(()))) => {
+                    this.retry = None;
+                    this.backups.server.monitor.notify(ServerEvent::backups(false));
+                }
+                Some(Ok(Err(error))) => this.fail(&error),
+                Some(Err(_)) => {
+                    this.fail(&BackupError::Store("the destination does not respond".into()));
+                }
+            }
+        }))
+    }
+}
+
+impl BackupActor {
+    pub fn new(server: &'static ServerContext, options: &'static BackupOptions) -> BackupActor {
+        BackupActor { backups: Backups { server, options }, known: Known::default(), retry: None }
+    }
+
+    fn fail(&mut self, error: &BackupError) {
+        let Backups { server, options } = self.backups;
+        metrics::counter!("muster_backup_failures_total", "operation" => "backup").increment(1);
+        tracing::error!(destination = %options.destination, %error, "backup failed, will retry");
+        server.monitor.notify(ServerEvent::backups(true));
+        let mut delays = self.retry.map_or(RETRY_DELAYS, |(_, delays)| delays);
+        self.retry = Some((Instant::now() + delays.next_delay(), delays));
+    }
+}
+
+impl Backups {
+    /// Whether no backup is due after this one.
+    fn is_current(&self, newest: Option<BackupName>) -> bool {
+        let now = self.now();
+        newest.is_some_and(|it| self.options.schedule.due(Some(it.seconds), now).is_none())
+    }
+
+    /// Writes the backup that is due, if any.
+    async fn back_up(&self, known: &mut Known) -> Result<(), BackupError> {
+        let BackupOptions { destination, schedule, .. } = self.options;
+        let store = supervisor::blocking(|| BackupStore::create(destination)).await?;
+        let store = store.with_keys(self.server.config.backup_keys.clone());
+        let mut backups = self.own_backups(&store).await?;
+        let newest = backups.last().map(|it| (it.name, it.written));
+        let mut due = schedule.due(newest.map(|(name, _)| name.seconds), self.now());
+        // The previous leader may have stopped between writing and verifying it.
+        if let Some((name, written)) = newest.filter(|(name, _)| Some(*name) != known.verified) {
+            match self.verify(&store, name, written).await {
+                Ok(_) => known.verified = Some(name),
+                Err(error) => {
+                    due = due.or_else(|| self.replacement(name, &error));
+                    if due.is_none() {
+                        return Err(error);
+                    }
+                    // An unreadable backup must not prevent the next one.
+                    tracing::warn!(%name, %error, "cannot verify the previous backup");
+                    backups.pop();
+                }
+            }
+        }
+        if let Some(seconds) = due {
+            let name = BackupName::new(self.group(), seconds, BackupKind::Scheduled);
+            backups.push(self.write(&store, name).await?);
+            known.verified = Some(name);
+        }
+        self.delete_expired(&store, &backups, known).await;
+        Ok(())
+    }
+
+    /// The time in the name of a backup that replaces an unusable one that keeps its name. A
+    /// replacement is not replaced, so that a faulty destination does not fill up.
+    fn replacement(&self, name: BackupName, error: &BackupError) -> Option<i64> {
+        let keeps_name = matches!(error, BackupError::Cipher(_)) && !error.is_damage()
+            || matches!(error, BackupError::NotRenamed { .. });
+        let is_original = self.options.schedule.up_to(name.seconds) == Some(name.seconds);
+        (keeps_name && is_original).then_some(name.seconds + 1)
+    }
+
+    /// The scheduled backups of this group, oldest first. Those far in the future were written with a
+    /// wrong clock, and must neither suspend the schedule nor displace newer ones.
+    async fn own_backups(&self, store: &BackupStore) -> Result<Vec<StoredBackup>, BackupError> {
+        let mut backups = store.list().await?;
+        let (group, latest) = (self.group(), self.now() + CLOCK_SKEW_SECONDS_MAX);
+        backups.retain(|StoredBackup { name, .. }| {
+            name.belongs_to(group) && name.kind == BackupKind::Scheduled && name.seconds <= latest
+        });
+        Ok(backups)
+    }
+
+    /// Writes a backup, unless another replica was faster, and verifies it.
+    async fn write(
+        &self,
+        store: &BackupStore,
+        name: BackupName,
+    ) -> Result<StoredBackup, BackupError> {
+        let started = Instant::now();
+        let content = self.snapshot().await?;
+        let is_new = store.write(name, content.into()).await?;
+        let written = self.server.replica.time();
+        let bytes = self.verify(store, name, written).await?;
+        if is_new {
+            metrics::counter!("muster_backups_total").increment(1);
+            metrics::gauge!("muster_backup_duration_seconds").set(started.elapsed());
+            let destination = &self.options.destination;
+            let key = self.server.config.backup_keys.id().map(tracing::field::display);
+            tracing::info!(%name, %destination, bytes, key, "backup written and verified");
+            self.server.monitor.notify(ServerEvent::new_backup(name.to_string()));
+        }
+        Ok(StoredBackup { name, bytes, written })
+    }
+
+    /// A snapshot with all acknowledged writes, also if this replica is no longer the leader.
+    async fn snapshot(&self) -> Result<Vec<u8>, BackupError> {
+        let confirmed = self.server.reader.read_linearizable(Instant::now() + ENTRY_TIMEOUT).await;
+        confirmed.map_err(|error| BackupError::Snapshot(error.to_string()))?;
+        let saved = self.server.replica.group().save_snapshot().await;
+        let (_, file) = saved.map_err(|error| BackupError::Snapshot(error.to_string()))?;
+        tokio::fs::read(file).await.map_err(BackupError::io("read the snapshot"))
+    }
+
+    /// Verifies the newest backup, updates the metrics and returns its size. A damaged one is renamed,
+    /// so that the next attempt writes it again.
+    async fn verify(
+        &self,
+        store: &BackupStore,
+        name: BackupName,
+        written: Timestamp,
+    ) -> Result<u64, BackupError> {
+        let bytes = match store.load_with_size(name).await.map(|(_, bytes)| bytes) {
+            Ok(bytes) => bytes,
+            Err(error) if error.is_damage() => {
+                store.mark_damaged(name).await.map_err(|refusal| BackupError::NotRenamed {
+                    damage: error.to_string(),
+                    refusal: refusal.to_string(),
+                })?;
+                return Err(error);
+            }
+            Err(error) => return Err(error),
+        };
+        metrics::gauge!("muster_backup_last_success_timestamp_seconds")
+            .set(Duration::from_micros(written.0));
+        metrics::gauge!("muster_backup_size_bytes").set(to_f64(bytes));
+        set_due(self.options.schedule.after(name.seconds));
+        Ok(bytes)
+    }
+
+    /// Failures do not delay backups: the deletion is repeated after the next one.
+    async fn delete_expired(
+        &self,
+        store: &BackupStore,
+        backups: &[StoredBackup],
+        known: &mut Known,
+    ) {
+        let names: Vec<BackupName> = backups.iter().map(|backup| backup.name).collect();
+        let BackupOptions { retention, schedule, .. } = self.options;
+        let mut refused = 0;
+        for name in retention.expired(&names, self.now(), schedule.zone()) {
+            let Err(error) = store.delete(name).await else {
+                tracing::info!(%name, "expired backup deleted");
+                continue;
+            };
+            if !error.is_protection() {
+                metrics::counter!("muster_backup_failures_total", "operation" => "retention")
+                    .increment(1);
+                if known.deletion_logged.is_none_or(|at| at.elapsed() >= DELETION_LOG_INTERVAL) {
+                    known.deletion_logged = Some(Instant::now());
+                    tracing::warn!(%name, %error, "cannot delete an expired backup");
+                }
+                return;
+            }
+            if !std::mem::replace(&mut known.has_logged_protection, true) {
+                tracing::info!(%name, %error, "expired backups are protected, will delete them later");
+            }
+            refused += 1;
+            if refused == REFUSED_DELETIONS_MAX {
+                return;
+            }
+        }
+    }
+
+    fn group(&self) -> GroupId {
+        self.server.replica.group_id()
+    }
+
+    fn now(&self) -> i64 {
+        whole_seconds(self.server.replica.time())
+    }
+}
+
+fn set_due(seconds: Option<i64>) {
+    if let Some(seconds) = seconds.and_then(|seconds| u64::try_from(seconds).ok()) {
+        metrics::gauge!("muster_backup_due_timestamp_seconds").set(Duration::from_secs(seconds));
+    }
+}

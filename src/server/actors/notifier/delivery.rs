@@ -1,0 +1,199 @@
+//! The task that sends the messages of one receiver, and records the results.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use muster_base::runtime::supervisor;
+use muster_fleet::notifications::dispatcher::{Delivery, Dispatcher, Plan};
+use muster_fleet::notifications::message::{Message, SendError};
+use muster_log::command::Kind;
+use muster_log::{DeliveryResult, Internal, ReceiverRecord, ReceiverSettings, RecordDeliveries};
+use muster_replica::CallError;
+use muster_state::State;
+use muster_state::notifications::{name_of, urls_of};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use crate::actors::own_call;
+use crate::context::ServerContext;
+
+const TICK: Duration = Duration::from_millis(250);
+/// After this time, the rest of a plan is made again, so that a new critical incident comes first.
+const PLAN_TIME: Duration = Duration::from_secs(3);
+const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Requests that still wait for a URL after another one has accepted their message. With more, the
+/// URL is left out until they have ended; it catches up with the next repetition of all alerts.
+const SLOW_REQUESTS_MAX: usize = 32;
+
+/// The number of the message, the URL in its stored form, and the result.
+type Attempt = (u64, String, Result<(), SendError>);
+
+pub(super) struct DeliveryTask {
+    server: &'static ServerContext,
+    dispatcher: Dispatcher,
+    /// Log index of the last record.
+    recorded_index: u64,
+    messages: u64,
+    requests: JoinSet<Attempt>,
+    /// The URLs of these requests.
+    requested: Vec<String>,
+    /// Not recorded yet; one for each URL at most.
+    results: Vec<DeliveryResult>,
+}
+
+impl DeliveryTask {
+    pub(super) fn new(server: &'static ServerContext) -> DeliveryTask {
+        DeliveryTask {
+            server,
+            dispatcher: Dispatcher::default(),
+            recorded_index: 0,
+            messages: 0,
+            requests: JoinSet::new(),
+            requested: Vec::new(),
+            results: Vec::new(),
+        }
+    }
+
+    /// Returns when the receiver with this name and ID was removed.
+    pub(super) async fn run(mut self, name: &str, id: u64) {
+        loop {
+            let state = self.server.reader.local();
+            let receiver = state.receivers().get(name).filter(|it| it.id == id);
+            let Some(receiver) = receiver.cloned() else { return };
+            if state.index() < self.recorded_index || !self.deliver(state, receiver).await {
+                tokio::time::sleep(TICK).await;
+            }
+        }
+    }
+
+    /// Returns whether there was anything to send.
+    async fn deliver(&mut self, state: State, receiver: Arc<ReceiverRecord>) -> bool {
+        let (mut dispatcher, now) = (std::mem::take(&mut self.dispatcher), self.server.now());
+        // A large fleet may have many incidents.
+        let plan = move || (dispatcher.plan(&state, &receiver, now), dispatcher, state, receiver);
+        let (Plan { deliveries, record }, dispatcher, state, receiver) =
+            supervisor::blocking(plan).await;
+        self.dispatcher = dispatcher;
+        while let Some(attempt) = self.requests.try_join_next() {
+            if let Ok(attempt) = attempt {
+                self.note(&receiver, &attempt);
+            }
+        }
+        if record.is_some() || !self.results.is_empty() {
+            self.record(&receiver, record).await;
+        }
+        let (started, state) = (Instant::now(), Arc::new(state));
+        for delivery in &deliveries {
+            let result = self.send_all(&state, &receiver, delivery).await;
+            let now = self.server.now();
+            let record = self.dispatcher.finish((&state, &receiver), delivery, &result, now);
+            self.record(&receiver, Some(record)).await;
+            if self.dispatcher.is_paused(&receiver, now) || started.elapsed() > PLAN_TIME {
+                break;
+            }
+        }
+        !deliveries.is_empty()
+    }
+
+    async fn send_all(
+        &mut self,
+        state: &Arc<State>,
+        receiver: &Arc<ReceiverRecord>,
+        delivery: &Delivery,
+    ) -> Result<(), SendError> {
+        for message in &delivery.messages {
+            self.send(state, receiver, message).await?;
+        }
+        Ok(())
+    }
+
+    /// Sends a message to all URLs. Returns when the first one has accepted it, or all have failed.
+    async fn send(
+        &mut self,
+        state: &Arc<State>,
+        receiver: &Arc<ReceiverRecord>,
+        message: &Message,
+    ) -> Result<(), SendError> {
+        self.messages += 1;
+        let (server, number, mut running) = (self.server, self.messages, 0);
+        for url in urls_of(receiver) {
+            if self.requested.iter().filter(|it| *it == url).count() >= SLOW_REQUESTS_MAX {
+                continue;
+            }
+            let (state, receiver, message) =
+                (Arc::clone(state), Arc::clone(receiver), message.clone());
+            let url = url.clone();
+            self.requested.push(url.clone());
+            running += 1;
+            self.requests.spawn(async move {
+                let sent = server.notifications.send((&state, &receiver), &url, &message).await;
+                (number, url, sent)
+            });
+        }
+        let mut result = Err(SendError::unavailable("earlier requests have not ended"));
+        while running > 0 && result.is_err() {
+            let Some(attempt) = self.requests.join_next().await else { break };
+            let attempt = attempt.map_err(SendError::unavailable)?;
+            self.note(receiver, &attempt);
+            if attempt.0 == number {
+                (running, result) = (running - 1, attempt.2);
+            }
+        }
+        result
+    }
+
+    /// Counts an attempt, and keeps its result for the next record.
+    fn note(&mut self, receiver: &ReceiverRecord, (_, url, sent): &Attempt) {
+        if let Some(at) = self.requested.iter().position(|it| it == url) {
+            self.requested.swap_remove(at);
+        }
+        let kind = receiver.settings.as_ref().map(ReceiverSettings::kind).unwrap_or_default();
+        let kind = kind.as_str_name().trim_start_matches("RECEIVER_KIND_").to_ascii_lowercase();
+        let result = if sent.is_ok() { "ok" } else { "error" };
+        metrics::counter!("muster_notifications_total", "receiver_kind" => kind, "result" => result)
+            .increment(1);
+        let error = sent.as_ref().err().map(SendError::text).unwrap_or_default();
+        let is_known = receiver.results.iter().any(|it| it.url == *url && it.error == error);
+        if sent.is_err() && !is_known {
+            let receiver = name_of(receiver);
+            tracing::warn!(
+                receiver,
+                error,
+                "notification not delivered: see muster notification list"
+            );
+        }
+        self.results.retain(|it| it.url != *url);
+        self.results.push(DeliveryResult { url: url.clone(), time_us: 0, error: error.to_owned() });
+    }
+
+    /// Records the deliveries, and the results of all URLs. A command has the result of one.
+    async fn record(&mut self, receiver: &ReceiverRecord, mut record: Option<RecordDeliveries>) {
+        while record.is_some() || !self.results.is_empty() {
+            let command = RecordDeliveries {
+                name: name_of(receiver).to_owned(),
+                id: receiver.id,
+                result: self.results.pop(),
+                ..record.take().unwrap_or_default()
+            };
+            self.recorded_index = propose(self.server, command).await;
+        }
+    }
+}
+
+/// Retries until the actor aborts the task. Returns the log index.
+async fn propose(server: &ServerContext, record: RecordDeliveries) -> u64 {
+    loop {
+        let kind = Kind::RecordDeliveries(record.clone());
+        match server.proposer().propose(own_call(Internal::LicenseServer), kind).await {
+            Ok(reply) => return reply.index,
+            Err(error) => {
+                tracing::debug!(%error, "cannot record the deliveries of notifications");
+                tokio::time::sleep(RECORD_RETRY_DELAY).await;
+                // The receiver was removed.
+                if matches!(error, CallError::Rejected(_)) {
+                    return 0;
+                }
+            }
+        }
+    }
+}

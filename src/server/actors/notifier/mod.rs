@@ -1,0 +1,141 @@
+//! The notifier actor owns the receivers of notifications, and the deliveries to them.
+//!
+//! Messages: the commands `SetReceiver`, `RemoveReceiver` and `RetryDeliveries`.
+//! Timers: on the leader, it keeps one task running for each receiver, so that a slow one delays no
+//! other.
+
+mod delivery;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::fut::ActorFutureExt as _;
+use actix::{Actor, Context, Handler, Message, ResponseActFuture, WrapFuture as _};
+use muster_base::runtime::supervisor::Policy;
+use muster_cluster::group::RaftRole;
+use muster_log::{Internal, ReceiverRecord};
+use muster_replica::receiver_url;
+use muster_replica::secret_counts::is_key_of_group;
+use muster_state::level::Feature;
+use muster_state::notifications::{ENCRYPTED_URL_PREFIX, name_of, urls_of};
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use self::delivery::DeliveryTask;
+use super::{ENTRY_TIMEOUT, own_call};
+use crate::context::ServerContext;
+use crate::context::mailbox::{On, ReplicaActor};
+
+/// Between two searches for new receivers.
+const TICK: Duration = Duration::from_millis(500);
+
+pub struct NotifierActor {
+    server: &'static ServerContext,
+    /// The term in which this replica leads, once its state has the previous leader's deliveries.
+    term: Option<u64>,
+    deliveries: BTreeMap<Target, AbortOnDropHandle<()>>,
+}
+
+accept_commands!(NotifierActor: SetReceiver, RemoveReceiver, RetryDeliveries);
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct UpdateDeliveries;
+
+/// The name and ID of a receiver.
+type Target = (String, u64);
+
+impl Actor for NotifierActor {
+    type Context = Context<NotifierActor>;
+}
+
+impl ReplicaActor for NotifierActor {
+    const NAME: &'static str = "notifier";
+
+    fn start_timers(&self, context: &mut Self::Context) {
+        // On all replicas, because a former leader must stop its deliveries.
+        self.server.notifier.every((TICK, On::AllReplicas), UpdateDeliveries, self.server, context);
+    }
+}
+
+impl Handler<UpdateDeliveries> for NotifierActor {
+    type Result = ResponseActFuture<Self, ()>;
+
+    fn handle(&mut self, _: UpdateDeliveries, _: &mut Self::Context) -> Self::Result {
+        let (server, status) = (self.server, self.server.replica.group().status());
+        let term = (status.role == RaftRole::Leader).then_some(status.term);
+        let is_new = term != self.term;
+        if is_new {
+            self.deliveries.clear();
+        }
+        let prepare = async move {
+            let term = term?;
+            if is_new {
+                server.reader.read_linearizable(Instant::now() + ENTRY_TIMEOUT).await.ok()?;
+            }
+            encrypt_plaintext_urls(server).await;
+            Some(term)
+        };
+        Box::pin(prepare.into_actor(self).map(|term, this, _| {
+            this.term = term;
+            if term.is_some() {
+                this.start_deliveries();
+            }
+        }))
+    }
+}
+
+impl NotifierActor {
+    pub fn new(server: &'static ServerContext) -> NotifierActor {
+        NotifierActor { server, term: None, deliveries: BTreeMap::new() }
+    }
+
+    /// Starts the tasks of new receivers, and stops those of removed ones.
+    fn start_deliveries(&mut self) {
+        let server = self.server;
+        let targets: Vec<Target> = server.reader.with_local(|state| {
+            state.receivers().iter().map(|it| (name_of(it).to_owned(), it.id)).collect()
+        });
+        self.deliveries.retain(|target, task| targets.contains(target) && !task.is_finished());
+        for target in targets {
+            self.deliveries.entry(target.clone()).or_insert_with(|| {
+                let start = move |delay| deliver(server, target.clone(), delay);
+                let task = server.supervisor.supervise("delivery", Policy::Restartable, start);
+                AbortOnDropHandle::new(tokio::spawn(task))
+            });
+        }
+    }
+}
+
+/// Returns when the receiver was removed, or the shutdown begins.
+async fn deliver(server: &'static ServerContext, (name, id): Target, delay: Duration) {
+    let run = async {
+        tokio::time::sleep(delay).await;
+        Box::pin(DeliveryTask::new(server).run(&name, id)).await;
+    };
+    server.stopping.run_until_cancelled(run).await;
+}
+
+/// Encrypts the URLs that were stored without a data key or at a lower feature level.
+async fn encrypt_plaintext_urls(server: &ServerContext) {
+    let Some(key) = server.data_key() else { return };
+    let state = server.reader.local();
+    let has_plaintext = |receiver: &&Arc<ReceiverRecord>| {
+        urls_of(receiver).iter().any(|url| !url.starts_with(ENCRYPTED_URL_PREFIX))
+    };
+    let due: Vec<_> = state.receivers().iter().filter(has_plaintext).collect();
+    // With a wrong key, the URLs would be lost when the operator corrects it.
+    if due.is_empty() || !state.has(Feature::EncryptedReceiverUrls) || !is_key_of_group(&state, key)
+    {
+        return;
+    }
+    for command in due.into_iter().filter_map(|it| receiver_url::reencrypt(it, key)) {
+        let (call, receiver) = (own_call(Internal::LicenseServer), command.name.clone());
+        if let Err(error) = server.proposer().execute(call, command).await {
+            tracing::debug!(receiver, %error, "cannot encrypt the URLs of a receiver, retrying");
+            return;
+        }
+        tracing::info!(receiver, "encrypted the URLs of a receiver");
+    }
+}

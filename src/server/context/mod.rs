@@ -1,0 +1,79 @@
+//! What all handlers and actors of a replica share.
+
+pub mod mailbox;
+
+use std::fmt;
+
+use muster_base::net::rate_limits::RateLimits;
+use muster_base::runtime::supervisor::Supervisor;
+use muster_base::secrets::data_key::DataKey;
+use muster_config::Config;
+use muster_fleet::notifications::NotificationSender;
+use muster_identity::connectors::ConnectorOptions;
+use muster_identity::oidc_client::RelyingParty;
+use muster_replica::{Reader, Replica};
+use muster_state::LogTime;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+
+use self::mailbox::Mailbox;
+use crate::actors::audit::Auditor;
+use crate::actors::backup::BackupActor;
+use crate::actors::heartbeat::Heartbeats;
+use crate::actors::identity::IdentityActor;
+use crate::actors::license::LicenseActor;
+use crate::actors::management::ManagementActor;
+use crate::actors::monitor::MonitorActor;
+use crate::actors::notifier::NotifierActor;
+use crate::actors::session::SessionActor;
+use crate::login::console_sessions::LocalSessions;
+use crate::provider::connector_states::ConnectorStates;
+
+/// A process has one context, which lives until the exit. So it is passed as `&'static`, and no
+/// request has to count references.
+pub struct ServerContext {
+    pub license: Mailbox<LicenseActor>,
+    pub session: Mailbox<SessionActor>,
+    pub heartbeats: Heartbeats,
+    pub identity: Mailbox<IdentityActor>,
+    pub auditor: Auditor,
+    pub monitor: Mailbox<MonitorActor>,
+    pub management: Mailbox<ManagementActor>,
+    pub notifier: Mailbox<NotifierActor>,
+    pub backup: Mailbox<BackupActor>,
+
+    /// The settings at the start. A reload does not change them.
+    pub config: Config,
+    pub replica: Replica,
+    pub reader: Reader,
+    pub limits: RateLimits,
+    pub connectors: ConnectorOptions,
+    pub connector_states: ConnectorStates,
+    pub local_sessions: LocalSessions,
+    /// `None` if the login pages are not served.
+    pub login_port: Option<u16>,
+    pub relying_party: RelyingParty,
+    pub notifications: NotificationSender,
+    /// The revision of the management, for which agents wait; `None` without a quorum.
+    pub management_revision: watch::Sender<Option<u64>>,
+    pub supervisor: Supervisor,
+    /// Cancelled when the shutdown begins: timers stop, while requests are still served.
+    pub stopping: CancellationToken,
+}
+
+impl ServerContext {
+    /// The group's time, by which licenses and tokens expire.
+    pub fn now(&self) -> LogTime {
+        LogTime(self.replica.time().0)
+    }
+
+    pub fn data_key(&self) -> Option<&DataKey> {
+        self.config.data_key.as_ref()
+    }
+}
+
+impl fmt::Debug for ServerContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ServerContext")
+    }
+}

@@ -1,0 +1,119 @@
+//! What this replica knows of the identity providers of the connectors, from its last checks.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use muster_identity::connectors::{CheckReport, ConnectorOptions};
+use muster_identity::validation::callback_url;
+use muster_log as log;
+use muster_state::{LogTime, State};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::connector_cache::ConnectorCache;
+use crate::context::ServerContext;
+
+/// Between checks that logins cause.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug)]
+pub struct CheckResult {
+    /// What failed and why; none if the connector works.
+    pub error: Option<String>,
+    pub checked: LogTime,
+    /// In seconds since the Unix epoch.
+    pub certificate_expires_at: Option<u64>,
+}
+
+struct Entry {
+    version: i64,
+    /// Of the last check, or since when the connector is known.
+    since: Instant,
+    /// Whether a login has contradicted the result.
+    is_doubted: bool,
+    result: Option<CheckResult>,
+}
+
+pub struct ConnectorStates {
+    pub(super) cache: ConnectorCache,
+    entries: Mutex<BTreeMap<String, Entry>>,
+}
+
+impl ConnectorStates {
+    pub fn new(options: ConnectorOptions) -> ConnectorStates {
+        ConnectorStates { cache: ConnectorCache::new(options), entries: Mutex::default() }
+    }
+
+    /// None if this version was not checked yet, or has nothing to check.
+    pub fn result(&self, connector: &log::Connector) -> Option<CheckResult> {
+        let entries = self.entries.lock();
+        entries.get(&connector.id).filter(|it| it.version == connector.version)?.result.clone()
+    }
+
+    /// Keeps the result of a check of the stored connector.
+    pub fn record(&self, connector: &log::Connector, report: &CheckReport, now: LogTime) {
+        let failed = report.steps.iter().find_map(|it| Some((&it.action, it.error.as_ref()?)));
+        let result = (!report.steps.is_empty()).then(|| CheckResult {
+            error: failed.map(|(action, error)| format!("cannot {action}: {error}")),
+            checked: now,
+            certificate_expires_at: report.certificate_expires_at,
+        });
+        let error = result.as_ref().and_then(|it| it.error.as_deref());
+        match (self.result(connector).and_then(|it| it.error), error) {
+            (None, Some(error)) => tracing::warn!(id = connector.id, error, "connector fails"),
+            (Some(_), None) => tracing::info!(id = connector.id, "connector works again"),
+            _ => (),
+        }
+        let entry =
+            Entry { version: connector.version, since: Instant::now(), is_doubted: false, result };
+        self.entries.lock().insert(connector.id.clone(), entry);
+    }
+
+    /// A login that contradicts the last result brings the next check forward.
+    pub fn note_login(&self, connector: &str, has_worked: bool) {
+        if let Some(entry) = self.entries.lock().get_mut(connector) {
+            let is_failing = entry.result.as_ref().is_some_and(|it| it.error.is_some());
+            entry.is_doubted |= is_failing == has_worked;
+        }
+    }
+
+    /// Checks the connectors that are due, all at once.
+    pub async fn check_due(&self, server: &ServerContext) {
+        let (state, interval) = (server.reader.local(), server.config.connector_check_interval);
+        let Some(key) = server.data_key() else { return };
+        let callback = state.identity().config().and_then(|config| callback_url(&config.issuer));
+        let checks = self.due(&state, interval).into_iter().map(async |record| {
+            let report = match self.cache.open(record, key) {
+                Ok(connector) => connector.check(callback.as_deref(), None).await,
+                Err(error) => CheckReport::failed("read the configuration", error),
+            };
+            self.record(record, &report, server.now());
+        });
+        join_all(checks).await;
+    }
+
+    fn due<'s>(&self, state: &'s State, interval: Duration) -> Vec<&'s log::Connector> {
+        let (stored, mut entries) = (state.identity().connectors(), self.entries.lock());
+        entries.retain(|id, entry| stored.get(id).is_some_and(|it| it.version == entry.version));
+        let due = stored.iter().filter(|connector| {
+            let (version, since) = (connector.version, Instant::now());
+            let new = Entry { version, since, is_doubted: false, result: None };
+            let entry = entries.entry(connector.id.clone()).or_insert(new);
+            let wait = if entry.is_doubted { RECHECK_INTERVAL.min(interval) } else { interval };
+            !interval.is_zero() && entry.since.elapsed() >= wait
+        });
+        due.collect()
+    }
+
+    /// Whether an expired certificate of the connector can only be replaced by hand. Those of TLS
+    /// servers may be valid for days, and are renewed automatically.
+    pub fn has_pinned_certificates(
+        &self,
+        connector: &log::Connector,
+        server: &ServerContext,
+    ) -> bool {
+        let opened = server.data_key().and_then(|key| self.cache.open(connector, key).ok());
+        opened.is_some_and(|it| it.uses_assertions())
+    }
+}

@@ -1,0 +1,263 @@
+//! The replicated state machine. It is deterministic: no IO, clock, randomness, async or logging.
+//!
+//! [`State::apply`] applies one committed command and returns its reply; all other public methods
+//! read. Commands, replies and records are the messages of `muster.log.v1`. Everything about a
+//! command is in the file of its noun, see [`command`].
+
+pub mod access;
+pub mod audit;
+pub mod auth;
+mod clock_reset;
+pub mod command;
+pub mod enterprise;
+pub mod fleet;
+pub mod idempotency;
+pub mod identity;
+pub mod incidents;
+pub mod invariants;
+pub mod level;
+pub mod license;
+mod license_server_link;
+pub mod limits;
+pub mod management;
+pub mod monitoring;
+mod names;
+pub mod notifications;
+pub mod quarantine;
+pub mod rejection;
+pub mod restore;
+pub mod rpcs;
+pub mod secret;
+pub mod server_info;
+pub mod snapshot;
+pub mod time;
+
+use muster_hooks::mutant;
+use muster_log::command::Kind;
+use muster_log::{AuditRecord, Command, LicenseState, Rejection, RejectionKind, Reply, reply};
+
+use self::audit::command_records::RecordPolicy;
+use self::audit::{AppliedEntry, AuditLog};
+use self::auth::AuthState;
+use self::auth::principal::Principal;
+use self::enterprise::Enterprise;
+use self::fleet::Fleet;
+use self::idempotency::{IdempotencyCache, IdempotentRequest};
+use self::identity::IdentityState;
+use self::incidents::Incidents;
+use self::level::Feature;
+use self::license::StoredLicense;
+use self::management::Management;
+use self::notifications::Receivers;
+use self::quarantine::Quarantine;
+use self::server_info::ServerInfo;
+pub use self::time::LogTime;
+
+/// The replicated state. Cloning is O(1); a clone is a consistent view.
+#[derive(Clone, Debug)]
+pub struct State {
+    level: u32,
+    index: u64,
+    time: LogTime,
+    licensing: StoredLicense,
+    fleet: Fleet,
+    enterprise: Enterprise,
+    server: ServerInfo,
+    idempotency_cache: IdempotencyCache,
+    auth: AuthState,
+    identity: IdentityState,
+    quarantine: Quarantine,
+    audit: AuditLog,
+    receivers: Receivers,
+    management: Management,
+}
+
+impl Default for State {
+    fn default() -> State {
+        State {
+            level: level::OLDEST,
+            index: 0,
+            time: LogTime::default(),
+            licensing: StoredLicense::default(),
+            fleet: Fleet::default(),
+            enterprise: Enterprise::default(),
+            server: ServerInfo::default(),
+            idempotency_cache: IdempotencyCache::default(),
+            auth: AuthState::default(),
+            identity: IdentityState::default(),
+            quarantine: Quarantine::default(),
+            audit: AuditLog::default(),
+            receivers: Receivers::default(),
+            management: Management::default(),
+        }
+    }
+}
+
+enum CommandOutcome {
+    Executed(reply::Kind),
+    /// A command with the same request ID was executed before; this is its cached response.
+    Repeated(reply::Kind),
+}
+
+impl State {
+    /// Applies a committed command. `time` is the leader's timestamp; if it is earlier than the
+    /// last one, the last one is used instead.
+    pub fn apply(&mut self, command: &Command, index: u64, time: LogTime) -> Reply {
+        self.index = index;
+        self.time = self.time.max(time);
+        self.fleet.start_entry(index, self.time);
+        let at = self.entry();
+        // Before the command is executed: it may revoke the caller's token.
+        let event = audit::command_records::record_of(self, command);
+        let counts = event.is_some() && self.has(Feature::AggregatedRepetitions);
+        // While the copy exists, each change copies nodes of the maps, which takes most of the time.
+        let before = (counts && !fleet::is_first_registration(command)).then(|| self.clone());
+        let settings = self.watched_settings();
+        let outcome = self.handle(command);
+        self.note_changed_settings(&settings);
+        self.route_incidents();
+        if let Some(event) = event {
+            let policy = match (before, &outcome, &command.kind) {
+                (Some(before), Ok(CommandOutcome::Executed(done)), Some(kind)) => {
+                    command::record_policy(kind, &before, self, done)
+                }
+                _ => RecordPolicy::Always,
+            };
+            self.record_audit_event(at, event, policy, &outcome);
+        }
+        self.audit.flush_ended_window(at);
+        let kind = match outcome {
+            Ok(CommandOutcome::Executed(kind) | CommandOutcome::Repeated(kind)) => kind,
+            Err(rejection) => reply::Kind::Rejected(rejection),
+        };
+        Reply { kind: Some(kind) }
+    }
+
+    fn record_audit_event(
+        &mut self,
+        at: AppliedEntry,
+        event: AuditRecord,
+        policy: RecordPolicy,
+        outcome: &Result<CommandOutcome, Rejection>,
+    ) {
+        match outcome {
+            Ok(CommandOutcome::Executed(reply::Kind::GrantEnded(_)))
+                if self.has(Feature::DetailedAudit) =>
+            {
+                self.audit.record_rejection(at, event, audit::REUSED);
+            }
+            Ok(CommandOutcome::Executed(done)) if !audit::command_records::has_no_record(done) => {
+                self.audit.record_success(at, event, policy);
+            }
+            // Already in the audit log.
+            Ok(CommandOutcome::Executed(_) | CommandOutcome::Repeated(_)) => (),
+            Err(rejection) => {
+                self.audit.record_rejection(at, event, audit::rejection_name(rejection.kind()));
+            }
+        }
+    }
+
+    fn handle(&mut self, command: &Command) -> Result<CommandOutcome, Rejection> {
+        let kind = command
+            .kind
+            .as_ref()
+            .ok_or_else(|| rejection::new(RejectionKind::CommandIncomplete))?;
+        let authorized =
+            self.authorize_caller(command.caller.as_ref(), command::access_rule(kind), self.time);
+        let principal = if mutant!(ApplyUnchecked) {
+            authorized.unwrap_or(Principal::Unauthenticated)
+        } else {
+            authorized?
+        };
+        if matches!(principal, Principal::TokenOwner(_)) {
+            self.auth.mark_root_used(command.caller.as_ref());
+        }
+        if self.has(Feature::VisibleNames) {
+            command::check_names(kind, self)?;
+        }
+        let Some(request) = IdempotentRequest::of(command)? else {
+            return command::execute(kind, self, &principal).map(CommandOutcome::Executed);
+        };
+        if let Some(cached) = self.idempotency_cache.find(request)? {
+            let (reply, at) = (cached.reply.kind.clone(), cached.at);
+            let reply = reply.ok_or_else(|| rejection::new(RejectionKind::CommandIncomplete))?;
+            let is_renewed =
+                matches!(kind, Kind::AddCluster(it) if self.renew_generated_secret(it, at));
+            return Ok(if is_renewed {
+                CommandOutcome::Executed(reply)
+            } else {
+                CommandOutcome::Repeated(reply)
+            });
+        }
+        let done = command::execute(kind, self, &principal)?;
+        let reply = Reply { kind: Some(done.clone()) };
+        if !mutant!(RequestForgotten) {
+            self.idempotency_cache.insert(request, &reply, self.time);
+        }
+        Ok(CommandOutcome::Executed(done))
+    }
+
+    fn entry(&self) -> AppliedEntry {
+        let has_reserve = self.has(Feature::AttributedAudit);
+        AppliedEntry { index: self.index, time: self.time, has_reserve }
+    }
+
+    pub fn index(&self) -> u64 {
+        self.index
+    }
+
+    pub fn time(&self) -> LogTime {
+        self.time
+    }
+
+    pub fn licensing(&self) -> &StoredLicense {
+        &self.licensing
+    }
+
+    /// NONE, ACTIVE or EXPIRED at `now`, or at the last command's time if that is later.
+    pub fn license_state(&self, now: LogTime) -> LicenseState {
+        self.licensing.state(now.max(self.time))
+    }
+
+    pub fn fleet(&self) -> &Fleet {
+        &self.fleet
+    }
+
+    pub fn incidents(&self) -> &Incidents {
+        &self.fleet.monitoring.incidents
+    }
+
+    pub fn enterprise(&self) -> &Enterprise {
+        &self.enterprise
+    }
+
+    /// The server's own enterprise state at `now`, or at the last command's time if that is later.
+    pub fn enterprise_state(&self, now: LogTime) -> LicenseState {
+        self.enterprise.state(now.max(self.time))
+    }
+
+    pub fn server(&self) -> &ServerInfo {
+        &self.server
+    }
+
+    pub fn quarantine(&self) -> &Quarantine {
+        &self.quarantine
+    }
+
+    pub fn auth(&self) -> &AuthState {
+        &self.auth
+    }
+
+    pub fn identity(&self) -> &IdentityState {
+        &self.identity
+    }
+
+    pub fn audit(&self) -> &AuditLog {
+        &self.audit
+    }
+
+    /// Receivers of notifications.
+    pub fn receivers(&self) -> &Receivers {
+        &self.receivers
+    }
+}

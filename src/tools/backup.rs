@@ -1,0 +1,424 @@
+//! `muster backup …`: writes, lists, verifies and restores backups. Only `run` needs a group.
+
+use bytes::Bytes;
+use clap::{Args, Subcommand};
+use muster_backup::disaster_recovery::RestorableSnapshot;
+use muster_backup::lineage::Predecessor;
+use muster_backup::{
+    BackupError, BackupKind, BackupName, BackupStore, Destination, StoredBackup, disaster_recovery,
+    lineage,
+};
+use muster_base::runtime::clock;
+use muster_base::secrets::data_key::DataKey;
+use muster_cli::client::connect::Invocation;
+use muster_cli::client::remote::{Format, Remote, request_failure};
+use muster_cli::format::relative_time::whole_seconds;
+use muster_cli::format::table::table;
+use muster_cli::key_files::{BackupKeyFiles, DataKeyFiles};
+use muster_cli::output;
+use muster_cli::output::{Exit, Failure};
+use muster_cli::progress::Progress;
+use muster_cluster::snapshot;
+use muster_proto::v1::SaveSnapshotRequest;
+use prost_types::Timestamp;
+use serde_json::{Value, json};
+use tonic::Status;
+
+use super::snapshot::RestoreTarget;
+
+const LATEST: &str = "latest";
+
+/// Write, list, verify and restore backups.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Backup {
+    /// Write a backup of a running group now, verify it and print its name. Retention does not
+    /// delete it.
+    Run(Run),
+    /// List the backups, oldest first.
+    List(List),
+    /// Read backups and verify their checksums, state and invariants.
+    Verify(Verify),
+    /// Create the data directory of the first replica of a new group from a backup, as `muster
+    /// snapshot restore` does.
+    Restore(Restore),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Run {
+    /// Directory, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`. The `AWS_*`,
+    /// `GOOGLE_*` or `AZURE_*` variables configure the access.
+    #[arg(long, env = "MUSTER_BACKUP_TO", alias = "backup-to", value_name = "DESTINATION")]
+    to: String,
+    #[command(flatten)]
+    keys: BackupKeyFiles,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+#[derive(Debug, Args)]
+struct Source {
+    /// Directory, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or `az://CONTAINER/PREFIX`. The `AWS_*`,
+    /// `GOOGLE_*` or `AZURE_*` variables configure the access.
+    #[arg(long, env = "MUSTER_BACKUP_TO", alias = "backup-to", value_name = "DESTINATION")]
+    from: String,
+    /// Ignore the backups of other groups. The first 8 digits of the ID also match the groups that
+    /// were restored from this one.
+    #[arg(long, value_name = "ID", value_parser = parse_group)]
+    group: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct List {
+    #[command(flatten)]
+    source: Source,
+    /// Output format.
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    output: Format,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Verify {
+    /// Name of the backup, or `latest`: the latest one of each group that no restore has replaced.
+    #[arg(value_name = "BACKUP", default_value = LATEST, conflicts_with = "all")]
+    backup: String,
+    /// Verify all backups.
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    keys: BackupKeyFiles,
+    #[command(flatten)]
+    data_key: DataKeyFiles,
+    #[command(flatten)]
+    list: List,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Restore {
+    /// Name of the backup, or `latest`.
+    #[arg(value_name = "BACKUP")]
+    backup: String,
+    #[command(flatten)]
+    source: Source,
+    #[command(flatten)]
+    keys: BackupKeyFiles,
+    #[command(flatten)]
+    target: RestoreTarget,
+}
+
+pub(crate) async fn run(command: Backup, invocation: &Invocation) -> Result<(), Failure> {
+    match command {
+        Backup::Run(command) => command.run(invocation).await,
+        Backup::List(command) => command.run().await,
+        Backup::Verify(command) => command.run().await,
+        Backup::Restore(command) => command.run().await,
+    }
+}
+
+impl Run {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let destination = parse_destination(&self.to)?;
+        let cannot_write =
+            |error| backup_failure(format!("cannot write a backup to {destination}"), &error);
+        let keys = self.keys.read()?;
+        let store = BackupStore::create(&destination).map_err(cannot_write)?.with_keys(keys);
+        let server = self.remote.connect(invocation).await?;
+        let failed = |status: Status| request_failure(&server, "cannot back up", &status);
+        let progress = Progress::start("taking a snapshot");
+        let show_received = progress.transfer("receiving the snapshot");
+        let response = server.call(server.replica().fetch_snapshot(SaveSnapshotRequest {})).await;
+        let mut chunks = response.map_err(failed)?;
+        let mut content = Vec::new();
+        while let Some(chunk) = chunks.message().await.map_err(failed)? {
+            content.extend(chunk.content);
+            show_received(u64::try_from(content.len()).unwrap_or_default(), 0);
+        }
+        let content = Bytes::from(content);
+        let meta = snapshot::read_bytes("of the replica", &content).map(|it| it.meta().clone());
+        let meta = meta.map_err(|error| {
+            Failure::new(format!("{} sent an invalid snapshot", server.address)).caused_by(&error)
+        })?;
+        // By the group's time, as the clock of this machine may be wrong.
+        let name = BackupName::manual(meta.group, meta.time, meta.index);
+        let upload = store.clone().with_progress(progress.transfer("writing the backup"));
+        // An existing backup with this name has the same index, and so the same content.
+        upload.write(name, content).await.map_err(cannot_write)?;
+        drop(progress);
+        let verified = load(&store, name, "verifying the backup").await;
+        let verified = verified.map_err(|error| cannot_verify(name, &error))?;
+        output::data(&match self.remote.output {
+            Format::Table => format!("{name}\n"),
+            Format::Json => format!("{:#}\n", verification_json(name, &Ok(summary(&verified)))),
+        })
+    }
+}
+
+fn parse_group(text: &str) -> Result<String, &'static str> {
+    let text = text.trim();
+    if !(8..=32).contains(&text.len()) || !text.bytes().all(|it| it.is_ascii_hexdigit()) {
+        return Err("must be the first 8 or more hex digits of the ID of a group");
+    }
+    // Names contain only the first half.
+    Ok(text.to_ascii_lowercase().chars().take(16).collect())
+}
+
+fn group_of(name: BackupName) -> String {
+    format!("{:016x}", name.group)
+}
+
+impl Source {
+    /// The backups of all groups.
+    async fn list(&self) -> Result<(BackupStore, Vec<StoredBackup>), Failure> {
+        let destination = parse_destination(&self.from)?;
+        let failed =
+            |error| backup_failure(format!("cannot list the backups in {destination}"), &error);
+        let _progress = Progress::start("listing the backups");
+        let store = BackupStore::open(&destination).map_err(failed)?;
+        let backups = store.list().await.map_err(failed)?;
+        Ok((store, backups))
+    }
+
+    /// The backups that `--group` selects. Warns of those with a wrong date.
+    fn filter(&self, backups: &[StoredBackup]) -> Vec<StoredBackup> {
+        let group = self.group.as_deref().unwrap_or_default();
+        let mut backups = backups.to_vec();
+        backups.retain(|it| group_of(it.name).starts_with(group));
+        if let Some(ahead) = backups.iter().rfind(|it| lineage::is_dated_ahead(it)) {
+            output::write_stderr_line(&format!(
+                "warning: {} is dated in the future, so the time at which it was written counts",
+                ahead.name
+            ));
+        }
+        backups
+    }
+
+    /// The backup with this name, the latest ones, or without a name all. There is at least one.
+    fn select(
+        &self,
+        backups: &[StoredBackup],
+        wanted: Option<&str>,
+    ) -> Result<Vec<BackupName>, Failure> {
+        let backups = self.filter(backups);
+        let names = backups.iter().map(|backup| backup.name);
+        let (found, what): (Vec<BackupName>, _) = match wanted {
+            None => (names.collect(), String::new()),
+            Some(wanted) if wanted.eq_ignore_ascii_case(LATEST) => {
+                (lineage::latest(&backups), String::new())
+            }
+            Some(wanted) => {
+                (names.filter(|it| it.to_string() == wanted).collect(), format!(" {wanted:?}"))
+            }
+        };
+        if found.is_empty() {
+            let of = self.group.as_ref().map(|it| format!(" of group {it}")).unwrap_or_default();
+            let what = format!("there is no backup{what}{of} in {}", self.from);
+            return Err(Failure::new(what).hint("muster backup list"));
+        }
+        Ok(found)
+    }
+}
+
+impl List {
+    async fn run(self) -> Result<(), Failure> {
+        let (_, backups) = self.source.list().await?;
+        let backups = self.source.filter(&backups);
+        let kind = |name: BackupName| match name.kind {
+            BackupKind::Scheduled => "scheduled",
+            BackupKind::Manual(_) => "manual",
+        };
+        let written =
+            |backup: &StoredBackup| whole_seconds(Some(&clock::to_message(backup.written)));
+        let row = |it: &StoredBackup| {
+            let (name, bytes) = (it.name, it.bytes.to_string());
+            [name.to_string(), kind(name).to_owned(), written(it), bytes, group_of(name)]
+        };
+        let object = |it: &StoredBackup| {
+            json!({
+                "name": it.name.to_string(),
+                "kind": kind(it.name),
+                "group": group_of(it.name),
+                "time": whole_seconds(Some(&Timestamp { seconds: it.name.seconds, nanos: 0 })),
+                "written": written(it),
+                "bytes": it.bytes,
+            })
+        };
+        output::data(&match self.output {
+            Format::Table => {
+                let rows: Vec<_> = backups.iter().map(row).collect();
+                table(["NAME", "KIND", "WRITTEN", "BYTES", "GROUP"], &rows)
+            }
+            Format::Json => {
+                let backups: Vec<Value> = backups.iter().map(object).collect();
+                format!("{:#}\n", json!({ "backups": backups }))
+            }
+        })
+    }
+}
+
+/// What is printed about a verified backup.
+struct Summary {
+    index: u64,
+    clusters: usize,
+    content: String,
+}
+
+fn summary(verified: &RestorableSnapshot) -> Summary {
+    Summary {
+        index: verified.meta.index,
+        clusters: verified.state.fleet().len(),
+        content: hex::encode(verified.state.content_digest()),
+    }
+}
+
+/// Why a backup failed the verification.
+struct Defect {
+    reason: String,
+    is_damage: bool,
+}
+
+impl Verify {
+    async fn run(self) -> Result<(), Failure> {
+        let (source, data_key) = (&self.list.source, self.data_key.read()?);
+        let keys = self.keys.read()?;
+        let (store, backups) = source.list().await?;
+        let store = store.with_keys(keys);
+        let names = source.select(&backups, (!self.all).then_some(self.backup.as_str()))?;
+        let mut results = Vec::new();
+        for (number, name) in (1..).zip(&names) {
+            let doing = format!("verifying backup {number} of {}", names.len());
+            let loaded = load(&store, *name, &doing).await;
+            results.push((*name, check(*name, loaded, data_key.as_ref())));
+        }
+        output::data(&format_verifications(&results, self.list.output))?;
+        if !self.all && names.len() > 1 {
+            output::write_stderr_line(&format!(
+                "warning: {} has backups of several groups: select yours with --group",
+                source.from
+            ));
+        }
+        let defects: Vec<&Defect> = results.iter().filter_map(|it| it.1.as_ref().err()).collect();
+        if defects.is_empty() {
+            return Ok(());
+        }
+        let exit = if defects.iter().any(|it| it.is_damage) { Exit::Damaged } else { Exit::Failed };
+        let what = format!("{} of {} backups failed the verification", defects.len(), names.len());
+        Err(Failure::new(what).exit(exit))
+    }
+}
+
+fn check(
+    name: BackupName,
+    loaded: Result<RestorableSnapshot, BackupError>,
+    data_key: Option<&DataKey>,
+) -> Result<Summary, Defect> {
+    let verified =
+        loaded.map_err(|it| Defect { reason: it.to_string(), is_damage: it.is_damage() })?;
+    if data_key.is_some() && !disaster_recovery::needs_data_key(&verified.state) {
+        output::write_stderr_line(&format!(
+            "warning: {name} has no encrypted secrets, so the data key was not checked"
+        ));
+    }
+    let group = verified.meta.group;
+    let lost = data_key.map(|key| disaster_recovery::check_data_key(&verified.state, Some(key)));
+    let reason = match lost {
+        _ if !name.belongs_to(group) => format!("it was renamed, and belongs to group {group}"),
+        None | Some(Ok(0)) => return Ok(summary(&verified)),
+        Some(Ok(lost)) => {
+            format!("{lost} of its secrets have another data key: add --previous-data-key-file")
+        }
+        Some(Err(error)) => error.to_string(),
+    };
+    Err(Defect { reason, is_damage: false })
+}
+
+fn format_verifications(
+    results: &[(BackupName, Result<Summary, Defect>)],
+    format: Format,
+) -> String {
+    match format {
+        Format::Table => {
+            let rows = results.iter().map(|(name, result)| {
+                let [index, clusters, result] = match result {
+                    Ok(it) => [it.index.to_string(), it.clusters.to_string(), "ok".into()],
+                    Err(defect) => ["-".into(), "-".into(), defect.reason.clone()],
+                };
+                [name.to_string(), group_of(*name), index, clusters, result]
+            });
+            table(["NAME", "GROUP", "INDEX", "CLUSTERS", "RESULT"], &rows.collect::<Vec<_>>())
+        }
+        Format::Json => {
+            let backups = results.iter().map(|(name, result)| verification_json(*name, result));
+            format!("{:#}\n", json!({ "backups": backups.collect::<Vec<_>>() }))
+        }
+    }
+}
+
+fn verification_json(name: BackupName, result: &Result<Summary, Defect>) -> Value {
+    match result {
+        Ok(Summary { index, clusters, content }) => json!({
+            "name": name.to_string(),
+            "group": group_of(name),
+            "verified": true,
+            "index": index,
+            "clusters": clusters,
+            "content": content,
+        }),
+        Err(defect) => json!({
+            "name": name.to_string(),
+            "group": group_of(name),
+            "verified": false,
+            "error": defect.reason,
+        }),
+    }
+}
+
+impl Restore {
+    async fn run(self) -> Result<(), Failure> {
+        let keys = self.keys.read()?;
+        let (store, backups) = self.source.list().await?;
+        let names = self.source.select(&backups, Some(&self.backup))?;
+        // After a loss of all data, the newest backup may be that of a new, empty group.
+        let [name] = names[..] else {
+            let what = format!("{} has backups of several groups", self.source.from);
+            let failure = Failure::new(what).hint(
+                "name the backup or its --group; muster backup verify shows the numbers of clusters",
+            );
+            let cause = |name| format!("the latest of one group is {name}");
+            return Err(names.iter().map(cause).fold(failure, Failure::cause));
+        };
+        let verified = load(&store.with_keys(keys), name, "reading the backup").await;
+        let verified = verified.map_err(|error| cannot_verify(name, &error))?;
+        output::write_stderr_line(&format!("restoring {name}"));
+        if let Some(newer) = lineage::continuation(name, &backups) {
+            output::write_stderr_line(&format!(
+                "warning: it was restored before, and that group has written {newer} since"
+            ));
+        }
+        if verified.is_empty() {
+            output::write_stderr_line("warning: it has neither a license nor clusters");
+        }
+        self.target.restore(verified, Predecessor::backup(name, &backups))
+    }
+}
+
+async fn load(
+    store: &BackupStore,
+    name: BackupName,
+    doing: &str,
+) -> Result<RestorableSnapshot, BackupError> {
+    let progress = Progress::start(doing);
+    store.clone().with_progress(progress.transfer(doing)).load(name).await
+}
+
+fn cannot_verify(name: BackupName, error: &BackupError) -> Failure {
+    backup_failure(format!("cannot verify {name}"), error)
+}
+
+/// Not a value parser of clap, whose errors would repeat credentials in the text.
+fn parse_destination(text: &str) -> Result<Destination, Failure> {
+    text.parse().map_err(|what| Failure::new(format!("the destination {what}")).exit(Exit::Usage))
+}
+
+fn backup_failure(what: String, error: &BackupError) -> Failure {
+    let exit = if error.is_damage() { Exit::Damaged } else { Exit::Failed };
+    Failure::new(what).cause(error.to_string()).exit(exit)
+}

@@ -1,0 +1,148 @@
+//! Benchmark of the time until all agents have confirmed a lock.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use muster_base::secrets::entropy;
+use muster_cli::output::Failure;
+use muster_proto::v1::agent_client::AgentClient;
+use muster_proto::v1::management_client::ManagementClient;
+use muster_proto::v1::{
+    EnrollRequest, LockUserRequest, SyncReport, SyncRequest, SyncRevisions, UnlockUserRequest,
+};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::transport::Channel;
+use tonic::{Code, Response, Status};
+
+use super::load::{Load, Measurement, in_parallel};
+use super::session::{read_token, request_failure, signed};
+
+const ENROLLMENTS_IN_FLIGHT: usize = 64;
+const WAIT: Duration = Duration::from_secs(25);
+const ERROR_PAUSE: Duration = Duration::from_millis(200);
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Measure the time from a lock until all agents have confirmed it. Each client is the agent of a
+/// new cluster, which is not deleted, and confirms without asking a pachd. One user after the other
+/// is locked, and then unlocked. The servers need auth.
+#[derive(Debug, Args)]
+pub(crate) struct Lock {
+    #[command(flatten)]
+    pub(super) load: Load,
+    /// File with a token that has clusterAdmin.
+    #[arg(long, env = "MUSTER_BENCH_TOKEN_FILE", value_name = "FILE")]
+    token_file: PathBuf,
+}
+
+impl Lock {
+    pub(super) async fn measure(&self) -> Result<Measurement, Failure> {
+        let token = read_token(&self.token_file)?;
+        let channels = self.load.connect().await?;
+        let (run, secret, count) = (entropy::uuid(), entropy::url_secret(), self.load.clients);
+        let id = |number: u64| format!("bench-{run}-{number}");
+        let enrolled =
+            in_parallel(&channels, count.into(), ENROLLMENTS_IN_FLIGHT, |channel, number| {
+                let request = EnrollRequest {
+                    id: id(number),
+                    address: "grpc://localhost:30650".to_owned(),
+                    agent_secret: secret.clone(),
+                    ..EnrollRequest::default()
+                };
+                let request = signed(request, &token);
+                async move { ManagementClient::new(channel).enroll(request).await.map(drop) }
+            });
+        enrolled.await.map_err(|status| request_failure("enroll a cluster", &status))?;
+
+        let (user, _) = watch::channel(String::new());
+        let (confirmations, mut confirmed) = mpsc::channel(ENROLLMENTS_IN_FLIGHT);
+        let mut agents = JoinSet::new();
+        for (number, channel) in (0..count.into()).zip(channels.iter().cycle()) {
+            let request =
+                SyncRequest { id: id(number), secret: secret.clone(), ..Default::default() };
+            agents.spawn(run_agent(
+                channel.clone(),
+                request,
+                user.subscribe(),
+                confirmations.clone(),
+            ));
+        }
+        let channel = channels.first().ok_or_else(|| Failure::new("there is no connection"))?;
+        let mut management = ManagementClient::new(channel.clone());
+        let mut measured = Measurement::empty();
+        // The first round also waits for the start of the agents, and does not count.
+        for round in 0_u64.. {
+            let name = format!("user:{}@bench.example", id(round));
+            user.send_replace(name.clone());
+            let started = Instant::now();
+            let lock = LockUserRequest { user: name.clone(), reason: "benchmark".to_owned() };
+            let locked = management.lock_user(signed(lock, &token)).await;
+            locked.map_err(|status| request_failure("lock a user", &status))?;
+            wait_for_agents(count, &mut confirmed, &mut measured).await?;
+            let elapsed = started.elapsed();
+            let unlocked =
+                management.unlock_user(signed(UnlockUserRequest { user: name }, &token)).await;
+            unlocked.map_err(|status| request_failure("unlock a user", &status))?;
+            if round > 0 {
+                measured
+                    .latencies
+                    .saturating_record(elapsed.as_micros().try_into().unwrap_or(u64::MAX));
+                measured.window += started.elapsed();
+            }
+            if measured.window.as_secs() >= self.load.seconds.into() {
+                break;
+            }
+        }
+        Ok(measured)
+    }
+}
+
+/// Also counts the failed requests of the agents.
+async fn wait_for_agents(
+    mut missing: u32,
+    confirmed: &mut mpsc::Receiver<Result<(), Code>>,
+    measured: &mut Measurement,
+) -> Result<(), Failure> {
+    let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
+    while missing > 0 {
+        match timeout_at(deadline, confirmed.recv()).await {
+            Ok(Some(Ok(()))) => missing -= 1,
+            Ok(Some(Err(code))) => *measured.errors.entry(format!("{code:?}")).or_default() += 1,
+            Ok(None) | Err(_) => {
+                let what = format!("{missing} agents have not confirmed a lock in time");
+                return Err(Failure::new(what));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Sends the requests of a real agent, and a confirmation once the server has stored that the lock of
+/// `user` is applied.
+async fn run_agent(
+    channel: Channel,
+    mut request: SyncRequest,
+    user: watch::Receiver<String>,
+    confirmations: mpsc::Sender<Result<(), Code>>,
+) {
+    let mut client = AgentClient::new(channel);
+    let mut has_lock = false;
+    loop {
+        let response = client.sync(request.clone()).await;
+        let outcome = response.as_ref().map(|_| ()).map_err(Status::code);
+        if (has_lock || outcome.is_err()) && confirmations.send(outcome).await.is_err() {
+            return;
+        }
+        let Ok(response) = response.map(Response::into_inner) else {
+            sleep(ERROR_PAUSE).await;
+            continue;
+        };
+        has_lock = response.locks.iter().any(|it| !it.unlocked && it.user == *user.borrow());
+        let SyncRevisions { policies, locks, license, .. } = response.revisions.unwrap_or_default();
+        let report = Some(SyncReport { policies, locks, license, ..SyncReport::default() });
+        request.wait = WAIT.try_into().ok().filter(|_| report == request.report);
+        (request.received, request.report) = (response.revisions, report);
+    }
+}

@@ -1,0 +1,219 @@
+//! `muster bench`: a load generator.
+
+use std::time::Duration;
+
+use clap::Subcommand;
+use muster_base::net::connection_limits;
+use muster_cli::output;
+use muster_cli::output::{Exit, Failure};
+use serde_json::json;
+use tracing::subscriber::NoSubscriber;
+
+mod etcd;
+mod heartbeat;
+mod load;
+mod lock;
+mod login;
+mod reconnect;
+mod session;
+mod targets;
+
+use load::{Load, Measurement};
+
+/// Measure throughput and latency.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Bench {
+    Heartbeat(heartbeat::Heartbeat),
+    Etcd(etcd::Etcd),
+    Session(session::Session),
+    Login(login::Login),
+    Lock(lock::Lock),
+    Reconnect(reconnect::Reconnect),
+}
+
+impl Bench {
+    fn threads(&self) -> u16 {
+        match self {
+            Bench::Heartbeat(bench) => bench.load.threads,
+            Bench::Etcd(bench) => bench.load.threads,
+            Bench::Session(bench) => bench.load.threads,
+            Bench::Login(bench) => bench.load.threads,
+            Bench::Lock(bench) => bench.load.threads,
+            Bench::Reconnect(bench) => bench.threads,
+        }
+    }
+}
+
+pub(crate) fn run(command: &Bench) -> Result<(), Failure> {
+    // Disables tracing: without a subscriber, libraries would convert events to log records.
+    let _is_first = tracing::subscriber::set_global_default(NoSubscriber::new());
+    // Each client may have a connection.
+    let files = connection_limits::raise_file_limit();
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(usize::from(command.threads()))
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::new("cannot start").caused_by(&error).exit(Exit::Internal))?;
+    match command {
+        Bench::Heartbeat(bench) => {
+            let measured = runtime.block_on(bench.measure())?;
+            report("heartbeat", &bench.load, ("clusters", bench.clusters), &measured)
+        }
+        Bench::Etcd(bench) => {
+            let measured = runtime.block_on(bench.measure())?;
+            report("etcd put", &bench.load, ("keys", bench.keys), &measured)
+        }
+        Bench::Lock(bench) => {
+            let measured = runtime.block_on(bench.measure())?;
+            report("lock", &bench.load, ("clusters", bench.load.clients.into()), &measured)
+        }
+        Bench::Session(bench) => {
+            let parts = runtime.block_on(bench.measure())?;
+            let title =
+                format!("sessions: {} clients, {} tokens", bench.load.clients, bench.tokens);
+            report_ratios(&bench.load, (&title, Some(bench.tokens)), "heartbeats", &parts)
+        }
+        Bench::Login(bench) => {
+            let parts = runtime.block_on(bench.measure())?;
+            let title = format!("logins: {} clients", bench.load.clients);
+            report_ratios(&bench.load, (&title, None), "signatures", &parts)
+        }
+        Bench::Reconnect(bench) => runtime.block_on(bench.run(files)),
+    }
+}
+
+/// Prints each part of a run, with its ratio to the first part, which JSON calls `base`.
+fn report_ratios(
+    load: &Load,
+    (title, tokens): (&str, Option<u64>),
+    base: &str,
+    parts: &[session::Part],
+) -> Result<(), Failure> {
+    let Some((_, first)) = parts.first() else { return Ok(()) };
+    let ratio = |part: &Measurement| {
+        let p99 = |part: &Measurement| part.quantile(0.99).as_secs_f64();
+        (part.rate() / first.rate(), p99(part) / p99(first))
+    };
+    let mut lines = Vec::new();
+    if !load.json {
+        lines.push(title.to_owned());
+        lines.push(format!(
+            "{:<16}{:<10}{:<10}{:<10}{:<10}{:<8}{:<8}ERRORS",
+            "WHAT", "RATE/S", "P50", "P99", "P99.9", "RATE", "P99"
+        ));
+    }
+    for (name, part) in parts {
+        let (rate, tail) = ratio(part);
+        let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|share| part.quantile(share));
+        let errors: u64 = part.errors.values().sum();
+        lines.push(if load.json {
+            let line = json!({
+                "what": name, "clients": load.clients, "tokens": tokens,
+                "done": part.latencies.len(), "rate": part.rate(),
+                "p50_ms": millis(p50), "p99_ms": millis(p99), "p999_ms": millis(p999),
+                format!("rate_to_{base}"): rate, format!("p99_to_{base}"): tail,
+                "errors": errors, "errors_by_code": part.errors,
+            });
+            line.to_string()
+        } else {
+            format!(
+                "{name:<16}{:<10.0}{:<10}{:<10}{:<10}{rate:<8.2}{tail:<8.2}{errors}",
+                part.rate(),
+                format_latency(p50),
+                format_latency(p99),
+                format_latency(p999)
+            )
+        });
+    }
+    lines.push(String::new());
+    output::data(&lines.join("\n"))?;
+    if parts.iter().any(|(_, part)| part.latencies.is_empty()) {
+        return Err(Failure::new("no request succeeded"));
+    }
+    Ok(())
+}
+
+fn report(
+    what: &str,
+    load: &Load,
+    (objects, count): (&str, u64),
+    measured: &Measurement,
+) -> Result<(), Failure> {
+    let latencies = &measured.latencies;
+    let errors: u64 = measured.errors.values().sum();
+    let rate = measured.rate();
+    let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|share| measured.quantile(share));
+    let longest = Duration::from_micros(latencies.max());
+    let text = if load.json {
+        let report = json!({
+            "what": what,
+            "clients": load.clients,
+            "connections": load.connections,
+            "seconds": load.seconds,
+            objects: count,
+            "done": latencies.len(),
+            "rate": rate,
+            "p50_ms": millis(p50),
+            "p99_ms": millis(p99),
+            "p999_ms": millis(p999),
+            "max_ms": millis(longest),
+            "silence_ms": millis(measured.longest_outage),
+            "errors": errors,
+            "errors_by_code": measured.errors,
+        });
+        format!("{report}\n")
+    } else {
+        let by_code = measured.errors.iter().map(|(code, count)| format!("  {code} {count}"));
+        format!(
+            "{what}: {clients} clients, {count} {objects}, {seconds} s\n\
+             RATE/S   P50      P99      P99.9    MAX      ERRORS\n\
+             {rate:<9.0}{:<9}{:<9}{:<9}{:<9}{errors}{}\n",
+            format_latency(p50),
+            format_latency(p99),
+            format_latency(p999),
+            format_latency(longest),
+            by_code.collect::<String>(),
+            clients = load.clients,
+            seconds = load.seconds,
+        )
+    };
+    output::data(&text)?;
+    if latencies.is_empty() { Err(Failure::new("no request succeeded")) } else { Ok(()) }
+}
+
+fn millis(latency: Duration) -> f64 {
+    latency.as_secs_f64() * 1000.0
+}
+
+fn format_latency(latency: Duration) -> String {
+    // Four digits of milliseconds would not fit into a column.
+    if latency.as_secs() > 0 {
+        return format!("{:.2}s", latency.as_secs_f64());
+    }
+    format!("{:.2}ms", millis(latency))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(subcommand)]
+        bench: Bench,
+    }
+
+    #[test]
+    fn targets_are_separated_by_spaces_or_commas() {
+        let line = "bench heartbeat --clients 64 --target 127.0.0.1:1 127.0.0.1:2 --json";
+        Line::try_parse_from(line.split(' ')).unwrap();
+        let line = "bench etcd --target 127.0.0.1:1,127.0.0.1:2 --seconds 3";
+        Line::try_parse_from(line.split(' ')).unwrap();
+        let line = "bench heartbeat --target";
+        assert!(Line::try_parse_from(line.split(' ')).is_err());
+        let line = "bench heartbeat --target 127.0.0.1:1 --clients 0";
+        assert!(Line::try_parse_from(line.split(' ')).is_err());
+    }
+}

@@ -1,0 +1,250 @@
+//! Shows an incident from start to end: a cluster is lost, an operator acknowledges that, and the
+//! cluster recovers.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use muster_cli::output;
+use muster_cli::output::Failure;
+use muster_proto::v1::fleet_client::FleetClient;
+use muster_proto::v1::incident_client::IncidentClient;
+use muster_proto::v1::notification_client::NotificationClient;
+use muster_proto::v1::{
+    AcknowledgeIncidentsRequest, ClusterFilter, DescribeIncidentRequest, EventsRequest, FleetEvent,
+    ListIncidentsRequest, SetAttributesRequest,
+};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::inbox::Inbox;
+use super::receivers::{self, NOTIFY, NotifyFlags, TIER};
+use super::replicas::{Replicas, RootChannel};
+use super::setup::retry_on_replicas;
+use super::simulated_clusters::SimulatedClusters;
+use super::{INTERVAL, RETRY_PAUSE, print_step};
+
+/// LOST takes ten times the grace period of the replicas, and a receiver may take 15 s to fail.
+const TIMEOUT: Duration = Duration::from_mins(1);
+/// For how long a delivery may keep failing. The replicas retry it several times meanwhile.
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(2);
+/// The text of the IDs of simulated clusters.
+const IDS: &str = "demo-";
+const NOTE: &str = "restarting pachd";
+/// The events of a loss. The load of the failover test can cause others.
+const SHOWN_EVENTS: [&str; 3] = ["ClusterLate", "ClusterMissing", "ClusterLost"];
+
+/// Of all replicas, because the user may kill any of them.
+pub(super) struct Clients {
+    fleets: Vec<FleetClient<RootChannel>>,
+    incidents: Vec<IncidentClient<RootChannel>>,
+    notifications: Vec<NotificationClient<RootChannel>>,
+}
+
+impl Clients {
+    pub(super) fn of(replicas: &Replicas) -> Clients {
+        Clients {
+            fleets: replicas.fleets(),
+            incidents: replicas.incidents(),
+            notifications: replicas.notifications(),
+        }
+    }
+}
+
+/// Stops the first cluster until it is LOST, and prints its events and notifications.
+pub(super) async fn run(
+    clients: &Clients,
+    fleet: &SimulatedClusters,
+    notify: &NotifyFlags,
+) -> Result<(), Failure> {
+    let failure = || Failure::new("cannot show an incident");
+    let inbox = Inbox::start().await.map_err(|error| failure().caused_by(&error))?;
+    receivers::add(&clients.notifications, &inbox.url, notify).await?;
+    let mut demo = IncidentDemo {
+        clients,
+        inbox,
+        started: Instant::now(),
+        printed: BTreeSet::new(),
+        delivery: notify.has_receiver().then_some(Ok(())),
+        is_open: false,
+    };
+    let shown = timeout(TIMEOUT, demo.show(fleet)).await;
+    fleet.pause_first(false);
+    receivers::remove(&clients.notifications).await?;
+    shown.unwrap_or_else(|_| Err(failure().cause("it did not end in time")))?;
+    match &demo.delivery {
+        None => {}
+        Some(Ok(())) => demo.print("the receiver of --notify has accepted all notifications"),
+        Some(Err(error)) => {
+            return Err(Failure::new("the receiver of --notify did not accept a notification")
+                .cause(error)
+                .hint("check the URL, and that --notify-kind is the kind of the receiver"));
+        }
+    }
+    Ok(())
+}
+
+struct IncidentDemo<'a> {
+    clients: &'a Clients,
+    inbox: Inbox,
+    started: Instant,
+    /// The lines of the notifications so far.
+    printed: BTreeSet<String>,
+    /// The result of the deliveries to the receiver of `--notify`, if there is one.
+    delivery: Option<Result<(), String>>,
+    /// The cluster has stopped, and the end of its incident is not notified yet.
+    is_open: bool,
+}
+
+/// Ctrl-C also stops the replicas, so they cannot send the end of the incident any more.
+impl Drop for IncidentDemo<'_> {
+    fn drop(&mut self) {
+        if self.is_open && self.delivery.is_some() {
+            output::write_stderr_line(
+                "warning: the demo's incident has not ended; if the receiver of --notify shows \
+                 its alert, close it there",
+            );
+        }
+    }
+}
+
+impl IncidentDemo<'_> {
+    async fn show(&mut self, fleet: &SimulatedClusters) -> Result<(), Failure> {
+        let cluster = fleet.first_id().unwrap_or_default();
+        self.set_attributes(&cluster).await?;
+        self.stop_until_lost(fleet, &cluster).await?;
+        let (apis, request) = (
+            &self.clients.incidents,
+            ListIncidentsRequest { cluster: cluster.clone(), ..Default::default() },
+        );
+        let open = retry_on_replicas("list the incidents", None, apis.clone(), async |mut api| {
+            Ok(api.list(request.clone()).await?.into_inner().incidents)
+        })
+        .await?;
+        let id = open.first().ok_or_else(|| Failure::new("the loss opened no incident"))?.id;
+        self.show_notification(id, "[critical]").await?;
+
+        self.print(&format!("an operator runs: muster incident ack {id} --note '{NOTE}'"));
+        let request = AcknowledgeIncidentsRequest { ids: vec![id], note: NOTE.to_owned() };
+        retry_on_replicas("acknowledge the incident", None, apis.clone(), async |mut api| {
+            api.acknowledge(request.clone()).await.map(drop)
+        })
+        .await?;
+        self.show_notification(id, "[acknowledged]").await?;
+
+        self.print(&format!("{cluster} sends heartbeats again"));
+        fleet.pause_first(false);
+        self.show_notification(id, "[resolved]").await?;
+        self.is_open = false;
+        Ok(())
+    }
+
+    /// Sets the interval of all clusters, and the tier of this one.
+    async fn set_attributes(&self, cluster: &str) -> Result<(), Failure> {
+        let all = SetAttributesRequest {
+            filter: Some(ClusterFilter { text: IDS.to_owned(), ..ClusterFilter::default() }),
+            interval: INTERVAL.try_into().ok(),
+            ..SetAttributesRequest::default()
+        };
+        let one = SetAttributesRequest {
+            filter: Some(ClusterFilter { text: cluster.to_owned(), ..ClusterFilter::default() }),
+            tier: Some(TIER.to_owned()),
+            ..SetAttributesRequest::default()
+        };
+        retry_on_replicas("set attributes", None, self.clients.fleets.clone(), async |mut api| {
+            api.set_attributes(all.clone()).await?;
+            api.set_attributes(one.clone()).await.map(drop)
+        })
+        .await
+    }
+
+    async fn stop_until_lost(
+        &mut self,
+        fleet: &SimulatedClusters,
+        cluster: &str,
+    ) -> Result<(), Failure> {
+        let mut request = EventsRequest { cluster: cluster.to_owned(), ..EventsRequest::default() };
+        self.next_events(&mut request).await?;
+        drop(output::data("\nAn incident from start to end, with short intervals:\n"));
+        (self.started, self.is_open) = (Instant::now(), true);
+        self.print(&format!("{cluster}, a cluster in the tier {TIER}, stops sending heartbeats"));
+        fleet.pause_first(true);
+        loop {
+            for event in self.next_events(&mut request).await? {
+                if SHOWN_EVENTS.contains(&event.r#type.as_str()) {
+                    self.print(&event.message);
+                }
+                if event.r#type == "ClusterLost" {
+                    return Ok(());
+                }
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// The events so far. The request then continues after them.
+    async fn next_events(&self, request: &mut EventsRequest) -> Result<Vec<FleetEvent>, Failure> {
+        let apis = self.clients.fleets.clone();
+        let responses = retry_on_replicas("read the events", None, apis, async |mut api| {
+            let mut stream = api.events(request.clone()).await?.into_inner();
+            let mut responses = Vec::new();
+            while let Some(response) = stream.message().await? {
+                responses.push(response);
+            }
+            Ok(responses)
+        })
+        .await?;
+        let mut events = Vec::new();
+        for response in responses {
+            if !response.last_id.is_empty() {
+                request.after_id = response.last_id;
+            }
+            events.extend(response.events);
+        }
+        Ok(events)
+    }
+
+    /// Prints the next notification with this tag, and waits until `--notify` has got it, too.
+    async fn show_notification(&mut self, incident: u64, tag: &str) -> Result<(), Failure> {
+        let text = self.inbox.next_with(tag).await;
+        let text = text.ok_or_else(|| Failure::new("the local receiver has stopped"))?;
+        let heading = if self.printed.is_empty() {
+            "notification, as in Slack, Teams or an e-mail:"
+        } else {
+            "notification, without the lines that repeat:"
+        };
+        let mut lines = vec![heading];
+        lines.extend(text.lines().filter(|line| self.printed.insert((*line).to_owned())));
+        print_step(self.started, &lines);
+        if self.delivery == Some(Ok(())) {
+            self.delivery = Some(self.wait_for_delivery(incident).await?.map_or(Ok(()), Err));
+        }
+        Ok(())
+    }
+
+    /// Returns the error if the receiver of `--notify` does not accept the updates so far.
+    async fn wait_for_delivery(&self, id: u64) -> Result<Option<String>, Failure> {
+        let mut first_failure = None;
+        loop {
+            let apis = self.clients.incidents.clone();
+            let deliveries = retry_on_replicas("read the incident", None, apis, async |mut api| {
+                Ok(api.describe(DescribeIncidentRequest { id }).await?.into_inner().deliveries)
+            })
+            .await?;
+            let delivery = deliveries.into_iter().find(|it| it.receiver == NOTIFY);
+            let delivery =
+                delivery.ok_or_else(|| Failure::new("the receiver of --notify was removed"))?;
+            if delivery.waiting == 0 {
+                return Ok(None);
+            }
+            if !delivery.error.is_empty()
+                && first_failure.get_or_insert_with(Instant::now).elapsed() >= FAILURE_TIMEOUT
+            {
+                return Ok(Some(delivery.error));
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    fn print(&self, text: &str) {
+        print_step(self.started, &[text]);
+    }
+}

@@ -1,0 +1,330 @@
+//! `muster demo`: three local replicas and simulated clusters.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use clap::Args;
+use muster_base::license;
+use muster_base::net::address::Address;
+use muster_base::runtime::clock;
+use muster_base::runtime::clock::{Clock, SystemClock};
+use muster_base::secrets::entropy;
+use muster_cli::output;
+use muster_cli::output::{Exit, Failure};
+use muster_proto::v1::CreateConsoleLinkRequest;
+use serde_json::json;
+use time::format_description::well_known::Iso8601;
+use time::{Duration as Days, OffsetDateTime};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep};
+
+mod example_fleet;
+mod failover_test;
+mod inbox;
+mod incident;
+mod management;
+mod receivers;
+mod replicas;
+mod setup;
+mod simulated_clusters;
+mod stand_in;
+
+use example_fleet::ExampleFleet;
+use incident::Clients;
+use management::ManagementDemo;
+use receivers::NotifyFlags;
+use replicas::Replicas;
+use simulated_clusters::SimulatedClusters;
+
+/// More than the 30 days before the expiry at which an incident opens.
+const LICENSE_DAYS: i64 = 60;
+const LICENSE_BITS: usize = 2048;
+const INTERVAL: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const LINK_LIFETIME: Duration = Duration::from_hours(12);
+const ONCE_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// Start three local replicas and a simulated fleet. The replicas get a self-issued license, and
+/// the clusters send heartbeats. One cluster stops for a while, to show an incident with its
+/// notifications. Then two stand-ins for clusters are enrolled, and a user is locked in both. A link
+/// opens the web console.
+#[derive(Debug, Args)]
+pub(crate) struct Demo {
+    /// Directory for the data, which the next run reuses. Default: a temporary directory.
+    #[arg(long, value_name = "DIR")]
+    data: Option<PathBuf>,
+    /// Number of simulated clusters, in addition to the example fleet, which `--once` does not have.
+    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=1000))]
+    members: u16,
+    /// Kill the leader under load, check that no acknowledged write was lost, print a summary and
+    /// exit.
+    #[arg(long)]
+    once: bool,
+    #[command(flatten)]
+    notify: NotifyFlags,
+}
+
+pub(crate) fn run(command: &Demo) -> Result<(), Failure> {
+    tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| Failure::new("cannot start").caused_by(&error).exit(Exit::Internal))?
+        .block_on(command.run())
+}
+
+impl Demo {
+    async fn run(&self) -> Result<(), Failure> {
+        self.notify.check()?;
+        let temporary;
+        let folder = if let Some(folder) = &self.data {
+            fs::create_dir_all(folder).map_err(|error| storage_failure(folder, &error))?;
+            folder.as_path()
+        } else {
+            let made = tempfile::Builder::new().prefix("muster-demo-").tempdir();
+            temporary = made.map_err(|error| {
+                Failure::new("cannot make a temporary folder").caused_by(&error)
+            })?;
+            temporary.path()
+        };
+        // After an interrupt, dropping `replicas` kills the processes, then the folder is deleted.
+        let end = Instant::now() + ONCE_TIMEOUT;
+        let (mut replicas, mut fleet, until) = tokio::select! {
+            started = self.start(folder) => started?,
+            interrupted = shutdown_signal() => return Err(interrupted),
+        };
+        if self.once {
+            let steps = Box::pin(run_once(&mut replicas, &mut fleet, folder, &until, &self.notify));
+            let result = tokio::select! {
+                done = tokio::time::timeout_at(end, steps) => {
+                    let late = format!("not completed within {} s", ONCE_TIMEOUT.as_secs());
+                    done.unwrap_or_else(|_| Err(Failure::new(late)))
+                }
+                interrupted = shutdown_signal() => Err(interrupted),
+            };
+            replicas.kill_all().await;
+            return result;
+        }
+        fleet.start_heartbeats(INTERVAL);
+        let config =
+            write_config(folder, &replicas).map_err(|error| storage_failure(folder, &error))?;
+        let demonstrate = Box::pin(async {
+            let examples = ExampleFleet::register(&replicas, fleet.secret()).await?;
+            let link = console_link(&replicas).await?;
+            self.print_instructions(folder, &config, &replicas, &until, &link)?;
+            let clients = Clients::of(&replicas);
+            let mut management = ManagementDemo::new(&replicas, folder)?;
+            let show = async {
+                let report = |failure: Failure| output::write_stderr_line(&failure.summary());
+                let steps = async {
+                    incident::run(&clients, &fleet, &self.notify).await.unwrap_or_else(report);
+                    management.run().await.unwrap_or_else(report);
+                };
+                tokio::join!(steps, examples.send_heartbeats());
+                std::future::pending().await
+            };
+            tokio::select! {
+                failure = restart_killed(&mut replicas) => Err(failure),
+                never = show => never,
+            }
+        });
+        // Ctrl-C also stops the replicas, which is no failure.
+        let result = tokio::select! {
+            biased;
+            _ = shutdown_signal() => Ok(()),
+            failed = demonstrate => failed,
+        };
+        fleet.stop().await;
+        output::write_stderr_line("stopping");
+        replicas.stop().await;
+        result
+    }
+
+    /// Starts the replicas, activates a license and registers the clusters. Also returns the
+    /// expiration date of the license.
+    async fn start(&self, folder: &Path) -> Result<(Replicas, SimulatedClusters, String), Failure> {
+        let secrets = DemoSecrets::load(folder).map_err(|error| storage_failure(folder, &error))?;
+        output::write_stderr_line("starting three replicas");
+        let replicas = Replicas::start(folder, &secrets.root_token).await?;
+        let now = OffsetDateTime::from_unix_timestamp(clock::to_message(SystemClock.now()).seconds);
+        let until = now.unwrap_or(OffsetDateTime::UNIX_EPOCH) + Days::days(LICENSE_DAYS);
+        setup::set_up(&replicas, &secrets, until).await?;
+        let run = entropy::uuid();
+        let mut fleet = SimulatedClusters::new(run, secrets.fleet_secret, replicas.licenses());
+        fleet.register(self.members.into()).await?;
+        Ok((replicas, fleet, until.date().format(&Iso8601::DATE).unwrap_or_default()))
+    }
+
+    fn print_instructions(
+        &self,
+        folder: &Path,
+        config: &Path,
+        replicas: &Replicas,
+        until: &str,
+        link: &str,
+    ) -> Result<(), Failure> {
+        let apis = replicas.names().zip(replicas.addresses()).zip(replicas.ops_addresses());
+        let replica = |((name, api), ops)| {
+            format!("  {name}   API grpc://{api}   metrics http://{ops}/metrics\n")
+        };
+        let text = format!(
+            "Three replicas are running. {members} clusters send a heartbeat every {interval} s.\n\
+             An example fleet has {examples} more in three regions, and some of them get into trouble.\n\
+             The license expires on {until}.\n\
+             \n{apis}\
+             \nAuth is active. The root token is in {folder}/root-token\n\
+             \nOpen the console, signed in as root (the link works once; `muster console` makes another):\n\
+             \n  {link}\n\
+             \nTry in another terminal (the first line connects it to the demo, as root):\n\
+             \n  export PACH_CONFIG={config}\
+             \n  muster replica list\
+             \n  muster fleet list\
+             \n  muster status\
+             \n  muster incident list --all\
+             \n  muster license get-state\
+             \n  muster auth get-robot-token ci --ttl 24h\
+             \n  muster audit list\n\
+             \nData and logs are in {folder}{kept}.\n\
+             Killed replicas are restarted. Ctrl-C stops the demo.\n",
+            members = self.members,
+            examples = example_fleet::CLUSTERS,
+            interval = INTERVAL.as_secs(),
+            apis = apis.map(replica).collect::<String>(),
+            config = shell_word(&config.to_string_lossy()),
+            folder = folder.display(),
+            kept = if self.data.is_some() { "" } else { " and are deleted when the demo stops" },
+        );
+        output::data(&text)
+    }
+}
+
+async fn console_link(replicas: &Replicas) -> Result<String, Failure> {
+    let what = "get a link to the console";
+    let link = setup::retry_on_replicas(what, None, replicas.consoles(), async |mut api| {
+        let request = CreateConsoleLinkRequest { lifetime: LINK_LIFETIME.try_into().ok() };
+        Ok(api.create_link(request).await?.into_inner())
+    })
+    .await?;
+    // The link has its own port.
+    let host = Address::Tcp { host: "127.0.0.1".to_owned(), port: 0, secured: false };
+    Ok(muster_cli::console::url(&host, &link))
+}
+
+/// Writes a config file whose active contexts are the demo with its root token, and returns the
+/// absolute path. The name is not `config.json`, because `--data` may be the user's `.pachyderm`.
+fn write_config(folder: &Path, replicas: &Replicas) -> io::Result<PathBuf> {
+    let address = replicas.addresses().next().unwrap_or_default();
+    let path = std::path::absolute(folder.join("demo-config.json"))?;
+    write_secret(&path, &config_text(&address, replicas.root_token()))?;
+    Ok(path)
+}
+
+/// A config file for the server at `HOST:PORT`.
+fn config_text(address: &str, token: &str) -> String {
+    let address = format!("grpc://{address}");
+    let config = json!({ "v2": {
+        "active_context": "demo",
+        "active_enterprise_context": "demo",
+        "contexts": { "demo": { "pachd_address": address, "session_token": token } },
+    }});
+    format!("{config:#}\n")
+}
+
+/// Prints a step with its time, and below it the further lines as its output.
+fn print_step(started: Instant, lines: &[&str]) {
+    let (seconds, text) = (started.elapsed().as_secs_f64(), lines.join("\n         | "));
+    // The demo continues without a reader.
+    drop(output::data(&format!("{seconds:>5.1} s  {text}\n")));
+}
+
+/// Quotes a text for a POSIX shell, if necessary.
+fn shell_word(text: &str) -> String {
+    let is_plain = text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+/// Tests a failover, then shows an incident, an enrollment and a lock.
+async fn run_once(
+    replicas: &mut Replicas,
+    fleet: &mut SimulatedClusters,
+    folder: &Path,
+    until: &str,
+    notify: &NotifyFlags,
+) -> Result<(), Failure> {
+    failover_test::run(replicas, fleet, until).await?;
+    fleet.start_heartbeats(INTERVAL);
+    incident::run(&Clients::of(replicas), fleet, notify).await?;
+    ManagementDemo::new(replicas, folder)?.run().await
+}
+
+/// The keys and tokens in the data directory, which the next run reuses.
+struct DemoSecrets {
+    private_key: String,
+    root_token: String,
+    fleet_secret: String,
+}
+
+impl DemoSecrets {
+    /// Reads them, or generates and stores them.
+    fn load(folder: &Path) -> io::Result<DemoSecrets> {
+        let key = folder.join("license.key");
+        if !key.try_exists()? {
+            let pair = license::keygen(LICENSE_BITS).map_err(io::Error::other)?;
+            fs::write(folder.join("license.pub"), &pair.public)?;
+            write_secret(&folder.join("bootstrap-token"), &entropy::uuid())?;
+            write_secret(&folder.join("fleet-secret"), &entropy::url_secret())?;
+            // With a newline, because `muster auth use-auth-token` reads a line.
+            let root_token = format!("{}\n", entropy::uuid());
+            write_secret(&folder.join("root-token"), &root_token)?;
+            // Written last: it marks the folder as complete.
+            write_secret(&key, &pair.private)?;
+        }
+        // Separately, as the data of an earlier release has none.
+        let data_key = folder.join("data-key");
+        if !data_key.try_exists()? {
+            write_secret(&data_key, &format!("{}{}", entropy::uuid(), entropy::uuid()))?;
+        }
+        let read = |name| muster_text::read(&folder.join(name)).map_err(io::Error::other);
+        Ok(DemoSecrets {
+            private_key: read("license.key")?,
+            root_token: read("root-token")?.trim().to_owned(),
+            fleet_secret: read("fleet-secret")?,
+        })
+    }
+}
+
+fn write_secret(path: &Path, text: &str) -> io::Result<()> {
+    let mut options = OpenOptions::new();
+    let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    file.write_all(text.as_bytes())
+}
+
+/// Restarts killed replicas. Returns when one exits by itself.
+async fn restart_killed(replicas: &mut Replicas) -> Failure {
+    loop {
+        if let Err(failure) = replicas.restart_killed() {
+            return failure;
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Returns after SIGINT or SIGTERM.
+async fn shutdown_signal() -> Failure {
+    let (Ok(mut interrupt), Ok(mut terminate)) =
+        (signal(SignalKind::interrupt()), signal(SignalKind::terminate()))
+    else {
+        return Failure::new("cannot install signal handlers").exit(Exit::Internal);
+    };
+    let by = |signal: u8| Failure::new("interrupted").exit_code(128 + signal);
+    tokio::select! {
+        _ = interrupt.recv() => by(2),
+        _ = terminate.recv() => by(15),
+    }
+}
+
+fn storage_failure(folder: &Path, error: &io::Error) -> Failure {
+    Failure::new(format!("cannot store the demo's data in {}", folder.display())).caused_by(error)
+}

@@ -1,0 +1,343 @@
+//! Three local `muster serve` processes of this executable.
+
+use std::fs::File;
+use std::io;
+use std::net::TcpListener;
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use muster_base::net::metadata::TOKEN;
+use muster_cli::output;
+use muster_cli::output::Failure;
+use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
+use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
+use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
+use muster_proto::v1::console_client::ConsoleClient;
+use muster_proto::v1::fleet_client::FleetClient;
+use muster_proto::v1::incident_client::IncidentClient;
+use muster_proto::v1::notification_client::NotificationClient;
+use muster_proto::v1::replica_client::ReplicaClient;
+use muster_proto::v1::{ReplicaStatus, Role, StatusRequest};
+use tokio::process::{Child, Command};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::metadata::{Ascii, MetadataValue};
+use tonic::service::Interceptor;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
+
+const NAMES: [&str; 3] = ["muster-0", "muster-1", "muster-2"];
+/// One for each replica.
+pub(super) const REGIONS: [&str; 3] = ["eu", "us", "ap"];
+/// The distance between the ports of two replicas.
+const PORT_DISTANCE: u16 = 10;
+const GRPC_PORT: u16 = 31650;
+/// Offsets from the gRPC port.
+const OPS_PORT_OFFSET: u16 = 6;
+const LOGIN_PORT_OFFSET: u16 = 7;
+const PEER_PORT_OFFSET: u16 = 9;
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(20);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The three replicas. Dropping this value kills their processes.
+pub(super) struct Replicas {
+    folder: PathBuf,
+    all: Vec<Replica>,
+    root: RootToken,
+}
+
+/// Adds the root token to every request.
+#[derive(Clone, Debug)]
+pub(super) struct RootToken(MetadataValue<Ascii>);
+
+impl Interceptor for RootToken {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        request.metadata_mut().insert(TOKEN, self.0.clone());
+        Ok(request)
+    }
+}
+
+pub(super) type RootChannel = InterceptedService<Channel, RootToken>;
+
+struct Replica {
+    name: &'static str,
+    region: &'static str,
+    grpc_port: u16,
+    channel: Channel,
+    process: Option<Child>,
+}
+
+impl Replicas {
+    /// Starts the replicas with the secrets and their data in `folder`, and waits for a leader.
+    pub(super) async fn start(folder: &Path, root_token: &str) -> Result<Replicas, Failure> {
+        let mut replicas = Vec::new();
+        for ((name, region), grpc_port) in NAMES.into_iter().zip(REGIONS).zip(free_ports()?) {
+            let channel = Endpoint::from_shared(format!("http://127.0.0.1:{grpc_port}"))
+                .map_err(|error| Failure::new("cannot connect to this machine").caused_by(&error))?
+                .connect_timeout(CALL_TIMEOUT)
+                .tcp_nodelay(true)
+                .connect_lazy();
+            replicas.push(Replica { name, region, grpc_port, channel, process: None });
+        }
+        let root = root_token.parse().map(RootToken);
+        let root = root
+            .map_err(|error| Failure::new("the stored root token is invalid").caused_by(&error))?;
+        let mut replicas = Replicas { folder: folder.to_owned(), all: replicas, root };
+        for at in 0..NAMES.len() {
+            replicas.launch(at)?;
+        }
+        replicas.wait_for_leader().await?;
+        Ok(replicas)
+    }
+
+    pub(super) fn root_token(&self) -> &str {
+        self.root.0.to_str().unwrap_or_default()
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &'static str> {
+        self.all.iter().map(|replica| replica.name)
+    }
+
+    /// `HOST:PORT` of each replica's API.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = String> {
+        self.all.iter().map(|replica| format!("127.0.0.1:{}", replica.grpc_port))
+    }
+
+    /// `HOST:PORT` of each replica's probes and metrics.
+    pub(super) fn ops_addresses(&self) -> impl Iterator<Item = String> {
+        self.all.iter().map(|replica| format!("127.0.0.1:{}", replica.grpc_port + OPS_PORT_OFFSET))
+    }
+
+    /// The URL of the first replica's login port.
+    pub(super) fn login_url(&self) -> String {
+        let port = self.all.first().map_or(GRPC_PORT, |replica| replica.grpc_port);
+        format!("http://127.0.0.1:{}/", port + LOGIN_PORT_OFFSET)
+    }
+
+    pub(super) fn licenses(&self) -> Vec<LicenseClient<RootChannel>> {
+        self.channels().map(LicenseClient::new).collect()
+    }
+
+    pub(super) fn enterprises(&self) -> Vec<EnterpriseClient<RootChannel>> {
+        self.channels().map(EnterpriseClient::new).collect()
+    }
+
+    pub(super) fn auths(&self) -> Vec<AuthClient<RootChannel>> {
+        self.channels().map(AuthClient::new).collect()
+    }
+
+    pub(super) fn clients(&self) -> Vec<ReplicaClient<RootChannel>> {
+        self.channels().map(ReplicaClient::new).collect()
+    }
+
+    pub(super) fn consoles(&self) -> Vec<ConsoleClient<RootChannel>> {
+        self.channels().map(ConsoleClient::new).collect()
+    }
+
+    pub(super) fn fleets(&self) -> Vec<FleetClient<RootChannel>> {
+        self.channels().map(FleetClient::new).collect()
+    }
+
+    pub(super) fn incidents(&self) -> Vec<IncidentClient<RootChannel>> {
+        self.channels().map(IncidentClient::new).collect()
+    }
+
+    pub(super) fn notifications(&self) -> Vec<NotificationClient<RootChannel>> {
+        self.channels().map(NotificationClient::new).collect()
+    }
+
+    pub(super) fn channels(&self) -> impl Iterator<Item = RootChannel> {
+        let channels = self.all.iter().map(|replica| replica.channel.clone());
+        channels.map(|channel| InterceptedService::new(channel, self.root.clone()))
+    }
+
+    fn launch(&mut self, at: usize) -> Result<(), Failure> {
+        let list = self.all.iter().map(|replica| {
+            format!("{}=127.0.0.1:{}", replica.name, replica.grpc_port + PEER_PORT_OFFSET)
+        });
+        let list = list.collect::<Vec<_>>().join(",");
+        let Some(replica) = self.all.get_mut(at) else { return Ok(()) };
+        let cannot = |error: io::Error| {
+            Failure::new(format!("cannot start {}", replica.name)).caused_by(&error)
+        };
+        let port = replica.grpc_port;
+        let log = File::options()
+            .append(true)
+            .create(true)
+            .open(self.folder.join(format!("{}.log", replica.name)))
+            .map_err(cannot)?;
+        let mut command = Command::new(std::env::current_exe().map_err(cannot)?);
+        command
+            .env_clear()
+            .arg("serve")
+            .arg("--data")
+            .arg(self.folder.join(replica.name))
+            .args(["--name", replica.name, "--drain-delay", "0s", "--heartbeat-grace", "1s"])
+            .args(["--grpc-listen", &format!("127.0.0.1:{port}")])
+            .args(["--ops-listen", &format!("127.0.0.1:{}", port + OPS_PORT_OFFSET)])
+            .args(["--login-listen", &format!("127.0.0.1:{}", port + LOGIN_PORT_OFFSET)])
+            .args(["--peer-listen", &format!("127.0.0.1:{}", port + PEER_PORT_OFFSET)])
+            .args(["--initial-cluster", &list, "--region", replica.region])
+            .arg("--bootstrap-token-file")
+            .arg(self.folder.join("bootstrap-token"))
+            .arg("--data-key-file")
+            .arg(self.folder.join("data-key"))
+            .arg("--license-public-key")
+            .arg(self.folder.join("license.pub"))
+            .stdin(Stdio::null())
+            .stdout(log.try_clone().map_err(cannot)?)
+            .stderr(log)
+            .kill_on_drop(true);
+        replica.process = Some(command.spawn().map_err(cannot)?);
+        Ok(())
+    }
+
+    /// Waits until all running replicas follow the same leader, and returns its position.
+    pub(super) async fn wait_for_leader(&mut self) -> Result<usize, Failure> {
+        let end = Instant::now() + READY_TIMEOUT;
+        loop {
+            self.check_running()?;
+            let statuses = self.statuses().await;
+            let leads = |status: &ReplicaStatus| status.role() == Role::Leader;
+            if let Some((at, Some(leader))) =
+                statuses.iter().enumerate().find(|(_, status)| status.as_ref().is_some_and(leads))
+                && statuses.iter().zip(&self.all).all(|(status, replica)| {
+                    replica.process.is_none()
+                        || status.as_ref().is_some_and(|status| status.leader == leader.id)
+                })
+            {
+                return Ok(at);
+            }
+            if Instant::now() >= end {
+                return Err(self.failure_with_logs("no leader was elected in time"));
+            }
+            sleep(POLL).await;
+        }
+    }
+
+    /// Waits until all replicas have applied the same index, and returns it.
+    pub(super) async fn wait_for_equal_index(&mut self) -> Result<u64, Failure> {
+        let end = Instant::now() + READY_TIMEOUT;
+        loop {
+            self.check_running()?;
+            let statuses = self.statuses().await;
+            let applied: Option<Vec<_>> = statuses
+                .into_iter()
+                .map(|status| status.map(|status| (status.applied_index, status.last_index)))
+                .collect();
+            match applied.as_deref() {
+                Some([(first, last), rest @ ..])
+                    if first == last && rest.iter().all(|other| other == &(*first, *last)) =>
+                {
+                    return Ok(*first);
+                }
+                _ if Instant::now() >= end => {
+                    return Err(
+                        self.failure_with_logs("the replicas did not reach the same index in time")
+                    );
+                }
+                _ => sleep(POLL).await,
+            }
+        }
+    }
+
+    async fn statuses(&self) -> Vec<Option<ReplicaStatus>> {
+        let statuses = self.clients().into_iter().map(|mut client| async move {
+            let response = timeout(CALL_TIMEOUT, client.status(StatusRequest {})).await;
+            Some(response.ok()?.ok()?.into_inner())
+        });
+        futures::future::join_all(statuses).await
+    }
+
+    /// Sends SIGKILL and waits for the exit of the process.
+    pub(super) async fn kill(&mut self, at: usize) -> Result<(), Failure> {
+        let Some(replica) = self.all.get_mut(at) else { return Ok(()) };
+        let Some(mut process) = replica.process.take() else { return Ok(()) };
+        let killed = process.kill().await;
+        killed.map_err(|error| {
+            Failure::new(format!("cannot kill {}", replica.name)).caused_by(&error)
+        })
+    }
+
+    pub(super) fn restart(&mut self, at: usize) -> Result<(), Failure> {
+        self.launch(at)
+    }
+
+    /// Waits for the processes, which get the terminal's SIGINT too, and kills them after a
+    /// timeout.
+    pub(super) async fn stop(mut self) {
+        const GRACE: Duration = Duration::from_secs(10);
+        let processes = self.all.iter_mut().filter_map(|replica| replica.process.as_mut());
+        drop(timeout(GRACE, futures::future::join_all(processes.map(Child::wait))).await);
+        self.kill_all().await;
+    }
+
+    pub(super) async fn kill_all(&mut self) {
+        for at in 0..self.all.len() {
+            // A process that cannot be killed has exited.
+            drop(self.kill(at).await);
+        }
+    }
+
+    /// Restarts the replicas that a signal killed. Fails if one exited by itself.
+    pub(super) fn restart_killed(&mut self) -> Result<(), Failure> {
+        for at in 0..self.all.len() {
+            let Some(replica) = self.all.get_mut(at) else { continue };
+            let exited = replica.process.as_mut().and_then(|process| process.try_wait().ok()?);
+            if let Some(signal) = exited.and_then(|status| status.signal()) {
+                output::write_stderr_line(&format!(
+                    "{} was killed by signal {signal}, restarting it",
+                    replica.name
+                ));
+                self.launch(at)?;
+            }
+        }
+        self.check_running()
+    }
+
+    pub(super) fn check_running(&mut self) -> Result<(), Failure> {
+        for replica in &mut self.all {
+            let Some(process) = &mut replica.process else { continue };
+            if let Ok(Some(status)) = process.try_wait() {
+                let what = format!("{} exited unexpectedly ({status})", replica.name);
+                return Err(self.failure_with_logs(&what));
+            }
+        }
+        Ok(())
+    }
+
+    fn failure_with_logs(&self, what: &str) -> Failure {
+        const LAST_LINES: usize = 3;
+        let mut failure = Failure::new(what);
+        for replica in &self.all {
+            let log = muster_text::read(&self.folder.join(format!("{}.log", replica.name)));
+            let log = log.unwrap_or_default();
+            let lines: Vec<_> = log.lines().collect();
+            for line in lines.iter().skip(lines.len().saturating_sub(LAST_LINES)) {
+                failure = failure.cause(format!("{}: {line}", replica.name));
+            }
+        }
+        failure
+    }
+}
+
+/// The gRPC ports of the replicas: from the documented one if it is free, otherwise lower ones,
+/// which are below the kernel's ephemeral ports.
+fn free_ports() -> Result<[u16; 3], Failure> {
+    let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
+    for shift in 0..300 {
+        let first = GRPC_PORT - shift * 3 * PORT_DISTANCE;
+        let ports = [first, first + PORT_DISTANCE, first + 2 * PORT_DISTANCE];
+        if ports.iter().all(|port| {
+            [0, OPS_PORT_OFFSET, LOGIN_PORT_OFFSET, PEER_PORT_OFFSET]
+                .iter()
+                .all(|offset| free(port + offset))
+        }) {
+            return Ok(ports);
+        }
+    }
+    Err(Failure::new("no twelve free ports on 127.0.0.1"))
+}

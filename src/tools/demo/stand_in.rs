@@ -1,0 +1,224 @@
+//! A stand-in for a pachd 2.12. It has only what an enrollment and an agent use: tokens, role
+//! bindings and the login settings, in memory.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::future::{Ready, ready};
+use std::io;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use futures::future::BoxFuture;
+use muster_base::net::metadata::TOKEN;
+use muster_base::secrets::entropy;
+use muster_pachyderm::admin_v2::ClusterInfo;
+use muster_pachyderm::auth_v2 as auth;
+use muster_pachyderm::auth_v2::{OidcConfig, RoleBinding, Roles};
+use muster_pachyderm::versionpb_v2::Version;
+use parking_lot::Mutex;
+use prost::Message;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tonic::body::Body;
+use tonic::codegen::{Service, http};
+use tonic::server::{Grpc, NamedService, UnaryService};
+use tonic::transport::Server;
+use tonic::transport::server::TcpIncoming;
+use tonic::{Request, Response, Status};
+use tonic_prost::ProstCodec;
+
+const ROOT: &str = "pach:root";
+const ADMIN: &str = "clusterAdmin";
+
+/// Serves until it is dropped.
+pub(super) struct StandIn {
+    pub(super) address: String,
+    state: Arc<Mutex<State>>,
+    _server: JoinSet<Result<(), tonic::transport::Error>>,
+}
+
+#[derive(Default)]
+struct State {
+    deployment_id: String,
+    /// The owner of each token; empty while auth is off.
+    tokens: BTreeMap<String, String>,
+    /// By project; the empty name is the cluster.
+    bindings: BTreeMap<String, RoleBinding>,
+    login: OidcConfig,
+}
+
+impl StandIn {
+    pub(super) async fn start(deployment_id: String) -> io::Result<StandIn> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let address = listener.local_addr()?.to_string();
+        let state = Arc::new(Mutex::new(State { deployment_id, ..State::default() }));
+        let services = Server::builder()
+            .add_service(Api::<0>(Arc::clone(&state)))
+            .add_service(Api::<1>(Arc::clone(&state)))
+            .add_service(Api::<2>(Arc::clone(&state)));
+        let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
+        let mut server = JoinSet::new();
+        server.spawn(services.serve_with_incoming(incoming));
+        Ok(StandIn { address, state, _server: server })
+    }
+
+    /// Returns a new token, as after a login.
+    pub(super) fn sign_in(&self, principal: &str) -> String {
+        self.state.lock().issue(principal)
+    }
+}
+
+impl State {
+    fn issue(&mut self, principal: &str) -> String {
+        let token = entropy::uuid();
+        self.tokens.insert(token.clone(), principal.to_owned());
+        token
+    }
+
+    fn owner(&self, token: &str) -> Result<String, Status> {
+        if self.tokens.is_empty() {
+            return Err(Status::unimplemented("the auth service is not activated"));
+        }
+        let text = "provided auth token is corrupted or has expired (try logging in again)";
+        self.tokens.get(token).cloned().ok_or_else(|| Status::unauthenticated(text))
+    }
+
+    fn is_admin(&self, principal: &str) -> bool {
+        let roles = self.bindings.get("").and_then(|it| it.entries.get(principal));
+        principal == ROOT || roles.is_some_and(|it| it.roles.contains_key(ADMIN))
+    }
+
+    fn as_admin(&mut self, token: &str) -> Result<&mut State, Status> {
+        if !self.is_admin(&self.owner(token)?) {
+            return Err(Status::permission_denied(format!("this needs the role {ADMIN}")));
+        }
+        Ok(self)
+    }
+
+    fn binding(&mut self, resource: Option<auth::Resource>) -> &mut RoleBinding {
+        self.bindings.entry(resource.unwrap_or_default().name).or_default()
+    }
+}
+
+/// `()` is a request whose fields are ignored, or an empty response.
+fn route(call: Call) -> Reply {
+    match call.request.uri().path().rsplit('/').next().unwrap_or_default() {
+        "GetVersion" => {
+            call.to(|_, _, ()| Ok(Version { major: 2, minor: 12, ..Version::default() }))
+        }
+        "InspectCluster" => call.to(|state, _, ()| {
+            let deployment_id = state.deployment_id.clone();
+            Ok(ClusterInfo { deployment_id, warnings_ok: true, ..ClusterInfo::default() })
+        }),
+        "Activate" => call.to(|state, _, request: auth::ActivateRequest| {
+            if !state.tokens.is_empty() {
+                return Err(Status::unimplemented("the auth service is already activated"));
+            }
+            state.tokens.insert(request.root_token.clone(), ROOT.to_owned());
+            Ok(auth::ActivateResponse { pach_token: request.root_token })
+        }),
+        "WhoAmI" => call.to(|state, token, ()| {
+            Ok(auth::WhoAmIResponse { username: state.owner(token)?, expiration: None })
+        }),
+        "Authorize" => call.to(|state, token, ()| {
+            let principal = state.owner(token)?;
+            let authorized = state.is_admin(&principal);
+            Ok(auth::AuthorizeResponse { authorized, principal, ..Default::default() })
+        }),
+        "GetConfiguration" => call.to(|state, token, ()| {
+            let configuration = Some(state.as_admin(token)?.login.clone());
+            Ok(auth::GetConfigurationResponse { configuration })
+        }),
+        "SetConfiguration" => call.to(|state, token, request: auth::SetConfigurationRequest| {
+            state.as_admin(token)?.login = request.configuration.unwrap_or_default();
+            Ok(())
+        }),
+        "GetRoleBinding" => call.to(|state, token, request: auth::GetRoleBindingRequest| {
+            let binding = Some(state.as_admin(token)?.binding(request.resource).clone());
+            Ok(auth::GetRoleBindingResponse { binding })
+        }),
+        "ModifyRoleBinding" => call.to(|state, token, request: auth::ModifyRoleBindingRequest| {
+            let entries = &mut state.as_admin(token)?.binding(request.resource).entries;
+            let roles = request.roles.into_iter().map(|role| (role, true)).collect();
+            entries.insert(request.principal, Roles { roles });
+            Ok(())
+        }),
+        "GetRobotToken" => call.to(|state, token, request: auth::GetRobotTokenRequest| {
+            let token = state.as_admin(token)?.issue(&format!("robot:{}", request.robot));
+            Ok(auth::GetRobotTokenResponse { token })
+        }),
+        "GetUsers" => call.to(|state, token, ()| {
+            let usernames = state.as_admin(token)?.tokens.values().cloned().collect();
+            Ok(auth::GetUsersResponse { usernames })
+        }),
+        "SetGroupsForUser" => call.to(|state, token, ()| state.as_admin(token).map(drop)),
+        "RevokeAuthTokensForUser" => {
+            call.to(|state, token, request: auth::RevokeAuthTokensForUserRequest| {
+                state.as_admin(token)?.tokens.retain(|_, owner| *owner != request.username);
+                Ok(())
+            })
+        }
+        _ => Box::pin(ready(Ok(Status::unimplemented("this is only a stand-in").into_http()))),
+    }
+}
+
+type Reply = BoxFuture<'static, Result<http::Response<Body>, Infallible>>;
+/// Also gets the caller's token.
+type Handler<Q, R> = fn(&mut State, &str, Q) -> Result<R, Status>;
+
+struct Call {
+    state: Arc<Mutex<State>>,
+    request: http::Request<Body>,
+}
+
+impl Call {
+    fn to<Q, R>(self, handler: Handler<Q, R>) -> Reply
+    where
+        Q: Message + Default + 'static,
+        R: Message + 'static,
+    {
+        let (method, request) = (Method(self.state, handler), self.request);
+        Box::pin(async {
+            Ok(Grpc::new(ProstCodec::<R, Q>::default()).unary(method, request).await)
+        })
+    }
+}
+
+struct Method<Q, R>(Arc<Mutex<State>>, Handler<Q, R>);
+
+impl<Q, R> UnaryService<Q> for Method<Q, R> {
+    type Response = R;
+    type Future = Ready<Result<Response<R>, Status>>;
+
+    fn call(&mut self, request: Request<Q>) -> Self::Future {
+        let (metadata, _, message) = request.into_parts();
+        let token = metadata.get(TOKEN).and_then(|it| it.to_str().ok()).unwrap_or_default();
+        ready(self.1(&mut self.0.lock(), token, message).map(Response::new))
+    }
+}
+
+/// One of three gRPC services.
+#[derive(Clone)]
+struct Api<const N: usize>(Arc<Mutex<State>>);
+
+impl<const N: usize> NamedService for Api<N> {
+    const NAME: &'static str = match N {
+        0 => "admin_v2.API",
+        1 => "auth_v2.API",
+        _ => "versionpb_v2.API",
+    };
+}
+
+impl<const N: usize> Service<http::Request<Body>> for Api<N> {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = Reply;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Reply {
+        route(Call { state: Arc::clone(&self.0), request })
+    }
+}

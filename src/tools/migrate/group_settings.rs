@@ -1,0 +1,76 @@
+//! The settings of a running group that decide which steps of an import it accepts.
+
+use muster_cli::client::connect::Server;
+use muster_cli::client::remote::request_failure;
+use muster_cli::output::Failure;
+use muster_proto::v1::{DiagnosticsRequest, StatusRequest};
+
+use super::step::Step;
+
+/// Variables that a replica applies at each start, with what they delete then.
+const APPLIED_AT_START: [(&str, &str); 2] =
+    [("AUTH_ROOT_TOKEN", "other root tokens"), ("AUTH_CLUSTER_RBAC", "other role bindings")];
+
+/// Those of the replica that gets the requests. The default is unknown, and accepts everything.
+#[derive(Debug, Default)]
+pub(crate) struct GroupSettings {
+    /// In the format of `muster serve --print-config`.
+    printed: String,
+    lacks_data_key: bool,
+}
+
+impl GroupSettings {
+    /// Fails unless the server is Muster: the enterprise context may still be that of the previous
+    /// server, which must not be changed.
+    pub(super) async fn read(server: &Server) -> Result<GroupSettings, Failure> {
+        let mut api = server.replica();
+        let status = server.call(api.status(StatusRequest {})).await;
+        let status = status.map_err(|it| request_failure(server, "cannot import into", &it))?;
+        let request = DiagnosticsRequest { only_metrics: false };
+        // Without the settings, the import still reports each step that the group rejects.
+        Ok(match server.call(api.diagnostics(request)).await {
+            Ok(it) => {
+                GroupSettings { printed: it.settings, lacks_data_key: status.data_key.is_empty() }
+            }
+            Err(_) => GroupSettings::default(),
+        })
+    }
+
+    /// Why the group would reject a valid step, with the remedy.
+    pub(super) fn refusal(&self, step: &Step) -> Option<&'static str> {
+        if is_mock(step) && self.has_line("allow-mock-connectors = true") == Some(false) {
+            Some("it is only for tests, and the group allows no mock connectors")
+        } else if matches!(step, Step::Connector(_)) && self.has_variable("IDP_CONNECTORS") {
+            Some("the group takes its connectors from IDP_CONNECTORS: add it there")
+        } else if matches!(step, Step::Provider(_)) && self.has_variable("IDP_CONFIG") {
+            Some("the group takes it from IDP_CONFIG: set it there")
+        } else if self.lacks_data_key && has_encrypted_secret(step) {
+            Some("the group has no data key: set --data-key-file, and import again")
+        } else {
+            None
+        }
+    }
+
+    pub(super) fn notes(&self) -> impl Iterator<Item = String> {
+        let set = APPLIED_AT_START.into_iter().filter(move |(name, _)| self.has_variable(name));
+        set.map(|(name, what)| format!("the group has {name}, so its next start deletes {what}"))
+    }
+
+    fn has_variable(&self, name: &str) -> bool {
+        self.has_line(&format!("# {name} is set")) == Some(true)
+    }
+
+    /// `None` if the settings are unknown.
+    fn has_line(&self, start: &str) -> Option<bool> {
+        (!self.printed.is_empty()).then(|| self.printed.lines().any(|it| it.starts_with(start)))
+    }
+}
+
+pub(super) fn is_mock(step: &Step) -> bool {
+    matches!(step, Step::Connector(connector) if connector.r#type.starts_with("mock"))
+}
+
+fn has_encrypted_secret(step: &Step) -> bool {
+    matches!(step, Step::Client(_) | Step::Connector(_))
+        || matches!(step, Step::Login(login) if !login.client_secret.is_empty())
+}

@@ -1,0 +1,170 @@
+//! `muster recover …`: disaster recovery after a permanent loss of quorum.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use muster_backup::disaster_recovery;
+use muster_backup::disaster_recovery::{InspectedReplica, RecoveryError};
+use muster_cli::arguments::confirm;
+use muster_cli::client::remote::Format;
+use muster_cli::format::table::{or_dash, table};
+use muster_cli::output;
+use muster_cli::output::{Exit, Failure};
+use muster_cluster::types::ReplicaId;
+use serde_json::json;
+
+/// Recover a group after a permanent loss of quorum.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Recover {
+    /// Compare the data directories of stopped replicas. With --survivor, make that replica the
+    /// first one of a new group. The new group rejects all other replicas permanently, and writes
+    /// that only they stored are lost.
+    ForceNewGroup(ForceNewGroup),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ForceNewGroup {
+    /// Data directory of a stopped replica. Repeat the flag for every replica that is left.
+    #[arg(long = "data", value_name = "DIR", required = true)]
+    folders: Vec<PathBuf>,
+    /// Name or ID of the replica to keep; it must have the most recent log of all given
+    /// directories. Without this flag nothing is changed.
+    #[arg(long, value_name = "REPLICA")]
+    survivor: Option<String>,
+    /// ID of a lost replica, for scripts. Repeat the flag for every other replica of the group.
+    /// Without it, the IDs have to be typed as a confirmation.
+    #[arg(long = "lost", value_name = "ID", requires = "survivor")]
+    lost: Vec<String>,
+    /// Output format.
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    output: Format,
+}
+
+pub(crate) fn run(command: Recover) -> Result<(), Failure> {
+    match command {
+        Recover::ForceNewGroup(command) => command.run(),
+    }
+}
+
+impl ForceNewGroup {
+    fn run(self) -> Result<(), Failure> {
+        let all = disaster_recovery::inspect_replicas(&self.folders)
+            .map_err(|error| recovery_failure("cannot read the data folders", &error))?;
+        let seen = match self.output {
+            Format::Table => format_folders(&all),
+            Format::Json => format!("{:#}\n", folders_json(&all)),
+        };
+        let Some(survivor) = &self.survivor else { return output::data(&seen) };
+        output::write_stderr(&seen);
+        let chosen = disaster_recovery::select_survivor(all, survivor)
+            .map_err(|error| recovery_failure("cannot recover with that survivor", &error))?;
+        self.confirm(&chosen)?;
+        let before = chosen.summary().identity.group;
+        let path = chosen.summary().path.clone();
+        let identity = disaster_recovery::force_new_group(chosen)
+            .map_err(|error| recovery_failure("cannot create a new group", &error))?;
+        output::data(&match self.output {
+            Format::Table => format!(
+                "created {}, the first replica of group {}, epoch {}; group {before} is abandoned\n\
+                 start it: muster serve --data {} --name {}\n\
+                 then run muster restore status, and join the others with empty data folders\n",
+                identity.name,
+                identity.group,
+                identity.lineage.epoch,
+                path.display(),
+                identity.name
+            ),
+            Format::Json => {
+                let value = json!({
+                    "group": identity.group.to_string(),
+                    "epoch": identity.lineage.epoch,
+                    "replica": identity.replica.to_string(),
+                    "name": identity.name,
+                    "given_up": before.to_string(),
+                });
+                format!("{value:#}\n")
+            }
+        })
+    }
+
+    /// Requires the IDs of exactly the other replicas of the group.
+    fn confirm(&self, chosen: &InspectedReplica) -> Result<(), Failure> {
+        let others = chosen.other_members();
+        let wanted: BTreeSet<String> = others.keys().map(ReplicaId::to_string).collect();
+        let list = wanted.iter().cloned().collect::<Vec<_>>().join(" ");
+        if self.lost.is_empty() && !wanted.is_empty() {
+            let question = format!(
+                "The other replicas of the group are abandoned permanently. If a majority of \
+                 them can still start, abort. They are: {}",
+                format_replicas(others)
+            );
+            let flag = "--lost ID for each of them";
+            return confirm::require_typed(&question, &list, flag);
+        }
+        let given: BTreeSet<String> = self.lost.iter().cloned().collect();
+        if given == wanted {
+            return Ok(());
+        }
+        let what = "the --lost IDs do not match the other replicas of the group";
+        Err(Failure::new(what).hint(format!("--lost for each of: {list}")).exit(Exit::Usage))
+    }
+}
+
+pub(crate) fn recovery_failure(what: &str, error: &RecoveryError) -> Failure {
+    let failure = Failure::new(what).caused_by(error);
+    if error.is_damage() { failure.exit(Exit::Damaged) } else { failure }
+}
+
+fn format_replicas(others: &BTreeMap<ReplicaId, String>) -> String {
+    let names = others.iter().map(|(id, name)| match name.as_str() {
+        "" => id.to_string(),
+        name => format!("{id} ({name})"),
+    });
+    names.collect::<Vec<_>>().join(" ")
+}
+
+fn format_folders(all: &[InspectedReplica]) -> String {
+    let rows: Vec<_> = all
+        .iter()
+        .map(|stopped| {
+            let summary = stopped.summary();
+            [
+                summary.identity.name.clone(),
+                summary.identity.replica.to_string(),
+                summary.term.to_string(),
+                format!("{} of term {}", summary.last.index, summary.last.term),
+                summary.commit.to_string(),
+                hex::encode(stopped.state().digest()).chars().take(16).collect(),
+                summary.path.display().to_string(),
+            ]
+        })
+        .collect();
+    let header = ["NAME", "ID", "TERM", "LAST ENTRY", "AGREED", "STATE", "FOLDER"];
+    let first = all.first().map(|first| first.summary().identity.name.clone());
+    format!("{}most recent log: {}\n", table(header, &rows), or_dash(&first.unwrap_or_default()))
+}
+
+fn folders_json(all: &[InspectedReplica]) -> serde_json::Value {
+    let folders = all.iter().map(|stopped| {
+        let summary = stopped.summary();
+        json!({
+            "folder": summary.path.display().to_string(),
+            "group": summary.identity.group.to_string(),
+            "epoch": summary.identity.lineage.epoch,
+            "name": summary.identity.name,
+            "replica": summary.identity.replica.to_string(),
+            "term": summary.term,
+            "last_index": summary.last.index,
+            "last_term": summary.last.term,
+            "commit_index": summary.commit,
+            "state": hex::encode(stopped.state().digest()),
+            "others": stopped
+                .other_members()
+                .iter()
+                .map(|(id, name)| json!({ "replica": id.to_string(), "name": name }))
+                .collect::<Vec<_>>(),
+        })
+    });
+    json!({ "most_advanced_first": folders.collect::<Vec<_>>() })
+}

@@ -1,0 +1,417 @@
+//! `muster snapshot …`: saves, verifies and restores snapshots.
+
+use std::fs::{self, File};
+use std::io::{self, IsTerminal as _, Read as _, Seek as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use clap::{Args, Subcommand};
+use muster_backup::disaster_recovery::RestorableSnapshot;
+use muster_backup::lineage::Predecessor;
+use muster_backup::{BackupKeys, CipherError, disaster_recovery};
+use muster_base::runtime::clock;
+use muster_cli::client::connect::Invocation;
+use muster_cli::client::remote::{Format, Remote, request_failure};
+use muster_cli::format::go_format;
+use muster_cli::format::table::properties;
+use muster_cli::key_files::{BackupKeyFiles, DataKeyFiles};
+use muster_cli::output;
+use muster_cli::output::{Exit, Failure};
+use muster_cli::progress::Progress;
+use muster_cluster::snapshot::{self, SnapshotError, SnapshotInfo};
+use muster_log::LicenseState;
+use muster_proto::v1::{SaveSnapshotRequest, SaveSnapshotResponse};
+use muster_state::State;
+use serde_json::json;
+use tonic::Status;
+
+use super::recover;
+
+/// Save, verify and restore snapshots of the whole state.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Snapshot {
+    /// Verify the checksums of a snapshot file and print its metadata.
+    Inspect(Inspect),
+    /// Verify a snapshot file and its content: load the state, check its invariants and print its
+    /// hash.
+    Verify(Inspect),
+    /// Create the data directory of the first replica of a new group from a snapshot. The other
+    /// replicas join with empty data directories. Until `muster restore confirm`, unknown clusters
+    /// have to retry their heartbeats instead of being rejected.
+    Restore(Restore),
+    /// Save a snapshot of the applied state of a replica. With FILE, or `-` for standard output, it
+    /// is downloaded and verified. Without, it stays on the replica's host, and its path is
+    /// printed.
+    Save(Save),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Inspect {
+    /// Snapshot or backup file.
+    file: PathBuf,
+    #[command(flatten)]
+    keys: BackupKeyFiles,
+    /// Output format.
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    output: Format,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Save {
+    /// File to create; it must not exist yet. `-` is standard output.
+    file: Option<PathBuf>,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Restore {
+    /// Snapshot or backup file.
+    file: PathBuf,
+    #[command(flatten)]
+    keys: BackupKeyFiles,
+    #[command(flatten)]
+    target: RestoreTarget,
+}
+
+// Not a doc comment: clap would print it as the description of the command. The new replica.
+#[derive(Debug, Args)]
+pub(crate) struct RestoreTarget {
+    /// Data directory to create; it must not exist, or never have belonged to a group.
+    #[arg(long, value_name = "DIR")]
+    data: PathBuf,
+    /// Name of the replica.
+    #[arg(long, value_name = "NAME", default_value = "muster")]
+    name: String,
+    /// Delete all tokens except the root token. Otherwise tokens that were revoked after the
+    /// snapshot become valid again.
+    #[arg(long)]
+    drop_tokens: bool,
+    /// Set the group's time to this machine's clock, after a wrong clock moved it ahead. Users have
+    /// to log in again; expired audit records are not restored.
+    #[arg(long)]
+    reset_clock: bool,
+    #[command(flatten)]
+    data_key: DataKeyFiles,
+    /// Output format.
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    output: Format,
+}
+
+pub(crate) async fn run(command: Snapshot, invocation: &Invocation) -> Result<(), Failure> {
+    match command {
+        Snapshot::Inspect(command) => command.run(),
+        Snapshot::Verify(command) => command.verify(),
+        Snapshot::Restore(command) => {
+            let verified = verify(&command.file, &command.keys)?;
+            let predecessor = Predecessor::group(verified.meta.group);
+            command.target.restore(verified, predecessor)
+        }
+        Snapshot::Save(command) => command.run(invocation).await,
+    }
+}
+
+impl Save {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.remote.connect(invocation).await?;
+        let failed =
+            |status: Status| request_failure(&server, "cannot save a snapshot of", &status);
+        let Some(file) = &self.file else {
+            let response =
+                server.call(server.replica().save_snapshot(SaveSnapshotRequest {})).await;
+            return output::data(&format_saved(&response.map_err(failed)?, self.remote.output));
+        };
+        let cannot_write = || Failure::new(format!("cannot write {}", file.display()));
+        let to_output = file.as_os_str() == "-";
+        if to_output && io::stdout().is_terminal() {
+            return Err(Failure::new("refusing to write a snapshot to a terminal")
+                .hint("muster snapshot save - >FILE"));
+        }
+        if !to_output && file.exists() {
+            return Err(cannot_write().cause("the file exists already"));
+        }
+        let response = server.call(server.replica().fetch_snapshot(SaveSnapshotRequest {})).await;
+        let mut chunks = response.map_err(failed)?;
+        let draft = match file.parent() {
+            _ if to_output => tempfile::NamedTempFile::new(),
+            Some(folder) if !folder.as_os_str().is_empty() => {
+                tempfile::NamedTempFile::new_in(folder)
+            }
+            _ => tempfile::NamedTempFile::new_in("."),
+        };
+        let mut draft = draft.map_err(|error| cannot_write().caused_by(&error))?;
+        while let Some(chunk) = chunks.message().await.map_err(failed)? {
+            draft.write_all(&chunk.content).map_err(|error| cannot_write().caused_by(&error))?;
+        }
+        // Verified before the file gets its name, so that no incomplete file has it.
+        let verified = verify(draft.path(), &BackupKeyFiles::default())?;
+        if to_output {
+            let mut out = io::stdout().lock();
+            let written = draft.rewind().and_then(|()| io::copy(draft.as_file_mut(), &mut out));
+            written.and_then(|_| out.flush()).map_err(|error| cannot_write().caused_by(&error))?;
+            output::write_stderr(&format_verified(&verified, self.remote.output));
+            return Ok(());
+        }
+        draft.as_file().sync_all().map_err(|error| cannot_write().caused_by(&error))?;
+        draft.persist_noclobber(file).map_err(|error| cannot_write().caused_by(&error.error))?;
+        output::data(&format_verified(&verified, self.remote.output))
+    }
+}
+
+impl Inspect {
+    fn run(self) -> Result<(), Failure> {
+        let found = match decrypt(&self.file, &self.keys)? {
+            Some(content) => inspect_decrypted(&self.file, &content),
+            None => snapshot::inspect(&self.file),
+        };
+        let found = found.map_err(|error| {
+            let failure = Failure::new(format!("cannot verify {}", self.file.display()));
+            let is_damaged = matches!(error, SnapshotError::Corrupt { .. });
+            let failure = failure.caused_by(&error);
+            if is_damaged { failure.exit(Exit::Damaged) } else { failure }
+        })?;
+        output::data(&format_inspection(&found, self.output))
+    }
+
+    fn verify(self) -> Result<(), Failure> {
+        let verified = verify(&self.file, &self.keys)?;
+        output::data(&format_verified(&verified, self.output))
+    }
+}
+
+/// The content of an encrypted backup. `None` for other files, also unreadable ones.
+fn decrypt(file: &Path, keys: &BackupKeyFiles) -> Result<Option<Bytes>, Failure> {
+    let mut start = [0; 16];
+    let read = File::open(file).and_then(|mut file| file.read_exact(&mut start));
+    if read.is_err() || BackupKeys::id_in(&start).is_none() {
+        return Ok(None);
+    }
+    let failure = || Failure::new(format!("cannot verify {}", file.display()));
+    let encrypted = fs::read(file).map_err(|error| failure().caused_by(&error))?;
+    let content = keys.read()?.decrypt(encrypted).map_err(|error| {
+        let exit =
+            if matches!(error, CipherError::Damaged(_)) { Exit::Damaged } else { Exit::Failed };
+        failure().caused_by(&error).exit(exit)
+    })?;
+    Ok(Some(content.into()))
+}
+
+fn inspect_decrypted(file: &Path, content: &Bytes) -> Result<SnapshotInfo, SnapshotError> {
+    let chunks = snapshot::read_bytes(&file.display().to_string(), content)?;
+    let (meta, file_bytes) = (chunks.meta().clone(), fs::metadata(file).map_or(0, |it| it.len()));
+    let mut found = SnapshotInfo { meta, records: 0, content_bytes: 0, file_bytes };
+    for chunk in chunks {
+        found.records += 1;
+        found.content_bytes += u64::try_from(chunk?.len()).unwrap_or_default();
+    }
+    Ok(found)
+}
+
+fn verify(file: &Path, keys: &BackupKeyFiles) -> Result<RestorableSnapshot, Failure> {
+    let _progress = Progress::start("verifying the snapshot");
+    let verified = match decrypt(file, keys)? {
+        Some(content) => disaster_recovery::verify_bytes(&file.display().to_string(), &content),
+        None => disaster_recovery::verify(file),
+    };
+    let what = format!("cannot verify {}", file.display());
+    verified.map_err(|error| recover::recovery_failure(&what, &error))
+}
+
+impl RestoreTarget {
+    fn check_data_key(&self, state: &State) -> Result<(), Failure> {
+        let Some(key) = self.data_key.read()? else { return Ok(()) };
+        let lost = disaster_recovery::check_data_key(state, Some(&key))
+            .map_err(|error| Failure::new("nothing was restored").caused_by(&error))?;
+        if lost > 0 {
+            output::write_stderr_line(&format!(
+                "warning: {lost} secrets have another data key: start the replicas with it as \
+                 --previous-data-key-file, or set these secrets again"
+            ));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn restore(
+        self,
+        verified: RestorableSnapshot,
+        predecessor: Predecessor,
+    ) -> Result<(), Failure> {
+        self.check_data_key(&verified.state)?;
+        let (from, index) = (verified.meta.group, verified.meta.index);
+        let progress = Progress::start("writing the data folder");
+        let identity = disaster_recovery::restore(
+            verified,
+            predecessor,
+            &self.data,
+            &self.name,
+            self.drop_tokens,
+            self.reset_clock,
+        )
+        .map_err(|error| {
+            let what = format!("cannot restore into {}", self.data.display());
+            recover::recovery_failure(&what, &error)
+        })?;
+        drop(progress);
+        output::data(&match self.output {
+            Format::Table => format!(
+                "created {}, the first replica of group {}, from index {index} of group {from}\n\
+                 start it: muster serve --data {} --name {}\n\
+                 then run muster restore status, and join the others with empty data folders\n",
+                identity.name,
+                identity.group,
+                self.data.display(),
+                identity.name,
+            ),
+            Format::Json => {
+                let value = json!({
+                    "group": identity.group.to_string(),
+                    "replica": identity.replica.to_string(),
+                    "name": identity.name,
+                    "from_group": from.to_string(),
+                    "from_index": index,
+                });
+                format!("{value:#}\n")
+            }
+        })
+    }
+}
+
+fn format_verified(verified: &RestorableSnapshot, format: Format) -> String {
+    let (meta, state) = (&verified.meta, &verified.state);
+    let time = go_format::rfc3339_or_nil(Some(&clock::to_message(meta.time)));
+    let (hash, content) = (hex::encode(state.digest()), hex::encode(state.content_digest()));
+    let quarantined = state.quarantine().is_active();
+    match format {
+        Format::Table => properties(&[
+            ("verified", "yes".to_owned()),
+            ("group", meta.group.to_string()),
+            ("index", meta.index.to_string()),
+            ("term", meta.term.to_string()),
+            ("time", time),
+            ("state", hash),
+            ("content", content),
+            ("clusters", state.fleet().len().to_string()),
+            ("license", license_state(state).to_owned()),
+            ("tokens", state.auth().tokens().len().to_string()),
+            ("role bindings", state.auth().bindings().size().to_string()),
+            ("quarantine", if quarantined { "yes" } else { "no" }.to_owned()),
+        ]),
+        Format::Json => {
+            let value = json!({
+                "verified": true,
+                "group": meta.group.to_string(),
+                "index": meta.index,
+                "term": meta.term,
+                "time": time,
+                "state": hash,
+                "content": content,
+                "clusters": state.fleet().len(),
+                "license": license_state(state),
+                "tokens": state.auth().tokens().len(),
+                "role_bindings": state.auth().bindings().size(),
+                "quarantined": quarantined,
+            });
+            format!("{value:#}\n")
+        }
+    }
+}
+
+/// The state of the license at the time of the snapshot.
+fn license_state(state: &State) -> &'static str {
+    match state.license_state(state.time()) {
+        LicenseState::None => "NONE",
+        LicenseState::Active => "ACTIVE",
+        LicenseState::Expired => "EXPIRED",
+        LicenseState::HeartbeatFailed => "HEARTBEAT_FAILED",
+    }
+}
+
+fn format_inspection(found: &SnapshotInfo, format: Format) -> String {
+    let meta = &found.meta;
+    let time = go_format::rfc3339_or_nil(Some(&clock::to_message(meta.time)));
+    match format {
+        Format::Table => properties(&[
+            ("group", meta.group.to_string()),
+            ("index", meta.index.to_string()),
+            ("term", meta.term.to_string()),
+            ("time", time),
+            ("digest", format!("{:08x}", meta.digest)),
+            ("records", found.records.to_string()),
+            ("content bytes", found.content_bytes.to_string()),
+            ("file bytes", found.file_bytes.to_string()),
+        ]),
+        Format::Json => {
+            let value = json!({
+                "group": meta.group.to_string(),
+                "index": meta.index,
+                "term": meta.term,
+                "time": time,
+                "digest": format!("{:08x}", meta.digest),
+                "records": found.records,
+                "content_bytes": found.content_bytes,
+                "file_bytes": found.file_bytes,
+            });
+            format!("{value:#}\n")
+        }
+    }
+}
+
+fn format_saved(saved: &SaveSnapshotResponse, format: Format) -> String {
+    match format {
+        Format::Table => properties(&[
+            ("path", saved.path.clone()),
+            ("index", saved.index.to_string()),
+            ("term", saved.term.to_string()),
+        ]),
+        Format::Json => {
+            let value = json!({ "path": saved.path, "index": saved.index, "term": saved.term });
+            format!("{value:#}\n")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+    use muster_cluster::snapshot::{FileSnapshots, SnapshotMeta, SnapshotStore};
+    use muster_cluster::types::{GroupId, Timestamp};
+
+    use super::*;
+
+    #[test]
+    fn damaged_snapshot_files_are_rejected() {
+        let folder = tempfile::tempdir().unwrap();
+        let snapshots = FileSnapshots::open(folder.path()).unwrap();
+        let meta = SnapshotMeta {
+            group: GroupId(0xab),
+            index: 7,
+            term: 2,
+            conf: Bytes::new(),
+            time: Timestamp(1_621_622_256_072_156),
+            digest: 0,
+        };
+        let mut chunks = [Bytes::from_static(b"one"), Bytes::from_static(b"two")].into_iter();
+        snapshots.write(meta, &mut chunks).unwrap();
+        let path = snapshots.path(7).unwrap();
+        let found = snapshot::inspect(&path).unwrap();
+        expect![[r#"
+            group:         000000000000000000000000000000ab
+            index:         7
+            term:          2
+            time:          2021-05-21T18:37:36.072156Z
+            digest:        3a29fefb
+            records:       2
+            content bytes: 6
+            file bytes:    101
+        "#]]
+        .assert_eq(&format_inspection(&found, Format::Table));
+
+        let mut bytes = fs::read(&path).unwrap();
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        fs::write(&path, bytes).unwrap();
+        let keys = BackupKeyFiles::default();
+        let failure = Inspect { file: path, keys, output: Format::Table }.run().unwrap_err();
+        assert!(failure.text().starts_with("cannot verify "), "{}", failure.text());
+    }
+}

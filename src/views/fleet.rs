@@ -1,0 +1,178 @@
+//! Clusters and events as text and as CSV, the same in the command line and in the console.
+
+use muster_proto::v1::{ClusterManagement, ClusterState, FleetCluster, FleetEvent, IntervalSource};
+use muster_text::{csv, format_duration};
+use prost_types::Timestamp;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
+
+/// The most severe one first, as the server orders clusters.
+pub const STATES: [ClusterState; 6] = [
+    ClusterState::Lost,
+    ClusterState::Missing,
+    ClusterState::Late,
+    ClusterState::Recovering,
+    ClusterState::Pending,
+    ClusterState::Healthy,
+];
+
+/// Such as `LATE`; empty for an older release, which does not evaluate the health.
+pub fn state_name(state: ClusterState) -> &'static str {
+    if state == ClusterState::Unspecified {
+        return "";
+    }
+    state.as_str_name().trim_start_matches("CLUSTER_STATE_")
+}
+
+/// The reason of a problem, and why it is not notified; empty for a healthy cluster.
+pub fn remarks(cluster: &FleetCluster) -> String {
+    let has_problem = cluster.state() != ClusterState::Healthy || !cluster.agent_problem.is_empty();
+    let mut remarks = vec![if has_problem { cluster.reason.as_str() } else { "" }];
+    remarks.extend(flags(cluster));
+    remarks.retain(|remark| !remark.is_empty());
+    remarks.join(", ")
+}
+
+/// What else an operator must know about the state.
+pub fn flags(cluster: &FleetCluster) -> impl Iterator<Item = &str> {
+    let has = |test: fn(&ClusterManagement) -> bool| cluster.management.as_ref().is_some_and(test);
+    let flags = [
+        (cluster.secret_rejected, "sends a wrong secret"),
+        (cluster.unobserved, "unobserved"),
+        (cluster.restarting, "restarting"),
+        (cluster.flapping, "flapping"),
+        (cluster.maintenance_until.is_some(), "in maintenance"),
+        (cluster.muted, "muted"),
+        (cluster.suppressed, "no incident"),
+        (cluster.license_pending, "old license"),
+        (has(|it| !it.managed), "agent not installed"),
+        (has(|it| !it.problem.is_empty()), "agent cannot apply changes"),
+        (has(|it| !it.drift.is_empty()), "policy drift"),
+        (has(|it| it.has_newer_state), "newer policies than Muster"),
+    ];
+    flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, text)| text)
+}
+
+/// Whether an agent applies policies and locks there.
+pub fn is_managed(cluster: &FleetCluster) -> bool {
+    cluster.management.as_ref().is_some_and(|it| it.managed)
+}
+
+/// Such as `1h00m (learned)`.
+pub fn interval_text(cluster: &FleetCluster) -> String {
+    let Some(milliseconds) = interval_ms(cluster) else { return String::new() };
+    format!("{} ({})", format_duration(milliseconds), source_name(cluster.interval_source()))
+}
+
+/// Such as `env=prod,team=data`.
+pub fn labels_text(cluster: &FleetCluster) -> String {
+    let labels = cluster.labels.iter().map(|(key, value)| format!("{key}={value}"));
+    labels.collect::<Vec<_>>().join(",")
+}
+
+pub fn interval_ms(cluster: &FleetCluster) -> Option<u64> {
+    let interval = std::time::Duration::try_from(cluster.interval?).ok()?;
+    u64::try_from(interval.as_millis()).ok()
+}
+
+pub fn source_name(source: IntervalSource) -> &'static str {
+    match source {
+        IntervalSource::Default => "default",
+        IntervalSource::Learned => "learned",
+        IntervalSource::Reported => "reported",
+        IntervalSource::Configured => "configured",
+    }
+}
+
+pub const CSV_COLUMNS: [&str; 19] = [
+    "id",
+    "state",
+    "state_since",
+    "missed",
+    "last_heartbeat",
+    "next_state",
+    "next_state_at",
+    "region",
+    "tier",
+    "labels",
+    "version",
+    "auth_enabled",
+    "address",
+    "interval_ms",
+    "interval_source",
+    "maintenance_until",
+    "muted",
+    "reason",
+    "managed",
+];
+
+/// Times are in RFC 3339.
+pub fn format_csv(clusters: &[FleetCluster], with_header: bool) -> String {
+    let mut text = if with_header { csv::line(CSV_COLUMNS) } else { String::new() };
+    for cluster in clusters {
+        let cells = [
+            &cluster.id,
+            state_name(cluster.state()),
+            &rfc3339(cluster.state_since),
+            &cluster.missed.to_string(),
+            &rfc3339(cluster.last_heartbeat),
+            state_name(cluster.next_state()),
+            &rfc3339(cluster.next_state_at),
+            &cluster.region,
+            &cluster.tier,
+            &labels_text(cluster),
+            &cluster.version,
+            &cluster.auth_enabled.to_string(),
+            &cluster.address,
+            &interval_ms(cluster).map(|it| it.to_string()).unwrap_or_default(),
+            source_name(cluster.interval_source()),
+            &rfc3339(cluster.maintenance_until),
+            &cluster.muted.to_string(),
+            &remarks(cluster),
+            &is_managed(cluster).to_string(),
+        ];
+        text.push_str(&csv::line(cells));
+    }
+    text
+}
+
+pub const EVENT_CSV_COLUMNS: [&str; 13] = [
+    "id",
+    "time",
+    "type",
+    "subject",
+    "region",
+    "tier",
+    "previous",
+    "current",
+    "principal",
+    "severity",
+    "suppressed",
+    "count",
+    "message",
+];
+
+pub fn event_csv_line(event: &FleetEvent) -> String {
+    csv::line([
+        event.id.as_str(),
+        &rfc3339(event.time),
+        &event.r#type,
+        &event.subject,
+        &event.region,
+        &event.tier,
+        &event.previous,
+        &event.current,
+        &event.principal,
+        &event.severity,
+        &event.suppressed,
+        &event.count.to_string(),
+        &event.message,
+    ])
+}
+
+/// In UTC; empty if there is no time.
+pub fn rfc3339(time: Option<Timestamp>) -> String {
+    let nanoseconds = time.map(|it| i128::from(it.seconds) * 1_000_000_000 + i128::from(it.nanos));
+    let time = nanoseconds.and_then(|it| OffsetDateTime::from_unix_timestamp_nanos(it).ok());
+    time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default()
+}

@@ -1,0 +1,402 @@
+//! Evaluates the health of a group from the status of its replicas.
+
+mod layout;
+
+use std::collections::BTreeSet;
+
+use muster_proto::v1::{
+    Disk, Expiry, GroupHealth, GroupStatus, HealthLevel, ReplicaStatus, Report, Role,
+};
+use muster_text::format_duration;
+
+/// The number of entries that a replica may be behind the leader.
+const LAG_MAX: u64 = 10_000;
+
+/// A notice is given this many seconds before something expires.
+const EXPIRY_NOTICE_SECONDS: i64 = 30 * 24 * 60 * 60;
+
+/// The license in [`Expiry`].
+const LICENSE: &str = "the license";
+
+/// The value of `group.health`. It depends only on the other fields, so a client can also evaluate
+/// the response of an older release.
+pub fn evaluate(group: &GroupStatus) -> GroupHealth {
+    let statuses = || voters(group).filter_map(|it| it.status.as_ref());
+    let (total, responding) = (count(voters(group)), count(statuses()));
+    let quorum = total / 2 + 1;
+    let followers = |leader: &ReplicaStatus| {
+        count(statuses().filter(|status| status.leader == leader.id && status.term == leader.term))
+    };
+    let leader = statuses()
+        .filter(|status| status.role() == Role::Leader)
+        .max_by_key(|status| status.term)
+        .filter(|leader| followers(leader) >= quorum);
+    let mut problems = Vec::new();
+    if leader.is_none() {
+        problems.push(if responding < quorum {
+            format!("{responding} of {total} voters respond, {quorum} are needed for a quorum")
+        } else {
+            "no leader is followed by a majority of the voters".to_owned()
+        });
+    }
+    for report in &group.replicas {
+        problems.extend(replica_problem(report, leader));
+        problems.extend(disk_problem(report));
+        problems.extend(reported_problems(report));
+    }
+    problems.extend(license_key_problems(group));
+    problems.extend(leader.and_then(backup_problem));
+    problems.extend(leader.and_then(unaccepted_clock_problem));
+    let (expired, mut notices) = expiries(group);
+    notices.extend(layout::warnings(group));
+    problems.extend(expired);
+    if leader.is_some_and(|leader| leader.quarantined) {
+        let text = "in quarantine after a restore: run muster restore status";
+        problems.push(text.to_owned());
+    }
+    let level = match leader {
+        None => HealthLevel::Down,
+        Some(_) if problems.is_empty() => HealthLevel::Healthy,
+        Some(_) => HealthLevel::Degraded,
+    };
+    let available = count(voters(group).filter(|voter| is_available(voter)));
+    let tolerated_failures = available.checked_sub(quorum);
+    GroupHealth {
+        level: level.into(),
+        problems,
+        notices,
+        leader: leader.map(|leader| leader.id.clone()),
+        voters: total,
+        quorum,
+        responding,
+        available,
+        tolerated_failures,
+        failure_domains: layout::failure_domains(group, tolerated_failures),
+        license_seconds_left: license_seconds_left(group),
+    }
+}
+
+fn voters(group: &GroupStatus) -> impl Iterator<Item = &Report> {
+    group.replicas.iter().filter(|report| report.voter)
+}
+
+fn count(items: impl Iterator) -> u32 {
+    u32::try_from(items.count()).unwrap_or(u32::MAX)
+}
+
+/// Whether a replica responds to clients, and can also acknowledge entries.
+fn is_available(report: &Report) -> bool {
+    let is_cut_off = |label: &String| matches!(label.as_str(), "superseded" | "unheard");
+    report.status.as_ref().is_some_and(|status| !status.problem_labels.iter().any(is_cut_off))
+}
+
+fn replica_problem(report: &Report, leader: Option<&ReplicaStatus>) -> Option<String> {
+    let name = &report.name;
+    let Some(status) = &report.status else {
+        return Some(format!("{name} does not respond: {}", report.silence));
+    };
+    if status.draining {
+        return Some(format!("{name} is shutting down"));
+    }
+    let leader = leader?;
+    if status.id != leader.id && status.leader != leader.id {
+        let seen = status
+            .leader_seen_ms
+            .map_or_else(|| "never".to_owned(), |ms| format!("{} ago", format_duration(ms)));
+        return Some(format!("{name} does not follow the leader; last contact: {seen}"));
+    }
+    let lag = leader.commit_index.saturating_sub(status.applied_index);
+    (lag > LAG_MAX).then(|| format!("{name} is {lag} entries behind"))
+}
+
+/// The problems that a replica reports, except those that are evaluated here for the whole group.
+fn reported_problems(report: &Report) -> Vec<String> {
+    const EVALUATED_HERE: [&str; 8] = [
+        "backups_failing",
+        "draining",
+        "no_leader",
+        "lagging",
+        "secrets_closed",
+        "disk_full",
+        "disk_low",
+        "disk_hangs",
+    ];
+    let problems = report.status.iter().flat_map(|it| it.problem_labels.iter().zip(&it.problems));
+    problems
+        .filter(|(label, _)| !EVALUATED_HERE.contains(&label.as_str()))
+        .map(|(_, problem)| format!("{}: {problem}", report.name))
+        .collect()
+}
+
+/// All replicas report it, but it is listed once.
+fn backup_problem(leader: &ReplicaStatus) -> Option<String> {
+    let mut problems = leader.problem_labels.iter().zip(&leader.problems);
+    problems.find(|(label, _)| *label == "backups_failing").map(|(_, problem)| problem.clone())
+}
+
+fn unaccepted_clock_problem(leader: &ReplicaStatus) -> Option<String> {
+    let clock = leader.held_clock.as_ref()?;
+    Some(format!(
+        "the clocks of the voters say {clock}, more than a week ahead of the group's time: if they \
+         are right, run muster replica configure --accept-clock with a time shortly after that"
+    ))
+}
+
+fn disk_problem(report: &Report) -> Option<String> {
+    let name = &report.name;
+    match report.status.as_ref()?.disk() {
+        Disk::Unspecified | Disk::Sound => None,
+        Disk::Low => Some(format!("the disk of {name} is low on free space: free some space")),
+        Disk::Full => Some(format!("the disk of {name} is full: free some space")),
+        Disk::Hangs => Some(format!("the disk of {name} hangs")),
+    }
+}
+
+/// What has expired, and what will within [`EXPIRY_NOTICE_SECONDS`]. The license, which all
+/// replicas report, is listed once.
+fn expiries(group: &GroupStatus) -> (Vec<String>, Vec<String>) {
+    let (mut expired, mut soon) = (BTreeSet::new(), BTreeSet::new());
+    for report in &group.replicas {
+        for Expiry { what, seconds_left } in report.status.iter().flat_map(|it| &it.expiries) {
+            let subject = match what.as_str() {
+                LICENSE => what.clone(),
+                _ => format!("{what} of {}", report.name),
+            };
+            if *seconds_left <= 0 {
+                expired.insert(format!("{subject} has expired: renew it"));
+            } else if *seconds_left <= EXPIRY_NOTICE_SECONDS {
+                let left = format_duration(seconds_left.unsigned_abs().saturating_mul(1000));
+                soon.insert(format!("{subject} expires in {left}: renew it"));
+            }
+        }
+    }
+    (expired.into_iter().collect(), soon.into_iter().collect())
+}
+
+/// Seconds until the license expires; none if there is no license.
+fn license_seconds_left(group: &GroupStatus) -> Option<i64> {
+    let expiries = group.replicas.iter().flat_map(|it| &it.status).flat_map(|it| &it.expiries);
+    expiries.filter(|it| it.what == LICENSE).map(|it| it.seconds_left).min()
+}
+
+fn license_key_problems(group: &GroupStatus) -> Vec<String> {
+    let statuses = || group.replicas.iter().filter_map(|it| Some((&it.name, it.status.as_ref()?)));
+    let closed: Vec<_> = statuses().filter(|(_, status)| status.license_closed).collect();
+    if !closed.is_empty() && closed.len() == statuses().count() {
+        let text = "no replica can decrypt the license, so heartbeats fail: configure the previous \
+                    data key, or activate the license again";
+        return vec![text.to_owned()];
+    }
+    let problem = |name| {
+        format!(
+            "{name} cannot decrypt the license, so heartbeats fail: set --data-key-file to that of \
+             the other replicas"
+        )
+    };
+    closed.into_iter().map(|(name, _)| problem(name)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use muster_replica::Problem;
+
+    use super::*;
+
+    /// A replica that follows `leader` in term 3, or does not respond.
+    pub(crate) fn report(name: &str, leader: Option<&str>) -> Report {
+        let role = if leader == Some(name) { Role::Leader } else { Role::Follower };
+        let status = leader.map(|leader| ReplicaStatus {
+            id: name.to_owned(),
+            name: name.to_owned(),
+            role: role.into(),
+            leader: leader.to_owned(),
+            term: 3,
+            commit_index: 20_000,
+            applied_index: 20_000,
+            last_index: 20_001,
+            version: "0.1.0".to_owned(),
+            leader_seen_ms: Some(4_000),
+            disk: Disk::Sound.into(),
+            ..ReplicaStatus::default()
+        });
+        Report {
+            id: name.to_owned(),
+            name: name.to_owned(),
+            peer_address: format!("{name}:31659"),
+            voter: true,
+            silence: if status.is_some() { String::new() } else { "no connection".to_owned() },
+            status,
+            ..Report::default()
+        }
+    }
+
+    /// A follower of `a` with a problem.
+    fn report_with(name: &str, problem: Problem) -> Report {
+        let mut report = report(name, Some("a"));
+        let status = report.status.as_mut().unwrap();
+        status.problems = vec![problem.to_string()];
+        status.problem_labels = vec![problem.label().to_owned()];
+        report
+    }
+
+    pub(crate) fn group(replicas: Vec<Report>) -> GroupStatus {
+        GroupStatus { group: "ab".repeat(16), replicas, ..GroupStatus::default() }
+    }
+
+    fn health_and_problems(replicas: Vec<Report>) -> (HealthLevel, Vec<String>) {
+        let health = evaluate(&group(replicas));
+        (health.level(), health.problems)
+    }
+
+    #[test]
+    fn a_group_with_one_leader_is_healthy() {
+        let all = vec![report("a", Some("a")), report("b", Some("a")), report("c", Some("a"))];
+        let health = evaluate(&group(all));
+        assert_eq!(health.level(), HealthLevel::Healthy);
+        assert_eq!(health.leader.as_deref(), Some("a"));
+        assert_eq!((health.quorum, health.tolerated_failures), (2, Some(1)));
+    }
+
+    #[test]
+    fn unreachable_or_lagging_replicas_degrade_the_group() {
+        let with = |third: Report| {
+            health_and_problems(vec![report("a", Some("a")), report("b", Some("a")), third])
+        };
+        let (health, problems) = with(report("c", None));
+        assert_eq!(health, HealthLevel::Degraded);
+        assert_eq!(problems, ["c does not respond: no connection"]);
+        let (health, problems) = with(report("c", Some("x")));
+        assert_eq!(health, HealthLevel::Degraded);
+        assert_eq!(problems, ["c does not follow the leader; last contact: 4s ago"]);
+        let mut late = report("c", Some("a"));
+        late.status.as_mut().unwrap().applied_index = 9_999;
+        assert_eq!(
+            with(late),
+            (HealthLevel::Degraded, vec!["c is 10001 entries behind".to_owned()])
+        );
+        let mut draining = report("c", Some("a"));
+        draining.status.as_mut().unwrap().draining = true;
+        assert_eq!(with(draining).0, HealthLevel::Degraded);
+    }
+
+    #[test]
+    fn a_voter_that_the_leader_does_not_hear_is_no_reserve() {
+        for problem in [Problem::Superseded, Problem::NoMessagesAtLeader(Duration::from_secs(4))] {
+            let third = report_with("c", problem);
+            let health =
+                evaluate(&group(vec![report("a", Some("a")), report("b", Some("a")), third]));
+            assert_eq!(health.level(), HealthLevel::Degraded);
+            assert_eq!((health.responding, health.tolerated_failures()), (3, 0), "{problem}");
+        }
+    }
+
+    #[test]
+    fn problems_that_are_evaluated_for_the_group_are_not_repeated() {
+        for (problem, is_repeated) in [
+            (Problem::Draining, false),
+            (Problem::NoLeader, false),
+            (Problem::Lagging(20_000), false),
+            (Problem::LicenseUndecryptable, false),
+            (Problem::DiskFull, false),
+            (Problem::DiskLow, false),
+            (Problem::DiskStalled, false),
+            (Problem::BackupsFailing, false),
+            (Problem::SecretsUndecryptable(2), true),
+            (Problem::ClockSkew(5_000), true),
+        ] {
+            let expected = Vec::from_iter(is_repeated.then(|| format!("b: {problem}")));
+            assert_eq!(reported_problems(&report_with("b", problem)), expected);
+        }
+    }
+
+    #[test]
+    fn disk_problems_degrade_the_group() {
+        let with = |disk: Disk| {
+            let mut observer = report("b", Some("a"));
+            observer.voter = false;
+            observer.status.as_mut().unwrap().set_disk(disk);
+            health_and_problems(vec![report("a", Some("a")), observer])
+        };
+        assert_eq!(with(Disk::Unspecified).0, HealthLevel::Healthy, "an older release");
+        for (disk, is) in [(Disk::Low, "is low"), (Disk::Full, "is full"), (Disk::Hangs, "hangs")] {
+            let (health, problems) = with(disk);
+            assert_eq!(health, HealthLevel::Degraded);
+            assert!(problems[0].starts_with(&format!("the disk of b {is}")), "{problems:?}");
+        }
+    }
+
+    #[test]
+    fn a_wrong_data_key_degrades_the_group() {
+        let mut other = report("b", Some("a"));
+        other.status.as_mut().unwrap().license_closed = true;
+        let (health, problems) = health_and_problems(vec![report("a", Some("a")), other.clone()]);
+        assert_eq!(health, HealthLevel::Degraded);
+        assert!(problems[0].starts_with("b cannot decrypt the license"), "{problems:?}");
+        // No other replica has the right key.
+        let mut leader = report("a", Some("a"));
+        leader.status.as_mut().unwrap().license_closed = true;
+        let (_, problems) = health_and_problems(vec![leader, other]);
+        assert_eq!(problems.len(), 1, "{problems:?}");
+        assert!(problems[0].contains("activate the license again"), "{problems:?}");
+    }
+
+    #[test]
+    fn expirations_are_notices_first_and_problems_later() {
+        let with = |what: &str, seconds_left| {
+            let replica = |name| {
+                let mut report = report(name, Some("a"));
+                let expiry = Expiry { what: what.to_owned(), seconds_left };
+                report.status.as_mut().unwrap().expiries = vec![expiry];
+                report
+            };
+            let health = evaluate(&group(vec![replica("a"), replica("b")]));
+            (health.level(), health.problems, health.notices)
+        };
+        let day = 24 * 60 * 60;
+        assert_eq!(with("the license", 31 * day), (HealthLevel::Healthy, vec![], vec![]));
+        let (health, problems, notices) = with("the license", 3 * day);
+        assert_eq!((health, problems), (HealthLevel::Healthy, vec![]));
+        assert_eq!(notices, ["the license expires in 3d: renew it"]);
+        let (health, problems, _) = with("the peer certificate", 0);
+        assert_eq!(health, HealthLevel::Degraded);
+        assert_eq!(
+            problems,
+            [
+                "the peer certificate of a has expired: renew it",
+                "the peer certificate of b has expired: renew it"
+            ]
+        );
+    }
+
+    #[test]
+    fn a_restored_group_is_degraded_until_it_is_confirmed() {
+        let mut leader = report("a", Some("a"));
+        leader.status.as_mut().unwrap().quarantined = true;
+        let (health, problems) = health_and_problems(vec![leader]);
+        assert_eq!(health, HealthLevel::Degraded);
+        assert!(problems[0].contains("muster restore status"), "{problems:?}");
+    }
+
+    #[test]
+    fn a_group_without_quorum_is_down() {
+        let (health, problems) =
+            health_and_problems(vec![report("a", Some("a")), report("b", None), report("c", None)]);
+        assert_eq!(health, HealthLevel::Down);
+        assert_eq!(problems[0], "1 of 3 voters respond, 2 are needed for a quorum");
+        let (health, problems) = health_and_problems(vec![
+            report("a", Some("a")),
+            report("b", Some("")),
+            report("c", Some("")),
+        ]);
+        assert_eq!(health, HealthLevel::Down);
+        assert_eq!(problems[0], "no leader is followed by a majority of the voters");
+        // A leader of an older term that has not noticed the election.
+        let mut old = report("c", Some("c"));
+        old.status.as_mut().unwrap().term = 2;
+        let (health, _) =
+            health_and_problems(vec![report("a", Some("a")), report("b", Some("a")), old]);
+        assert_eq!(health, HealthLevel::Degraded);
+    }
+}

@@ -1,0 +1,5 @@
+//! What the API, the console and the command line derive alike from the messages of the API.
+
+pub mod fleet;
+pub mod group_health;
+pub mod management;

@@ -1,0 +1,45 @@
+//! What keeps builds short: the dependencies between the crates, and their features.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+/// One line for each package that cargo would build, with its features.
+fn packages(selection: &[&str]) -> BTreeSet<String> {
+    let output = Command::new(env!("CARGO"))
+        .args(["tree", "--frozen", "--prefix=none", "--format={p} [{f}]"])
+        .args(selection)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8(output.stdout).unwrap();
+    let lines = text.lines().filter(|line| !line.is_empty());
+    lines.map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+#[test]
+fn the_tests_of_one_crate_reuse_all_dependencies_of_the_workspace() {
+    let (all, one) = (packages(&["--workspace"]), packages(&["--package=muster-features"]));
+    let missing: Vec<_> = all.difference(&one).filter(|line| !line.starts_with("muster")).collect();
+    assert!(missing.is_empty(), "add to tests/features/Cargo.toml: {missing:#?}");
+}
+
+#[test]
+fn crates_do_not_depend_on_what_they_need_not_be_compiled_for() {
+    for (package, other) in [
+        ("muster-program", "muster-server "),
+        ("muster-chaos", "muster-server "),
+        ("muster-fuzz", "muster-server "),
+        ("muster-server", "muster-proto "),
+        ("muster-proto", "muster-log "),
+    ] {
+        let used = packages(&["--package", package]);
+        assert!(!used.iter().any(|line| line.starts_with(other)), "{package} depends on {other}");
+    }
+}
+
+#[test]
+fn the_binary_does_not_enable_the_hooks_of_the_simulator() {
+    let used = packages(&["--package=muster", "--edges=no-dev"]);
+    let hooks = used.iter().find(|line| line.starts_with("muster-hooks ")).unwrap();
+    assert!(hooks.ends_with("[]"), "{hooks}");
+}
