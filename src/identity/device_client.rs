@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use muster_base::net::client_tls::{ClientTlsOptions, TrustedRoots};
+use muster_base::net::dial::TrustedCertificates;
 use muster_base::net::http_client::{HttpClient, HttpError, read_body};
 use reqwest::Method;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
@@ -68,8 +69,13 @@ pub struct PendingDevice {
 }
 
 impl DeviceClient {
-    /// `login_url` is from `GetOIDCLogin`: it names the provider, the audience and the scopes.
-    pub fn new(login_url: &str, client_id: &str) -> Result<DeviceClient, DeviceError> {
+    /// `login_url` is from `GetOIDCLogin`: it names the provider, the audience and the scopes. The CAs
+    /// in `trusted` count in addition to those of the system.
+    pub fn new(
+        login_url: &str,
+        client_id: &str,
+        trusted: &TrustedCertificates,
+    ) -> Result<DeviceClient, DeviceError> {
         let url = Url::parse(login_url).map_err(|_| HttpError::InvalidUrl)?;
         let parameter = |name| {
             let found = url.query_pairs().find(|(key, _)| key == name);
@@ -77,7 +83,11 @@ impl DeviceClient {
         };
         let (audience, scope) = (parameter("client_id"), parameter("scope"));
         let base = login_url.split('?').next().and_then(|it| it.strip_suffix("/auth"));
-        let roots = TrustedRoots::load(&[]).map_err(DeviceError::Tls)?;
+        let pem = match trusted {
+            TrustedCertificates::System => "",
+            TrustedCertificates::Pem(pem) | TrustedCertificates::Pinned(pem) => pem,
+        };
+        let roots = TrustedRoots::load(pem.as_bytes()).map_err(DeviceError::Tls)?;
         Ok(DeviceClient {
             http: HttpClient::new(&ClientTlsOptions::with_roots(&roots))
                 .map_err(DeviceError::Tls)?,

@@ -93,6 +93,7 @@ impl ClockReset {
         for lock in &mut records.locks {
             self.adjust_past(&mut lock.locked_us);
             self.adjust_past(&mut lock.unlocked_us);
+            self.adjust_past(&mut lock.id_tokens_ended_us);
             self.adjust_expiry(&mut lock.id_tokens_until_us);
         }
         for user in &mut records.users {

@@ -225,6 +225,8 @@ commands![
     UnlockPassword,
     StartDeviceLogin,
     DenyDeviceLogin,
+    LeaseRefresh,
+    RecordRefusal,
     StartConsoleSession,
     EndConsoleSession,
     EvaluateFleet,

@@ -3,12 +3,14 @@
 //! group's level is raised. The leader raises it with a log entry once all voters support the new
 //! level.
 
-use crate::State;
+use muster_log::{Rejection, RejectionKind};
+
+use crate::{State, rejection};
 
 /// The level of a group whose log has no entry that sets one.
 pub const OLDEST: u32 = 1;
 
-pub const NEWEST: u32 = 3;
+pub const NEWEST: u32 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
@@ -47,6 +49,9 @@ pub enum Feature {
     CentralManagement,
     /// The role `fleetViewer` can be bound.
     FleetViewer,
+    /// Users have accounts, which locks follow and which order their claims. All commands that end
+    /// access use `end_access`.
+    Accounts,
 }
 
 impl Feature {
@@ -68,6 +73,7 @@ impl Feature {
             | Self::CentralManagement
             | Self::FleetViewer
             | Self::SignInRecords => 3,
+            Self::Accounts => 4,
         }
     }
 }
@@ -81,8 +87,20 @@ impl State {
         self.level >= feature.level()
     }
 
+    /// Rejects a command while replicas without its feature may be in the group.
+    pub(crate) fn require(&self, feature: Feature) -> Result<(), Rejection> {
+        if self.has(feature) {
+            return Ok(());
+        }
+        let level = format!("feature level {}", feature.level());
+        Err(rejection::with_subject(RejectionKind::CommandIncomplete, &level))
+    }
+
     /// Raises the feature level; it is never lowered.
     pub fn raise_level(&mut self, level: u32) {
+        if !self.has(Feature::Accounts) && level >= Feature::Accounts.level() {
+            self.identity.keys.note_unrecorded_tokens(self.time);
+        }
         self.level = self.level.max(level);
         if self.has(Feature::FleetMonitoring) {
             self.fleet.monitoring.enable(self.has(Feature::Incidents));

@@ -359,6 +359,24 @@ pub const LOCKS_MAX: usize = 100_000;
 /// Spellings of a locked user that agents get. They find further ones in their cluster.
 pub const LOCK_SPELLINGS_MAX: usize = 16;
 
+/// Accounts of one lock. A person has one for each connector.
+pub const LOCK_ACCOUNTS_MAX: usize = 16;
+
+/// Accounts of all connectors. A further one displaces the one with the oldest login.
+pub const ACCOUNTS_MAX: usize = SESSIONS_MAX;
+
+/// An account is kept this long after its last login, so that a lock finds it after a long leave.
+pub const ACCOUNT_SECONDS: u64 = 400 * 24 * 60 * 60;
+
+/// Addresses of one account. The first one and the newest ones are kept.
+pub const ACCOUNT_ADDRESSES_MAX: usize = 8;
+
+/// Longer than a request to an identity provider and the log entry of its result.
+pub const REFRESH_LEASE_SECONDS: u64 = 15;
+
+/// A cluster whose clock is behind accepts an ID token this long after its expiry.
+pub const CLUSTER_CLOCK_MARGIN_SECONDS: u64 = 5 * 60;
+
 /// Users whose groups are remembered. A further one displaces the user with the oldest login.
 pub const KNOWN_USERS_MAX: usize = 100_000;
 /// The same for their size, as a user can have a thousand groups.

@@ -4,6 +4,7 @@
 use muster_log::RestoreCause;
 
 use crate::State;
+use crate::level::Feature;
 use crate::time::LogTime;
 
 /// Added to the log index, so that no client of the previous group sees a smaller index than
@@ -36,6 +37,9 @@ impl State {
             self.auth.delete_sessions();
             self.identity.delete_sessions();
             self.management.enrollment_tokens.retain(|_| false);
+        }
+        if self.has(Feature::Accounts) {
+            self.identity.keys.note_unrecorded_tokens(self.time);
         }
         self.record_lost_time(backup);
         self.quarantine.start(options.cause, self.time);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::v1::{AccessPolicy, ClusterManagement, DriftKind, PolicyDrift};
+use muster_proto::v1::{AccessPolicy, ClusterManagement, DriftKind, PolicyDrift, UserLock};
 use prost_types::Timestamp;
 
 /// Names and values; a value may be empty. `ago` formats a time in the past.
@@ -68,4 +68,20 @@ pub fn attributes_text(region: &str, tier: &str, labels: &BTreeMap<String, Strin
     let set = [("region", region), ("tier", tier)].into_iter().filter(|it| !it.1.is_empty());
     let all = set.chain(labels.iter().map(|(key, value)| (key.as_str(), value.as_str())));
     all.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
+}
+
+/// What a lock covers besides its address.
+pub fn lock_fields(lock: &UserLock) -> Vec<(&'static str, String)> {
+    let id_tokens = if lock.id_tokens_ended {
+        "refused, if Muster has issued them"
+    } else {
+        "may be accepted: lock the user again once all replicas are upgraded"
+    };
+    let mut fields = vec![
+        ("ID tokens at clusters", id_tokens.to_owned()),
+        ("IDs of accounts", lock.accounts.join(", ")),
+        ("Also revoked", lock.other_names.join(", ")),
+    ];
+    fields.retain(|(_, value)| !value.is_empty());
+    fields
 }

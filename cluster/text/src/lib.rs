@@ -4,6 +4,7 @@
 //! Supports the encodings that editors, shells and secret stores produce. The input may contain
 //! secrets, so errors contain nothing of its content.
 
+pub mod case;
 pub mod csv;
 mod decode;
 pub mod escape;

@@ -13,17 +13,26 @@ use super::record::NewSecrets;
 use crate::AgentCredentials;
 
 impl Manager {
+    /// Stops early when further locks arrive, so that the next round can begin with them.
     pub(super) async fn revoke_tokens(&self) -> Result<(), Status> {
         let (record, started) = (self.record(), self.clock.now());
         let due = record.locks.due();
-        if !due.is_empty() {
-            for subject in due.subjects(self.cluster.users().await?) {
-                self.cluster.revoke_tokens(&subject).await?;
+        let known = if due.is_empty() { Vec::new() } else { self.cluster.users().await? };
+        let (revocations, mut done) = (due.revocations(known), Vec::new());
+        for (user, names) in &revocations {
+            for name in names {
+                self.cluster.revoke_tokens(name).await?;
+            }
+            done.push(*user);
+            if self.record().received.locks != record.received.locks {
+                break;
             }
         }
         self.change(|it| {
-            it.locks.revoked(&due, started);
-            it.applied.locks = record.received.locks;
+            it.locks.revoked(&due.only(&done), started);
+            if done.len() == revocations.len() {
+                it.applied.locks = record.received.locks;
+            }
         })
         .await
     }

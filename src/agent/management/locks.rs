@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use muster_base::runtime::clock;
 use muster_cluster::types::Timestamp;
+use muster_text::case;
 use muster_types::v1::LockChange;
 use serde::{Deserialize, Serialize};
 
@@ -86,6 +87,14 @@ impl Locks {
         self.0.insert(change.user, lock);
     }
 
+    /// Ends the locks from before an unlock, also those that a restore of the server has lost.
+    pub(super) fn lift(&mut self, unlocked: &str, time: prost_types::Timestamp) {
+        for (user, lock) in &mut self.0 {
+            lock.is_unlocked |=
+                case::is_same(user, unlocked) && Some(lock.locked_at_us) < micros(Some(time));
+        }
+    }
+
     pub(super) fn forget_old(&mut self, now: Timestamp) {
         self.0.retain(|_, lock| {
             lock.progress != Progress::Finished
@@ -112,12 +121,38 @@ impl Locks {
         self.0.is_empty()
     }
 
-    /// Every spelling of these users that the server or the cluster knows.
-    pub(super) fn subjects(&self, users_of_cluster: Vec<String>) -> BTreeSet<String> {
-        let is_locked = |user: &String| self.0.contains_key(&user.to_ascii_lowercase());
-        let spellings = self.0.values().flat_map(|lock| &lock.spellings);
-        let of_server = self.0.keys().chain(spellings).cloned();
-        users_of_cluster.into_iter().filter(is_locked).chain(of_server).collect()
+    /// Each lock with the names to revoke, the most urgent first: users whom the cluster knows, and
+    /// of those the newest lock. Only the first revocation includes names that it does not know.
+    pub(super) fn revocations(
+        &self,
+        users_of_cluster: Vec<String>,
+    ) -> Vec<(&str, BTreeSet<String>)> {
+        let mut known: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for user in users_of_cluster {
+            known.entry(case::fold(&user)).or_default().push(user);
+        }
+        let mut by_urgency = BTreeMap::new();
+        for (user, lock) in &self.0 {
+            let of_server = lock.spellings.iter().chain([user]);
+            let of_cluster = of_server.clone().filter_map(|name| known.get(&case::fold(name)));
+            let mut names: BTreeSet<String> = of_cluster.flatten().cloned().collect();
+            let urgency = (names.is_empty(), Reverse((lock.revision, lock.locked_at_us)), user);
+            if lock.progress == Progress::New {
+                names.extend(of_server.cloned());
+            }
+            by_urgency.insert(urgency, (user.as_str(), names));
+        }
+        by_urgency.into_values().collect()
+    }
+
+    /// The locks of these users.
+    pub(super) fn only(&self, users: &[&str]) -> Locks {
+        Locks(
+            users
+                .iter()
+                .filter_map(|user| Some(((*user).to_owned(), self.0.get(*user)?.clone())))
+                .collect(),
+        )
     }
 
     /// The revocation for `applied`, which began at `started`, has succeeded.
@@ -186,6 +221,32 @@ mod tests {
     }
 
     #[test]
+    fn known_users_come_first_and_only_they_are_revoked_again() {
+        let mut locks = Locks::default();
+        for (revision, user) in (1..).zip(["user:bob@x", "user:özlem@x", "user:unknown@x"]) {
+            let change = LockChange { user: user.to_owned(), ..LockChange::default() };
+            locks.receive(change, revision, None, Timestamp(0));
+        }
+        let names = |locks: &Locks| {
+            let known = vec!["user:bob@x".to_owned(), "user:Özlem@x".to_owned()];
+            locks.revocations(known).into_iter().flat_map(|(_, names)| names).collect::<Vec<_>>()
+        };
+        assert_eq!(names(&locks), ["user:Özlem@x", "user:özlem@x", "user:bob@x", "user:unknown@x"]);
+        apply(&mut locks, 0);
+        assert_eq!(names(&locks), ["user:Özlem@x", "user:bob@x"]);
+    }
+
+    #[test]
+    fn an_unlock_ends_only_an_earlier_lock() {
+        let mut locks = Locks::default();
+        receive(&mut locks, 4, false, 0);
+        locks.lift("user:ann@x", time(3));
+        assert_eq!(locks.newest(), ["user:ann@x"]);
+        locks.lift("user:ann@x", time(5));
+        assert_eq!([5, 6].map(|hour| apply(&mut locks, hour)), [true, false]);
+    }
+
+    #[test]
     fn only_finished_locks_are_forgotten() {
         let mut locks = Locks::default();
         receive(&mut locks, 1, false, 0);
@@ -199,7 +260,8 @@ mod tests {
     fn all_spellings_are_revoked() {
         let mut locks = Locks::default();
         receive(&mut locks, 1, false, 0);
-        let subjects = locks.subjects(vec!["user:ANN@X".to_owned(), "user:bob@x".to_owned()]);
+        let (_, subjects) =
+            locks.revocations(vec!["user:ANN@X".to_owned(), "user:bob@x".to_owned()]).remove(0);
         assert_eq!(Vec::from_iter(subjects), ["user:ANN@X", "user:Ann@x", "user:ann@x"]);
     }
 }

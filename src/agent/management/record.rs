@@ -94,6 +94,9 @@ impl ManagementRecord {
         for change in response.locks {
             self.locks.receive(change, self.received.locks, response.time, now);
         }
+        for (user, time) in response.unlocks {
+            self.locks.lift(&user, time);
+        }
         self.locks.forget_old(now);
         for change in response.groups {
             let repeat_until_us = repeat_until_us(change.id_tokens_expire_at, response.time, now);

@@ -11,7 +11,7 @@ use super::Manager;
 use super::record::ManagementRecord;
 use crate::heartbeat::random_fraction;
 
-/// How long a token that a locked user gets with an earlier ID token can be used.
+/// How long a token that a locked user gets by finishing an earlier login can be used.
 const LOCK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a role that was removed in the cluster stays missing.

@@ -23,3 +23,9 @@ pub(crate) mod provider;
 pub(crate) mod replica;
 pub(crate) mod restore;
 pub(crate) mod version;
+
+/// A bare e-mail address names a user.
+fn with_user_prefix(name: String) -> String {
+    let is_address = name.contains('@') && !name.contains(':');
+    if is_address { format!("{}{name}", muster_state::auth::principal::USER_PREFIX) } else { name }
+}

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use muster_state::identity::connector_type::ConnectorType;
 use serde_json::Value;
 
 use super::config_object::ConfigObject;
@@ -14,7 +15,7 @@ use super::interface::{
 use super::restrictions::Restrictions;
 use super::{
     BrowserRequest, CheckReport, ConnectorCallback, ConnectorIdentity, ConnectorLoginRequest,
-    ConnectorOptions, LoginRequirements, TYPES, VerifiedAssertion, limits, with_timeout,
+    ConnectorOptions, LoginRequirements, VerifiedAssertion, constructor, limits, with_timeout,
 };
 
 /// For the rest of a login after the authentication, and for the difference between the clocks.
@@ -44,11 +45,11 @@ impl Connector {
         config: &Value,
         options: &ConnectorOptions,
     ) -> Result<Connector, ConnectorConfigError> {
-        let row = TYPES.iter().find(|(name, _)| *name == kind);
-        let (_, create) = row.ok_or_else(|| ConnectorConfigError::UnknownType(kind.to_owned()))?;
+        let kind = ConnectorType::parse(kind)
+            .ok_or_else(|| ConnectorConfigError::UnknownType(kind.to_owned()))?;
         let mut config = ConfigObject::new(config)?;
         let restrictions = Restrictions::new(kind, &mut config)?;
-        let method = create(&mut config, options)?;
+        let method = constructor(kind)(&mut config, options)?;
         if let LoginMethod::Redirect(connector) = &method
             && let Some(setting) = connector.missing_restriction()
             && restrictions.allows_any_email()
@@ -201,11 +202,18 @@ impl Connector {
     /// Handles the callback and returns the identity of the user.
     pub async fn handle_callback(
         &self,
+        response: ConnectorCallback,
+    ) -> Result<ConnectorIdentity, ConnectorError> {
+        self.restrict(self.identify(response).await?)
+    }
+
+    /// As [`Connector::handle_callback`], but the caller must apply [`Connector::restrict`].
+    pub async fn identify(
+        &self,
         mut response: ConnectorCallback,
     ) -> Result<ConnectorIdentity, ConnectorError> {
         response.requirements.groups |= self.0.restrictions.needs_groups();
-        let identity = with_timeout(self.redirect()?.handle_callback(response)).await?;
-        self.restrict(identity)
+        with_timeout(self.redirect()?.handle_callback(response)).await
     }
 
     /// Refreshes the identity. None if the identity provider no longer knows the user, and

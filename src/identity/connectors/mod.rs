@@ -1,7 +1,8 @@
 //! Connectors, with which the built-in OpenID Connect provider authenticates users at other
 //! identity providers, as in Dex. Independent of Raft and of the HTTP server.
 //!
-//! A type of connector is a module that implements the traits of `interface`, and a row in `TYPES`.
+//! A type of connector is a module that implements the traits of `interface`, and a case of
+//! [`ConnectorType`].
 //! [`Connector`] adds what all types share: restrictions, limits, timeouts and warnings.
 
 mod authproxy;
@@ -26,6 +27,7 @@ use std::time::Duration;
 
 use muster_base::net::client_tls::TrustedRoots;
 use muster_base::runtime::clock::Clock;
+use muster_state::identity::connector_type::ConnectorType;
 
 pub use self::check::{CheckReport, CheckStep};
 use self::config_object::ConfigObject;
@@ -40,27 +42,27 @@ pub use self::interface::{
 pub use self::ldap::{MessageDecoder, MessageError};
 pub use self::restrictions::{drop_reserved_groups, reserved_group_prefix};
 
-/// The supported types of connectors, by their name in Dex.
-const TYPES: &[(&str, Constructor)] = &[
-    ("ldap", ldap::create),
-    ("oidc", oidc::create),
-    ("saml", saml::create),
-    ("samlExperimental", saml::create),
-    ("microsoft", oauth2::microsoft::create),
-    ("google", oauth2::google::create),
-    ("github", oauth2::github::create),
-    ("gitlab", oauth2::gitlab::create),
-    ("oauth", oauth2::generic::create),
-    ("gitea", oauth2::gitea::create),
-    ("bitbucket-cloud", oauth2::bitbucket::create),
-    ("linkedin", oauth2::linkedin::create),
-    ("openshift", oauth2::openshift::create),
-    ("keystone", keystone::create),
-    ("atlassian-crowd", crowd::create),
-    ("authproxy", authproxy::create),
-    ("mockCallback", mock::create_callback),
-    ("mockPassword", mock::create_password),
-];
+fn constructor(kind: ConnectorType) -> Constructor {
+    match kind {
+        ConnectorType::Ldap => ldap::create,
+        ConnectorType::Oidc => oidc::create,
+        ConnectorType::Saml => saml::create,
+        ConnectorType::Microsoft => oauth2::microsoft::create,
+        ConnectorType::Google => oauth2::google::create,
+        ConnectorType::Github => oauth2::github::create,
+        ConnectorType::Gitlab => oauth2::gitlab::create,
+        ConnectorType::Oauth => oauth2::generic::create,
+        ConnectorType::Gitea => oauth2::gitea::create,
+        ConnectorType::Bitbucket => oauth2::bitbucket::create,
+        ConnectorType::Linkedin => oauth2::linkedin::create,
+        ConnectorType::Openshift => oauth2::openshift::create,
+        ConnectorType::Keystone => keystone::create,
+        ConnectorType::Crowd => crowd::create,
+        ConnectorType::Authproxy => authproxy::create,
+        ConnectorType::MockCallback => mock::create_callback,
+        ConnectorType::MockPassword => mock::create_password,
+    }
+}
 
 /// Reads and validates the settings of one type. Makes no network requests.
 type Constructor =

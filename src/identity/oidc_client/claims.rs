@@ -20,6 +20,10 @@ pub struct OidcUser {
     pub expires_at: u64,
     /// When it was issued; 0 if it does not say.
     pub issued_at: u64,
+    /// When the provider gave the claims, in microseconds; 0 if the token does not say.
+    pub claimed_us: u64,
+    /// The claim `sid`; empty if there is none.
+    pub session_id: String,
 }
 
 impl std::fmt::Debug for OidcUser {
@@ -123,10 +127,14 @@ pub(super) fn user_from_claims(
     }
     let groups = groups.map(group_names).transpose()?.unwrap_or_default();
     warn_repeated_group(&groups);
+    let issued_at = claims.get("iat").and_then(Value::as_u64).unwrap_or(0);
+    let claimed_us = claims.get("claims_time_us").and_then(Value::as_u64);
     Ok(OidcUser {
         email: email.to_owned(),
         groups,
-        issued_at: claims.get("iat").and_then(Value::as_u64).unwrap_or(0),
+        issued_at,
+        claimed_us: claimed_us.unwrap_or(issued_at.saturating_mul(1_000_000)),
+        session_id: string_claim(claims, "sid").unwrap_or_default().to_owned(),
         has_groups_overage,
         expires_at: claims.get("exp").and_then(Value::as_u64).unwrap_or(0),
     })

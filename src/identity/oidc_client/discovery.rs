@@ -120,11 +120,12 @@ impl ProviderCache {
         self.discover(&cache_key(configuration)).await
     }
 
-    /// The issuer with its current keys. None if they were requested shortly before.
+    /// The issuer with its current keys. None if `is_limited` and they were requested shortly before.
     pub(super) async fn refresh_keys(
         &self,
         configuration: &OidcConfig,
         old: &RemoteProvider,
+        is_limited: bool,
     ) -> Result<Option<RemoteProvider>, OidcError> {
         let source = cache_key(configuration);
         let _guard = self.request_lock.lock().await;
@@ -134,7 +135,7 @@ impl ProviderCache {
             if provider.keys_requested_at > old.keys_requested_at {
                 return Ok(Some(provider.clone()));
             }
-            if provider.keys_requested_at.elapsed() < KEYS_REFRESH_INTERVAL {
+            if is_limited && provider.keys_requested_at.elapsed() < KEYS_REFRESH_INTERVAL {
                 return Ok(None);
             }
             provider.keys_requested_at = Instant::now();

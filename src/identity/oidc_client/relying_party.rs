@@ -211,7 +211,10 @@ impl RelyingParty {
         if let Some(claims) = first.await? {
             return Ok(claims);
         }
-        let claims = match self.providers.refresh_keys(configuration, &provider).await? {
+        // A lock replaces the keys of the built-in provider at once, and must not fail the next login.
+        let is_limited = matches!(source, TokenSource::Caller) && !configuration.localhost_issuer;
+        let claims = match self.providers.refresh_keys(configuration, &provider, is_limited).await?
+        {
             Some(renewed) => verify_token(configuration, renewed, token, source, now).await?,
             None => None,
         };

@@ -30,8 +30,8 @@ pub struct ConsoleSessions(pub &'static ServerContext);
 pub enum SessionKind<'a> {
     /// For a token that the user has entered.
     Token,
-    /// For a token that was issued for this session.
-    Login,
+    /// For a token that was issued for this session, by a login in this browser session.
+    Login(&'a str),
     /// Can only be exchanged for a session.
     Link { seconds: u64 },
     /// Uses up the link with this secret.
@@ -56,7 +56,9 @@ impl ConsoleSessions {
         let (mut seconds, mut link_id) = (limits::CONSOLE_SESSION_SECONDS, String::new());
         match kind {
             SessionKind::Token => (),
-            SessionKind::Login => session.owns_token = true,
+            SessionKind::Login(id) => {
+                (session.owns_token, session.browser_session_id) = (true, id.to_owned())
+            }
             SessionKind::Link { seconds: own } => (session.is_link, seconds) = (true, own),
             SessionKind::FromLink(link) => link_id = id_of(link),
         }

@@ -28,6 +28,7 @@ use crate::context::ServerContext;
 const VERIFIER_PURPOSE: &str = "verifier of a login";
 /// Length of a `state` parameter.
 const STATE_CHARS: usize = 31;
+const SESSION_ID_CHARS_MAX: usize = 64;
 /// The callback request in the audit log.
 const CALLBACK: &str = "GET /authorization-code/callback";
 /// For the whole callback request.
@@ -174,7 +175,7 @@ impl LoginFlow {
         };
         let (outcome, command) = match user {
             Err(rejection) => (rejection, failed_login(&digest)),
-            Ok(user) => (LoginOutcome::SignedIn, successful_login(&digest, &user)),
+            Ok(user) => (LoginOutcome::SignedIn, successful_login(&state, &digest, &user)),
         };
         match self.store_result(command, deadline).await {
             Ok(()) => Ok(outcome),
@@ -227,6 +228,21 @@ impl LoginFlow {
                 }))
             }
         }
+    }
+
+    /// The browser session in which the login of `state` was finished; empty if there is none.
+    pub async fn browser_session(
+        &self,
+        state: &str,
+        deadline: Instant,
+    ) -> Result<String, CallError> {
+        let current = self.current(deadline).await?;
+        Ok(match &self.login(&current, &state_digest(state)?)?.progress {
+            LoginProgress::SignedIn { groups: Some(claim), .. } => claim.session_id.clone(),
+            LoginProgress::SignedIn { .. } | LoginProgress::Started | LoginProgress::Failed => {
+                String::new()
+            }
+        })
     }
 
     pub(super) fn report_groups_overage(&self, user: &OidcUser, origin: &CallOrigin) {
@@ -284,15 +300,21 @@ pub(super) fn state_digest(state: &str) -> Result<Digest, CallError> {
 }
 
 /// The provider's groups as principals.
-pub(super) fn groups_claim(groups: &[String]) -> GroupsClaim {
-    GroupsClaim { groups: groups.iter().map(|name| format!("{GROUP_PREFIX}{name}")).collect() }
+pub(super) fn groups_claim(state: &State, user: &OidcUser) -> GroupsClaim {
+    let groups = user.groups.iter().map(|name| format!("{GROUP_PREFIX}{name}")).collect();
+    if !state.has(Feature::Accounts) {
+        return GroupsClaim { groups, ..GroupsClaim::default() };
+    }
+    // That of another provider may be longer, and names no session here.
+    let session_id = user.session_id.chars().take(SESSION_ID_CHARS_MAX).collect();
+    GroupsClaim { groups, claimed_us: user.claimed_us, session_id }
 }
 
-fn successful_login(digest: &Digest, user: &OidcUser) -> FinishLogin {
+fn successful_login(state: &State, digest: &Digest, user: &OidcUser) -> FinishLogin {
     FinishLogin {
         login_digest: digest.to_vec().into(),
         subject: format!("{}{}", muster_state::auth::principal::USER_PREFIX, user.email),
-        groups: Some(groups_claim(&user.groups)),
+        groups: Some(groups_claim(state, user)),
     }
 }
 

@@ -79,13 +79,16 @@ impl LoginFlow {
         let command = IssueUserToken {
             subject: format!("{}{}", principal::USER_PREFIX, user.email),
             ttl_seconds: remaining.min(self.0.config.session_lifetime).as_secs(),
-            groups: Some(groups_claim(&user.groups)),
+            groups: Some(groups_claim(&state, &user)),
             id_token_issued_us: if state.has(Feature::RevokedGrants) { issued_us } else { 0 },
             ..IssueUserToken::default()
         };
         match self.issue_token(command, origin, deadline).await {
             Err(CallError::Rejected(it)) if it.kind() == RejectionKind::TokenRevoked => {
-                Err(OidcError::InvalidToken("it was revoked with all tokens of its user").into())
+                Err(OidcError::InvalidToken(
+                    "it was revoked with all tokens of its user or of its session",
+                )
+                .into())
             }
             issued => Ok(issued?),
         }

@@ -66,7 +66,7 @@ impl Provider {
             signed_in_us: micros(verified.identity.authenticated_at),
             session_ends_us: micros(verified.session_expires_at),
             has_groups_overage: verified.identity.has_groups_overage,
-            person: Some(person_record(view, verified.identity, self.data_key()?)?),
+            person: Some(person_record(view, verified.identity, view.now, self.data_key()?)?),
             ends_us: 0,
         };
         let command = AcceptAssertion { assertion: Some(assertion) };

@@ -10,11 +10,17 @@ use sha2::{Digest as _, Sha256};
 use super::scopes::Scopes;
 
 /// The `aud` claim. A single audience is a string, because some libraries accept only that.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Audience {
     One(String),
     Many(Vec<String>),
+}
+
+impl Default for Audience {
+    fn default() -> Audience {
+        Audience::Many(Vec::new())
+    }
 }
 
 impl From<Vec<String>> for Audience {
@@ -102,6 +108,10 @@ pub struct IdTokenClaims {
     /// None if the connector does not report it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auth_time: Option<u64>,
+    /// When the identity provider gave the claims about the user, in microseconds. A session may
+    /// repeat them much later.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub claims_time_us: Option<u64>,
     /// The requesting client, if there are several audiences.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub azp: Option<String>,
@@ -118,12 +128,13 @@ pub struct IdTokenClaims {
     pub user: UserClaims,
 }
 
-/// Claims of an access token (RFC 9068). Its audience is this server.
+/// Claims of an access token (RFC 9068). Its audience is this server, and for a service also the
+/// clients that it has requested.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessTokenClaims {
     pub iss: String,
     pub sub: String,
-    pub aud: String,
+    pub aud: Audience,
     pub client_id: String,
     /// Empty if the token is for the client itself.
     pub connector_id: String,

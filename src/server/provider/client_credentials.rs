@@ -28,11 +28,14 @@ impl Provider {
             return Err(TokenError::InvalidScope);
         }
         let signer = self.wait_for_signer(view, request.deadline).await?;
+        let mut audience = scopes.audience(&client.id);
+        audience.retain(|peer| *peer != client.id);
+        audience.push(view.issuer.text().to_owned());
         let now = self.now();
         let claims = AccessTokenClaims {
             iss: view.issuer.text().to_owned(),
             sub: client.id.clone(),
-            aud: view.issuer.text().to_owned(),
+            aud: audience.into(),
             client_id: client.id.clone(),
             scope: scopes.text(),
             jti: entropy::uuid(),

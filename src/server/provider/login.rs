@@ -8,6 +8,8 @@ use muster_identity::connectors::{
 use muster_log::{BrowserSession, Grant, IssueCode, Person};
 use muster_replica::{CallError, CallOrigin};
 use muster_state::LogTime;
+use muster_state::identity::accounts::AccountRef;
+use muster_state::identity::grants::user_of;
 use muster_state::level::Feature;
 use muster_state::secret::token_digest;
 use tokio::time::Instant;
@@ -19,7 +21,7 @@ use super::authorization_request::{
 use super::connector_cache::drop_groups_of_other_connectors;
 use super::scopes::Scopes;
 use super::transaction::{TRANSACTION_BYTES_MAX, Transaction};
-use super::{Provider, ProviderView, SIGNED_OUT};
+use super::{Provider, ProviderView};
 use crate::actors::audit::LoginProblem;
 
 /// Associated data of encrypted connector data. Part of the stored format.
@@ -90,6 +92,8 @@ pub enum LoginError {
     NoDataKey,
     #[error("this needs feature level 3: upgrade all replicas")]
     UpgradeUnfinished,
+    #[error("the identity provider has not verified the e-mail address")]
+    EmailUnverified,
     #[error(transparent)]
     Connector(#[from] ConnectorError),
     /// The Raft group did not accept the command.
@@ -169,7 +173,7 @@ impl Provider {
             return Err(view.login_required(&request));
         }
         // Otherwise the identity provider's own session would sign the user in again.
-        request.anew |= visitor.session == SIGNED_OUT;
+        request.anew |= view.is_signed_out(&visitor.session);
         let transaction = Transaction::new(request, connector, self.0.server.replica.time());
         self.start_transaction(view, transaction).await
     }
@@ -245,14 +249,14 @@ impl Provider {
         let connector = self.connector(view, login)?;
         let (result, session_end) = if connector.uses_assertions() {
             let (identity, end) = self.fetch_assertion(login, &parameters, visitor).await?;
-            (connector.restrict(identity), end)
+            (Ok(identity), end)
         } else {
             let ConnectorLoginRequest { callback, nonce, verifier, requirements, .. } =
                 connector_login_request(view, login);
             let query = parameters.into_pairs();
             let response =
                 ConnectorCallback { callback, query, proxy_headers, nonce, verifier, requirements };
-            (connector.handle_callback(response).await, None)
+            (connector.identify(response).await, None)
         };
         if result == Err(ConnectorError::CodeRejected) && !login.is_repeated {
             let now = self.0.server.replica.time();
@@ -260,6 +264,7 @@ impl Provider {
             let retry = Transaction { is_repeated: true, ..retry };
             return self.start_transaction(view, retry).await.map(CallbackOutcome::Retry);
         }
+        let result = self.restrict(view, login, &connector, result, visitor).await;
         // The time of the authentication comes from the identity provider, because the user could
         // have removed `prompt` or `max_age` from the URL.
         let mut identity = view.check_denial(&login.request, result)?;
@@ -275,6 +280,27 @@ impl Provider {
         }
         let signed_in = self.complete_login(view, login, (identity, session_end), visitor).await?;
         Ok(CallbackOutcome::SignedIn(signed_in))
+    }
+
+    /// Applies the restrictions of a connector to its result, and records a refusal.
+    async fn restrict(
+        &self,
+        view: &ProviderView,
+        login: &Transaction,
+        connector: &Connector,
+        result: Result<ConnectorIdentity, ConnectorError>,
+        visitor: &Visitor,
+    ) -> Result<ConnectorIdentity, ConnectorError> {
+        if let Err(ConnectorError::Denied(_)) = &result {
+            self.record_refusal_of_browser(view, &login.connector, visitor).await;
+        }
+        let identity = result?;
+        let result = connector.restrict(identity.clone());
+        if let Err(ConnectorError::Denied(_)) = &result {
+            let account = AccountRef { connector: &login.connector, user_id: &identity.user_id };
+            self.record_refusal(view, account, &identity.email, &visitor.origin).await;
+        }
+        result
     }
 
     /// The redirect URI of a connector. None for password connectors.
@@ -301,7 +327,10 @@ impl Provider {
         }
         let connectors = view.state.identity().connectors();
         drop_groups_of_other_connectors(&mut identity, &login.connector, connectors, key);
-        let mut grant = grant_of(view, login, identity, key)?;
+        // A browser can hold back the answer that it carries from the identity provider.
+        let is_direct = self.connector(view, login)?.password_prompt().is_some();
+        let asked = if is_direct { view.now } else { LogTime(login.started_us()) };
+        let mut grant = grant_of(view, login, identity, asked, key)?;
         let (cookie, session) =
             self.renew_session(view, login, &grant, session_end, visitor)?.unzip();
         grant.session_id = session.as_ref().map(|it| it.id.clone()).unwrap_or_default();
@@ -319,6 +348,16 @@ impl Provider {
     ) -> Result<String, LoginError> {
         let request = &login.request;
         view.check_redirect_uri(request)?;
+        if view.lacks_verified_address(&grant) {
+            return Err(LoginError::EmailUnverified);
+        }
+        // The lock learns the account, before its user tries another address.
+        if let Some(person) = grant.person.as_ref().filter(|person| person.email_verified)
+            && view.state.management().locks().is_locked(&user_of(&grant))
+        {
+            self.record_refusal(view, AccountRef::of_grant(&grant), &person.email, &visitor.origin)
+                .await;
+        }
         let (code, digest, user_code) = if let Some(digest) = &request.device_code_digest {
             (String::new(), hex::decode(digest).unwrap_or_default(), request.state.clone())
         } else {
@@ -386,6 +425,7 @@ pub(super) fn grant_of(
     view: &ProviderView,
     login: &Transaction,
     identity: ConnectorIdentity,
+    claimed: LogTime,
     key: &DataKey,
 ) -> Result<Grant, EncryptionError> {
     Ok(Grant {
@@ -394,15 +434,16 @@ pub(super) fn grant_of(
         scopes: Scopes::parse(&login.request.scope).into_texts(),
         nonce: login.request.nonce.clone(),
         signed_in_us: identity.authenticated_at.unwrap_or_default().saturating_mul(1_000_000),
-        person: Some(person_record(view, identity, key)?),
+        person: Some(person_record(view, identity, claimed, key)?),
         session_id: String::new(),
     })
 }
 
-/// The identity as it is stored.
+/// The identity as it is stored. Its claims are not older than `claimed`.
 pub(super) fn person_record(
     view: &ProviderView,
     identity: ConnectorIdentity,
+    claimed: LogTime,
     key: &DataKey,
 ) -> Result<Person, EncryptionError> {
     let connector_data = identity
@@ -421,6 +462,7 @@ pub(super) fn person_record(
         groups: identity.groups,
         memory_sealed: connector_data.unwrap_or_default().into(),
         password_changed_us,
+        claimed_us: if view.state.has(Feature::Accounts) { claimed.0 } else { 0 },
     })
 }
 

@@ -30,6 +30,8 @@ impl Hint {
 pub struct LogoutRequest {
     /// The session that the application has proven to belong to; empty for none.
     pub session_id: String,
+    /// The application; empty if it is unknown.
+    pub client_id: String,
     /// Where the browser goes afterwards.
     pub redirect: Option<String>,
     /// Why there is no redirect. The user can sign out nevertheless.
@@ -46,7 +48,7 @@ pub enum LogoutError {
 impl ProviderView {
     /// Verifies an ID token of this server, which may have expired.
     pub(super) fn verify_hint(&self, token: &str) -> Option<Hint> {
-        let keys = self.state.identity().keys().published();
+        let keys = self.state.identity().keys().all();
         keys::verify_token(token, TokenKind::Id, keys)
             .filter(|it: &Hint| it.iss == self.issuer.text())
     }
@@ -61,8 +63,9 @@ impl ProviderView {
                 return LogoutRequest { error: Some(LogoutError::InvalidHint), ..request };
             };
             hint.client().clone_into(&mut client);
-            request.session_id = hint.sid;
+            self.state.last_session_of_browser(&hint.sid).clone_into(&mut request.session_id);
         }
+        request.client_id.clone_from(&client);
         let uri = parameters.get("post_logout_redirect_uri");
         if uri.is_empty() {
             return request;

@@ -9,7 +9,7 @@
 //! A pending login is stored encrypted in a browser cookie ([`transaction`]), so only authenticated
 //! users write to the Raft log: one entry each for issuing the authorization code, its exchange and
 //! each refresh. Each step may reach another replica. The discovery document and the keys come from
-//! the replica's local state and need no leader.
+//! the replica's local state if there is no leader.
 //!
 //! A login also starts a browser session (`sessions`), with which further applications get their
 //! codes, until it expires or the user signs out ([`logout`], [`backchannel`]).
@@ -27,6 +27,8 @@ pub mod discovery;
 mod introspection;
 mod login;
 pub mod logout;
+mod refresh;
+mod refusals;
 mod revoked_users;
 pub mod scopes;
 mod sessions;
@@ -129,8 +131,8 @@ impl Provider {
         self.view_of(self.0.server.reader.local())
     }
 
-    /// The public keys as a JWK set. Waits until `deadline` for the first key, which the leader
-    /// generates after the issuer is configured.
+    /// The public keys as a JWK set. Waits until `deadline` for a key, which the leader generates
+    /// after the issuer is configured, and after a lock has withdrawn the keys.
     pub async fn keys(&self, deadline: Instant) -> Option<String> {
         loop {
             let keys = self.view().and_then(|view| view.keys());

@@ -1,9 +1,8 @@
 //! Scopes and the audiences that they request.
 
 use muster_log::OidcClient;
+use muster_state::identity::cluster_clients::AUDIENCE_PREFIX;
 
-/// Prefix of scopes that add another client to the audience of the ID token.
-const AUDIENCE_PREFIX: &str = "audience:server:client_id:";
 const OPENID: &str = "openid";
 const SUPPORTED_SCOPES: [&str; 6] =
     [OPENID, "email", "profile", "groups", "offline_access", "federated:id"];

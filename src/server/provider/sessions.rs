@@ -8,6 +8,7 @@ use muster_log::{BrowserSession, Grant, RejectionKind};
 use muster_replica::CallError;
 use muster_state::LogTime;
 use muster_state::identity::grants::{grant_id_of, principal_of};
+use muster_state::level::Feature;
 use muster_state::secret::token_digest;
 
 use super::authorization_request::AuthorizationRequest;
@@ -43,6 +44,12 @@ impl ProviderView {
         self.session_by_id(&session_id(cookie))
     }
 
+    /// Whether the session of a cookie was ended, by its user or by an administrator.
+    pub(super) fn is_signed_out(&self, cookie: &str) -> bool {
+        cookie == SIGNED_OUT
+            || self.state.identity().revoked_grants().contains_session(&session_id(cookie))
+    }
+
     pub fn session_by_id(&self, id: &str) -> Option<&BrowserSession> {
         self.state.identity().sign_ins().sessions.get(id, self.now)
     }
@@ -74,7 +81,8 @@ impl Provider {
     }
 
     /// The cookie and the session of a user who has come from the connector. None without single
-    /// sign-on. The browser's session is continued if it is that of the same user.
+    /// sign-on. The browser's session is continued if it is that of the same user. Otherwise the new
+    /// one remembers it, for the logout.
     pub(super) fn renew_session(
         &self,
         view: &ProviderView,
@@ -123,7 +131,15 @@ impl Provider {
                 .encode(self.data_key()?.encrypt_deterministic(COOKIE_PURPOSE, &login.id)?)
         };
         let id = session_id(&cookie);
-        Ok(Some((cookie, BrowserSession { id, ..session })))
+        let earlier = view
+            .session_to_end(&visitor.session)
+            .filter(|earlier| earlier.id != id && view.state.has(Feature::Accounts));
+        let earlier_ids = earlier
+            .into_iter()
+            .flat_map(|earlier| earlier.earlier_ids.iter().chain([&earlier.id]))
+            .cloned()
+            .collect();
+        Ok(Some((cookie, BrowserSession { id, earlier_ids, ..session })))
     }
 
     /// Issues a code with the browser's session at `connector`, and returns the redirect to the
@@ -143,11 +159,12 @@ impl Provider {
         let Some(session) = session else { return Ok(None) };
         let login = Transaction::new(request.clone(), connector, self.0.server.replica.time());
         let connector = self.connector(view, &login)?;
-        let Some(identity) = self.current_identity(view, session, &connector, request).await?
+        let Some((identity, claimed)) =
+            self.current_identity(view, session, &connector, request).await?
         else {
             return Ok(None);
         };
-        let grant = grant_of(view, &login, identity, self.data_key()?)?;
+        let grant = grant_of(view, &login, identity, claimed, self.data_key()?)?;
         let grant = Grant { session_id: session.id.clone(), ..grant };
         match self.issue_code(view, &login, (grant, None), visitor).await {
             // The session has just ended, or the user's address has changed.
@@ -160,14 +177,15 @@ impl Provider {
         }
     }
 
-    /// The user of a session. A directory is asked each time. None if only a new login can tell.
+    /// The user of a session, and the time of the claims. A directory is asked each time.
+    /// None if only a new login can tell.
     async fn current_identity(
         &self,
         view: &ProviderView,
         session: &BrowserSession,
         connector: &Connector,
         request: &AuthorizationRequest,
-    ) -> Result<Option<ConnectorIdentity>, LoginError> {
+    ) -> Result<Option<(ConnectorIdentity, LogTime)>, LoginError> {
         let (key, needs) = (self.data_key()?, requirements_of_request(request));
         let Ok(known) = connector_identity(session.person.as_ref(), session.signed_in_us, key)
         else {
@@ -181,13 +199,13 @@ impl Provider {
             };
             let connectors = view.state.identity().connectors();
             drop_groups_of_other_connectors(&mut identity, &session.connector_id, connectors, key);
-            return Ok(Some(ConnectorIdentity { authenticated_at, ..identity }));
+            return Ok(Some((ConnectorIdentity { authenticated_at, ..identity }, view.now)));
         }
         let is_old = LogTime(session.confirmed_us).plus_seconds(CONFIRMED_SECONDS) < view.now;
         let needs_refresh_token = needs.offline_access && !connector.uses_assertions();
         let can_redirect = connector.password_prompt().is_none() && !request.is_silent;
         let is_usable = (session.has_groups || !needs.groups)
             && !(can_redirect && (is_old || needs_refresh_token));
-        Ok(is_usable.then_some(known))
+        Ok(is_usable.then_some((known, LogTime(session.confirmed_us))))
     }
 }

@@ -3,15 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_base::secrets::data_key::DataKey;
+use actix::Handler;
 use muster_base::secrets::entropy;
-use muster_identity::connectors::ConnectorError;
 use muster_identity::device_client::DEVICE_CODE_GRANT;
 use muster_identity::keys::{TokenKind, TokenSigner};
 use muster_identity::{keys, pkce, secrets};
-use muster_log::{EndGrant, Grant, Granted, OidcClient, Person, RedeemCode, RefreshGrant};
-use muster_replica::retry::ATTEMPT_TIMEOUT;
-use muster_replica::{CallError, CallOrigin};
+use muster_log::{EndGrant, Granted, OidcClient, RedeemCode};
+use muster_replica::{CallError, CallOrigin, Command};
 use muster_state::identity::clients::is_public;
 use muster_state::limits;
 use muster_state::secret::token_digest;
@@ -20,17 +18,18 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use super::authorization_request::Parameters;
-use super::claims::{AccessTokenClaims, IdTokenClaims, UserClaims, token_hash};
-use super::connector_cache::drop_groups_of_other_connectors;
+use super::claims::{AccessTokenClaims, Audience, IdTokenClaims, UserClaims, token_hash};
 use super::scopes::Scopes;
 use super::subject::subject;
 use super::transaction::{decode_refresh_token, encode_refresh_token};
-use super::{Provider, ProviderView, client_auth, login};
+use super::{Provider, ProviderView, client_auth};
+use crate::actors::identity::IdentityActor;
+use crate::context::mailbox::Request;
 
 /// Default lifetime of the refresh tokens of one login, including rotated ones.
 const REFRESH_LIFETIME: Duration = Duration::from_hours(48);
 /// Random ID of a code exchange, by which its retries are recognized.
-const ATTEMPT_BYTES: usize = 16;
+pub(super) const ATTEMPT_BYTES: usize = 16;
 /// Parameters that may occur only once.
 const UNIQUE_PARAMETERS: [&str; 10] = [
     "device_code",
@@ -116,7 +115,7 @@ const ACCESS_TOKEN_GROUPS_BYTES_MAX: usize = 1024;
 /// Lifetime of an access token whose groups are only in the record of the authorization code.
 const ACCESS_WITHOUT_GROUPS_SECONDS: u64 =
     limits::CODE_RETENTION_SECONDS - limits::CODE_VALID_SECONDS;
-const INVALID_GRANT: &str =
+pub(super) const INVALID_GRANT: &str =
     "the code or refresh token is unknown, expired, revoked or already used";
 const REUSED_GRANT: &str =
     "the code or refresh token was used twice, so all tokens of this login are revoked";
@@ -184,9 +183,9 @@ impl Provider {
         view: &ProviderView,
         token: &str,
     ) -> Option<AccessTokenClaims> {
-        let keys = view.state.identity().keys().published();
+        let keys = view.state.identity().keys().all();
         let claims: Option<AccessTokenClaims> = keys::verify_token(token, TokenKind::Access, keys);
-        let keys = view.state.identity().keys().published();
+        let keys = view.state.identity().keys().all();
         let claims =
             claims.or_else(|| keys::verify_token(token, TokenKind::AccessWithoutGroups, keys))?;
         (claims.iss == view.issuer.text() && self.now() < claims.exp).then_some(claims)
@@ -253,9 +252,7 @@ impl Provider {
                 "code_verifier must have 43 to 128 unreserved characters",
             ))?,
         };
-        let signer = self.wait_for_signer(view, request.deadline).await?;
         self.wait_after_revocation(view, grant).await;
-        let now = self.now();
         let attempt_bytes = entropy::bytes::<ATTEMPT_BYTES>().to_vec();
         let scopes = Scopes::stored(&grant.scopes);
         // No refresh token if the connector cannot refresh the identity.
@@ -270,89 +267,37 @@ impl Provider {
             attempt: attempt_bytes.into(),
             refresh_seconds,
         };
-        let granted = self.execute(command, request.origin, request.deadline);
-        let granted = granted.await?.ok_or(TokenError::InvalidGrant(REUSED_GRANT))?;
-        self.sign_tokens(view, &signer, granted, &scopes, Some(code), now)
+        self.grant_tokens(view, command, request, &scopes, Some(code)).await
     }
 
-    async fn refresh_tokens(
+    /// Executes an idempotent command that returns a grant, and signs its tokens with the key from before
+    /// that command. So a later lock of the user withdraws this key.
+    pub(super) async fn grant_tokens<C>(
         &self,
         view: &ProviderView,
-        client: &OidcClient,
+        command: C,
         request: &TokenRequest<'_>,
-    ) -> Result<TokenResponse, TokenError> {
-        let not_good = TokenError::InvalidGrant(INVALID_GRANT);
-        let key = self.0.server.data_key().ok_or(TokenError::Unavailable)?;
-        let (grant_id, generation) =
-            decode_refresh_token(request.form.get("refresh_token"), key).ok_or(not_good)?;
-        let now = self.0.server.now();
-        let family = view.state.identity().refresh_tokens().get(&grant_id, now);
-        let grant = family.and_then(|it| it.grant.as_ref()).ok_or(not_good)?;
-        if grant.client_id != client.id {
-            return Err(not_good);
-        }
-        let granted = Scopes::stored(&grant.scopes);
-        let scopes = match request.form.get("scope") {
-            "" => granted.clone(),
-            requested => Scopes::parse(requested),
-        };
-        if !scopes.is_subset_of(&granted) {
-            return Err(TokenError::InvalidScope);
-        }
-        let signer = self.wait_for_signer(view, request.deadline).await?;
-        // For a reused token, the state returns the result of its first use or revokes the grant.
-        let is_used = family.is_some_and(|it| generation < it.generation);
-        let person =
-            if is_used { None } else { Some(self.refresh_identity(view, grant, key).await?) };
-        let client_id = client.id.clone();
-        let now = self.now();
-        let command = RefreshGrant { grant_id, generation, client_id, person };
-        // The identity provider may have replaced its own refresh token, so the new one must be
-        // stored even if the deadline has almost passed.
-        let deadline = request.deadline.max(Instant::now() + ATTEMPT_TIMEOUT);
-        let granted = self.execute(command, request.origin, deadline);
-        let granted = granted.await?.ok_or(TokenError::InvalidGrant(REUSED_GRANT))?;
-        self.sign_tokens(view, &signer, granted, &scopes, None, now)
-    }
-
-    /// Refreshes the identity with the connector. If the user is unknown or denied, the grant is
-    /// kept: otherwise a short misconfiguration would sign all users out.
-    async fn refresh_identity(
-        &self,
-        view: &ProviderView,
-        grant: &Grant,
-        key: &DataKey,
-    ) -> Result<Person, TokenError> {
-        let record = view.state.identity().connectors().get(&grant.connector_id);
-        let record = record.ok_or(TokenError::InvalidGrant("the connector was deleted"))?;
-        let connector =
-            self.0.connectors.open(record, key).map_err(|error| refresh_error(&error))?;
-        let identity = login::connector_identity(grant.person.as_ref(), grant.signed_in_us, key)
-            .map_err(|_| TokenError::Unavailable)?;
-        let requirements = login::requirements_of_scopes(&Scopes::stored(&grant.scopes));
-        match connector.refresh(identity, requirements).await {
-            Ok(Some(mut refreshed)) => {
-                let connectors = view.state.identity().connectors();
-                drop_groups_of_other_connectors(
-                    &mut refreshed,
-                    &grant.connector_id,
-                    connectors,
-                    key,
-                );
-                login::person_record(view, refreshed, key).map_err(|_| TokenError::Unavailable)
+        scopes: &Scopes,
+        code: Option<&str>,
+    ) -> Result<TokenResponse, TokenError>
+    where
+        C: Command<Reply = Option<Granted>> + Clone + Send + 'static,
+        IdentityActor: Handler<Request<C, C::Reply>>,
+    {
+        let mut signer = self.wait_for_signer(view, request.deadline).await?;
+        loop {
+            let now = self.now();
+            let granted = self.execute(command.clone(), request.origin, request.deadline);
+            let granted = granted.await?.ok_or(TokenError::InvalidGrant(REUSED_GRANT))?;
+            let after = self.view().ok_or(TokenError::Unavailable)?;
+            if after.state.identity().keys().published().any(|key| key.kid == signer.kid()) {
+                return self.sign_tokens(view, &signer, granted, scopes, code, now);
             }
-            Ok(None)
-            | Err(
-                ConnectorError::Denied(_)
-                | ConnectorError::PasswordExpired
-                | ConnectorError::AccountExpired,
-            ) => Err(TokenError::InvalidGrant("the identity provider no longer accepts this user")),
-            Err(error) => Err(refresh_error(&error)),
+            signer = self.wait_for_signer(&after, request.deadline).await?;
         }
     }
 
-    /// The signing key. Waits until `deadline` for the first one, which is generated after the
-    /// issuer is configured.
+    /// The signing key. Waits until `deadline` if the leader has yet to generate it.
     pub(super) async fn wait_for_signer(
         &self,
         view: &ProviderView,
@@ -384,6 +329,9 @@ impl Provider {
                 "a requested audience no longer trusts this client",
             ));
         }
+        if view.lacks_verified_address(&grant) {
+            return Err(TokenError::InvalidGrant("the e-mail address of the user is not verified"));
+        }
         let principal =
             if scopes.has("email") { String::new() } else { self.encrypt_principal(&grant)? };
         let person = grant.person.unwrap_or_default();
@@ -402,7 +350,7 @@ impl Provider {
         let access = AccessTokenClaims {
             iss: view.issuer.text().to_owned(),
             sub: sub.clone(),
-            aud: view.issuer.text().to_owned(),
+            aud: Audience::One(view.issuer.text().to_owned()),
             client_id: grant.client_id.clone(),
             connector_id: grant.connector_id.clone(),
             scope: scopes.text(),
@@ -423,6 +371,7 @@ impl Provider {
             exp: now.saturating_add(id_lifetime(view).as_secs()),
             iat: now,
             auth_time: Some((grant.signed_in_us / 1_000_000).min(now)).filter(|time| *time > 0),
+            claims_time_us: Some(person.claimed_us).filter(|time| *time > 0),
             nonce: grant.nonce,
             sid: grant.session_id,
             at_hash: token_hash(&access_token),
@@ -458,11 +407,6 @@ pub(super) fn grant_id_of(claims: &AccessTokenClaims) -> &str {
 
 pub(super) fn signing_error(error: keys::SigningKeyError) -> TokenError {
     tracing::error!(%error, "cannot sign a token");
-    TokenError::Unavailable
-}
-
-fn refresh_error(error: &ConnectorError) -> TokenError {
-    tracing::warn!(%error, "token refresh failed, the client should retry");
     TokenError::Unavailable
 }
 

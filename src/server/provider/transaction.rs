@@ -52,6 +52,11 @@ impl Transaction {
         }
     }
 
+    /// In microseconds since the Unix epoch.
+    pub fn started_us(&self) -> u64 {
+        self.expires.saturating_sub(LIFETIME)
+    }
+
     pub fn encrypt(&self, key: &DataKey) -> Result<String, EncryptionError> {
         let text = serde_json::to_string(self).map_err(|_| EncryptionError::EncryptionFailed)?;
         Ok(URL_SAFE_NO_PAD.encode(key.encrypt(PURPOSE, &text)?))

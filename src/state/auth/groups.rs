@@ -19,7 +19,8 @@ pub struct GroupMemberships {
     by_principal: OrdMap<Arc<str>, OrdMap<Arc<str>, MembershipSource>>,
     members: OrdMap<Arc<str>, OrdSet<Arc<str>>>,
     memberships: usize,
-    /// When a groups claim last removed a group of a principal.
+    /// The time of the newest groups claim of a principal; below feature level 4, of the last one that
+    /// removed a group.
     pub(super) claims_reduced: OrdMap<Arc<str>, LogTime>,
 }
 
@@ -218,7 +219,22 @@ fn groups_changed<'a>(
 
 pub(super) fn check_claim(groups: &GroupMemberships, claim: &GroupsClaim) -> Result<(), Rejection> {
     check_groups(&claim.groups)?;
+    limits::check_size("session", claim.session_id.len(), limits::PRINCIPAL_BYTES_MAX)?;
     groups.check_capacity(claim.groups.len() + 1)
+}
+
+/// Applies a claim that the provider gave at `time`, unless a newer one was applied.
+pub(super) fn apply_newest_claim(
+    groups: &mut GroupMemberships,
+    principal: &str,
+    claim: &GroupsClaim,
+    time: LogTime,
+) {
+    if groups.claims_reduced.get(principal).is_none_or(|newest| *newest <= time) {
+        groups.add_principal(principal);
+        groups.claims_reduced.insert(Arc::from(principal), time);
+        apply_claim(groups, principal, claim, None);
+    }
 }
 
 /// Replaces the memberships of the previous claim. Those set by administrators stay.

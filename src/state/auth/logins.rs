@@ -102,9 +102,17 @@ impl OidcLogins {
         }
     }
 
+    /// The users of the finished logins whose token is not issued yet.
+    pub(crate) fn finished_subjects(&self) -> impl Iterator<Item = &str> {
+        self.by_digest.values().filter_map(|login| match &login.progress {
+            LoginProgress::SignedIn { subject, .. } => Some(subject.as_str()),
+            LoginProgress::Started | LoginProgress::Failed => None,
+        })
+    }
+
     /// Fails the finished logins of a user whose token is not issued yet. Reads at most
     /// [`limits::LOGINS_MAX`] logins.
-    pub(super) fn fail_finished(&mut self, user: &str) {
+    pub(crate) fn fail_finished(&mut self, user: &str) {
         let finished = self.by_digest.iter().filter(|(_, login)| {
             matches!(&login.progress, LoginProgress::SignedIn { subject, .. } if subject == user)
         });

@@ -34,6 +34,7 @@ use self::unused_root_token::UnusedRoot;
 use crate::access::AccessRule;
 use crate::access::AccessRule::{Internal, Open, Permission, Token};
 use crate::command::{DONE, ReplicatedCommand, without_credentials};
+use crate::identity::end_access::Scope;
 use crate::level::Feature;
 use crate::names::check_principal_visible;
 use crate::secret::Digest;
@@ -247,6 +248,7 @@ impl ReplicatedCommand for IssueUserToken {
         let enterprise_state = state.enterprise.state(state.time);
         let at = state.entry();
         let orders_claims = state.has(Feature::RevokedGrants);
+        let has_accounts = state.has(Feature::Accounts);
         let auth = &mut state.auth;
         auth.require_on()?;
         principal::check(&self.subject)?;
@@ -276,6 +278,9 @@ impl ReplicatedCommand for IssueUserToken {
         }
         auth.require_enterprise(&self.subject, enterprise_state)?;
         if let Some(claim) = &claim {
+            if state.identity.revoked_grants().contains_session(&claim.session_id) {
+                return Err(rejection::new(RejectionKind::TokenRevoked));
+            }
             groups::check_claim(&auth.groups, claim)?;
         }
         if self.ttl_seconds == 0 {
@@ -288,12 +293,21 @@ impl ReplicatedCommand for IssueUserToken {
         auth.tokens.insert(digest, &self.subject, expires, at.index);
         if let Some(claim) = &claim {
             let time = if issued.0 > 0 { issued.min(at.time) } else { at.time };
-            groups::apply_claim(
-                &mut auth.groups,
-                &self.subject,
-                claim,
-                orders_claims.then_some(time),
-            );
+            if has_accounts {
+                let time = if claim.claimed_us > 0 {
+                    LogTime(claim.claimed_us).min(at.time)
+                } else {
+                    time
+                };
+                groups::apply_newest_claim(&mut auth.groups, &self.subject, claim, time);
+            } else {
+                groups::apply_claim(
+                    &mut auth.groups,
+                    &self.subject,
+                    claim,
+                    orders_claims.then_some(time),
+                );
+            }
         }
         if let Some(digest) = &login {
             auth.logins.remove(digest);
@@ -382,11 +396,14 @@ impl ReplicatedCommand for RevokeTokensOf {
         let number =
             auth.tokens.revoke_subject(&self.subject, at.index, deleted_at_once(self.at_once));
         let mut grants = TokensRemoved::default();
-        if ends_grants {
-            auth.logins.fail_finished(&self.subject);
+        if ends_grants && state.has(Feature::Accounts) {
+            let ended = state.end_access(Scope::AllSessions(&state.find_user(&self.subject)));
+            (grants.number, grants.refresh_tokens) = (ended.tokens, ended.refresh_tokens);
+        } else if ends_grants {
+            state.auth.logins.fail_finished(&self.subject);
             grants = state.identity.revoke_user(&self.subject, at.time);
         }
-        Ok(reply::Kind::TokensRemoved(TokensRemoved { number, ..grants }))
+        Ok(reply::Kind::TokensRemoved(TokensRemoved { number: number + grants.number, ..grants }))
     }
 }
 

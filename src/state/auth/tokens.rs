@@ -257,7 +257,7 @@ impl AuthTokens {
 
     /// Revokes all tokens of a subject that were issued before an index, and returns their number.
     /// `at_once` of them are deleted now (0 = all), the remaining ones later.
-    pub(super) fn revoke_subject(&mut self, subject: &str, before: u64, at_once: usize) -> u64 {
+    pub(crate) fn revoke_subject(&mut self, subject: &str, before: u64, at_once: usize) -> u64 {
         let Some((subject, count)) = self.unrevoked_counts.remove_with_key(subject) else {
             return 0;
         };

@@ -268,7 +268,7 @@ impl ReplicatedCommand for DeleteClient {
         clients.public.remove(self.id.as_str());
         state.management.clusters.unlink(&self.id);
         if state.has(Feature::SignInRecords) {
-            state.identity.delete_orphans(state.time);
+            state.end_orphans();
         }
         Ok(DONE)
     }

@@ -4,6 +4,7 @@ use imbl::{OrdMap, OrdSet};
 use muster_log::{CodeRecord, Grant, IssueCode, Rejection, RejectionKind, reply};
 use prost::Message as _;
 
+use super::accounts::AccountRef;
 use super::grants::{grant_id_of, user_of};
 use super::sign_ins::require_feature;
 use crate::access::AccessRule;
@@ -59,6 +60,11 @@ impl AuthorizationCodes {
     pub(super) fn set(&mut self, digest: Digest, code: CodeRecord) {
         self.by_issue_time.insert((LogTime(code.issued_us), digest));
         self.by_digest.insert(digest, Arc::new(code));
+    }
+
+    /// The grants of all codes, with their IDs.
+    pub(super) fn grants(&self) -> impl Iterator<Item = (String, &Option<Grant>)> {
+        self.by_digest.iter().map(|(digest, code)| (grant_id_of(digest), &code.grant))
     }
 
     pub(super) fn records(&self) -> impl Iterator<Item = CodeRecord> {
@@ -126,13 +132,19 @@ impl ReplicatedCommand for IssueCode {
             require_feature(state)?;
         }
         let now = state.time;
-        let identity = &mut state.identity;
+        let identity = &state.identity;
         let digest = secret::read("code_digest", &self.code_digest)?;
         let grant = self.grant.as_ref();
         let grant = grant
             .ok_or_else(|| rejection::with_subject(RejectionKind::CommandIncomplete, "grant"))?;
         check(grant)?;
         state.management.locks().require_unlocked(&user_of(grant))?;
+        if state.management.locks().is_account_locked(AccountRef::of_grant(grant)) {
+            return Err(rejection::new(RejectionKind::UserLocked));
+        }
+        let is_new_login = grant.session_id.is_empty() || self.session.is_some();
+        let was_asked = is_new_login || state.refresh_asks_provider(grant);
+        state.check_claims(grant, was_asked)?;
         let invalid = || rejection::with_subject(RejectionKind::GrantInvalid, "login");
         if !identity.has_client_and_connector(grant) {
             return Err(invalid());
@@ -152,7 +164,7 @@ impl ReplicatedCommand for IssueCode {
         }
         let login = (grant, grant_id_of(&digest));
         let session = identity.session_after_login(login, self.session.as_deref(), now)?;
-        let codes = &mut identity.codes;
+        let codes = &mut state.identity.codes;
         if codes.len() >= limits::CODES_MAX {
             codes.delete_expired(now);
         }
@@ -160,6 +172,8 @@ impl ReplicatedCommand for IssueCode {
             return Err(rejection::too_many("logins", limits::CODES_MAX));
         }
 
+        let mut grant = grant.clone();
+        state.order_claims(&mut grant, was_asked);
         let code = CodeRecord {
             digest: self.code_digest.clone(),
             grant: Some(grant.clone()),
@@ -168,13 +182,13 @@ impl ReplicatedCommand for IssueCode {
             issued_us: now.0,
             ..CodeRecord::default()
         };
-        codes.set(digest, code);
+        state.identity.codes.set(digest, code);
         if let Some(session) = session {
-            identity.sign_ins.sessions.set(session);
+            state.store_session(session);
         }
-        identity.sign_ins.device_logins.remove(&self.user_code);
-        identity.clients.record_login(&grant.client_id);
-        state.record_user(grant, grant.session_id.is_empty() || self.session.is_some());
+        state.identity.sign_ins.device_logins.remove(&self.user_code);
+        state.identity.clients.record_login(&grant.client_id);
+        state.record_user(&grant, was_asked);
         Ok(DONE)
     }
 }

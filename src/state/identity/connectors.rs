@@ -192,7 +192,7 @@ impl ReplicatedCommand for DeleteConnector {
 
         connectors.by_id.remove(self.id.as_str());
         if state.has(Feature::SignInRecords) {
-            state.identity.delete_orphans(state.time);
+            state.end_orphans();
         }
         Ok(DONE)
     }

@@ -46,6 +46,9 @@ impl ReplicatedCommand for StartConsoleSession {
         require_feature(state)?;
         let session = self.session.clone().unwrap_or_default();
         limits::check_size("token", session.encoded_len(), limits::TEXT_BYTES_MAX)?;
+        if state.identity.revoked_grants.contains_session(&session.browser_session_id) {
+            return Err(rejection::new(RejectionKind::LoginUnknown));
+        }
         let sessions = &mut state.identity.sign_ins.console_sessions;
         if sessions.get(&session.id, state.time).is_some() {
             return Ok(DONE);

@@ -1,11 +1,13 @@
 //! Grants: started with an authorization code, extended with refresh tokens, and revoked when a
 //! code or refresh token is reused, or with all tokens of their user.
 
+use bytes::Bytes;
 use muster_log::{
-    CodeRecord, EndGrant, ForgetGrants, Grant, GrantEnded, Granted, Person, RedeemCode,
-    RefreshGrant, RefreshRecord, Rejection, RejectionKind, reply,
+    CodeRecord, EndGrant, ForgetGrants, Grant, GrantEnded, Granted, LeaseRefresh, Person,
+    RedeemCode, RefreshGrant, RefreshRecord, Rejection, RejectionKind, reply,
 };
 
+use super::accounts::AccountRef;
 use super::{clients, codes};
 use crate::access::AccessRule;
 use crate::auth::principal::{Principal, USER_PREFIX};
@@ -59,21 +61,27 @@ impl ReplicatedCommand for RedeemCode {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let now = state.time;
+        let has_accounts = state.has(Feature::Accounts);
         let identity = &mut state.identity;
         let digest = secret::read("code_digest", &self.code_digest)?;
         let id = grant_id_of(&digest);
         let code =
             identity.codes.get(&digest).filter(|code| belongs_to_client(code, &self.client_id));
-        let code = code.ok_or_else(|| grant_invalid("code"))?.clone();
+        let mut code = code.ok_or_else(|| grant_invalid("code"))?.clone();
         let issued = LogTime(code.issued_us);
         let locks = state.management.locks();
         let user = code.grant.as_ref().map(user_of).unwrap_or_default();
-        if identity.revoked_grants.covers(&user, issued) || locks.covers(&user, issued) {
+        let is_locked = code
+            .grant
+            .as_ref()
+            .is_some_and(|grant| locks.is_account_locked(AccountRef::of_grant(grant)));
+        if is_locked || identity.revoked_grants.covers(&user, issued) || locks.covers(&user, issued)
+        {
             return Err(grant_invalid("code"));
         }
         if !code.attempt.is_empty() {
             if code.attempt == self.attempt {
-                return Ok(granted_reply(&code, id));
+                return Ok(granted_reply(state, &code, id));
             }
             identity.revoke_grant(&id, now);
             return Ok(reply::Kind::GrantEnded(GrantEnded {}));
@@ -84,7 +92,7 @@ impl ReplicatedCommand for RedeemCode {
         let is_known =
             code.grant.as_ref().is_some_and(|grant| identity.has_client_and_connector(grant));
         let has_session = code.grant.as_ref().is_some_and(|grant| !grant.session_id.is_empty());
-        let is_signed_out = has_session && identity.revoked_grants.contains(&id);
+        let is_signed_out = (has_session || has_accounts) && identity.revoked_grants.contains(&id);
         if !codes::is_redeemable(&code, now) || !is_known || is_signed_out {
             return Err(grant_invalid("code"));
         }
@@ -96,6 +104,10 @@ impl ReplicatedCommand for RedeemCode {
             return Err(grant_invalid("code_verifier"));
         }
 
+        if let Some(grant) = &mut code.grant {
+            state.order_claims(grant, false);
+        }
+        let identity = &mut state.identity;
         if identity.refresh_tokens.len() >= limits::REFRESH_TOKENS_MAX {
             identity.refresh_tokens.delete_expired(now);
         }
@@ -111,12 +123,13 @@ impl ReplicatedCommand for RedeemCode {
                 rotated_us: now.0,
                 created_us: now.0,
                 ends_us: now.plus_seconds(self.refresh_seconds).0,
+                ..RefreshRecord::default()
             });
         }
         let code =
             CodeRecord { attempt: self.attempt.clone(), redeemed_us: now.0, has_refresh, ..code };
-        let reply = granted_reply(&code, id);
-        identity.codes.set(digest, code);
+        let reply = granted_reply(state, &code, id);
+        state.identity.codes.set(digest, code);
         Ok(reply)
     }
 }
@@ -125,7 +138,10 @@ fn belongs_to_client(code: &CodeRecord, client: &str) -> bool {
     code.grant.as_ref().is_some_and(|grant| grant.client_id == client)
 }
 
-fn granted_reply(code: &CodeRecord, grant_id: String) -> reply::Kind {
+fn granted_reply(state: &mut State, code: &CodeRecord, grant_id: String) -> reply::Kind {
+    if let Some(grant) = &code.grant {
+        state.record_id_token(grant);
+    }
     let generation = u64::from(code.has_refresh);
     reply::Kind::Granted(Granted { grant: code.grant.clone(), grant_id, generation })
 }
@@ -166,6 +182,7 @@ impl ReplicatedCommand for RefreshGrant {
         let (user, created) = (user_of(&grant), LogTime(family.created_us));
         if identity.revoked_grants.covers(&user, created)
             || state.management.locks().covers(&user, created)
+            || state.management.locks().is_account_locked(AccountRef::of_grant(&grant))
         {
             return Err(grant_invalid("refresh_token"));
         }
@@ -176,19 +193,55 @@ impl ReplicatedCommand for RefreshGrant {
             return Ok(reply::Kind::GrantEnded(GrantEnded {}));
         }
 
+        let was_asked = self.person.is_some() && state.refresh_asks_provider(&grant);
+        state.check_claims(&grant, was_asked || is_one_behind)?;
+
+        state.order_claims(&mut grant, was_asked);
+        state.record_id_token(&grant);
         if !is_one_behind {
+            (family.lease, family.lease_ends_us) = (Bytes::new(), 0);
             // After a restore, the state may be older than the tokens that were issued.
             family.generation = self.generation.saturating_add(1);
             family.rotated_us = now.0;
         }
         family.grant = Some(grant.clone());
         let generation = family.generation;
-        identity.refresh_tokens.set(family);
+        state.identity.refresh_tokens.set(family);
         if self.person.is_some() {
-            state.record_user(&grant, false);
+            state.record_user(&grant, was_asked);
         }
         let reply = Granted { grant: Some(grant), grant_id: self.grant_id.clone(), generation };
         Ok(reply::Kind::Granted(reply))
+    }
+}
+
+/// Identity providers may accept each of their own refresh tokens only once, and end the login at a
+/// second use.
+impl ReplicatedCommand for LeaseRefresh {
+    const ACCESS: AccessRule = AccessRule::Internal;
+
+    /// The refresh is audited itself.
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        None
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::Accounts)?;
+        limits::check_size("attempt", self.attempt.len(), ID_BYTES)?;
+        let (families, now) = (&mut state.identity.refresh_tokens, state.time);
+        let family = families.get(&self.grant_id, now).filter(|family| {
+            family.generation <= self.generation
+                && (family.lease == self.attempt || family.lease_ends_us <= now.0)
+        });
+        let family = family.ok_or_else(|| grant_invalid("refresh_token"))?.clone();
+
+        let (lease, lease_ends_us) = if self.release {
+            (Bytes::new(), 0)
+        } else {
+            (self.attempt.clone(), now.plus_seconds(limits::REFRESH_LEASE_SECONDS).0)
+        };
+        families.set(RefreshRecord { lease, lease_ends_us, ..family });
+        Ok(DONE)
     }
 }
 

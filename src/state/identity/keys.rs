@@ -1,5 +1,5 @@
 //! Signing keys. A key is published before it signs, and stays published until all tokens that it
-//! signed have expired.
+//! signed have expired, unless a lock withdraws it.
 
 use std::sync::Arc;
 
@@ -21,6 +21,10 @@ pub struct SigningKeys {
     next: Option<PublishedKey>,
     /// Ordered by expiry.
     retired: Vec<RetiredSigningKey>,
+    /// When a lock last withdrew the keys.
+    withdrawn: LogTime,
+    /// Until then, the published keys may have signed ID tokens of which no account has a record.
+    unrecorded_until: LogTime,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -34,6 +38,7 @@ struct PublishedKey {
 struct RetiredSigningKey {
     key: Arc<SigningKey>,
     until: LogTime,
+    is_withdrawn: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +50,7 @@ pub enum KeyRotationStep {
 }
 
 impl SigningKeys {
-    /// The key that signs; none before the first key is published.
+    /// The key that signs; none until the first key, or the successor of a withdrawn one, is published.
     pub fn current(&self) -> Option<&SigningKey> {
         self.current.as_ref().map(|it| it.key.as_ref())
     }
@@ -55,8 +60,18 @@ impl SigningKeys {
         self.next.as_ref().map(|it| it.key.as_ref())
     }
 
-    /// All keys for verification: the current one first, then the next one and the retired ones.
+    /// The keys with which clusters and applications verify: the current one first, then the next one
+    /// and the retired ones.
     pub fn published(&self) -> impl Iterator<Item = &SigningKey> {
+        let retired = self.retired.iter().filter(|retired| !retired.is_withdrawn);
+        self.current()
+            .into_iter()
+            .chain(self.next())
+            .chain(retired.map(|retired| retired.key.as_ref()))
+    }
+
+    /// The keys with which this server verifies. It knows who is locked, so they include withdrawn ones.
+    pub fn all(&self) -> impl Iterator<Item = &SigningKey> {
         let retired = self.retired.iter().map(|it| it.key.as_ref());
         self.current().into_iter().chain(self.next()).chain(retired)
     }
@@ -87,19 +102,46 @@ impl SigningKeys {
     /// Makes this the current key and retires the previous one. Beyond the limit, the oldest
     /// retired key is deleted.
     fn set_current(&mut self, key: PublishedKey) {
-        let now = key.since;
+        self.retire_current(key.since);
+        (self.current, self.next) = (Some(key), None);
+    }
+
+    fn retire_current(&mut self, now: LogTime) {
         self.delete_expired(now);
-        if let Some(PublishedKey { key, .. }) = self.current.replace(key) {
+        if let Some(PublishedKey { key, .. }) = self.current.take() {
             let until = now.plus_seconds(limits::KEY_RETIRED_SECONDS);
-            self.retired.push(RetiredSigningKey { key, until });
+            self.retired.push(RetiredSigningKey { key, until, is_withdrawn: false });
         }
         let excess = self.retired.len().saturating_sub(limits::KEYS_RETIRED_MAX);
         self.retired.drain(..excess);
-        self.next = None;
+    }
+
+    /// Stops publishing all keys that have signed. Without a next key, the leader generates one.
+    pub(super) fn withdraw(&mut self, now: LogTime) {
+        self.retire_current(now);
+        for retired in &mut self.retired {
+            retired.is_withdrawn = true;
+        }
+        self.current = self.next.take().map(|next| PublishedKey { since: now, ..next });
+        (self.withdrawn, self.unrecorded_until) = (now, LogTime::NEVER);
+    }
+
+    /// After a restore, or when the group begins to record ID tokens.
+    pub(crate) fn note_unrecorded_tokens(&mut self, now: LogTime) {
+        if self.current.is_some() {
+            self.unrecorded_until = now;
+        }
+    }
+
+    /// When a published key may last have signed for a user whose last ID token is `recorded`.
+    pub(super) fn last_published_use(&self, recorded: Option<LogTime>) -> Option<LogTime> {
+        self.current.as_ref()?;
+        let recorded = recorded.filter(|issued| *issued >= self.withdrawn);
+        recorded.max(Some(self.unrecorded_until)).filter(|issued| *issued != LogTime::NEVER)
     }
 
     pub(crate) fn is_consistent(&self) -> bool {
-        let mut kids: Vec<&str> = self.published().map(|key| key.kid.as_str()).collect();
+        let mut kids: Vec<&str> = self.all().map(|key| key.kid.as_str()).collect();
         let all = kids.len();
         kids.sort_unstable();
         kids.dedup();
@@ -109,13 +151,20 @@ impl SigningKeys {
     }
 
     pub(super) fn record(&self) -> Option<SigningKeysRecord> {
-        let current = self.current.as_ref()?;
+        if *self == SigningKeys::default() {
+            return None;
+        }
         let retired = self.retired.iter();
-        let retired = retired
-            .map(|it| RetiredKey { key: Some(it.key.as_ref().clone()), until_us: it.until.0 });
+        let retired = retired.map(|it| RetiredKey {
+            key: Some(it.key.as_ref().clone()),
+            until_us: it.until.0,
+            is_withdrawn: it.is_withdrawn,
+        });
         Some(SigningKeysRecord {
-            current: Some(current.key.as_ref().clone()),
-            current_since_us: current.since.0,
+            current: self.current().cloned(),
+            current_since_us: self.current.as_ref().map_or(0, |it| it.since.0),
+            withdrawn_us: self.withdrawn.0,
+            unrecorded_until_us: self.unrecorded_until.0,
             next: self.next().cloned(),
             next_since_us: self.next.as_ref().map_or(0, |it| it.since.0),
             retired: retired.collect(),
@@ -127,11 +176,17 @@ impl SigningKeys {
             key.map(|key| PublishedKey { key: Arc::new(key), since: LogTime(since_us) })
         };
         let retired = record.retired.into_iter().filter_map(|it| {
-            it.key.map(|key| RetiredSigningKey { key: Arc::new(key), until: LogTime(it.until_us) })
+            it.key.map(|key| RetiredSigningKey {
+                key: Arc::new(key),
+                until: LogTime(it.until_us),
+                is_withdrawn: it.is_withdrawn,
+            })
         });
         SigningKeys {
             current: published(record.current, record.current_since_us),
             next: published(record.next, record.next_since_us),
+            withdrawn: LogTime(record.withdrawn_us),
+            unrecorded_until: LogTime(record.unrecorded_until_us),
             retired: retired.collect(),
         }
     }
@@ -184,7 +239,7 @@ impl ReplicatedCommand for PublishSigningKey {
         }
         let current = keys.current().map_or("", |it| it.kid.as_str());
         let is_unchanged = current == self.current_kid && (self.at_once || keys.next.is_none());
-        let is_known = keys.published().any(|it| it.kid == key.kid);
+        let is_known = keys.all().any(|it| it.kid == key.kid);
         if is_known || !(is_unchanged || self.replaces_all) {
             return Err(keys_changed());
         }

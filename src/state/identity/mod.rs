@@ -4,29 +4,33 @@
 //! Secrets are encrypted before they are proposed. URLs, durations and connector configurations are
 //! also validated before.
 
+pub mod accounts;
 mod assertions;
 mod client_owners;
 pub mod clients;
+pub mod cluster_clients;
 pub mod codes;
 mod config;
+pub mod connector_type;
 pub mod connectors;
 mod console_sessions;
 mod device_logins;
+pub(crate) mod end_access;
 pub mod grants;
 pub mod keys;
+mod level3;
 mod records;
 pub mod refresh_tokens;
 pub mod revoked_grants;
 mod sessions;
 pub mod sign_ins;
 pub mod table;
+pub(crate) mod user;
 mod wrong_passwords;
 
 use std::sync::Arc;
 
-use muster_log::{
-    BootstrapIdentity, DeleteIdentity, Grant, IdentityConfig, Rejection, TokensRemoved, reply,
-};
+use muster_log::{BootstrapIdentity, DeleteIdentity, Grant, IdentityConfig, Rejection, reply};
 use muster_pachyderm::auth_v2::Permission;
 use muster_text::go_duration;
 
@@ -40,6 +44,7 @@ use self::sign_ins::SignIns;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
 use crate::time::LogTime;
 use crate::{State, limits};
 
@@ -123,34 +128,19 @@ impl IdentityState {
         self.revoked_grants.insert(grant_id, now.plus_seconds(limits::ACCESS_TOKEN_SECONDS));
     }
 
-    /// Revokes the sessions, codes and signed tokens that a user has got until `now`, and a limited
-    /// number of the user's refresh tokens.
-    pub(super) fn revoke_user(&mut self, user: &str, now: LogTime) -> TokensRemoved {
-        self.revoked_grants.insert_user(user, now);
-        let ids = self.refresh_tokens.of_user(user).take(limits::DELETED_PER_ENTRY_MAX);
-        let ids: Vec<Arc<str>> = ids.cloned().collect();
-        let mut refresh_tokens = 0;
-        for id in &ids {
-            refresh_tokens += u64::from(self.refresh_tokens.get(id, now).is_some());
-            self.revoke_grant(id, now);
-        }
-        self.end_sessions_of(user, now);
-        let more = self.refresh_tokens.of_user(user).next().is_some();
-        TokensRemoved { number: 0, more, refresh_tokens }
-    }
-
     /// Deletes codes, refresh tokens and browser sessions. Otherwise those that were revoked after
     /// the snapshot are valid again.
     pub(super) fn delete_sessions(&mut self) {
         self.codes = AuthorizationCodes::default();
         self.refresh_tokens = RefreshTokens::default();
-        self.sign_ins = SignIns::default();
+        self.sign_ins = SignIns { accounts: self.sign_ins.accounts.clone(), ..SignIns::default() };
     }
 
-    /// Also deletes the signing keys; the server generates new ones. Revocations of users are
-    /// deleted, because a time in the future would cover new tokens.
+    /// Also deletes the signing keys; the server generates new ones. Accounts and revocations of
+    /// users are deleted, because a time in the future would cover new tokens.
     pub(super) fn delete_keys_and_sessions(&mut self) {
         self.delete_sessions();
+        self.sign_ins = SignIns::default();
         self.keys = SigningKeys::default();
         self.revoked_grants.delete_users();
     }
@@ -203,6 +193,9 @@ impl ReplicatedCommand for BootstrapIdentity {
             identity.connectors = connectors;
         }
         identity.clients = clients;
+        if state.has(Feature::Accounts) {
+            state.end_orphans();
+        }
         Ok(DONE)
     }
 }

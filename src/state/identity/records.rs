@@ -88,6 +88,9 @@ impl IdentityState {
         for ended in &records.ended {
             self.revoked_grants.insert(&ended.grant_id, LogTime(ended.until_us));
         }
+        for ended in &records.sessions {
+            self.revoked_grants.insert_session(&ended.grant_id, LogTime(ended.until_us));
+        }
         for user in &records.users {
             self.revoked_grants.insert_user(&user.subject, LogTime(user.revoked_us));
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use muster_log::{EndedGrant, EndedGrants, RevokedUser};
+use muster_text::case;
 
 use crate::limits;
 use crate::snapshot::RecordChunks;
@@ -16,6 +17,13 @@ pub struct RevokedGrants {
     grants: TimedNames,
     /// Users whose grants were all revoked, with the time of the last revocation.
     users: TimedNames,
+    /// Ended browser sessions by ID, with the expiry of their last ID token.
+    sessions: TimedNames,
+}
+
+/// The name of a revocation that covers all spellings. No principal begins like this.
+fn all_spellings(user: &str) -> String {
+    format!("~{}", case::fold(user))
 }
 
 impl RevokedGrants {
@@ -23,9 +31,14 @@ impl RevokedGrants {
         self.grants.by_name.contains_key(id)
     }
 
+    pub fn contains_session(&self, id: &str) -> bool {
+        self.sessions.by_name.contains_key(id)
+    }
+
     /// When all tokens of a user were last revoked.
     pub fn user_revoked_at(&self, user: &str) -> Option<LogTime> {
-        self.users.by_name.get(user).copied()
+        let revoked = |name: &str| self.users.by_name.get(name).copied();
+        revoked(user).max(revoked(&all_spellings(user)))
     }
 
     /// Whether a code or token of this user that was issued at this time is revoked.
@@ -33,9 +46,9 @@ impl RevokedGrants {
         self.user_revoked_at(user).is_some_and(|revoked| issued <= revoked)
     }
 
-    /// Number of grants plus users.
+    /// Number of grants, users and sessions.
     pub fn len(&self) -> usize {
-        self.grants.by_name.len() + self.users.by_name.len()
+        self.grants.by_name.len() + self.users.by_name.len() + self.sessions.by_name.len()
     }
 
     pub fn is_empty(&self) -> bool {
@@ -50,17 +63,30 @@ impl RevokedGrants {
         self.users.insert(user, revoked, limits::REVOKED_USERS_MAX);
     }
 
+    pub(super) fn insert_all_spellings(&mut self, user: &str, revoked: LogTime) {
+        self.insert_user(&all_spellings(user), revoked);
+    }
+
+    pub(super) fn insert_session(&mut self, id: &str, until: LogTime) {
+        self.sessions.insert(id, until, limits::SESSIONS_MAX);
+    }
+
     pub(super) fn delete_users(&mut self) {
+        self.sessions = TimedNames::default();
         self.users = TimedNames::default();
     }
 
     pub(super) fn has_expired(&self, now: LogTime) -> bool {
-        self.grants.has_older(0, now) || self.users.has_older(limits::ID_TOKEN_SECONDS_MAX, now)
+        self.grants.has_older(0, now)
+            || self.sessions.has_older(0, now)
+            || self.users.has_older(limits::ID_TOKEN_SECONDS_MAX, now)
     }
 
     pub(super) fn delete_expired(&mut self, now: LogTime) {
-        while self.grants.has_older(0, now) {
-            self.grants.remove_oldest();
+        for names in [&mut self.grants, &mut self.sessions] {
+            while names.has_older(0, now) {
+                names.remove_oldest();
+            }
         }
         for _ in 0..limits::DELETED_PER_ENTRY_MAX {
             if !self.users.has_older(limits::ID_TOKEN_SECONDS_MAX, now) {
@@ -71,18 +97,23 @@ impl RevokedGrants {
     }
 
     pub(super) fn records(&self) -> impl Iterator<Item = EndedGrants> {
-        let grants = self.grants.by_name.iter();
-        let grants =
-            grants.map(|(id, until)| EndedGrant { grant_id: id.to_string(), until_us: until.0 });
         let users = self.users.by_name.iter();
         let users =
             users.map(|(user, time)| RevokedUser { subject: user.to_string(), revoked_us: time.0 });
-        let users = RecordChunks::of(users).map(|users| EndedGrants { ended: Vec::new(), users });
-        RecordChunks::of(grants).map(|ended| EndedGrants { ended, users: Vec::new() }).chain(users)
+        let users =
+            RecordChunks::of(users).map(|users| EndedGrants { users, ..EndedGrants::default() });
+        let grants =
+            self.grants.chunks().map(|ended| EndedGrants { ended, ..EndedGrants::default() });
+        let sessions = self
+            .sessions
+            .chunks()
+            .map(|sessions| EndedGrants { sessions, ..EndedGrants::default() });
+        grants.chain(users).chain(sessions)
     }
 
     pub(crate) fn is_consistent(&self) -> bool {
         self.grants.is_consistent(limits::REVOKED_GRANTS_MAX)
+            && self.sessions.is_consistent(limits::SESSIONS_MAX)
             && self.users.is_consistent(limits::REVOKED_USERS_MAX)
     }
 }
@@ -109,6 +140,14 @@ impl TimedNames {
     /// Whether a time is more than `seconds` before `now`.
     fn has_older(&self, seconds: u64, now: LogTime) -> bool {
         self.by_time.get_min().is_some_and(|(time, _)| time.plus_seconds(seconds) < now)
+    }
+
+    fn chunks(&self) -> impl Iterator<Item = Vec<EndedGrant>> {
+        RecordChunks::of(
+            self.by_name
+                .iter()
+                .map(|(id, until)| EndedGrant { grant_id: id.to_string(), until_us: until.0 }),
+        )
     }
 
     fn remove_oldest(&mut self) {

@@ -1,19 +1,19 @@
 //! Browser sessions, and the logout notices that follow from their end.
 
-use std::sync::Arc;
-
 use muster_log::{
     BrowserSession, EndSessions, Grant, LogoutNotice, Rejection, SessionsEnded, reply,
 };
 use muster_pachyderm::auth_v2::Permission;
 
 use super::IdentityState;
+use super::end_access::Scope;
 use super::grants::{grant_invalid, principal_of, user_of};
 use super::sign_ins::require_feature;
 use super::table::Row;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
+use crate::level::Feature;
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
 
@@ -59,6 +59,10 @@ impl IdentityState {
             return Ok(None);
         }
         let known = self.sign_ins.sessions.get(&grant.session_id, now);
+        // A repetition of its first login must not start an ended session again.
+        if self.revoked_grants.contains_session(&grant.session_id) {
+            return Err(grant_invalid("session"));
+        }
         let is_of_user = |it: &BrowserSession| it.owner() == Some(user_of(grant));
         if !known.into_iter().chain(renewed).all(is_of_user) {
             return Err(grant_invalid("session"));
@@ -74,6 +78,7 @@ impl IdentityState {
                 created_us: known.map_or(now.0, |it| it.created_us),
                 client_ids: known.map(|it| it.client_ids.clone()).unwrap_or_default(),
                 grant_ids: known.map(|it| it.grant_ids.clone()).unwrap_or_default(),
+                earlier_ids: known.unwrap_or(renewed).earlier_ids.clone(),
                 ..renewed.clone()
             },
         };
@@ -92,35 +97,8 @@ impl IdentityState {
         Ok(Some(session))
     }
 
-    /// Ends all sessions of a user, and returns their number.
-    pub(super) fn end_sessions_of(&mut self, user: &str, now: LogTime) -> u64 {
-        let ids: Vec<Arc<str>> = self.sign_ins.sessions.of_owner(user).cloned().collect();
-        ids.iter().map(|id| u64::from(self.end_session(id, now))).sum()
-    }
-
-    /// Ends the refresh tokens and sessions of a deleted client or connector, so that a new one with
-    /// its ID does not inherit them.
-    pub(super) fn delete_orphans(&mut self, now: LogTime) {
-        let is_orphan = |grant: &Grant| !self.has_client_and_connector(grant);
-        let grants =
-            self.refresh_tokens.iter().filter(|it| it.grant.as_ref().is_some_and(is_orphan));
-        for id in grants.map(|it| it.grant_id.clone()).collect::<Vec<_>>() {
-            self.refresh_tokens.remove(&id);
-        }
-        let sessions = self.sign_ins.sessions.iter();
-        let sessions = sessions.filter(|it| self.connectors.get(&it.connector_id).is_none());
-        for id in sessions.map(|it| it.id.clone()).collect::<Vec<_>>() {
-            self.end_session(&id, now);
-        }
-    }
-
-    /// Whether the session existed.
-    fn end_session(&mut self, id: &str, now: LogTime) -> bool {
-        let session = self.sign_ins.sessions.remove(id).filter(|it| now <= it.ends());
-        let Some(session) = session else { return false };
-        for grant_id in &session.grant_ids {
-            self.revoke_grant(grant_id, now);
-        }
+    pub(super) fn queue_logout_notices(&mut self, session: &BrowserSession, now: LogTime) {
+        let id = &session.id;
         for client_id in &session.client_ids {
             let settings = self.clients.get(client_id).and_then(|it| it.settings.as_ref());
             if settings.is_some_and(|it| !it.backchannel_logout_uri.is_empty()) {
@@ -134,7 +112,59 @@ impl IdentityState {
                 });
             }
         }
-        true
+    }
+}
+
+impl State {
+    /// Stores the session of a login. The sessions that it displaces end as with a logout.
+    pub(super) fn store_session(&mut self, mut session: BrowserSession) {
+        let (table, now) = (self.identity.sign_ins.sessions.clone(), self.time);
+        if self.has(Feature::Accounts) && table.get(&session.id, now).is_none() {
+            session.earlier_ids.retain(|id| table.get(id, now).is_some());
+            let excess = session.earlier_ids.len().saturating_sub(limits::SESSIONS_PER_USER_MAX);
+            let mut displaced: Vec<String> = session.earlier_ids.drain(..excess).collect();
+            // Strangers can claim an unverified address, so they displace each other first.
+            let is_verified = |other: &&BrowserSession| {
+                now <= other.ends()
+                    && other.person.as_ref().is_some_and(|person| person.email_verified)
+            };
+            let first = table.displaceable(&session).into_iter().min_by_key(is_verified);
+            displaced.extend(first.map(|other| other.id.clone()));
+            for id in &displaced {
+                self.end_access(Scope::Browser(id));
+            }
+        }
+        self.identity.sign_ins.sessions.set(session);
+    }
+
+    /// Ends the grants and sessions of a deleted client or connector, so that a new one with its ID
+    /// does not inherit them.
+    pub(super) fn end_orphans(&mut self) {
+        if !self.has(Feature::Accounts) {
+            return self.identity.delete_orphans(self.time);
+        }
+        let before = self.identity.clone();
+        for session in before.sign_ins.sessions.iter() {
+            if before.connectors.get(&session.connector_id).is_none() {
+                self.end_access(Scope::Browser(&session.id));
+            }
+        }
+        let families =
+            before.refresh_tokens.iter().map(|family| (family.grant_id.clone(), &family.grant));
+        for (id, grant) in families.chain(before.codes.grants()) {
+            if grant.as_ref().is_some_and(|grant| !before.has_client_and_connector(grant)) {
+                self.identity.revoke_grant(&id, self.time);
+            }
+        }
+    }
+
+    /// The ID of the last session that the user of the session `id` has started in its browser.
+    pub fn last_session_of_browser<'a>(&'a self, id: &'a str) -> &'a str {
+        let table = &self.identity.sign_ins.sessions;
+        let owner = table.get(id, self.time).and_then(Row::owner).unwrap_or_default();
+        let own = table.of_owner(&owner).filter_map(|other| table.get(other, self.time));
+        let later = own.filter(|other| other.earlier_ids.iter().any(|earlier| earlier == id));
+        later.max_by_key(|other| other.created_us).map_or(id, |last| &last.id)
     }
 }
 
@@ -156,6 +186,7 @@ impl ReplicatedCommand for EndSessions {
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
         before.identity.sign_ins.sessions.len() != after.identity.sign_ins.sessions.len()
+            || (before.has(Feature::Accounts) && !self.user.is_empty())
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
@@ -165,9 +196,26 @@ impl ReplicatedCommand for EndSessions {
             return Err(rejection::too_many("sessions", limits::SESSIONS_ENDED_AT_ONCE_MAX));
         }
 
+        if state.has(Feature::Accounts) {
+            let browsers: Vec<String> =
+                self.ids.iter().map(|id| state.last_session_of_browser(id).to_owned()).collect();
+            let user = (!self.user.is_empty()).then(|| state.find_user(&self.user));
+            let mut all = SessionsEnded::default();
+            for scope in browsers
+                .iter()
+                .map(|id| Scope::Browser(id))
+                .chain(user.as_ref().map(Scope::AllSessions))
+            {
+                let ended = state.end_access(scope);
+                all.number += ended.sessions;
+                all.tokens += ended.tokens;
+                all.refresh_tokens += ended.refresh_tokens;
+            }
+            return Ok(reply::Kind::SessionsEnded(all));
+        }
         let (identity, now) = (&mut state.identity, state.time);
         let named: u64 = self.ids.iter().map(|id| u64::from(identity.end_session(id, now))).sum();
         let number = named + identity.end_sessions_of(&self.user, now);
-        Ok(reply::Kind::SessionsEnded(SessionsEnded { number }))
+        Ok(reply::Kind::SessionsEnded(SessionsEnded { number, ..SessionsEnded::default() }))
     }
 }

@@ -1,16 +1,16 @@
-//! The short-lived records of logins, which are stored and deleted together.
+//! The records of logins that expire, which are stored and deleted together.
 
 use muster_log::{
-    AssertionRecord, BrowserSession, ConsoleSession, DeviceLogin, LogoutNotice, Rejection,
-    RejectionKind, SignInRecords, WrongPasswords,
+    Account, AssertionRecord, BrowserSession, ConsoleSession, DeviceLogin, LogoutNotice, Rejection,
+    SignInRecords, WrongPasswords,
 };
 use prost::Message;
 
 use super::table::{Row, Table};
+use crate::State;
 use crate::level::Feature;
 use crate::snapshot::RecordChunks;
 use crate::time::LogTime;
-use crate::{State, rejection};
 
 #[derive(Clone, Debug, Default)]
 pub struct SignIns {
@@ -20,6 +20,7 @@ pub struct SignIns {
     pub wrong_passwords: Table<WrongPasswords>,
     pub device_logins: Table<DeviceLogin>,
     pub console_sessions: Table<ConsoleSession>,
+    pub accounts: Table<Account>,
 }
 
 /// Defines what is done for each table.
@@ -53,7 +54,15 @@ macro_rules! tables {
     };
 }
 
-tables!(sessions, assertions, logout_notices, wrong_passwords, device_logins, console_sessions);
+tables!(
+    sessions,
+    assertions,
+    logout_notices,
+    wrong_passwords,
+    device_logins,
+    console_sessions,
+    accounts
+);
 
 fn chunks<R: Row + Message>(table: &Table<R>) -> impl Iterator<Item = Vec<R>> {
     RecordChunks::of(table.iter().cloned())
@@ -61,6 +70,5 @@ fn chunks<R: Row + Message>(table: &Table<R>) -> impl Iterator<Item = Vec<R>> {
 
 /// Rejects a command of these records while older replicas may be in the group.
 pub(super) fn require_feature(state: &State) -> Result<(), Rejection> {
-    let missing = || rejection::with_subject(RejectionKind::CommandIncomplete, "feature level 3");
-    state.has(Feature::SignInRecords).then_some(()).ok_or_else(missing)
+    state.require(Feature::SignInRecords)
 }

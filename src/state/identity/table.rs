@@ -61,18 +61,22 @@ impl<R: Row> Table<R> {
         self.len() < R::MAX && own < R::PER_OWNER_MAX
     }
 
+    /// The rows of which one must make room for a new one, by expiry.
+    pub(super) fn displaceable(&self, row: &R) -> Vec<&R> {
+        let owner = row.owner();
+        let mut ids: Vec<_> = owner.iter().flat_map(|owner| self.of_owner(owner)).collect();
+        if ids.len() < R::PER_OWNER_MAX {
+            let first = self.by_expiry.get_min().filter(|_| self.len() >= R::MAX);
+            ids = first.map(|(_, id)| id).into_iter().collect();
+        }
+        ids.into_iter().filter_map(|id| self.rows.get(id)).map(Arc::as_ref).collect()
+    }
+
     /// Adds or replaces a row. Beyond a limit, it displaces the row that expires first.
     pub(super) fn set(&mut self, row: R) {
         self.remove(row.id());
         let owner = row.owner();
-        let own = owner.iter().flat_map(|owner| self.of_owner(owner));
-        let own: Vec<Arc<str>> = own.cloned().collect();
-        let displaced = if own.len() >= R::PER_OWNER_MAX {
-            own.first().cloned()
-        } else {
-            self.by_expiry.get_min().filter(|_| self.len() >= R::MAX).map(|it| Arc::clone(&it.1))
-        };
-        if let Some(id) = displaced {
+        if let Some(id) = self.displaceable(&row).first().map(|first| first.id().to_owned()) {
             self.remove(&id);
         }
         let id: Arc<str> = Arc::from(row.id());

@@ -1,30 +1,28 @@
-//! Locked users, who can neither log in nor use what they got earlier. E-mail addresses are compared
-//! without the case of ASCII letters.
+//! Locked users, who can neither log in nor use what they got earlier. A lock covers an e-mail
+//! address in any case, and the accounts that have used it.
 
-use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use muster_log::{
-    FleetEventKind, LockApplied, LockUser, Person, Rejection, RejectionKind, RevokeTokensOf,
-    UnlockUser, UserLock, reply,
+    FleetEventKind, LockApplied, LockUser, Rejection, RejectionKind, UnlockUser, UserLock, reply,
 };
 use muster_pachyderm::auth_v2::Permission;
+use muster_text::case;
 
 use super::policies::is_mistyped_user;
 use super::require_feature;
 use crate::access::AccessRule;
 use crate::auth::principal::{Principal, USER_PREFIX};
 use crate::command::{DONE, ReplicatedCommand};
-use crate::identity::grants::principal_of;
+use crate::identity::accounts::AccountRef;
+use crate::identity::end_access::Scope;
+use crate::identity::user::User;
+use crate::level::Feature;
 use crate::monitoring::attributes::invalid;
 use crate::names::check_visible;
 use crate::{LogTime, State, limits, rejection};
-
-/// Tokens of one spelling that the entry of a lock deletes. Further ones are invalid, and are deleted
-/// later.
-const DELETED_AT_ONCE: u32 = 128;
 
 #[derive(Clone, Debug, Default)]
 pub struct Locks {
@@ -32,12 +30,54 @@ pub struct Locks {
     by_revision: OrdMap<u64, Arc<UserLock>>,
     /// The revisions of those that have ended.
     unlocked: OrdSet<u64>,
+    /// Further keys, each with the revision of its lock.
+    by_key: OrdSet<(Key, u64)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Key {
+    FoldedName(String),
+    Account(String),
+}
+
+fn keys(lock: &UserLock) -> impl Iterator<Item = (Key, u64)> {
+    let name = lock.folds_case.then(|| Key::FoldedName(case::fold(&lock.user)));
+    let accounts = lock.accounts.iter().map(|id| Key::Account(AccountRef::of_id(id).text()));
+    accounts.chain(name).map(|key| (key, lock.revision))
 }
 
 impl Locks {
+    fn with_key(&self, key: Key) -> impl Iterator<Item = &UserLock> {
+        let keys = self.by_key.range((key.clone(), 0)..=(key, u64::MAX));
+        keys.filter_map(|(_, revision)| self.by_revision.get(revision)).map(Arc::as_ref)
+    }
+
+    /// There are several only if some are from below feature level 4.
+    fn spellings<'a>(&'a self, user: &str) -> impl Iterator<Item = &'a UserLock> + use<'a> {
+        let exact = self.by_user.get(user.to_ascii_lowercase().as_str()).map(Arc::as_ref);
+        self.with_key(Key::FoldedName(case::fold(user)))
+            .chain(exact.filter(|lock| !lock.folds_case))
+    }
+
+    pub fn is_account_locked(&self, account: AccountRef<'_>) -> bool {
+        self.with_key(Key::Account(account.text())).any(|lock| !lock.is_unlocked)
+    }
+
+    /// Extends the lock of a user, if there is one.
+    pub(crate) fn add_account(&mut self, user: &str, account: AccountRef<'_>) {
+        let (lock, id) = (self.get(user).filter(|lock| !lock.is_unlocked), account.to_id());
+        if let Some(mut lock) = lock.cloned()
+            && lock.accounts.len() < limits::LOCK_ACCOUNTS_MAX
+            && !lock.accounts.contains(&id)
+        {
+            lock.accounts.push(id);
+            self.set(lock);
+        }
+    }
+
     /// The lock of a principal in any spelling, also if it has ended.
     pub fn get(&self, user: &str) -> Option<&UserLock> {
-        self.by_user.get(user.to_ascii_lowercase().as_str()).map(Arc::as_ref)
+        self.spellings(user).max_by_key(|lock| (!lock.is_unlocked, lock.locked_us))
     }
 
     pub fn is_locked(&self, user: &str) -> bool {
@@ -75,6 +115,7 @@ impl Locks {
         if lock.is_unlocked {
             self.unlocked.insert(lock.revision);
         }
+        self.by_key.extend(keys(&lock));
         let lock = Arc::new(lock);
         self.by_revision.insert(lock.revision, Arc::clone(&lock));
         self.by_user.insert(Arc::from(lock.user.as_str()), lock);
@@ -84,6 +125,9 @@ impl Locks {
         if let Some(lock) = self.by_user.remove(user) {
             self.by_revision.remove(&lock.revision);
             self.unlocked.remove(&lock.revision);
+            for key in keys(&lock) {
+                self.by_key.remove(&key);
+            }
         }
     }
 
@@ -104,6 +148,11 @@ impl Locks {
     }
 }
 
+/// Otherwise the record only tells agents of an unlock.
+pub fn was_locked(lock: &UserLock) -> bool {
+    lock.id_tokens_until_us > 0 || lock.locked_us > 0
+}
+
 /// Rejects everything but a user: root, in particular, cannot be locked.
 pub fn check_user(user: &str) -> Result<(), Rejection> {
     limits::check_text("user", user, limits::PRINCIPAL_BYTES_MAX)?;
@@ -114,52 +163,25 @@ pub fn check_user(user: &str) -> Result<(), Rejection> {
 }
 
 impl State {
-    /// The spellings of a user in all logins, tokens, grants and sessions. Locks are rare, so the
-    /// tables have no index for this.
-    fn spellings_of(&self, user: &str) -> BTreeSet<String> {
-        let email = user.strip_prefix(USER_PREFIX).unwrap_or_default();
-        let is_user = |person: &&Person| person.email.eq_ignore_ascii_case(email);
-        let grants = self.identity.refresh_tokens().iter().filter_map(|it| it.grant.as_ref());
-        let sessions = self.identity.sign_ins.sessions.iter().filter_map(|it| it.person.as_ref());
-        let persons = grants.filter_map(|it| it.person.as_ref()).chain(sessions).filter(is_user);
-        let subjects = self.auth.tokens.subjects().filter(|it| it.eq_ignore_ascii_case(user));
-        let logins = self.management.users.spellings(user).into_iter().map(|it| it.user.clone());
-        persons
-            .map(|person| principal_of(Some(person)))
-            .chain(subjects.map(str::to_owned))
-            .chain(logins)
-            .collect()
-    }
-
-    /// Ends all that one spelling of a user has at this server, and adds it to `ended`.
-    fn end_access(&mut self, user: &str, caller: &Principal, ended: &mut LockApplied) {
-        let sessions = &self.identity.sign_ins.sessions;
-        let open = sessions.of_owner(user).filter_map(|id| sessions.get(id, self.time));
-        ended.sessions += open.map(|_| 1).sum::<u64>();
-        let revocation = RevokeTokensOf { subject: user.to_owned(), at_once: DELETED_AT_ONCE };
-        while let Ok(reply::Kind::TokensRemoved(removed)) = revocation.execute(self, caller) {
-            ended.tokens += removed.number;
-            ended.refresh_tokens += removed.refresh_tokens;
-            if !removed.more {
-                break;
-            }
-        }
-    }
-
     /// Lets all clusters apply and confirm the locks again. After the backup of a restore, a user may
     /// have been unlocked and got new tokens.
     pub(crate) fn repeat_locks(&mut self) {
         for lock in self.management.locks.clone().after(0).filter(|it| !it.is_unlocked) {
             let revision = self.management.next_revision(self.time);
-            let id_tokens_until_us = self.id_tokens_until();
-            self.management.locks.set(UserLock { id_tokens_until_us, revision, ..lock.clone() });
+            let id_tokens_until_us = self.id_token_expiry(self.time).0;
+            self.management.locks.set(UserLock {
+                id_tokens_until_us,
+                id_tokens_ended_us: 0,
+                revision,
+                ..lock.clone()
+            });
         }
     }
 
-    /// When all ID tokens have expired that were issued until now.
-    fn id_tokens_until(&self) -> u64 {
-        let by_settings = self.time.plus_seconds(self.identity.id_token_seconds());
-        by_settings.0.max(self.management.counters.id_tokens_until_us)
+    /// When all ID tokens have expired that were issued until this time.
+    pub(crate) fn id_token_expiry(&self, issued: LogTime) -> LogTime {
+        let by_settings = issued.plus_seconds(self.identity.id_token_seconds());
+        by_settings.max(LogTime(self.management.counters.id_tokens_until_us))
     }
 }
 
@@ -185,45 +207,74 @@ impl ReplicatedCommand for LockUser {
         require_feature(state)?;
         check_user(&self.user)?;
         limits::check_text("reason", &self.reason, limits::NOTE_BYTES_MAX)?;
-        let (user, known) =
-            (self.user.to_ascii_lowercase(), state.management.locks.get(&self.user));
-        let known = known.cloned();
-        let mut spellings = state.spellings_of(&user);
+        let known = state.management.locks.get(&self.user).cloned();
+        let user =
+            known.as_ref().map_or_else(|| self.user.to_ascii_lowercase(), |lock| lock.user.clone());
+        let has_accounts = state.has(Feature::Accounts);
+        let mut found = if has_accounts {
+            state.find_user(&self.user)
+        } else {
+            let names = state.spellings_of(&user);
+            User { is_known: !names.is_empty(), names, accounts: Vec::new() }
+        };
         if known.is_none() {
             // A user who has logged in can be locked, however odd the connector's address is.
-            if spellings.is_empty() && is_mistyped_user(&user) {
+            if !found.is_known && is_mistyped_user(&user) {
                 return Err(invalid("user", "it must be one e-mail address, without a name"));
             }
             state.management.locks.make_room()?;
         }
 
-        let mut applied = LockApplied { is_known: !spellings.is_empty(), ..LockApplied::default() };
-        spellings.extend([user.clone(), self.user.clone()]);
-        spellings.extend(known.iter().flat_map(|it| it.spellings.clone()));
-        for spelling in &spellings {
-            state.end_access(spelling, caller, &mut applied);
+        found.names.extend([user.clone(), self.user.clone()]);
+        if let Some(lock) = &known {
+            // After an unlock, the other addresses may have got new owners.
+            let spellings = lock
+                .spellings
+                .iter()
+                .filter(|name| !lock.is_unlocked || case::is_same(name, &user));
+            found.names.extend(spellings.cloned());
         }
-        state.management.enrollment_tokens.retain(|it| !it.created_by.eq_ignore_ascii_case(&user));
-        spellings.remove(&user);
+        let ended = if has_accounts {
+            state.end_access(Scope::Lock(&found))
+        } else {
+            state.lock_spellings(&user, &found.names, caller)
+        };
+        found.names.remove(&user);
+
         let active = known.filter(|it| !it.is_unlocked);
-        applied.was_locked = active.is_some();
-        if !applied.was_locked {
+        let was_locked = active.is_some();
+        if !was_locked {
             state.record_change(FleetEventKind::UserLocked, &user, caller);
         }
         let mut lock = active.unwrap_or_else(|| UserLock {
             user,
             locked_by: caller.name().to_owned(),
             locked_us: state.time.0,
-            id_tokens_until_us: state.id_tokens_until(),
+            id_tokens_until_us: state.id_token_expiry(state.time).0,
             ..UserLock::default()
         });
         if !self.reason.is_empty() {
             lock.reason.clone_from(&self.reason);
         }
-        lock.spellings = spellings.into_iter().take(limits::LOCK_SPELLINGS_MAX).collect();
+        if has_accounts {
+            (lock.folds_case, lock.id_tokens_ended_us) = (true, state.time.0);
+        }
+        lock.spellings = found.names.into_iter().take(limits::LOCK_SPELLINGS_MAX).collect();
         lock.revision = state.management.next_revision(state.time);
-        state.management.locks.set(lock.clone());
-        Ok(reply::Kind::LockApplied(LockApplied { lock: Some(lock), ..applied }))
+        let locks = &mut state.management.locks;
+        locks.set(lock);
+        for account in &found.accounts {
+            locks.add_account(&self.user, AccountRef::of_id(account));
+        }
+        Ok(reply::Kind::LockApplied(LockApplied {
+            lock: locks.get(&self.user).cloned(),
+            was_locked,
+            tokens: ended.tokens,
+            refresh_tokens: ended.refresh_tokens,
+            sessions: ended.sessions,
+            is_known: found.is_known,
+            has_withdrawn_keys: ended.has_withdrawn_keys,
+        }))
     }
 }
 
@@ -243,9 +294,21 @@ impl ReplicatedCommand for UnlockUser {
         require_feature(state)?;
         check_user(&self.user)?;
 
-        let active = state.management.locks.get(&self.user).filter(|it| !it.is_unlocked);
-        if let Some(lock) = active.cloned() {
+        let locks = state.management.locks.clone();
+        let mut ended: Vec<UserLock> =
+            locks.spellings(&self.user).filter(|lock| !lock.is_unlocked).cloned().collect();
+        for lock in &ended {
             state.record_change(FleetEventKind::UserUnlocked, &lock.user, caller);
+        }
+        // Agents may have a lock that a restore has lost.
+        if ended.is_empty() && state.has(Feature::Accounts) {
+            let known = locks.get(&self.user).cloned();
+            if known.is_some() || state.management.locks.make_room().is_ok() {
+                let user = self.user.to_ascii_lowercase();
+                ended.push(known.unwrap_or(UserLock { user, ..UserLock::default() }));
+            }
+        }
+        for lock in ended {
             let revision = state.management.next_revision(state.time);
             let lock = UserLock { is_unlocked: true, unlocked_us: state.time.0, revision, ..lock };
             state.management.locks.set(lock);

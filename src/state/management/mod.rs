@@ -19,9 +19,7 @@ pub mod users;
 
 use std::sync::Arc;
 
-use muster_log::{
-    FleetEvent, FleetEventKind, License, LostTime, ManagementCounters, Rejection, RejectionKind,
-};
+use muster_log::{FleetEvent, FleetEventKind, License, LostTime, ManagementCounters, Rejection};
 use muster_pachyderm::auth_v2::Permission;
 
 use self::clusters::ManagedClusters;
@@ -33,7 +31,7 @@ use crate::access::AccessRule;
 use crate::auth::bindings::Resource;
 use crate::auth::principal::Principal;
 use crate::level::Feature;
-use crate::{LogTime, State, rejection};
+use crate::{LogTime, State};
 
 /// Who may decide about the roles in managed clusters, which makes them an administrator there.
 const ADMINISTRATOR: AccessRule = AccessRule::PermissionIfAuthOn(Permission::ClusterModifyBindings);
@@ -46,7 +44,7 @@ pub struct Management {
     pub(super) clusters: ManagedClusters,
     policies: Policies,
     pub(super) enrollment_tokens: EnrollmentTokens,
-    locks: Locks,
+    pub(super) locks: Locks,
     users: KnownUsers,
 }
 
@@ -134,8 +132,7 @@ impl State {
 
 /// Rejects a command of this module while older replicas may be in the group.
 fn require_feature(state: &State) -> Result<(), Rejection> {
-    let missing = || rejection::with_subject(RejectionKind::CommandIncomplete, "feature level 3");
-    state.has(Feature::CentralManagement).then_some(()).ok_or_else(missing)
+    state.require(Feature::CentralManagement)
 }
 
 /// The texts in order, without duplicates.

@@ -11,7 +11,7 @@ use muster_types::v1::{
 };
 use prost::Message;
 
-use super::locks::check_user;
+use super::locks::{check_user, was_locked};
 use super::rotation::agent_name;
 use super::{Management, policies, require_feature};
 use crate::access::AccessRule;
@@ -73,6 +73,9 @@ impl State {
         // An agent that has lost its record must not end the sessions of unlocked users again.
         let confirmed = stored.map_or(0, |it| it.locks);
         let locks = locks.into_iter().filter(|it| !it.is_unlocked || it.revision > confirmed);
+        let unlocks = locks.clone().filter(|lock| lock.is_unlocked);
+        let unlocks = unlocks
+            .filter_map(|lock| Some((lock.user.clone(), LogTime(lock.unlocked_us).to_proto()?)));
         // Other clusters get the groups of their users from another provider.
         let has_login = row.is_some_and(|it| !it.clients.is_empty());
         let users = page(management.users.after(revisions.groups).take_while(|_| has_login));
@@ -83,7 +86,11 @@ impl State {
         Some(SyncResponse {
             revisions: Some(revisions),
             policies,
-            locks: locks.map(lock_change).collect(),
+            unlocks: unlocks.collect(),
+            locks: locks
+                .filter(|lock| was_locked(lock))
+                .map(|lock| lock_change(lock, has_login))
+                .collect(),
             groups: users.into_iter().map(|it| group_change(self, it)).collect(),
             rotation: rotation.map(|(_, clients)| SecretRotation { clients: clients.clone() }),
             has_newer_state: self.has_newer_state(id, received),
@@ -149,20 +156,22 @@ fn page<'a, T: Message>(changes: impl Iterator<Item = &'a T>) -> Vec<&'a T> {
     changes.take_while(has_room).collect()
 }
 
-fn lock_change(lock: &UserLock) -> LockChange {
+/// `has_login`: the cluster gets its ID tokens from the built-in provider.
+fn lock_change(lock: &UserLock, has_login: bool) -> LockChange {
+    let has_ended = has_login && lock.id_tokens_ended_us > 0;
+    let until = if has_ended { lock.id_tokens_ended_us } else { lock.id_tokens_until_us };
     LockChange {
         user: lock.user.clone(),
         spellings: lock.spellings.clone(),
         locked_at: LogTime(lock.locked_us).to_proto(),
-        id_tokens_expire_at: LogTime(lock.id_tokens_until_us).to_proto(),
+        id_tokens_expire_at: LogTime(until).to_proto(),
         unlocked: lock.is_unlocked,
     }
 }
 
 fn group_change(state: &State, user: &KnownUser) -> GroupChange {
     let groups = user.groups.iter().map(|name| format!("{GROUP_PREFIX}{name}"));
-    let expiry = LogTime(user.revision).plus_seconds(state.identity.id_token_seconds());
-    let expiry = expiry.max(LogTime(state.management.counters.id_tokens_until_us));
+    let expiry = state.id_token_expiry(LogTime(user.revision));
     GroupChange {
         user: user.user.clone(),
         groups: groups.collect(),

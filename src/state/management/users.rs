@@ -46,7 +46,7 @@ impl KnownUsers {
         known.iter().all(|it| it.user != user).then_some(last.user.as_str())
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &KnownUser> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &KnownUser> {
         self.by_name.values().map(Arc::as_ref)
     }
 
@@ -89,17 +89,13 @@ impl KnownUsers {
 }
 
 impl State {
-    /// Records a login or a refresh. `is_new_login`: the user has just come from the connector.
-    pub(crate) fn record_user(&mut self, grant: &Grant, is_new_login: bool) {
+    /// Records a login or a refresh. Unless the identity provider `was_asked`, the groups are those of
+    /// an earlier login, and could undo a later change.
+    pub(crate) fn record_user(&mut self, grant: &Grant, was_asked: bool) {
         let Some(person) = grant.person.as_ref().filter(|it| !it.email.is_empty()) else { return };
         if !self.has(Feature::CentralManagement) {
             return;
         }
-        // Otherwise the groups are those of an earlier login, and could undo a later change.
-        let connector = self.identity.connectors.get(&grant.connector_id);
-        let was_asked = is_new_login
-            || (!person.memory_sealed.is_empty()
-                && connector.is_some_and(|it| it.r#type != "saml"));
         // A login with an unverified address must not decide about the groups of its owner.
         let has_groups =
             was_asked && person.email_verified && grant.scopes.iter().any(|it| it == "groups");

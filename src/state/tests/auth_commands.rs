@@ -115,7 +115,9 @@ impl ScriptLine<'_> {
 
     /// `claim=` alone is an empty claim.
     fn claim(&self) -> Option<GroupsClaim> {
-        self.values.contains_key("claim").then(|| GroupsClaim { groups: self.list("claim") })
+        self.values
+            .contains_key("claim")
+            .then(|| GroupsClaim { groups: self.list("claim"), ..GroupsClaim::default() })
     }
 
     /// `project=`, `repo=`, `spec=`, `type=NUMBER`, or the cluster.

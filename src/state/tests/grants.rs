@@ -302,9 +302,48 @@ fn authorization_codes_require_their_client_and_connector() {
             rejected: GRANT_INVALID login
             rejected: GRANT_INVALID code
             created with b"s"
-            granted a generation=0
+            rejected: GRANT_INVALID code
         "#]],
     );
+}
+
+#[test]
+fn a_connector_that_the_environment_removes_takes_its_grants_and_sessions_along() {
+    check(
+        "at=1000 code-issue c1 client=app user=a to=u session=s until=9000
+         code-redeem c1 client=app to=u attempt=1 refresh=100
+         idp-bootstrap connectors=other name=n config=c
+         idp-bootstrap connectors=ldap name=n config=c
+         refresh c1 with=1 client=app
+         code-issue c2 client=app user=a to=u session=s",
+        &expect![[r#"
+            done
+            granted a generation=1
+            done
+            done
+            rejected: GRANT_INVALID refresh_token
+            rejected: GRANT_INVALID session
+        "#]],
+    );
+}
+
+#[test]
+fn a_lock_withdraws_the_keys_once_if_their_id_tokens_are_unknown() {
+    let published = |replica: &mut ScriptReplica, user: &str| {
+        replica.run_line(&format!("user-lock user:{user} as=root"));
+        let loaded = State::from_records(replica.state.records()).unwrap();
+        assert_eq!(loaded.digest(), replica.state.digest());
+        loaded.identity().keys().published().count()
+    };
+    let mut replica = prepared_replica(3);
+    replica.run_line("at=10 key-publish k1 as=internal");
+    assert_eq!(published(&mut replica, "a"), 1);
+    replica.state.raise_level(4);
+    assert_eq!(published(&mut replica, "b"), 0);
+    replica.run_line("at=20 key-publish k2 as=internal");
+    assert_eq!(published(&mut replica, "c"), 1);
+    replica.run_line("at=30 restore-state");
+    assert_eq!(published(&mut replica, "d"), 0);
 }
 
 #[test]
@@ -561,8 +600,8 @@ fn revocation_of_a_user_covers_only_earlier_tokens_and_expires() {
 }
 
 #[test]
-fn one_entry_revokes_a_limited_number_of_refresh_tokens() {
-    let mut replica = prepared_replica(level::NEWEST);
+fn at_level_3_one_entry_revokes_a_limited_number_of_refresh_tokens() {
+    let mut replica = prepared_replica(3);
     let all = limits::DELETED_PER_ENTRY_MAX + 1;
     let mut state = replica.state.clone();
     for number in 0..all {

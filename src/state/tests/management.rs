@@ -210,6 +210,7 @@ impl World {
                 grant.scopes.push(line.values.get("scope").map_or("groups", |it| it).to_owned());
                 let person = grant.person.as_mut().unwrap();
                 person.groups = line.words[2..].iter().map(|it| (*it).to_owned()).collect();
+                person.claimed_us = self.replica.now * 1_000_000;
                 person.email_verified = !line.values.contains_key("verified");
                 format_reply(&self.replica.apply(&login))
             }
@@ -571,6 +572,17 @@ fn locks_that_a_restore_has_lost_are_listed_until_an_operator_decides() {
          policies-confirm as=root => done
          lost-locks => {{}}"
     ));
+}
+
+#[test]
+fn an_unlock_without_a_lock_reaches_the_agents_and_revokes_nothing() {
+    let mut world = World::at_level(level::NEWEST);
+    world.check(
+        "enroll c1 agent=a as=root => done
+         user-unlock user:a as=root => done",
+    );
+    let response = world.sync("c1");
+    assert!(response.locks.is_empty() && response.unlocks.contains_key("user:a"), "{response:?}");
 }
 
 #[test]

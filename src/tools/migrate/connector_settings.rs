@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use muster_cli::output::Failure;
 use muster_identity::validation::config_text;
 use muster_pachyderm::identity_v2::IdpConnector;
+use muster_state::identity::connector_type::ConnectorType;
 use muster_text::file_name;
 use serde_json::{Map, Value};
 
@@ -51,9 +52,9 @@ pub(super) fn convert(source: &mut ServerData, files: &[ConnectorFile]) -> Resul
                 source.omit(format!("connector {}", connector.id), reason);
                 continue;
             }
-            match connector.r#type.as_str() {
-                "authproxy" => read_only_user_header(&mut config),
-                "google" => rename_service_account(&mut config),
+            match ConnectorType::parse(&connector.r#type) {
+                Some(ConnectorType::Authproxy) => read_only_user_header(&mut config),
+                Some(ConnectorType::Google) => rename_service_account(&mut config),
                 _ => (),
             }
             if config != given {

@@ -13,6 +13,7 @@ use muster_state::State;
 use muster_state::auth::principal::{ALL_CLUSTER_USERS, ROOT, USER_PREFIX};
 use muster_state::auth::roles;
 use muster_state::fleet::OWN_ID;
+use muster_state::identity::connector_type::ConnectorType;
 use muster_state::secret::token_digest;
 
 use super::group_settings::{GroupSettings, is_mock};
@@ -351,7 +352,7 @@ impl Planner {
         for step in &self.plan.steps {
             let Step::Connector(connector) = step else { continue };
             let mut notes = self.builder.connector_warnings(connector);
-            if connector.r#type == "authproxy" {
+            if ConnectorType::parse(&connector.r#type) == Some(ConnectorType::Authproxy) {
                 notes.push("start the replicas with its proxy as --trusted-proxy".to_owned());
             }
             let name = step.describe();

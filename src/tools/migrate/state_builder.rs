@@ -150,7 +150,7 @@ impl StateBuilder {
                 token_digest,
                 ttl_seconds: expires_us.saturating_sub(self.now.0) / 1_000_000,
                 login_digest: Bytes::new(),
-                groups: Some(log::GroupsClaim { groups: groups.to_vec() }),
+                groups: Some(log::GroupsClaim { groups: groups.to_vec(), ..Default::default() }),
                 id_token_issued_us: 0,
             }),
             _ => Kind::RestoreToken(log::RestoreToken {

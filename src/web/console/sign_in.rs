@@ -15,6 +15,7 @@ use muster_proto::v1::StatusRequest;
 use muster_proto::v1::replica_client::ReplicaClient;
 use muster_replica::{Call, CallOrigin};
 use muster_server::context::ServerContext;
+use muster_server::login::LoginFlow;
 use muster_server::login::console_sessions::{ConsoleSessions, SessionKind};
 use muster_state::level::Feature;
 use tokio::time::Instant;
@@ -183,11 +184,13 @@ pub(super) async fn finish_login(visit: &Visit) -> Outcome {
     let mut request = tonic::Request::new(request);
     // The call would wait for an unfinished login.
     request.set_timeout(STORE_TIMEOUT);
-    let secret = match AuthClient::new(visit.channel_as(None)).authenticate(request).await {
-        Ok(token) => start(visit, &token.get_ref().pach_token, SessionKind::Login).await,
-        Err(status) => Err(status),
+    let secret = async {
+        let session =
+            LoginFlow(visit.server).browser_session(state, Instant::now() + STORE_TIMEOUT).await?;
+        let token = AuthClient::new(visit.channel_as(None)).authenticate(request).await?;
+        start(visit, &token.get_ref().pach_token, SessionKind::Login(&session)).await
     };
-    let mut response = continue_with(visit, own_page(next), secret);
+    let mut response = continue_with(visit, own_page(next), secret.await);
     visit.cookies().set(&mut response, Cookie::Login, "");
     Ok(response)
 }

@@ -209,6 +209,8 @@ impl ProviderRequest {
             self.note_login(connector, false);
             let reference = self.reference();
             self.audit_failed_login(format!("login at {connector}, error {reference}: {error}"));
+        } else if let LoginError::EmailUnverified = error {
+            self.audit_refusal(format!("login at {connector}"), "EMAIL_UNVERIFIED");
         }
     }
 

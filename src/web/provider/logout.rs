@@ -4,6 +4,7 @@ use actix_web::HttpResponse;
 use actix_web::http::{Method, StatusCode};
 use muster_server::provider::SIGNED_OUT;
 use muster_server::provider::logout::LogoutError;
+use url::form_urlencoded;
 
 use super::cookies::Cookie;
 use super::login::{add_cookie, mark_as_stale, redirect};
@@ -17,9 +18,7 @@ impl ProviderRequest {
     pub(super) async fn logout(&self) -> HttpResponse {
         let token = self.form.get("logout_token");
         if self.http.method() == Method::POST && token.is_empty() {
-            // The form of an application comes from another site, and so without the cookie.
-            let url = format!("{}?{}", self.http.path(), self.form.without("logout_token"));
-            return redirect(StatusCode::SEE_OTHER, &url);
+            return self.logout_by_post().await;
         }
         let (request, visitor) = (self.view.parse_logout(&self.query()), self.visitor());
         let hinted = self.view.session_by_id(&request.session_id);
@@ -54,6 +53,35 @@ impl ProviderRequest {
         };
         add_cookie(&mut response, &Cookie::Session.set(self.view.issuer(), SIGNED_OUT));
         if has_ended || request.session_id.is_empty() { response } else { mark_as_stale(response) }
+    }
+
+    /// The form of an application comes from another site, and so without the cookie. The browser sends
+    /// that after a redirect, which omits the ID token: with many groups, it is too long for a URL.
+    async fn logout_by_post(&self) -> HttpResponse {
+        let request = self.view.parse_logout(&self.form);
+        let hinted = self.view.session_by_id(&request.session_id);
+        if let Some(session) = hinted
+            && let Err(error) = self.provider().end_session(&session.id, &self.visitor()).await
+        {
+            return self.error_response(&error, pages::LOGOUT_FAILED);
+        }
+        let mut query = form_urlencoded::Serializer::new(String::new());
+        match request.error {
+            Some(LogoutError::InvalidHint) => {
+                query.append_pair("id_token_hint", "invalid");
+            }
+            Some(error) if hinted.is_some() => {
+                tracing::warn!(?error, "logout without the requested redirect");
+            }
+            Some(LogoutError::UnregisteredRedirectUri) | None => {
+                let given =
+                    ["post_logout_redirect_uri", "state"].map(|name| (name, self.form.get(name)));
+                query.append_pair("client_id", &request.client_id).extend_pairs(given);
+            }
+        }
+        let response =
+            redirect(StatusCode::SEE_OTHER, &format!("{}?{}", self.http.path(), query.finish()));
+        if hinted.is_some() { response } else { mark_as_stale(response) }
     }
 
     fn logout_form(&self, session_id: &str, user: &str) -> HttpResponse {

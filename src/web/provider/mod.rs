@@ -29,8 +29,8 @@ use super::workers::{Pages, Routes};
 
 /// For the generation of the first signing key.
 const KEY_TIMEOUT: Duration = Duration::from_secs(5);
-/// A new key is published one day before it is used.
-const KEYS_CACHE_CONTROL: &str = "public, max-age=600";
+/// A lock replaces the keys at once, so a proxy must not serve earlier ones.
+const KEYS_CACHE_CONTROL: &str = "private, max-age=600";
 const DISCOVERY_CACHE_CONTROL: &str = "public, max-age=300";
 
 /// Starts the threads of the provider's routes.
@@ -113,6 +113,8 @@ async fn metadata(request: ProviderRequest) -> HttpResponse {
 }
 
 async fn keys(request: ProviderRequest) -> HttpResponse {
+    // Catches up with a lock that has just withdrawn a key. Without a quorum, the local keys are served.
+    request.provider().try_current().await;
     match request.provider().keys(Instant::now() + KEY_TIMEOUT).await {
         Some(keys) => json_document(keys, KEYS_CACHE_CONTROL),
         None => pages::NO_KEY.response(),

@@ -206,6 +206,12 @@ pub(super) fn error_message(error: &LoginError) -> Message<'static> {
             "The request of the application does not fit into a browser cookie.",
             ADMIN,
         ),
+        LoginError::EmailUnverified => Message::new(
+            StatusCode::FORBIDDEN,
+            "Your e-mail address is not verified",
+            "Clusters admit only addresses that the identity provider has verified.",
+            "Verify your address there, and sign in again.",
+        ),
         LoginError::NoDataKey => NO_DATA_KEY,
         LoginError::UpgradeUnfinished => Message::new(
             StatusCode::SERVICE_UNAVAILABLE,

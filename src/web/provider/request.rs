@@ -31,8 +31,8 @@ use crate::page::Message;
 use crate::server::{Encrypted, FORM_TIMEOUT, client_addresses, is_from_trusted_proxy};
 
 const FORM_BYTES_MAX: usize = 64 << 10;
-/// A SAML response with certificates and a thousand groups.
-const CALLBACK_FORM_BYTES_MAX: usize = 256 << 10;
+/// A SAML response or an ID token with a thousand groups.
+const LARGE_FORM_BYTES_MAX: usize = 256 << 10;
 /// For the request of a browser.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Associated data of the tokens in forms.
@@ -77,7 +77,8 @@ pub(super) async fn read_form(
     next: Next<BoxBody>,
 ) -> Result<ServiceResponse, Error> {
     let is_callback = request.path().ends_with("/callback");
-    let bytes_max = if is_callback { CALLBACK_FORM_BYTES_MAX } else { FORM_BYTES_MAX };
+    let has_groups = is_callback || request.path().ends_with("/logout");
+    let bytes_max = if has_groups { LARGE_FORM_BYTES_MAX } else { FORM_BYTES_MAX };
     let body = payload.to_bytes_limited(bytes_max);
     let status = match tokio::time::timeout(FORM_TIMEOUT, body).await {
         Ok(Ok(Ok(body))) => {
@@ -98,7 +99,7 @@ fn callback_too_large() -> HttpResponse {
     let reference: String = entropy::uuid().chars().take(REFERENCE_CHARS).collect();
     tracing::warn!(
         reference,
-        bytes_max = CALLBACK_FORM_BYTES_MAX,
+        bytes_max = LARGE_FORM_BYTES_MAX,
         "login aborted: the identity provider's response is too large: let it send fewer groups"
     );
     let message = Message::new(

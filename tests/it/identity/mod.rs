@@ -5,6 +5,7 @@ mod applications;
 mod configuration;
 mod connector_check;
 mod connector_states;
+mod ended_access;
 mod external_login;
 mod ldap_connector;
 mod login;

@@ -63,6 +63,14 @@ impl Replicas {
             replicas.launch(at);
         }
         replicas.wait_ready();
+        // A new group is ready a moment before its leader raises the feature level.
+        for at in 0..size {
+            let file = replicas.data_folder(at).join("incarnation");
+            wait::until("the newest feature level", || {
+                let format = format!("\"format\":{},", muster_state::level::NEWEST);
+                fs::read_to_string(&file).ok()?.contains(&format).then_some(())
+            });
+        }
         replicas
     }
 

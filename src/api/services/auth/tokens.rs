@@ -22,6 +22,7 @@ use prost_types::Timestamp;
 use tonic::{Request, Response, Status};
 
 use super::{AuthService, pagination};
+use crate::services::with_user_prefix;
 use crate::times::{check_time, check_ttl};
 use crate::warnings::with_warnings;
 
@@ -108,7 +109,7 @@ impl AuthService {
         call: Call,
         request: Request<RevokeAuthTokensForUserRequest>,
     ) -> Result<Response<RevokeAuthTokensForUserResponse>, Status> {
-        let subject = request.into_inner().username;
+        let subject = with_user_prefix(request.into_inner().username);
         let removed = self.server.session.send(call, RevokePrincipal(subject.clone())).await?;
         let ends_grants = self.server.reader.with_local(|state| state.has(Feature::RevokedGrants));
         let number = number_message(removed.number);
@@ -116,7 +117,7 @@ impl AuthService {
         let is_unmatched =
             subject.starts_with(USER_PREFIX) && number == 0 && refresh_tokens == Some(0);
         let unmatched =
-            is_unmatched.then(|| "no stored token has this name, whose case matters".to_owned());
+            is_unmatched.then(|| "no stored token has this name: check the spelling".to_owned());
         let warnings = unmatched.into_iter().chain(revocation_warning(&subject, refresh_tokens));
         Ok(with_warnings(RevokeAuthTokensForUserResponse { number }, warnings))
     }

@@ -10,9 +10,11 @@ use muster_server::provider::wrong_passwords::count_id;
 use muster_state::LogTime;
 use muster_state::identity::grants::principal_of;
 use muster_state::identity::table::Row as _;
+use muster_text::case;
 use tonic::{Response, Status};
 
 use super::{ID_NOT_FOUND, IdentityService, RpcResult};
+use crate::services::with_user_prefix;
 
 /// Sessions in one response.
 const PAGE_MAX: usize = 500;
@@ -29,7 +31,8 @@ impl IdentityService {
             let all = search.scan(state.identity().sign_ins().sessions.iter());
             let valid = all.filter(|it| it.id > request.after_id && now <= it.ends());
             let wanted = valid.filter(|it| {
-                request.user.is_empty() || principal_of(it.person.as_ref()) == request.user
+                request.user.is_empty()
+                    || case::is_same(&principal_of(it.person.as_ref()), &request.user)
             });
             wanted.take(PAGE_MAX + 1).map(session_message).collect::<Vec<_>>()
         });
@@ -45,9 +48,10 @@ impl IdentityService {
         request: RevokeSessionsRequest,
     ) -> RpcResult<RevokeSessionsResponse> {
         self.upgraded_state(&call).await?;
-        let command = log::EndSessions { ids: request.ids, user: request.user };
-        let number = self.server.identity.send(call, command).await?.number;
-        Ok(Response::new(RevokeSessionsResponse { number }))
+        let command = log::EndSessions { ids: request.ids, user: with_user_prefix(request.user) };
+        let log::SessionsEnded { number, tokens, refresh_tokens } =
+            self.server.identity.send(call, command).await?;
+        Ok(Response::new(RevokeSessionsResponse { number, tokens, refresh_tokens }))
     }
 
     pub(crate) async fn unlock_password(

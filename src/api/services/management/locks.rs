@@ -12,7 +12,7 @@ use muster_proto::v1::{
 use muster_replica::{Call, CallError};
 use muster_state::auth::principal::USER_PREFIX;
 use muster_state::fleet::Cluster;
-use muster_state::management::locks::check_user;
+use muster_state::management::locks::{check_user, was_locked};
 use muster_state::monitoring::status::Status as Health;
 use muster_state::{LogTime, State};
 use tonic::Status;
@@ -35,10 +35,25 @@ pub(super) async fn lock(
     request: LockUserRequest,
 ) -> Result<LockUserResponse, Status> {
     let command = LockUser { user: with_prefix(&request.user), reason: request.reason };
-    let log::LockApplied { lock, was_locked, tokens, refresh_tokens, sessions, is_known } =
-        service.server.session.send(call, command).await?;
+    let log::LockApplied {
+        lock,
+        was_locked,
+        tokens,
+        refresh_tokens,
+        sessions,
+        is_known,
+        has_withdrawn_keys,
+    } = service.server.session.send(call, command).await?;
     let lock = lock.as_ref().map(lock_message);
-    Ok(LockUserResponse { lock, was_locked, tokens, refresh_tokens, sessions, known: is_known })
+    Ok(LockUserResponse {
+        lock,
+        was_locked,
+        tokens,
+        refresh_tokens,
+        sessions,
+        known: is_known,
+        keys_withdrawn: has_withdrawn_keys,
+    })
 }
 
 pub(super) async fn unlock(
@@ -61,6 +76,13 @@ pub(super) fn lock_message(lock: &log::UserLock) -> UserLock {
         locked_at: LogTime(lock.locked_us).to_proto(),
         unlocked_at: LogTime(lock.unlocked_us).to_proto(),
         id_tokens_expire_at: LogTime(lock.id_tokens_until_us).to_proto(),
+        id_tokens_ended: lock.id_tokens_ended_us > 0,
+        accounts: lock
+            .accounts
+            .iter()
+            .map(|id| format!("{}:{}", id.connector_id, id.user_id))
+            .collect(),
+        other_names: lock.spellings.clone(),
     }
 }
 
@@ -118,7 +140,7 @@ pub(super) fn describe(
 ) -> Result<DescribeLockResponse, Status> {
     let user = with_prefix(&request.user);
     check_user(&user).map_err(CallError::Rejected)?;
-    let lock = view.state.management().locks().get(&user);
+    let lock = view.state.management().locks().get(&user).filter(|lock| was_locked(lock));
     let lock = lock.ok_or_else(|| Status::not_found("this user has no lock"))?;
     let mut by_state: BTreeMap<LockState, Vec<ClusterLock>> = BTreeMap::new();
     for (id, cluster) in view.members() {
@@ -149,7 +171,8 @@ pub(super) fn list(
     request: &ListLocksRequest,
 ) -> Result<ListLocksResponse, Status> {
     let locks = view.search.scan(view.state.management().locks().iter_after(&request.page_token));
-    let mut locks = locks.filter(|it| request.include_unlocked || !it.is_unlocked);
+    let mut locks =
+        locks.filter(|it| (request.include_unlocked && was_locked(it)) || !it.is_unlocked);
     let page: Vec<&log::UserLock> = locks.by_ref().take(PAGE_MAX).collect();
     let next_page_token = locks.next().and(page.last()).map(|it| it.user.clone());
     let confirmations =

@@ -105,6 +105,14 @@ impl UserArgs {
             "{user} is locked; ended at Muster: {} token(s), {} refresh token(s), {} session(s)",
             done.tokens, done.refresh_tokens, done.sessions
         ));
+        if done.keys_withdrawn {
+            output::write_stderr_line(
+                "the signing key was replaced, so clusters refuse all earlier ID tokens; other users stay signed in",
+            );
+        }
+        output::write_stderr_line(
+            "a lock does not end the user's pipelines, robot tokens that the user has created, or open streams",
+        );
         if !done.known {
             output::write_stderr_line(
                 "warning: Muster knows no login of this user: check the spelling",
@@ -236,6 +244,7 @@ fn description(found: &DescribeLockResponse) -> String {
     let mut lines = vec![("user", user), ("state", state), ("locked by", by), ("reason", reason)];
     if let Some(lock) = status.lock.filter(|it| it.unlocked_at.is_none()) {
         lines.push(("ID tokens expire", whole_seconds(lock.id_tokens_expire_at.as_ref())));
+        lines.extend(muster_views::management::lock_fields(&lock));
     }
     lines.push(("clusters", clusters));
     let mut rows = Vec::new();
@@ -276,6 +285,9 @@ pub(crate) fn lock_json(lock: &UserLock) -> Value {
         "locked_at": time_json(lock.locked_at.as_ref()),
         "unlocked_at": time_json(lock.unlocked_at.as_ref()),
         "id_tokens_expire_at": time_json(lock.id_tokens_expire_at.as_ref()),
+        "id_tokens_ended": lock.id_tokens_ended,
+        "accounts": lock.accounts,
+        "other_names": lock.other_names,
     })
 }
 

@@ -65,7 +65,8 @@ impl Login {
         let failure = |error: DeviceError| {
             Failure::new("cannot sign in with a code").cause(error.to_string())
         };
-        let client = DeviceClient::new(&login_url, &self.client_id).map_err(failure)?;
+        let client =
+            DeviceClient::new(&login_url, &self.client_id, &server.roots).map_err(failure)?;
         let device = client.start().await.map_err(|error| {
             let hint = if matches!(error, DeviceError::Client(_)) {
                 format!(

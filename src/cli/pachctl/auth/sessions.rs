@@ -22,8 +22,8 @@ pub(crate) enum Session {
     List(List),
     /// End sessions and the refresh tokens of their logins, and tell their applications.
     ///
-    /// Tokens of `muster auth login` and of clusters stay valid: `auth lock` ends them,
-    /// too. Exits with 1 if no session matches.
+    /// Tokens of clusters stay valid: `auth lock` ends them, too. Exits with 1 if none of the IDs
+    /// matches.
     Revoke(Revoke),
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Revoke {
     /// IDs of the sessions, as in `muster auth session list`.
     #[arg(value_name = "ID")]
     ids: Vec<String>,
-    /// End all sessions of this user.
+    /// End all sessions of this user, in any case, and the tokens of `muster auth login`.
     #[arg(long, value_name = "EMAIL", value_parser = principal)]
     user: Option<String>,
     /// Has no effect: sessions exist only at the enterprise server.
@@ -139,14 +139,23 @@ fn session_json(session: &BrowserSession) -> Value {
 impl Revoke {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
+        let is_for_user = self.user.is_some();
         let request = RevokeSessionsRequest { ids: self.ids, user: self.user.unwrap_or_default() };
         let response = server.call(server.provider().revoke_sessions(request)).await;
         let response = response
             .map_err(|status| request_failure(&server, "cannot end sessions at", &status))?;
-        if response.number == 0 {
-            let hint =
-                "muster auth session list shows the IDs, and the addresses in their exact case";
-            return Err(Failure::new("no session matches").hint(hint));
+        if response.number == 0 && !is_for_user {
+            return Err(
+                Failure::new("no session matches").hint("muster auth session list shows the IDs")
+            );
+        }
+        if response.tokens > 0 {
+            output::write_stderr_line(&format!(
+                "also revoked {} token(s) of Muster",
+                response.tokens
+            ));
+        } else if response.number + response.refresh_tokens == 0 {
+            output::write_stderr_line("warning: no session matches: check the spelling");
         }
         output::data(&match (self.remote.output, response.number) {
             (Format::Json, number) => format!("{:#}\n", json!({ "ended": number })),

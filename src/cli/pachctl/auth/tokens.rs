@@ -94,7 +94,8 @@ pub(crate) struct Revoke {
     /// Revoke this token; `-` reads it from standard input.
     #[arg(long, default_value = "", hide_default_value = true)]
     token: String,
-    /// Revoke all tokens of this `user:ADDRESS` or `robot:NAME`, including refresh tokens.
+    /// Revoke all tokens of this `user:ADDRESS` or `robot:NAME`. At Muster, a user is signed out
+    /// everywhere, and the case of the address does not matter.
     #[arg(long, default_value = "", hide_default_value = true)]
     user: String,
     #[command(flatten)]

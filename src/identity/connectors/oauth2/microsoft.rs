@@ -135,7 +135,16 @@ impl Service for Microsoft {
 
     fn scopes(&self, requirements: LoginRequirements) -> Vec<&str> {
         let mut scopes: Vec<&str> = self.scopes.iter().map(String::as_str).collect();
-        scopes.extend(self.reads_groups(requirements.groups).then_some("directory.read.all"));
+        // Such as `GroupMember.Read.All`, which administrators grant more readily.
+        let is_for_groups = |scope: &&str| {
+            let name = scope.rsplit('/').next().unwrap_or(scope).to_ascii_lowercase();
+            ["groupmember.read", "group.read", "directory.read"]
+                .iter()
+                .any(|start| name.starts_with(start))
+        };
+        if self.reads_groups(requirements.groups) && !scopes.iter().any(is_for_groups) {
+            scopes.push("directory.read.all");
+        }
         scopes.extend(requirements.offline_access.then_some("offline_access"));
         scopes
     }

@@ -4,6 +4,7 @@
 
 mod domain;
 
+use muster_state::identity::connector_type::ConnectorType;
 use regex_lite::Regex;
 use serde_json::Value;
 
@@ -59,7 +60,7 @@ impl GroupAffixes {
 
 impl Restrictions {
     pub(super) fn new(
-        kind: &str,
+        kind: ConnectorType,
         config: &mut ConfigObject<'_>,
     ) -> Result<Restrictions, ConnectorConfigError> {
         let domains = config.strings("allowedEmailDomains")?;
@@ -79,7 +80,8 @@ impl Restrictions {
             );
         }
         // As in Dex.
-        let is_filter = kind != "saml" || config.boolean("filterGroups")? == Some(true);
+        let is_filter =
+            kind != ConnectorType::Saml || config.boolean("filterGroups")? == Some(true);
         Ok(Restrictions {
             domains,
             drops_other_groups: is_filter && !allowed_groups.is_empty(),

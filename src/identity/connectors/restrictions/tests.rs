@@ -6,7 +6,7 @@ use super::super::mock::mock_identity;
 use super::*;
 
 fn restricted(config: &Value) -> Restrictions {
-    Restrictions::new("oidc", &mut ConfigObject::new(config).unwrap()).unwrap()
+    Restrictions::new(ConnectorType::Oidc, &mut ConfigObject::new(config).unwrap()).unwrap()
 }
 
 fn groups(config: &Value, groups: &[&str]) -> Result<Vec<String>, ConnectorError> {
@@ -29,7 +29,7 @@ fn emails_of_other_domains_are_rejected() {
     let error = apply(json!({"allowedEmailDomains": "a.example"})).unwrap_err();
     assert!(matches!(error, ConnectorError::Denied(_)), "{error}");
     let wrong = json!({"allowedEmailDomains": ["a@b"]});
-    Restrictions::new("oidc", &mut ConfigObject::new(&wrong).unwrap()).unwrap_err();
+    Restrictions::new(ConnectorType::Oidc, &mut ConfigObject::new(&wrong).unwrap()).unwrap_err();
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn groups_are_filtered_before_the_prefix_is_added() {
     assert!(matches!(groups(&config, &["b"]), Err(ConnectorError::Denied(_))));
     assert!(matches!(groups(&config, &["p:a"]), Err(ConnectorError::Denied(_))));
     let wrong = json!({"groupsFilter": "("});
-    Restrictions::new("oidc", &mut ConfigObject::new(&wrong).unwrap()).unwrap_err();
+    Restrictions::new(ConnectorType::Oidc, &mut ConfigObject::new(&wrong).unwrap()).unwrap_err();
 }
 
 #[test]
@@ -72,7 +72,11 @@ fn groups_belong_to_the_connector_with_the_longest_prefix() {
 #[test]
 fn saml_keeps_the_other_groups_of_an_allowed_user() {
     let config = json!({"allowedGroups": ["b"]});
-    let saml = Restrictions::new("saml", &mut ConfigObject::new(&config).unwrap()).unwrap();
+    let saml = Restrictions::new(
+        ConnectorType::parse("samlExperimental").unwrap(),
+        &mut ConfigObject::new(&config).unwrap(),
+    )
+    .unwrap();
     let apply = |groups| saml.apply(mock_identity(groups));
     assert_eq!(apply(&["a", "b"]).unwrap().groups, ["a", "b"]);
     assert!(apply(&["a"]).is_err() && saml.allows_any_group());

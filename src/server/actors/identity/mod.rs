@@ -59,7 +59,8 @@ pub struct ReencryptSecrets;
 accept_commands!(IdentityActor: ConfigureIdentity, BootstrapIdentity, DeleteIdentity, CreateConnector,
     UpdateConnector, DeleteConnector, CreateClient, UpdateClient, DeleteClient, IssueCode, RedeemCode,
     RefreshGrant, EndGrant, AcceptAssertion, EndSessions, CountWrongPassword, UnlockPassword,
-    StartDeviceLogin, DenyDeviceLogin, StartConsoleSession, EndConsoleSession);
+    StartDeviceLogin, DenyDeviceLogin, StartConsoleSession, EndConsoleSession, LeaseRefresh,
+    RecordRefusal);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]

@@ -313,7 +313,7 @@ fn signing_key(
     if used.any(|it| needs_reencryption(key, &it.private_sealed)) {
         return Some(ReencryptionStep::RotateSigningKey(current.kid.clone()));
     }
-    for retired in keys.published().filter(|it| needs_reencryption(key, &it.private_sealed)) {
+    for retired in keys.all().filter(|it| needs_reencryption(key, &it.private_sealed)) {
         let reason = "it signs no new tokens and is deleted when its last token has expired: no \
                       action is needed";
         left.push((format!("signing key:{}", retired.kid), reason.to_owned()));

@@ -181,8 +181,8 @@ pub(in crate::console) async fn end_sessions(visit: &Visit) -> Outcome {
         .ok_or_else(|| Status::invalid_argument("the address names no user"))?;
     let command = muster("auth session revoke").flag("--user", email);
     Form::new(visit, &format!("End the sessions of {email}"), command, PATH)
-        .effect("All browser sessions of this user and the refresh tokens of their logins end, and their applications are told. The user can sign in again.")
-        .effect("Tokens of muster auth login and of clusters stay valid until you revoke them.")
+        .effect("The user is signed out of all browsers, this console and the command line. Their refresh tokens end, and their applications are told. The user can sign in again.")
+        .effect("Tokens that clusters have issued stay valid. To end them too, lock the user.")
         .destructive()
         .run("End the sessions", async {
             let request = RevokeSessionsRequest { ids: Vec::new(), user: user.clone() };

@@ -18,15 +18,15 @@ const SAML: &str = "urn:oasis:names:tc:SAML:2.0";
 const DSIG: &str = "http://www.w3.org/2000/09/xmldsig#";
 const EXCLUSIVE: &str = "http://www.w3.org/2001/10/xml-exc-c14n#";
 
-pub(super) struct Idp {
+pub(crate) struct Idp {
     key: KeyPair,
 }
 
 /// The request with which the server has sent a browser to the identity provider.
-pub(super) struct AuthnRequest {
-    pub(super) id: String,
-    pub(super) callback: String,
-    pub(super) relay_state: String,
+pub(crate) struct AuthnRequest {
+    pub(crate) id: String,
+    pub(crate) callback: String,
+    pub(crate) relay_state: String,
 }
 
 fn between<'a>(text: &'a str, before: &str, after: &str) -> &'a str {
@@ -36,7 +36,7 @@ fn between<'a>(text: &'a str, before: &str, after: &str) -> &'a str {
 
 impl AuthnRequest {
     /// From a redirect or a form.
-    pub(super) fn read(page: &BrowserResponse) -> AuthnRequest {
+    pub(crate) fn read(page: &BrowserResponse) -> AuthnRequest {
         let field = |name: &str| match page.status {
             200 => between(&page.body, &format!("name=\"{name}\" value=\""), "\"").to_owned(),
             _ => page.query_parameter(name),
@@ -56,7 +56,7 @@ impl AuthnRequest {
     }
 
     /// An unsigned assertion about Ann.
-    pub(super) fn assertion(&self, groups: &[&str]) -> String {
+    pub(crate) fn assertion(&self, groups: &[&str]) -> String {
         let (AuthnRequest { id, callback, .. }, now) = (self, SystemClock.now().0);
         let (issued, end) = (rfc3339(now), rfc3339(now + 300_000_000));
         format!(
@@ -76,12 +76,12 @@ impl AuthnRequest {
 }
 
 impl Idp {
-    pub(super) fn new() -> Idp {
+    pub(crate) fn new() -> Idp {
         Idp { key: KeyPair::generate_for(&PKCS_RSA_SHA256).unwrap() }
     }
 
     /// With a certificate that expires in `days`.
-    pub(super) fn metadata(&self, days: u64) -> String {
+    pub(crate) fn metadata(&self, days: u64) -> String {
         let end = SystemClock.now().0 / 1_000_000 + days * 24 * 60 * 60;
         let mut params = CertificateParams::default();
         params.not_after = OffsetDateTime::from_unix_timestamp(end.try_into().unwrap()).unwrap();
@@ -96,7 +96,7 @@ impl Idp {
     }
 
     /// Signs the assertion, and returns the base64 of a response to the request `request_id`.
-    pub(super) fn respond(&self, request_id: &str, assertion: &str) -> String {
+    pub(crate) fn respond(&self, request_id: &str, assertion: &str) -> String {
         let info = format!(
             "<SignedInfo xmlns=\"{DSIG}\">\
              <CanonicalizationMethod Algorithm=\"{EXCLUSIVE}\"></CanonicalizationMethod>\

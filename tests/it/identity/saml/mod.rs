@@ -1,6 +1,6 @@
 //! SAML logins over HTTP. The checks of a response are unit tests of the connector.
 
-mod idp;
+pub(super) mod idp;
 
 use muster_base::runtime::clock::{Clock as _, SystemClock, rfc3339};
 use muster_pachyderm::identity_v2::DeleteIdpConnectorRequest;

@@ -117,6 +117,14 @@ impl Directory {
         Some(())
     }
 
+    /// Whether the settings say that the domain of `member` belongs to the organization.
+    fn names_domain_of(&self, admin: &str, member: &str) -> bool {
+        let domain =
+            |address: &str| address.rsplit_once('@').map(|(_, domain)| domain.to_lowercase());
+        domain(member) == domain(admin)
+            || domain(member).is_some_and(|own| self.admins.contains_key(&own))
+    }
+
     fn admin_of(&self, member: &str) -> Option<&str> {
         let domain = member.rsplit_once('@').map(|(_, domain)| domain.to_lowercase());
         let own = domain.and_then(|domain| self.admins.get(&domain));
@@ -159,8 +167,16 @@ impl Directory {
         }
         let body = response.value();
         let reason = body.pointer("/error/errors/0/reason").and_then(Value::as_str);
+        let message = body.pointer("/error/message").and_then(Value::as_str).unwrap_or_default();
         let invalid = |reason: &str| Err(ConnectorError::InvalidConfig(reason.to_owned()));
         match (response.status, reason.unwrap_or_default()) {
+            (404, "notFound")
+                if member == admin
+                    || (message.starts_with("Domain not found")
+                        && self.names_domain_of(admin, member)) =>
+            {
+                invalid("the directory does not know the domain or the user in domainToAdminEmail")
+            }
             // The address is not in this organization.
             (404, "notFound") => Ok(Page::default()),
             (

@@ -44,13 +44,15 @@ pub(in crate::console) async fn lock(visit: &Visit) -> Outcome {
     let command = muster("auth lock").argument(address);
     let mut form = Form::new(visit, &format!("Lock {address}"), command, PATH)
         .effect("The user can no longer sign in, and their sessions end. Every managed cluster revokes their tokens; an unreachable one does so when it returns. Programs that use these tokens fail.")
+        .effect("If the user has an ID token for a cluster, the signing key is replaced. Other users stay signed in, but need a new ID token for their next login.")
+        .effect("A lock does not end the user's pipelines, the robot tokens that they have created, or streams that are open.")
         .effect("In clusters without an agent, the tokens stay valid. The user's roles and data remain.");
     if found.lock.is_some() {
         form = form.effect("The user is locked already. The clusters revoke and confirm again.");
     } else if found.groups_seen_at.is_none() {
         form = form.effect("Check the spelling: Muster also locks an address that no one has.");
     }
-    if visit.principal.as_ref().is_some_and(|it| it.eq_ignore_ascii_case(user)) {
+    if visit.principal.as_ref().is_some_and(|it| muster_text::case::is_same(it, user)) {
         form = form.effect("This is your own account. Only another administrator can unlock it.");
     }
     form.field(Field::new("reason", "Reason", "").hint("For other administrators; optional."))

@@ -169,6 +169,7 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     } else {
         page.offer("UnlockUser", "", "Unlock", &url("/console/locks/unlock", &[("user", user)]));
         fields.push(("ID tokens expire", exact(lock.id_tokens_expire_at)));
+        fields.extend(muster_views::management::lock_fields(&lock));
         let revoke = format!("pachctl auth revoke --user{}", Command::default().argument(user));
         page.instructions = (status.unmanaged > 0).then(|| Instructions {
             title: "Revoke the remaining tokens",

@@ -1,0 +1,41 @@
+//! Compares names without regard to case, in all scripts.
+
+/// The dot that `İ` leaves in lower case.
+const DOT_ABOVE: char = '\u{307}';
+
+/// Passes through the upper case, where `ς` and `σ`, and `ß` and `ss`, are equal.
+fn folded(name: &str) -> impl Iterator<Item = char> {
+    let upper = name.chars().flat_map(char::to_lowercase).flat_map(char::to_uppercase);
+    upper.flat_map(char::to_lowercase).filter(|letter| *letter != DOT_ABOVE)
+}
+
+/// A text that is equal for all spellings of a name. It is stored, so it must not change.
+pub fn fold(name: &str) -> String {
+    folded(name).collect()
+}
+
+pub fn is_same(one: &str, other: &str) -> bool {
+    if one.is_ascii() && other.is_ascii() {
+        return one.eq_ignore_ascii_case(other);
+    }
+    folded(one).eq(folded(other))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_case_is_ignored() {
+        for (one, other) in [
+            ("Ann", "aNN"),
+            ("Özlem", "özlem"),
+            ("ΝΊΚΟΣ", "νίκος"),
+            ("İpek", "ipek"),
+            ("WEIẞ", "weiß"),
+        ] {
+            assert!(is_same(one, other) && fold(one) == fold(other), "{one}");
+        }
+        assert!(!is_same("özlem", "ozlem") && !is_same("ann", "anne"));
+    }
+}

@@ -1,0 +1,196 @@
+//! Ends the access of a user. Locks, revocations, logouts, displaced sessions and deleted connectors
+//! all call [`State::end_access`]. The table in `docs/guides/login.md` shows the result.
+
+use std::collections::BTreeMap;
+
+use muster_log::{BrowserSession, ConsoleSession, Grant};
+
+use super::accounts::AccountRef;
+use super::grants::{principal_of, user_of};
+use super::user::User;
+use crate::{LogTime, State, limits};
+
+/// Tokens of one name that the entry deletes. Further ones are invalid, and are deleted later.
+const DELETED_AT_ONCE: usize = 128;
+
+#[derive(Clone, Copy)]
+pub(crate) enum Scope<'a> {
+    /// All that a browser has got with the session of this ID, and with its earlier sessions.
+    Browser(&'a str),
+    /// All that signs the user in at this server.
+    AllSessions(&'a User),
+    /// Also what lets the user into a cluster.
+    Lock(&'a User),
+}
+
+#[derive(Clone, Copy)]
+enum Credential {
+    BrowserSession,
+    /// The authorization code, refresh tokens and access tokens of a login to an application.
+    Grant,
+    ConsoleSession,
+    /// An ID token or a finished login, for which this server would issue a token.
+    LoginProof,
+    /// A token of this server.
+    Token,
+    /// An ID token, for which a cluster would issue a token.
+    ClusterIdToken,
+    EnrollmentToken,
+}
+
+const CREDENTIALS: [Credential; 7] = [
+    Credential::BrowserSession,
+    Credential::Grant,
+    Credential::ConsoleSession,
+    Credential::LoginProof,
+    Credential::Token,
+    Credential::ClusterIdToken,
+    Credential::EnrollmentToken,
+];
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Ended {
+    pub(crate) sessions: u64,
+    pub(crate) refresh_tokens: u64,
+    pub(crate) tokens: u64,
+    pub(crate) has_withdrawn_keys: bool,
+}
+
+/// By ID.
+type Sessions = BTreeMap<String, BrowserSession>;
+
+impl State {
+    /// Needs `Feature::Accounts`.
+    pub(crate) fn end_access(&mut self, scope: Scope<'_>) -> Ended {
+        let (user, locked) = match scope {
+            Scope::Browser(_) => (None, None),
+            Scope::AllSessions(user) => (Some(user), None),
+            Scope::Lock(user) => (Some(user), Some(user)),
+        };
+        let (sessions, now) = (self.sessions_in(scope), self.time);
+        let names = || user.into_iter().flat_map(|user| &user.names);
+        let mut ended = Ended::default();
+        for credential in CREDENTIALS {
+            match credential {
+                Credential::BrowserSession => {
+                    for session in sessions.values() {
+                        self.identity.sign_ins.sessions.remove(&session.id);
+                        self.identity.queue_logout_notices(session, now);
+                        ended.sessions += 1;
+                    }
+                }
+                Credential::Grant => ended.refresh_tokens = self.end_grants(&sessions, user),
+                Credential::ConsoleSession => self.end_console_sessions(&sessions, user),
+                Credential::LoginProof => {
+                    let until = self.id_token_expiry(now);
+                    for id in sessions.keys() {
+                        self.identity.revoked_grants.insert_session(id, until);
+                    }
+                    for name in names() {
+                        self.auth.logins.fail_finished(name);
+                        self.identity.revoked_grants.insert_all_spellings(name, now);
+                    }
+                }
+                Credential::Token => {
+                    for name in names() {
+                        ended.tokens +=
+                            self.auth.tokens.revoke_subject(name, self.index, DELETED_AT_ONCE);
+                    }
+                }
+                Credential::ClusterIdToken => {
+                    // pachd fetches the keys at each login, and asks nothing else.
+                    if locked.is_some_and(|user| self.has_cluster_id_token(user)) {
+                        self.identity.keys.withdraw(now);
+                        ended.has_withdrawn_keys = true;
+                    }
+                }
+                Credential::EnrollmentToken => {
+                    if let Some(user) = locked {
+                        self.management
+                            .enrollment_tokens
+                            .retain(|token| !user.has_name(&token.created_by));
+                    }
+                }
+            }
+        }
+        ended
+    }
+
+    fn sessions_in(&self, scope: Scope<'_>) -> Sessions {
+        let table = &self.identity.sign_ins.sessions;
+        let named: Vec<&BrowserSession> = match scope {
+            Scope::Browser(id) => table.get(id, self.time).into_iter().collect(),
+            Scope::AllSessions(user) | Scope::Lock(user) => {
+                let by_name = user.names.iter().flat_map(|name| table.of_owner(name));
+                let by_account = table
+                    .iter()
+                    .filter(|session| user.has_account(AccountRef::of_session(session)));
+                by_name.filter_map(|id| table.get(id, self.time)).chain(by_account).collect()
+            }
+        };
+        let ids =
+            named.into_iter().flat_map(|session| session.earlier_ids.iter().chain([&session.id]));
+        ids.filter_map(|id| Some((id.clone(), table.get(id, self.time)?.clone()))).collect()
+    }
+
+    /// Returns the number of refresh tokens. The revocation of a user's names covers those codes and
+    /// access tokens that have neither a session nor a refresh token.
+    fn end_grants(&mut self, sessions: &Sessions, user: Option<&User>) -> u64 {
+        let (families, now) = (self.identity.refresh_tokens.clone(), self.time);
+        let mut ids: Vec<&str> = Vec::new();
+        for session in sessions.values() {
+            ids.extend(session.grant_ids.iter().map(String::as_str));
+            // A session lists only its newest grants.
+            let name = principal_of(session.person.as_ref());
+            let own = families.of_user(&name).filter_map(|id| families.get(id, now));
+            let own = own.filter(|family| {
+                family.grant.as_ref().is_some_and(|grant| grant.session_id == session.id)
+            });
+            ids.extend(own.map(|family| family.grant_id.as_str()));
+        }
+        if let Some(user) = user {
+            let is_own = |grant: &Grant| {
+                user.has_account(AccountRef::of_grant(grant))
+                    || user.names.contains(&user_of(grant))
+            };
+            let own = families.iter().filter(|family| family.grant.as_ref().is_some_and(is_own));
+            ids.extend(own.map(|family| family.grant_id.as_str()));
+        }
+        let mut refresh_tokens = 0;
+        for id in ids {
+            refresh_tokens += u64::from(self.identity.refresh_tokens.get(id, now).is_some());
+            self.identity.revoke_grant(id, now);
+        }
+        refresh_tokens
+    }
+
+    fn end_console_sessions(&mut self, sessions: &Sessions, user: Option<&User>) {
+        let table = self.identity.sign_ins.console_sessions.clone();
+        let is_ended = |console: &&ConsoleSession| {
+            user.is_some_and(|user| user.names.contains(&console.principal))
+                || sessions.contains_key(&console.browser_session_id)
+                // Its login is from a lower feature level, and may have been in this browser.
+                || (console.owns_token && console.browser_session_id.is_empty())
+        };
+        let owners = sessions.values().map(|session| principal_of(session.person.as_ref()));
+        for name in owners.chain(user.into_iter().flat_map(|user| user.names.clone())) {
+            let own = table.of_owner(&name).filter_map(|id| table.get(id, self.time));
+            for console in own.filter(is_ended) {
+                self.identity.sign_ins.console_sessions.remove(&console.id);
+            }
+        }
+    }
+
+    /// Whether a published key may have signed an ID token for a cluster that has not expired.
+    fn has_cluster_id_token(&self, user: &User) -> bool {
+        let own = self.identity.sign_ins.accounts.iter().filter(|account| {
+            account.key.as_ref().is_some_and(|key| user.has_account(AccountRef::of_id(key)))
+                || account.addresses.iter().any(|address| user.has_email(&address.email))
+        });
+        let recorded = own.map(|account| LogTime(account.cluster_token_us)).max();
+        self.identity.keys.last_published_use(recorded).is_some_and(|issued| {
+            self.time
+                <= self.id_token_expiry(issued).plus_seconds(limits::CLUSTER_CLOCK_MARGIN_SECONDS)
+        })
+    }
+}

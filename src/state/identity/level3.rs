@@ -1,0 +1,118 @@
+//! How access ends below feature level 4, in place of `end_access`. Logs of that time are replayed
+//! with these rules, so they must not change.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use muster_log::{Grant, Person, RevokeTokensOf, TokensRemoved, reply};
+
+use super::IdentityState;
+use super::end_access::Ended;
+use super::grants::principal_of;
+use super::table::Row as _;
+use crate::auth::principal::{Principal, USER_PREFIX};
+use crate::command::ReplicatedCommand as _;
+use crate::{LogTime, State, limits};
+
+/// Tokens of one spelling that the entry of a lock deletes. Further ones are invalid, and are deleted
+/// later.
+const DELETED_AT_ONCE: u32 = 128;
+
+impl IdentityState {
+    /// Revokes the sessions, codes and signed tokens that a user has got until `now`, and a limited
+    /// number of the user's refresh tokens.
+    pub(crate) fn revoke_user(&mut self, user: &str, now: LogTime) -> TokensRemoved {
+        self.revoked_grants.insert_user(user, now);
+        let ids = self.refresh_tokens.of_user(user).take(limits::DELETED_PER_ENTRY_MAX);
+        let ids: Vec<Arc<str>> = ids.cloned().collect();
+        let mut refresh_tokens = 0;
+        for id in &ids {
+            refresh_tokens += u64::from(self.refresh_tokens.get(id, now).is_some());
+            self.revoke_grant(id, now);
+        }
+        self.end_sessions_of(user, now);
+        let more = self.refresh_tokens.of_user(user).next().is_some();
+        TokensRemoved { number: 0, more, refresh_tokens }
+    }
+
+    /// Ends all sessions of a user, and returns their number.
+    pub(super) fn end_sessions_of(&mut self, user: &str, now: LogTime) -> u64 {
+        let ids: Vec<Arc<str>> = self.sign_ins.sessions.of_owner(user).cloned().collect();
+        ids.iter().map(|id| u64::from(self.end_session(id, now))).sum()
+    }
+
+    /// Ends the refresh tokens and sessions of a deleted client or connector, so that a new one with
+    /// its ID does not inherit them.
+    pub(super) fn delete_orphans(&mut self, now: LogTime) {
+        let is_orphan = |grant: &Grant| !self.has_client_and_connector(grant);
+        let grants =
+            self.refresh_tokens.iter().filter(|it| it.grant.as_ref().is_some_and(is_orphan));
+        for id in grants.map(|it| it.grant_id.clone()).collect::<Vec<_>>() {
+            self.refresh_tokens.remove(&id);
+        }
+        let sessions = self.sign_ins.sessions.iter();
+        let sessions = sessions.filter(|it| self.connectors.get(&it.connector_id).is_none());
+        for id in sessions.map(|it| it.id.clone()).collect::<Vec<_>>() {
+            self.end_session(&id, now);
+        }
+    }
+
+    /// Whether the session existed.
+    pub(super) fn end_session(&mut self, id: &str, now: LogTime) -> bool {
+        let session = self.sign_ins.sessions.remove(id).filter(|it| now <= it.ends());
+        let Some(session) = session else { return false };
+        for grant_id in &session.grant_ids {
+            self.revoke_grant(grant_id, now);
+        }
+        self.queue_logout_notices(&session, now);
+        true
+    }
+}
+
+impl State {
+    /// The spellings of a user in all logins, tokens, grants and sessions. Locks are rare, so the
+    /// tables have no index for this.
+    pub(crate) fn spellings_of(&self, user: &str) -> BTreeSet<String> {
+        let email = user.strip_prefix(USER_PREFIX).unwrap_or_default();
+        let is_user = |person: &&Person| person.email.eq_ignore_ascii_case(email);
+        let grants = self.identity.refresh_tokens().iter().filter_map(|it| it.grant.as_ref());
+        let sessions = self.identity.sign_ins.sessions.iter().filter_map(|it| it.person.as_ref());
+        let persons = grants.filter_map(|it| it.person.as_ref()).chain(sessions).filter(is_user);
+        let subjects = self.auth.tokens.subjects().filter(|it| it.eq_ignore_ascii_case(user));
+        let logins = self.management.users().spellings(user).into_iter().map(|it| it.user.clone());
+        persons
+            .map(|person| principal_of(Some(person)))
+            .chain(subjects.map(str::to_owned))
+            .chain(logins)
+            .collect()
+    }
+
+    /// Ends all that one spelling of a user has at this server, and adds it to `ended`.
+    fn end_spelling(&mut self, user: &str, caller: &Principal, ended: &mut Ended) {
+        let sessions = &self.identity.sign_ins.sessions;
+        let open = sessions.of_owner(user).filter_map(|id| sessions.get(id, self.time));
+        ended.sessions += open.map(|_| 1).sum::<u64>();
+        let revocation = RevokeTokensOf { subject: user.to_owned(), at_once: DELETED_AT_ONCE };
+        while let Ok(reply::Kind::TokensRemoved(removed)) = revocation.execute(self, caller) {
+            ended.tokens += removed.number;
+            ended.refresh_tokens += removed.refresh_tokens;
+            if !removed.more {
+                break;
+            }
+        }
+    }
+
+    pub(crate) fn lock_spellings(
+        &mut self,
+        user: &str,
+        spellings: &BTreeSet<String>,
+        caller: &Principal,
+    ) -> Ended {
+        let mut ended = Ended::default();
+        for spelling in spellings {
+            self.end_spelling(spelling, caller, &mut ended);
+        }
+        self.management.enrollment_tokens.retain(|it| !it.created_by.eq_ignore_ascii_case(user));
+        ended
+    }
+}

@@ -1,0 +1,122 @@
+//! Finds all that belongs to the user whom an administrator has named by one address.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use muster_log::{AccountId, Person};
+use muster_text::case;
+
+use super::accounts::AccountRef;
+use crate::auth::principal::USER_PREFIX;
+use crate::{State, limits};
+
+#[derive(Debug, Default)]
+pub(crate) struct User {
+    /// The principals: all spellings of the address, and the other addresses of the accounts.
+    pub(crate) names: BTreeSet<String>,
+    pub(crate) accounts: Vec<AccountId>,
+    /// Whether there is a record of a login.
+    pub(crate) is_known: bool,
+}
+
+impl User {
+    pub(super) fn has_account(&self, account: AccountRef<'_>) -> bool {
+        self.accounts.iter().any(|own| AccountRef::of_id(own) == account)
+    }
+
+    pub(super) fn has_email(&self, email: &str) -> bool {
+        self.names.iter().any(|name| name.strip_prefix(USER_PREFIX) == Some(email))
+    }
+
+    pub(super) fn has_name(&self, name: &str) -> bool {
+        self.names.iter().any(|own| case::is_same(own, name))
+    }
+}
+
+/// An account has signed in with an address.
+#[derive(Clone, Copy)]
+struct AddressUse<'a> {
+    account: AccountRef<'a>,
+    email: &'a str,
+    is_verified: bool,
+    seen_us: u64,
+}
+
+impl<'a> AddressUse<'a> {
+    fn of(connector: &'a str, person: Option<&'a Person>, seen_us: u64) -> Option<Self> {
+        let (account, person) = (AccountRef::new(connector, person), person?);
+        Some(Self { account, email: &person.email, is_verified: person.email_verified, seen_us })
+    }
+
+    /// Whether the identity provider has given the address to `other` since.
+    fn has_passed_to(&self, other: &AddressUse<'_>) -> bool {
+        other.is_verified
+            && other.seen_us > self.seen_us
+            && other.account.connector == self.account.connector
+            && other.account.user_id != self.account.user_id
+    }
+}
+
+impl State {
+    /// Sessions and refresh tokens count too, because they may be older than the table of accounts.
+    fn address_uses(&self) -> impl Iterator<Item = AddressUse<'_>> {
+        let accounts = self.identity.sign_ins.accounts.iter().flat_map(|row| {
+            let account = row.key.as_ref().map(AccountRef::of_id).unwrap_or_default();
+            row.addresses.iter().map(move |address| AddressUse {
+                account,
+                email: &address.email,
+                is_verified: address.is_verified,
+                seen_us: address.seen_us,
+            })
+        });
+        let sessions = self.identity.sign_ins.sessions.iter().filter_map(|session| {
+            AddressUse::of(&session.connector_id, session.person.as_ref(), session.confirmed_us)
+        });
+        let grants = self.identity.refresh_tokens.iter().filter_map(|family| {
+            let grant = family.grant.as_ref()?;
+            AddressUse::of(&grant.connector_id, grant.person.as_ref(), family.created_us)
+        });
+        accounts.chain(sessions).chain(grants).filter(|used| !used.email.is_empty())
+    }
+
+    /// The user of the principal `name`, in any case. This is rare, so the tables have no index for it.
+    pub(crate) fn find_user(&self, name: &str) -> User {
+        let Some(email) = name.strip_prefix(USER_PREFIX) else { return User::default() };
+        let mut uses: Vec<_> =
+            self.address_uses().filter(|used| case::is_same(used.email, email)).collect();
+        uses.sort_by_key(|used| Reverse((used.is_verified, used.seen_us)));
+        let mut user = User::default();
+        for used in &uses {
+            if user.accounts.len() < limits::LOCK_ACCOUNTS_MAX
+                && !user.has_account(used.account)
+                && !uses.iter().any(|other| used.has_passed_to(other))
+            {
+                user.accounts.push(used.account.to_id());
+            }
+        }
+
+        // Anybody can claim an unverified address, which must not end the access of its owner.
+        let mut own: Vec<_> = self
+            .address_uses()
+            .filter(|used| user.has_account(used.account) && !case::is_same(used.email, email))
+            .collect();
+        for other in self.address_uses().filter(|used| !user.has_account(used.account)) {
+            own.retain(|used| {
+                !case::is_same(used.email, other.email)
+                    || (used.is_verified && !used.has_passed_to(&other))
+            });
+        }
+        user.names
+            .extend(uses.iter().chain(&own).map(|used| format!("{USER_PREFIX}{}", used.email)));
+        user.is_known = !user.names.is_empty();
+        user.names.insert(name.to_owned());
+
+        let logins = self.management.users().iter().map(|known| known.user.as_str());
+        let spellings =
+            self.auth.tokens.subjects().chain(self.auth.logins.finished_subjects()).chain(logins);
+        let spellings: Vec<&str> = spellings.filter(|other| user.has_name(other)).collect();
+        user.is_known |= !spellings.is_empty();
+        user.names.extend(spellings.into_iter().map(str::to_owned));
+        user
+    }
+}

@@ -1,0 +1,158 @@
+//! Locks follow accounts, and older claims never undo newer ones.
+
+use futures::future::join_all;
+use serde_json::json;
+
+use super::site::{Site, Source};
+use crate::identity::saml::idp::Idp;
+use crate::support::auth::who_am_i;
+use crate::support::mock_oidc_provider::MockOidcProvider;
+use crate::support::provider::{Browser, authorization_query, claims, refresh_tokens, userinfo};
+
+async fn start(size: usize) -> (Site, MockOidcProvider) {
+    let provider = MockOidcProvider::start();
+    (Site::start(size, Source::Oauth2(provider.clone())).await, provider)
+}
+
+fn set_user(provider: &MockOidcProvider, id: &str, email: &str, is_verified: bool) {
+    let claims = json!({"sub": id, "name": id, "email": email, "email_verified": is_verified});
+    provider.update(|state| state.claims = claims);
+}
+
+/// A login whose ID token no cluster accepts.
+async fn log_in_to_application(site: &Site) {
+    let url = site.url(&format!("/auth?{}", authorization_query("app", "openid email", &[])));
+    let code = site.browse(&mut Browser::default(), &url).await.query_parameter("code");
+    assert!(site.redeem(&code).await["id_token"].is_string());
+}
+
+async fn assert_refused(site: &Site, reason: &str) {
+    let page = site.authorize(&mut Browser::default(), &[]).await;
+    assert!(page.status == 403 && page.body.contains(reason), "{page:?}");
+}
+
+#[tokio::test]
+async fn an_unverified_address_reaches_no_cluster_and_does_not_harm_its_owner() {
+    let (site, provider) = start(1).await;
+    set_user(&provider, "ann", "ann@example.com", true);
+    let mut browser = Browser::default();
+    let tokens = site.log_in(&mut browser).await;
+
+    set_user(&provider, "eve", "ann@example.com", false);
+    assert_refused(&site, "is not verified").await;
+    for _ in 0..=muster_state::limits::SESSIONS_PER_USER_MAX {
+        log_in_to_application(&site).await;
+    }
+    set_user(&provider, "eve", "eve@example.com", true);
+    log_in_to_application(&site).await;
+    site.admin.ok(&["auth", "lock", "eve@example.com"]);
+    assert_ne!(site.silent_code(&mut browser).await, "");
+    assert!(site.cluster_accepts(&tokens).await);
+
+    set_user(&provider, "ann", "bob@example.com", false);
+    assert_eq!(site.refresh(&tokens).await["error"], "invalid_grant");
+}
+
+#[tokio::test]
+async fn a_lock_follows_the_account_and_spares_other_users() {
+    let (site, provider) = start(1).await;
+    let mut logins = Vec::new();
+    for (id, email) in
+        [("1", "oz@home.example"), ("1", "Özlem@example.com"), ("2", "bob@example.com")]
+    {
+        set_user(&provider, id, email, true);
+        let tokens = site.log_in(&mut Browser::default()).await;
+        logins.push((site.exchange(&tokens).await.unwrap(), tokens));
+    }
+    let locked = site.admin.run(&["auth", "lock", "özlem@example.com"]);
+    assert!(
+        locked.err.contains("signing key was replaced") && locked.err.contains("pipelines"),
+        "{locked:?}"
+    );
+    for ((token, tokens), works) in logins.iter().zip([false, false, true]) {
+        assert_eq!(who_am_i(&site.replicas.client(0), token).await.is_ok(), works);
+        assert_eq!(userinfo(&site.replicas, 0, &tokens["access_token"]).await.status == 200, works);
+    }
+    set_user(&provider, "1", "new@home.example", true);
+    assert_refused(&site, "is locked").await;
+
+    // Bob's ID token has ended with that key, so his lock needs no further one.
+    set_user(&provider, "3", "carl@example.com", true);
+    let carl = site.log_in(&mut Browser::default()).await;
+    site.admin.ok(&["auth", "lock", "bob@example.com"]);
+    assert!(site.cluster_accepts(&carl).await && site.exchange(&carl).await.is_some());
+
+    site.admin.ok(&["auth", "lock", "dora@example.com"]);
+    for email in ["dora@example.com", "dora@home.example"] {
+        set_user(&provider, "never seen", email, true);
+        assert_refused(&site, "is locked").await;
+    }
+    site.admin.ok(&["auth", "unlock", "ÖZLEM@example.com"]);
+    set_user(&provider, "1", "new@home.example", true);
+    site.log_in(&mut Browser::default()).await;
+}
+
+#[tokio::test]
+async fn nothing_brings_back_the_groups_of_an_earlier_login() {
+    let mut site = Site::start(1, Source::Saml(Box::new(Idp::new()), vec!["old"])).await;
+    let mut browser = Browser::default();
+    let (first, code) = (site.log_in(&mut browser).await, site.silent_code(&mut browser).await);
+    if let Source::Saml(_, groups) = &mut site.source {
+        *groups = vec!["new"];
+    }
+    site.exchange(&site.log_in(&mut Browser::default()).await).await.unwrap();
+
+    for tokens in
+        [site.redeem(&code).await, site.refresh(&first).await, site.log_in(&mut browser).await]
+    {
+        assert_eq!(claims(&tokens["id_token"])["groups"], json!(["new"]));
+    }
+    site.exchange(&first).await.unwrap();
+    assert_eq!(site.admin.ok(&["auth", "get-groups", "user:ann@example.com"]), "group:new\n");
+}
+
+#[tokio::test]
+async fn a_refusal_of_the_provider_ends_single_sign_on_in_all_browsers() {
+    let (site, provider) = start(1).await;
+    let mut browsers = [Browser::default(), Browser::default()];
+    site.log_in(&mut browsers[0]).await;
+    let tokens = site.log_in(&mut browsers[1]).await;
+    let valid = provider.update(|state| state.refresh_token.take());
+    assert_eq!(site.refresh(&tokens).await["error"], "invalid_grant");
+    for browser in &mut browsers {
+        assert_eq!(site.silent_code(browser).await, "");
+    }
+    provider.update(|state| state.refresh_token = valid);
+    assert!(site.refresh(&tokens).await["id_token"].is_string());
+}
+
+#[tokio::test]
+async fn parallel_refreshes_at_all_replicas_ask_the_provider_once() {
+    let (site, provider) = start(3).await;
+    let tokens = site.log_in(&mut Browser::default()).await;
+    let refresh = |at| refresh_tokens(&site.replicas, at, "app", &tokens["refresh_token"]);
+    let responses = join_all([0, 1, 2, 0, 1, 2].map(refresh)).await;
+    assert!(
+        responses.iter().all(|response| [200, 503].contains(&response.status)),
+        "{responses:?}"
+    );
+    assert_eq!(provider.update(|state| state.refresh_token.clone()).unwrap(), "refresh-0'");
+}
+
+#[tokio::test]
+async fn a_logout_by_post_with_many_groups_reaches_the_earlier_user_of_the_browser() {
+    let (site, provider) = start(1).await;
+    let mut browser = Browser::default();
+    let earlier = site.log_in(&mut browser).await;
+    set_user(&provider, "bob", "bob@example.com", true);
+    let groups: Vec<String> = (0..1000).map(|number| format!("{number:050}")).collect();
+    provider.update(|state| state.claims["groups"] = json!(groups));
+    let later = site.log_in(&mut browser).await;
+
+    let form = [("id_token_hint", later["id_token"].as_str().unwrap())];
+    let response = Browser::default().post(&site.url("/logout"), &form).await;
+    assert!(response.status == 303 && response.location.len() < 200, "{response:?}");
+    for tokens in [earlier, later] {
+        assert_eq!(userinfo(&site.replicas, 0, &tokens["access_token"]).await.status, 401);
+    }
+}

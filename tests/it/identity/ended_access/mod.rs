@@ -1,0 +1,5 @@
+//! Access that was removed stays removed. Each credential is judged by using it.
+
+mod accounts;
+mod site;
+mod table;
