@@ -177,7 +177,7 @@ async fn revoking_a_user_ends_all_tokens_until_the_next_login() {
     let info = async |tokens: &Value| userinfo(&replicas, 0, &tokens["access_token"]).await;
     assert_eq!(info(&minimal).await.json().as_object().unwrap().len(), 1, "only sub");
 
-    let mistaken = cli.run(&["auth", "revoke", "--user", "ann@example.com"]);
+    let mistaken = cli.run(&["auth", "revoke", "--user", "ann"]);
     assert_eq!(mistaken.err, "warning: this name has no prefix: use user:ADDRESS or robot:NAME\n");
     let revoked = cli.run(&["auth", "revoke", "--user", ANN]);
     let again = tokens(&replicas, "ann", ALL_SCOPES).await;
@@ -193,7 +193,7 @@ async fn revoking_a_user_ends_all_tokens_until_the_next_login() {
     assert_eq!(redeemed.json()["error"], "invalid_grant");
     assert_eq!((info(&ann).await.status, info(&minimal).await.status), (401, 401));
     let rejected = session(&replicas, &ann).await.unwrap_err();
-    let text = "could not verify token: it was revoked with all tokens of its user";
+    let text = "could not verify token: it was revoked with all tokens of its user or of its session";
     assert_eq!((rejected.code(), rejected.message()), (Code::Unauthenticated, text));
     wait_audit_line(&replicas, &["TOKEN_REVOKED", ANN]);
 

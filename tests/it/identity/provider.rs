@@ -439,7 +439,7 @@ async fn routes_follow_the_path_of_the_issuer() {
         let issuer = format!("https://id.example{prefix}");
         root.set_config(IdentityServerConfig { issuer, ..root.config().await }).await.unwrap();
         for (method, path, status, header) in [
-            ("GET", "/keys", 200, "cache-control: public, max-age=600"),
+            ("GET", "/keys", 200, "cache-control: private, max-age=600"),
             ("POST", "/keys", 405, "allow: GET, HEAD"),
             ("POST", "/callback", 400, "cache-control: no-store"),
             ("PUT", "/callback", 405, "allow: GET, POST, HEAD"),

@@ -59,10 +59,12 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
     transcript.run(&describe);
     expect![[r#"
         $ auth describe-lock kilgore@kilgore.trout --wait 0s
-        user:             user:kilgore@kilgore.trout
-        locked by:        pach:root
-        reason:           left
-        clusters:         1 confirmed, 1 pending, 1 unreachable, 1 unmanaged
+        user:                  user:kilgore@kilgore.trout
+        locked by:             pach:root
+        reason:                left
+        IDs of accounts:       test:0-385-28089-0
+        Also revoked:          user:KILGORE@kilgore.trout
+        clusters:              1 confirmed, 1 pending, 1 unreachable, 1 unmanaged
 
         CLUSTER  STATE        REASON
         stopped  pending      -
@@ -75,10 +77,12 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
         2|   try:   run pachctl auth revoke --user user:kilgore@kilgore.trout in each of them
         exit 7
         $ auth describe-lock kilgore@kilgore.trout
-        user:             user:kilgore@kilgore.trout
-        locked by:        pach:root
-        reason:           left
-        clusters:         3 confirmed, 0 pending, 0 unreachable, 1 unmanaged
+        user:                  user:kilgore@kilgore.trout
+        locked by:             pach:root
+        reason:                left
+        IDs of accounts:       test:0-385-28089-0
+        Also revoked:          user:KILGORE@kilgore.trout
+        clusters:              3 confirmed, 0 pending, 0 unreachable, 1 unmanaged
 
         CLUSTER  STATE      REASON
         plain    unmanaged  -

@@ -67,6 +67,13 @@ async fn users_are_identified_by_their_principal_name() {
 }
 
 #[tokio::test]
+async fn a_configured_scope_for_groups_replaces_the_default() {
+    let config = json!({"scopes": ["User.Read", "GroupMember.Read.All"]});
+    let (_, parameters) = fixture().authorization(&config, login_request(ALL)).await;
+    assert_eq!(parameters["scope"], "User.Read GroupMember.Read.All offline_access");
+}
+
+#[tokio::test]
 async fn authorization_request_follows_the_application() {
     let (it, config) = (fixture(), json!({"promptType": "consent", "domainHint": "example.com"}));
     let (path, parameters) = it.authorization(&config, login_request(ALL)).await;
