@@ -193,7 +193,8 @@ async fn revoking_a_user_ends_all_tokens_until_the_next_login() {
     assert_eq!(redeemed.json()["error"], "invalid_grant");
     assert_eq!((info(&ann).await.status, info(&minimal).await.status), (401, 401));
     let rejected = session(&replicas, &ann).await.unwrap_err();
-    let text = "could not verify token: it was revoked with all tokens of its user or of its session";
+    let text =
+        "could not verify token: it was revoked with all tokens of its user or of its session";
     assert_eq!((rejected.code(), rejected.message()), (Code::Unauthenticated, text));
     wait_audit_line(&replicas, &["TOKEN_REVOKED", ANN]);
 

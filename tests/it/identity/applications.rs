@@ -102,6 +102,12 @@ async fn services_get_own_tokens_and_see_only_those_of_trusted_peers() {
     let own = request_tokens(&replicas, 0, "console", &grant).await.json();
     assert_eq!((own.get("id_token"), own.get("refresh_token")), (None, None));
     assert_eq!(userinfo(&replicas, 0, &own["access_token"]).await.status, 401);
+    let for_app = [grant[0], ("scope", "audience:server:client_id:app")];
+    let for_app = request_tokens(&replicas, 0, "console", &for_app).await.json();
+    assert_eq!(
+        claims(&for_app["access_token"])["aud"],
+        json!(["app", provider_url(&replicas, 0, "")])
+    );
     let seen = introspect(&replicas, "app", &own["access_token"]).await;
     assert_eq!(
         (&seen["active"], &seen["sub"], seen.get("email")),

@@ -131,6 +131,14 @@ async fn groups_come_from_the_directory() {
         assert!(it.check(&any).await.contains(expected), "{reason}");
         assert_error(it.sign_in(&any).await, expected);
     }
+
+    let error =
+        json!({"error": {"message": "Domain not found.", "errors": [{"reason": "notFound"}]}});
+    it.server.open_route(GROUPS, move |_| Reply::json(404, &error));
+    assert!(it.check(&any).await.contains("does not know the domain"));
+    assert_eq!(it.groups(&any).await.len(), 0, "a guest of another domain");
+    set_user(&it.server, "ann@example.com", true, None);
+    assert_error(it.sign_in(&any).await, "does not know the domain");
 }
 
 #[test]
