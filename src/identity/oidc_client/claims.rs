@@ -22,6 +22,8 @@ pub struct OidcUser {
     pub issued_at: u64,
     /// When the provider gave the claims, in microseconds; 0 if the token does not say.
     pub claimed_us: u64,
+    /// The claim `sub`.
+    pub subject: String,
     /// The claim `sid`; empty if there is none.
     pub session_id: String,
 }
@@ -134,6 +136,7 @@ pub(super) fn user_from_claims(
         groups,
         issued_at,
         claimed_us: claimed_us.unwrap_or(issued_at.saturating_mul(1_000_000)),
+        subject: string_claim(claims, "sub").unwrap_or_default().to_owned(),
         session_id: string_claim(claims, "sid").unwrap_or_default().to_owned(),
         has_groups_overage,
         expires_at: claims.get("exp").and_then(Value::as_u64).unwrap_or(0),

@@ -57,7 +57,7 @@ impl ConsoleSessions {
         match kind {
             SessionKind::Token => (),
             SessionKind::Login(id) => {
-                (session.owns_token, session.browser_session_id) = (true, id.to_owned())
+                (session.owns_token, session.browser_session_id) = (true, id.to_owned());
             }
             SessionKind::Link { seconds: own } => (session.is_link, seconds) = (true, own),
             SessionKind::FromLink(link) => link_id = id_of(link),

@@ -23,6 +23,7 @@ use url::Url;
 use super::error::LoginFlowError;
 use crate::actors::audit::LoginProblem;
 use crate::context::ServerContext;
+use crate::provider::subject::newest_groups;
 
 /// Associated data of encrypted PKCE verifiers. Part of the stored format.
 const VERIFIER_PURPOSE: &str = "verifier of a login";
@@ -301,7 +302,12 @@ pub(super) fn state_digest(state: &str) -> Result<Digest, CallError> {
 
 /// The provider's groups as principals.
 pub(super) fn groups_claim(state: &State, user: &OidcUser) -> GroupsClaim {
-    let groups = user.groups.iter().map(|name| format!("{GROUP_PREFIX}{name}")).collect();
+    let issuers = state.auth().configuration().zip(state.identity().config());
+    let is_built_in = issuers.is_some_and(|(used, own)| used.issuer == own.issuer);
+    let newest = newest_groups(state, &user.subject).filter(|_| is_built_in);
+    let groups =
+        user.groups.iter().filter(|name| newest.is_none_or(|newest| newest.contains(name)));
+    let groups = groups.map(|name| format!("{GROUP_PREFIX}{name}")).collect();
     if !state.has(Feature::Accounts) {
         return GroupsClaim { groups, ..GroupsClaim::default() };
     }

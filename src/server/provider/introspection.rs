@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::claims::{AccessTokenClaims, UserClaims};
 use super::scopes::Scopes;
-use super::subject::subject;
+use super::subject::{newest_groups, subject};
 use super::tokens::grant_id_of;
 use super::transaction::decode_refresh_token;
 use super::{Provider, ProviderView, TokenError, TokenRequest};
@@ -85,6 +85,11 @@ impl Provider {
             let grant = renewed.or_else(|| identity.codes().of_grant(id)?.grant.as_ref())?;
             let groups = grant.person.as_ref()?.groups.clone();
             claims.user.insert("groups".to_owned(), groups.into());
+        }
+        if let Some(Value::Array(groups)) = claims.user.get_mut("groups")
+            && let Some(newest) = newest_groups(&view.state, &claims.sub)
+        {
+            groups.retain(|group| newest.iter().any(|name| group == name));
         }
         Some(claims)
     }

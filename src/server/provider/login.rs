@@ -9,7 +9,6 @@ use muster_log::{BrowserSession, Grant, IssueCode, Person};
 use muster_replica::{CallError, CallOrigin};
 use muster_state::LogTime;
 use muster_state::identity::accounts::AccountRef;
-use muster_state::identity::grants::user_of;
 use muster_state::level::Feature;
 use muster_state::secret::token_digest;
 use tokio::time::Instant;
@@ -49,6 +48,8 @@ pub struct Visitor {
     pub deadline: Instant,
     /// Its session cookie; empty if it has none.
     pub session: String,
+    /// The cookies of its pending logins.
+    pub logins: Vec<String>,
     pub address: String,
     pub user_agent: String,
 }
@@ -349,15 +350,19 @@ impl Provider {
         let request = &login.request;
         view.check_redirect_uri(request)?;
         if view.lacks_verified_address(&grant) {
+            if let Some(person) = &grant.person {
+                // Its sessions may be from when the address was verified.
+                self.record_refusal(
+                    view,
+                    AccountRef::of_grant(&grant),
+                    &person.email,
+                    &visitor.origin,
+                )
+                .await;
+            }
             return Err(LoginError::EmailUnverified);
         }
-        // The lock learns the account, before its user tries another address.
-        if let Some(person) = grant.person.as_ref().filter(|person| person.email_verified)
-            && view.state.management().locks().is_locked(&user_of(&grant))
-        {
-            self.record_refusal(view, AccountRef::of_grant(&grant), &person.email, &visitor.origin)
-                .await;
-        }
+        self.extend_lock(view, &grant.connector_id, grant.person.as_ref(), &visitor.origin).await;
         let (code, digest, user_code) = if let Some(digest) = &request.device_code_digest {
             (String::new(), hex::decode(digest).unwrap_or_default(), request.state.clone())
         } else {

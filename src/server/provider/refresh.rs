@@ -62,6 +62,7 @@ impl Provider {
             }
             Some(person?)
         };
+        self.extend_lock(view, &grant.connector_id, person.as_ref(), request.origin).await;
         let command = RefreshGrant { grant_id, generation, client_id: client.id.clone(), person };
         // The identity provider may have replaced its own refresh token, so the new one must be
         // stored even if the deadline has almost passed.

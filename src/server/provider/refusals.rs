@@ -1,8 +1,9 @@
 //! Users whom the provider does not admit, although a connector knows them.
 
-use muster_log::{Grant, RecordRefusal};
+use muster_log::{Grant, Person, RecordRefusal};
 use muster_replica::{ATTEMPT_TIMEOUT, CallOrigin};
 use muster_state::identity::accounts::AccountRef;
+use muster_state::identity::grants::principal_of;
 use muster_state::level::Feature;
 use tokio::time::Instant;
 
@@ -33,6 +34,24 @@ impl Provider {
         let command = RecordRefusal { account: Some(account.to_id()), email: email.to_owned() };
         if let Err(error) = self.execute(command, origin, Instant::now() + ATTEMPT_TIMEOUT).await {
             tracing::warn!(%error, email, "cannot end the browser sessions of a refused user");
+        }
+    }
+
+    /// If this address is locked, the lock learns the account, before its user tries another address.
+    pub(super) async fn extend_lock(
+        &self,
+        view: &ProviderView,
+        connector: &str,
+        person: Option<&Person>,
+        origin: &CallOrigin,
+    ) {
+        let (locks, account) =
+            (view.state.management().locks(), AccountRef::new(connector, person));
+        if let Some(verified) = person.filter(|person| person.email_verified)
+            && locks.is_locked(&principal_of(person))
+            && !locks.is_account_locked(account)
+        {
+            self.record_refusal(view, account, &verified.email, origin).await;
         }
     }
 

@@ -126,20 +126,41 @@ impl Provider {
         {
             visitor.session.clone()
         } else {
-            // Derived from the login, so that a repetition gets the same session.
-            URL_SAFE_NO_PAD
-                .encode(self.data_key()?.encrypt_deterministic(COOKIE_PURPOSE, &login.id)?)
+            self.new_cookie(login)?
         };
         let id = session_id(&cookie);
-        let earlier = view
-            .session_to_end(&visitor.session)
-            .filter(|earlier| earlier.id != id && view.state.has(Feature::Accounts));
-        let earlier_ids = earlier
-            .into_iter()
-            .flat_map(|earlier| earlier.earlier_ids.iter().chain([&earlier.id]))
-            .cloned()
-            .collect();
+        let mut earlier_ids = self.earlier_sessions(view, visitor)?;
+        earlier_ids.retain(|earlier| *earlier != id);
         Ok(Some((cookie, BrowserSession { id, earlier_ids, ..session })))
+    }
+
+    /// Derived from the login, so that a repetition gets the same session.
+    fn new_cookie(&self, login: &Transaction) -> Result<String, LoginError> {
+        Ok(URL_SAFE_NO_PAD
+            .encode(self.data_key()?.encrypt_deterministic(COOKIE_PURPOSE, &login.id)?))
+    }
+
+    /// The IDs of the sessions whose cookie a new one replaces. A login in another tab may just have
+    /// started one, of which the browser does not know yet.
+    fn earlier_sessions(
+        &self,
+        view: &ProviderView,
+        visitor: &Visitor,
+    ) -> Result<Vec<String>, LoginError> {
+        let mut ids = Vec::new();
+        if !view.state.has(Feature::Accounts) {
+            return Ok(ids);
+        }
+        if let Some(last) = view.session_to_end(&visitor.session) {
+            ids.extend(last.earlier_ids.iter().chain([&last.id]).cloned());
+        }
+        let (key, now) = (self.data_key()?, self.0.server.replica.time());
+        for login in
+            visitor.logins.iter().filter_map(|sealed| Transaction::decrypt(sealed, key, now))
+        {
+            ids.push(session_id(&self.new_cookie(&login)?));
+        }
+        Ok(ids)
     }
 
     /// Issues a code with the browser's session at `connector`, and returns the redirect to the

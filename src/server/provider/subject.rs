@@ -2,6 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use muster_state::State;
+use muster_state::identity::accounts::AccountRef;
 use prost::Message as _;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -15,6 +17,12 @@ struct Subject {
 pub fn subject(user_id: &str, connector_id: &str) -> String {
     let subject = Subject { user_id: user_id.to_owned(), connector_id: connector_id.to_owned() };
     URL_SAFE_NO_PAD.encode(subject.encode_to_vec())
+}
+
+/// The newest groups of the account of a `sub`. An earlier token must not give any other.
+pub(crate) fn newest_groups<'s>(state: &'s State, sub: &str) -> Option<&'s [String]> {
+    let subject = Subject::decode(URL_SAFE_NO_PAD.decode(sub).ok()?.as_slice()).ok()?;
+    state.newest_groups(AccountRef { connector: &subject.connector_id, user_id: &subject.user_id })
 }
 
 #[cfg(test)]

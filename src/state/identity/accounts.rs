@@ -5,6 +5,7 @@ use muster_log::{
     Account, AccountAddress, AccountId, BrowserSession, Grant, Person, RecordRefusal, Rejection,
     reply,
 };
+use muster_text::case;
 use prost::Message as _;
 
 use super::connector_type::ConnectorType;
@@ -92,9 +93,22 @@ impl State {
         account.is_some_and(|account| account.is_refused)
     }
 
-    /// Rejects stored claims after a refusal. `are_new`: the identity provider has just given them.
+    /// The groups that the identity provider last gave an account, if that is known.
+    pub fn newest_groups(&self, account: AccountRef<'_>) -> Option<&[String]> {
+        let account = self.identity.sign_ins.accounts.get(&account.text(), self.time)?;
+        (account.claimed_us > 0).then_some(&account.groups)
+    }
+
+    /// Rejects stored claims after a refusal, or after a change of the address. `are_new`: the identity
+    /// provider has just given them.
     pub(super) fn check_claims(&self, grant: &Grant, are_new: bool) -> Result<(), Rejection> {
-        if !are_new && self.is_refused(AccountRef::of_grant(grant)) {
+        let account = self.account(AccountRef::of_grant(grant));
+        let newest = account.addresses.iter().max_by_key(|address| address.seen_us);
+        let has_changed = newest.zip(grant.person.as_ref()).is_some_and(|(newest, person)| {
+            !case::is_same(&newest.email, &person.email)
+                || newest.is_verified != person.email_verified
+        });
+        if !are_new && (account.is_refused || has_changed) {
             return Err(grant_invalid("account"));
         }
         Ok(())
@@ -177,7 +191,7 @@ impl ReplicatedCommand for RecordRefusal {
         state.require(Feature::Accounts)?;
         limits::check_size("account", self.encoded_len(), limits::TEXT_BYTES_MAX)?;
         let key = self.account.as_ref().map(AccountRef::of_id).unwrap_or_default();
-        state.management.locks.add_account(&format!("{USER_PREFIX}{}", self.email), key);
+        state.extend_lock(&format!("{USER_PREFIX}{}", self.email), key.to_id());
 
         let (account, now) = (state.account(key), state.time);
         let sessions = state.identity.sign_ins.sessions.clone();

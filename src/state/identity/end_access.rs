@@ -118,19 +118,24 @@ impl State {
 
     fn sessions_in(&self, scope: Scope<'_>) -> Sessions {
         let table = &self.identity.sign_ins.sessions;
-        let named: Vec<&BrowserSession> = match scope {
-            Scope::Browser(id) => table.get(id, self.time).into_iter().collect(),
+        let ids: Vec<&str> = match scope {
+            Scope::Browser(id) => {
+                let earlier =
+                    table.get(id, self.time).into_iter().flat_map(|session| &session.earlier_ids);
+                earlier.map(String::as_str).chain([id]).collect()
+            }
             Scope::AllSessions(user) | Scope::Lock(user) => {
-                let by_name = user.names.iter().flat_map(|name| table.of_owner(name));
+                let by_name =
+                    user.names.iter().flat_map(|name| table.of_owner(name)).map(AsRef::as_ref);
                 let by_account = table
                     .iter()
                     .filter(|session| user.has_account(AccountRef::of_session(session)));
-                by_name.filter_map(|id| table.get(id, self.time)).chain(by_account).collect()
+                by_account.map(|session| session.id.as_str()).chain(by_name).collect()
             }
         };
-        let ids =
-            named.into_iter().flat_map(|session| session.earlier_ids.iter().chain([&session.id]));
-        ids.filter_map(|id| Some((id.clone(), table.get(id, self.time)?.clone()))).collect()
+        ids.into_iter()
+            .filter_map(|id| Some((id.to_owned(), table.get(id, self.time)?.clone())))
+            .collect()
     }
 
     /// Returns the number of refresh tokens. The revocation of a user's names covers those codes and

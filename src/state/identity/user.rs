@@ -85,7 +85,9 @@ impl State {
         let mut uses: Vec<_> =
             self.address_uses().filter(|used| case::is_same(used.email, email)).collect();
         uses.sort_by_key(|used| Reverse((used.is_verified, used.seen_us)));
-        let mut user = User::default();
+        let lock = self.management.locks.get(name).filter(|lock| !lock.is_unlocked);
+        let accounts = lock.map(|lock| lock.accounts.clone()).unwrap_or_default();
+        let mut user = User { accounts, ..User::default() };
         for used in &uses {
             if user.accounts.len() < limits::LOCK_ACCOUNTS_MAX
                 && !user.has_account(used.account)

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 use muster_log::{
-    FleetEventKind, LockApplied, LockUser, Rejection, RejectionKind, UnlockUser, UserLock, reply,
+    AccountId, FleetEventKind, LockApplied, LockUser, Rejection, RejectionKind, UnlockUser,
+    UserLock, reply,
 };
 use muster_pachyderm::auth_v2::Permission;
 use muster_text::case;
@@ -61,18 +62,6 @@ impl Locks {
 
     pub fn is_account_locked(&self, account: AccountRef<'_>) -> bool {
         self.with_key(Key::Account(account.text())).any(|lock| !lock.is_unlocked)
-    }
-
-    /// Extends the lock of a user, if there is one.
-    pub(crate) fn add_account(&mut self, user: &str, account: AccountRef<'_>) {
-        let (lock, id) = (self.get(user).filter(|lock| !lock.is_unlocked), account.to_id());
-        if let Some(mut lock) = lock.cloned()
-            && lock.accounts.len() < limits::LOCK_ACCOUNTS_MAX
-            && !lock.accounts.contains(&id)
-        {
-            lock.accounts.push(id);
-            self.set(lock);
-        }
     }
 
     /// The lock of a principal in any spelling, also if it has ended.
@@ -163,6 +152,27 @@ pub fn check_user(user: &str) -> Result<(), Rejection> {
 }
 
 impl State {
+    /// Extends the lock of `user`, if there is one, to an account that has just shown that address.
+    pub(crate) fn extend_lock(&mut self, user: &str, account: AccountId) {
+        let lock = self.management.locks.get(user).filter(|lock| {
+            !lock.is_unlocked
+                && lock.accounts.len() < limits::LOCK_ACCOUNTS_MAX
+                && !lock.accounts.contains(&account)
+        });
+        let Some(mut lock) = lock.cloned() else { return };
+        lock.accounts.push(account);
+        self.management.locks.set(lock.clone());
+
+        let mut found = self.find_user(user);
+        self.end_access(Scope::Lock(&found));
+        found.names.retain(|name| *name != lock.user && !lock.spellings.contains(name));
+        lock.spellings.extend(found.names);
+        lock.spellings.truncate(limits::LOCK_SPELLINGS_MAX);
+        lock.id_tokens_ended_us = self.time.0;
+        lock.revision = self.management.next_revision(self.time);
+        self.management.locks.set(lock);
+    }
+
     /// Lets all clusters apply and confirm the locks again. After the backup of a restore, a user may
     /// have been unlocked and got new tokens.
     pub(crate) fn repeat_locks(&mut self) {
@@ -259,15 +269,12 @@ impl ReplicatedCommand for LockUser {
         if has_accounts {
             (lock.folds_case, lock.id_tokens_ended_us) = (true, state.time.0);
         }
+        lock.accounts = found.accounts;
         lock.spellings = found.names.into_iter().take(limits::LOCK_SPELLINGS_MAX).collect();
         lock.revision = state.management.next_revision(state.time);
-        let locks = &mut state.management.locks;
-        locks.set(lock);
-        for account in &found.accounts {
-            locks.add_account(&self.user, AccountRef::of_id(account));
-        }
+        state.management.locks.set(lock.clone());
         Ok(reply::Kind::LockApplied(LockApplied {
-            lock: locks.get(&self.user).cloned(),
+            lock: Some(lock),
             was_locked,
             tokens: ended.tokens,
             refresh_tokens: ended.refresh_tokens,
@@ -305,7 +312,12 @@ impl ReplicatedCommand for UnlockUser {
             let known = locks.get(&self.user).cloned();
             if known.is_some() || state.management.locks.make_room().is_ok() {
                 let user = self.user.to_ascii_lowercase();
-                ended.push(known.unwrap_or(UserLock { user, ..UserLock::default() }));
+                let mut lock = known.unwrap_or(UserLock { user, ..UserLock::default() });
+                if state.management.has_lost_lock(&self.user) {
+                    // It ends like any other lock, with a last revocation and with confirmations.
+                    (lock.locked_us, lock.id_tokens_until_us) = (state.time.0, state.time.0);
+                }
+                ended.push(lock);
             }
         }
         for lock in ended {

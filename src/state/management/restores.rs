@@ -21,6 +21,10 @@ impl Management {
         users.filter(|user| !self.locks.is_locked(user)).collect()
     }
 
+    pub fn has_lost_lock(&self, user: &str) -> bool {
+        self.lost_locks().iter().any(|lost| muster_text::case::is_same(lost, user))
+    }
+
     /// Whether an agent can have this log time or revision only from a state that a restore has lost.
     pub(super) fn is_lost(&self, time: u64) -> bool {
         self.lost.iter().any(|it| it.after_us < time && time < it.until_us)

@@ -569,9 +569,12 @@ fn locks_that_a_restore_has_lost_are_listed_until_an_operator_decides() {
          lost-locks => {{\"user:b\", \"user:c\"}}
          user-lock user:b as=root => {locked}
          lost-locks => {{\"user:c\"}}
-         policies-confirm as=root => done
-         lost-locks => {{}}"
+         sync c1 => lock user:b [] until 86430, newer"
     ));
+    let undecided = world.replica.state.clone();
+    world.check("user-unlock user:C as=root => done\nsync c1 => unlock user:c [] until 30, newer");
+    world.replica.state = undecided;
+    world.check("policies-confirm as=root => done\nlost-locks => {}");
 }
 
 #[test]

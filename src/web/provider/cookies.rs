@@ -66,6 +66,13 @@ pub(super) fn store_login(
     deleted.chain([cookie(issuer, &own, sealed)]).collect()
 }
 
+/// The encrypted pending logins.
+pub(super) fn logins(headers: &HeaderMap, issuer: &Issuer) -> Vec<String> {
+    let prefix = name(issuer, "");
+    let logins = all(headers).filter(|(name, _)| name.starts_with(&prefix));
+    logins.take(LOGINS_MAX).map(|(_, sealed)| sealed.to_owned()).collect()
+}
+
 /// The encrypted login `id`.
 pub(super) fn find_login<'a>(headers: &'a HeaderMap, issuer: &Issuer, id: &str) -> Option<&'a str> {
     find(headers, &name(issuer, id))

@@ -240,6 +240,7 @@ impl ProviderRequest {
             origin: self.origin(),
             deadline: Instant::now() + PAGE_TIMEOUT,
             session: self.cookie(Cookie::Session).to_owned(),
+            logins: super::cookies::logins(self.http.headers(), self.view.issuer()),
             address: self.network(),
             user_agent: user_agent.unwrap_or_default().to_owned(),
         }

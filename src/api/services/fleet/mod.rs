@@ -149,7 +149,8 @@ impl fleet_server::Fleet for FleetService {
     ) -> Result<Response<StartMaintenanceResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let state = self.monitored_state(&call).await?;
-        Ok(Response::new(maintenance::start(self, &call, state, request.into_inner()).await?))
+        let started = Box::pin(maintenance::start(self, &call, state, request.into_inner()));
+        Ok(Response::new(started.await?))
     }
 
     async fn end_maintenance(

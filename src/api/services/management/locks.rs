@@ -12,6 +12,7 @@ use muster_proto::v1::{
 use muster_replica::{Call, CallError};
 use muster_state::auth::principal::USER_PREFIX;
 use muster_state::fleet::Cluster;
+use muster_state::level::Feature;
 use muster_state::management::locks::{check_user, was_locked};
 use muster_state::monitoring::status::Status as Health;
 use muster_state::{LogTime, State};
@@ -63,7 +64,8 @@ pub(super) async fn unlock(
     request: UnlockUserRequest,
 ) -> Result<UnlockUserResponse, Status> {
     let user = with_prefix(&request.user);
-    let was_locked = state.management().locks().is_locked(&user);
+    let was_locked = state.management().locks().is_locked(&user)
+        || (state.has(Feature::Accounts) && state.management().has_lost_lock(&user));
     service.server.session.send(call, UnlockUser { user }).await?;
     Ok(UnlockUserResponse { was_locked })
 }

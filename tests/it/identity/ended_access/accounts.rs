@@ -82,11 +82,20 @@ async fn a_lock_follows_the_account_and_spares_other_users() {
     site.admin.ok(&["auth", "lock", "bob@example.com"]);
     assert!(site.cluster_accepts(&carl).await && site.exchange(&carl).await.is_some());
 
+    // Dora gets the address that is locked only after her last login.
+    set_user(&provider, "4", "maiden@example.com", true);
+    let dora = site.log_in(&mut Browser::default()).await;
+    let token = site.exchange(&dora).await.unwrap();
     site.admin.ok(&["auth", "lock", "dora@example.com"]);
     for email in ["dora@example.com", "dora@home.example"] {
-        set_user(&provider, "never seen", email, true);
+        set_user(&provider, "4", email, true);
         assert_refused(&site, "is locked").await;
     }
+    assert!(
+        who_am_i(&site.replicas.client(0), &token).await.is_err()
+            && !site.cluster_accepts(&dora).await
+    );
+
     site.admin.ok(&["auth", "unlock", "ÖZLEM@example.com"]);
     set_user(&provider, "1", "new@home.example", true);
     site.log_in(&mut Browser::default()).await;
@@ -100,7 +109,14 @@ async fn nothing_brings_back_the_groups_of_an_earlier_login() {
     if let Source::Saml(_, groups) = &mut site.source {
         *groups = vec!["new"];
     }
-    site.exchange(&site.log_in(&mut Browser::default()).await).await.unwrap();
+    let later = site.log_in(&mut Browser::default()).await;
+    site.exchange(&first).await.unwrap();
+    assert_eq!(site.admin.ok(&["auth", "get-groups", "user:ann@example.com"]).trim(), "");
+    assert_eq!(
+        userinfo(&site.replicas, 0, &first["access_token"]).await.json()["groups"],
+        json!([])
+    );
+    site.exchange(&later).await.unwrap();
 
     for tokens in
         [site.redeem(&code).await, site.refresh(&first).await, site.log_in(&mut browser).await]
@@ -153,6 +169,47 @@ async fn a_logout_by_post_with_many_groups_reaches_the_earlier_user_of_the_brows
     let response = Browser::default().post(&site.url("/logout"), &form).await;
     assert!(response.status == 303 && response.location.len() < 200, "{response:?}");
     for tokens in [earlier, later] {
+        assert_eq!(userinfo(&site.replicas, 0, &tokens["access_token"]).await.status, 401);
+    }
+}
+
+#[tokio::test]
+async fn a_session_does_not_repeat_an_address_that_has_changed() {
+    let (site, provider) = start(1).await;
+    for (email, is_verified) in [("ann@example.com", false), ("lee@example.com", true)] {
+        let mut browser = Browser::default();
+        set_user(&provider, "ann", "ann@example.com", true);
+        site.log_in(&mut browser).await;
+        set_user(&provider, "ann", email, is_verified);
+        log_in_to_application(&site).await;
+        assert_eq!(site.silent_code(&mut browser).await, "", "{email}");
+    }
+}
+
+#[tokio::test]
+async fn a_lock_spares_the_earlier_user_of_the_browser() {
+    let (site, provider) = start(1).await;
+    let mut browser = Browser::default();
+    let ann = site.log_in(&mut browser).await;
+    set_user(&provider, "bob", "bob@example.com", true);
+    site.log_in(&mut browser).await;
+    site.admin.ok(&["auth", "lock", "bob@example.com"]);
+    assert_eq!(userinfo(&site.replicas, 0, &ann["access_token"]).await.status, 200);
+}
+
+#[tokio::test]
+async fn a_logout_reaches_two_logins_that_finish_at_once() {
+    let (site, mut browser) = (Site::start(1, Source::Password).await, Browser::default());
+    let url = site.url(&format!("/auth/company?{}", authorization_query("app", "openid", &[])));
+    let mut logins = Vec::new();
+    for form in [browser.get(&url).await, browser.get(&url).await] {
+        let back = browser.clone().post(&form.location, &[("login", "u"), ("password", "p")]).await;
+        logins.push(site.redeem(&back.query_parameter("code")).await);
+    }
+    browser
+        .post(&site.url("/logout"), &[("id_token_hint", logins[0]["id_token"].as_str().unwrap())])
+        .await;
+    for tokens in logins {
         assert_eq!(userinfo(&site.replicas, 0, &tokens["access_token"]).await.status, 401);
     }
 }
