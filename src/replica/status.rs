@@ -1,6 +1,6 @@
 //! Maps errors to gRPC codes and messages, with one exhaustive match.
 //!
-//! Clients search messages for the texts marked [M], which must be exactly those of Pachyderm. No
+//! Clients search messages for the texts marked `[M]`, which must be exactly those of Pachyderm. No
 //! other message may contain them: it could make a client assume that auth is off, or make a
 //! cluster deactivate its enterprise features. Therefore, messages contain text from callers only
 //! where Pachyderm's own text has it, and IDs without spaces.

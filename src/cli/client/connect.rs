@@ -112,7 +112,7 @@ impl Server {
         Server::open_with(invocation, which, |failure| failure).await
     }
 
-    /// Like [`Server::open_bare`], with the prefix `could not connect` that most commands print.
+    /// Like `open_bare`, with the prefix `could not connect` that most commands print.
     pub async fn open(invocation: &Invocation, which: ContextKind) -> Result<Self, Failure> {
         Server::open_with(invocation, which, |failure| failure.context("could not connect")).await
     }
