@@ -370,6 +370,8 @@ pub const ACCOUNT_SECONDS: u64 = 400 * 24 * 60 * 60;
 
 /// Addresses of one account. The first one and the newest ones are kept.
 pub const ACCOUNT_ADDRESSES_MAX: usize = 8;
+/// Clients whose ID tokens an account tells apart. With more, all count as those of clusters.
+pub const ACCOUNT_CLIENTS_MAX: usize = 8;
 
 /// Longer than a request to an identity provider and the log entry of its result.
 pub const REFRESH_LEASE_SECONDS: u64 = 15;

@@ -49,6 +49,14 @@ pub enum ConnectorError {
     AccountExpired,
 }
 
+impl ConnectorError {
+    /// Whether it is the status with which a SAML provider refuses a user, and not the request.
+    pub fn is_saml_refusal(&self) -> bool {
+        matches!(self, Self::Mismatch { what: "status", received, .. }
+            if received.contains("/RequestDenied") || received.contains("/AuthnFailed"))
+    }
+}
+
 /// Hides names that could contain an error text that clients search for: these texts all have
 /// spaces.
 fn hide_names_with_spaces(name: &str) -> &str {

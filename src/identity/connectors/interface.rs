@@ -127,6 +127,7 @@ pub struct VerifiedAssertion {
     pub identity: ConnectorIdentity,
     /// Unique among the assertions of all identity providers.
     pub id: String,
+    pub issued_at: u64,
     /// When the identity provider wants the user's session to end.
     pub session_expires_at: Option<u64>,
 }

@@ -6,6 +6,7 @@ use muster_base::secrets::entropy;
 use muster_identity::connectors::{Connector, ConnectorError, ConnectorIdentity};
 use muster_log::{AcceptAssertion, AssertionRecord, Rejection, RejectionKind};
 use muster_replica::CallError;
+use muster_state::level::Feature;
 use muster_state::secret::token_digest;
 use muster_state::{LogTime, rejection};
 
@@ -17,6 +18,13 @@ use super::{LoginError, Provider, ProviderView, Visitor};
 /// Bytes of the digest that stands for a connector: SAML limits the relay state to 80 bytes.
 const TAG_BYTES: usize = 12;
 const SECOND_US: u64 = 1_000_000;
+
+/// The default is for a login without an assertion.
+#[derive(Clone, Copy, Default)]
+pub(super) struct AssertionTimes {
+    pub(super) issued_us: u64,
+    pub(super) session_end: Option<LogTime>,
+}
 
 /// What the identity provider returns unchanged: the login and its connector.
 pub(super) fn relay_state(login: &Transaction) -> String {
@@ -59,6 +67,10 @@ impl Provider {
         let verified = connector.verify_assertion(&callback, state, response).await?;
         let (id, ticket) = (hex::encode(token_digest(&verified.id)), entropy::url_secret());
         let micros = |seconds: Option<u64>| seconds.unwrap_or_default().saturating_mul(SECOND_US);
+        let mut person =
+            person_record(view, verified.identity.clone(), view.now, self.data_key()?)?;
+        person.asserted_us =
+            micros(view.state.has(Feature::Accounts).then_some(verified.issued_at));
         let assertion = AssertionRecord {
             id: id.clone(),
             ticket_digest: ticket_digest(state, &ticket).into(),
@@ -66,7 +78,7 @@ impl Provider {
             signed_in_us: micros(verified.identity.authenticated_at),
             session_ends_us: micros(verified.session_expires_at),
             has_groups_overage: verified.identity.has_groups_overage,
-            person: Some(person_record(view, verified.identity, view.now, self.data_key()?)?),
+            person: Some(person),
             ends_us: 0,
         };
         let command = AcceptAssertion { assertion: Some(assertion) };
@@ -79,13 +91,13 @@ impl Provider {
         }
     }
 
-    /// The identity that [`Provider::accept_assertion`] has stored, and the end of its session.
+    /// The identity that [`Provider::accept_assertion`] has stored.
     pub(super) async fn fetch_assertion(
         &self,
         login: &Transaction,
         query: &Parameters,
         visitor: &Visitor,
-    ) -> Result<(ConnectorIdentity, Option<LogTime>), LoginError> {
+    ) -> Result<(ConnectorIdentity, AssertionTimes), LoginError> {
         let view = self.current(visitor.deadline).await?.ok_or(LoginError::ConnectorUnknown)?;
         let assertions = &view.state.identity().sign_ins().assertions;
         let digest = ticket_digest(&login.id, query.get("ticket"));
@@ -98,7 +110,11 @@ impl Provider {
             has_groups_overage: record.has_groups_overage,
             ..connector_identity(record.person.as_ref(), record.signed_in_us, key)?
         };
-        Ok((identity, Some(LogTime(record.session_ends_us)).filter(|it| *it != LogTime::NEVER)))
+        let times = AssertionTimes {
+            issued_us: record.person.as_ref().map_or(0, |person| person.asserted_us),
+            session_end: Some(LogTime(record.session_ends_us)).filter(|end| *end != LogTime::NEVER),
+        };
+        Ok((identity, times))
     }
 
     /// The application for a login that has started at the portal of an identity provider.

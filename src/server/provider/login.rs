@@ -13,7 +13,7 @@ use muster_state::level::Feature;
 use muster_state::secret::token_digest;
 use tokio::time::Instant;
 
-use super::assertions::relay_state;
+use super::assertions::{AssertionTimes, relay_state};
 use super::authorization_request::{
     AuthorizationRejection, AuthorizationRequest, Parameters, RequestError,
 };
@@ -235,7 +235,14 @@ impl Provider {
             return Ok(None);
         };
         let identity = ConnectorIdentity { authenticated_at: Some(self.now()), ..identity };
-        self.complete_login(view, &login.transaction, (identity, None), visitor).await.map(Some)
+        self.complete_login(
+            view,
+            &login.transaction,
+            (identity, AssertionTimes::default()),
+            visitor,
+        )
+        .await
+        .map(Some)
     }
 
     /// `proxy_headers` are as in [`ConnectorCallback`].
@@ -248,16 +255,23 @@ impl Provider {
     ) -> Result<CallbackOutcome, LoginError> {
         let login = &login.transaction;
         let connector = self.connector(view, login)?;
-        let (result, session_end) = if connector.uses_assertions() {
-            let (identity, end) = self.fetch_assertion(login, &parameters, visitor).await?;
-            (Ok(identity), end)
+        let (result, times) = if connector.uses_assertions()
+            && parameters.get("error") == "access_denied"
+        {
+            (
+                Err(ConnectorError::Denied("the identity provider refused the user".into())),
+                AssertionTimes::default(),
+            )
+        } else if connector.uses_assertions() {
+            let (identity, times) = self.fetch_assertion(login, &parameters, visitor).await?;
+            (Ok(identity), times)
         } else {
             let ConnectorLoginRequest { callback, nonce, verifier, requirements, .. } =
                 connector_login_request(view, login);
             let query = parameters.into_pairs();
             let response =
                 ConnectorCallback { callback, query, proxy_headers, nonce, verifier, requirements };
-            (connector.identify(response).await, None)
+            (connector.identify(response).await, AssertionTimes::default())
         };
         if result == Err(ConnectorError::CodeRejected) && !login.is_repeated {
             let now = self.0.server.replica.time();
@@ -279,7 +293,7 @@ impl Provider {
             }
             identity.authenticated_at.get_or_insert_with(|| self.now());
         }
-        let signed_in = self.complete_login(view, login, (identity, session_end), visitor).await?;
+        let signed_in = self.complete_login(view, login, (identity, times), visitor).await?;
         Ok(CallbackOutcome::SignedIn(signed_in))
     }
 
@@ -312,12 +326,12 @@ impl Provider {
     }
 
     /// Issues the code for a user who has come from the connector, and starts or renews the
-    /// session, which lasts until `session_end` at most. Idempotent.
+    /// session. Idempotent.
     async fn complete_login(
         &self,
         view: &ProviderView,
         login: &Transaction,
-        (mut identity, session_end): (ConnectorIdentity, Option<LogTime>),
+        (mut identity, times): (ConnectorIdentity, AssertionTimes),
         visitor: &Visitor,
     ) -> Result<SignedIn, LoginError> {
         let key = self.data_key()?;
@@ -332,8 +346,9 @@ impl Provider {
         let is_direct = self.connector(view, login)?.password_prompt().is_some();
         let asked = if is_direct { view.now } else { LogTime(login.started_us()) };
         let mut grant = grant_of(view, login, identity, asked, key)?;
+        grant.person.get_or_insert_default().asserted_us = times.issued_us;
         let (cookie, session) =
-            self.renew_session(view, login, &grant, session_end, visitor)?.unzip();
+            self.renew_session(view, login, &grant, times.session_end, visitor)?.unzip();
         grant.session_id = session.as_ref().map(|it| it.id.clone()).unwrap_or_default();
         let url = self.issue_code(view, login, (grant, session), visitor).await?;
         Ok(SignedIn { url, session: cookie.unwrap_or_default() })
@@ -468,6 +483,7 @@ pub(super) fn person_record(
         memory_sealed: connector_data.unwrap_or_default().into(),
         password_changed_us,
         claimed_us: if view.state.has(Feature::Accounts) { claimed.0 } else { 0 },
+        asserted_us: 0,
     })
 }
 

@@ -1,6 +1,8 @@
 //! Accounts: the users as their connectors identify them. An account has the newest claims of its
 //! identity provider, so that no session or refresh token brings older ones back.
 
+use std::cmp::Ordering;
+
 use muster_log::{
     Account, AccountAddress, AccountId, BrowserSession, Grant, Person, RecordRefusal, Rejection,
     reply,
@@ -8,6 +10,7 @@ use muster_log::{
 use muster_text::case;
 use prost::Message as _;
 
+use super::cluster_clients::audience;
 use super::connector_type::ConnectorType;
 use super::grants::grant_invalid;
 use super::table::Row;
@@ -115,7 +118,7 @@ impl State {
     }
 
     /// Stores new claims in the account, or replaces stored ones by those of the account.
-    pub(super) fn order_claims(&mut self, grant: &mut Grant, are_new: bool) {
+    pub(super) fn order_claims(&mut self, grant: &mut Grant, mut are_new: bool) {
         if !self.has(Feature::Accounts) {
             return;
         }
@@ -125,7 +128,12 @@ impl State {
         let version = connector.map_or(0, |connector| connector.version);
         let Some(person) = &mut grant.person else { return };
 
-        if has_groups && account.claimed_us > person.claimed_us {
+        let is_overtaken = has_groups && account.claimed_us > person.claimed_us;
+        // The browser may have held an assertion back. The provider's own clock tells.
+        let order = (are_new && is_overtaken && person.asserted_us.min(account.asserted_us) > 0)
+            .then(|| person.asserted_us.cmp(&account.asserted_us));
+        are_new &= order != Some(Ordering::Less);
+        if is_overtaken && order != Some(Ordering::Greater) {
             if are_new || account.connector_version != version {
                 // Either may be the newer or the more restricted one.
                 person.groups.retain(|group| account.groups.contains(group));
@@ -138,6 +146,7 @@ impl State {
             (person.claimed_us, account.is_refused) = (self.time.0, false);
             if has_groups {
                 account.groups.clone_from(&person.groups);
+                account.asserted_us = person.asserted_us;
                 (account.claimed_us, account.connector_version) = (self.time.0, version);
             }
         }
@@ -149,13 +158,33 @@ impl State {
 
     /// Before an ID token of this grant is signed.
     pub(super) fn record_id_token(&mut self, grant: &Grant) {
-        if self.has(Feature::Accounts) && self.is_for_cluster(&grant.client_id, &grant.scopes) {
-            let account = self.account(AccountRef::of_grant(grant));
-            self.identity
-                .sign_ins
-                .accounts
-                .set(Account { cluster_token_us: self.time.0, ..account });
+        if !self.has(Feature::Accounts) {
+            return;
         }
+        let mut account = self.account(AccountRef::of_grant(grant));
+        let others = &mut account.other_tokens_us;
+        others.retain(|_, issued| self.may_cluster_accept(LogTime(*issued)));
+        let clients = audience(&grant.client_id, &grant.scopes);
+        others.extend(clients.map(|client| (client.to_owned(), self.time.0)));
+        if others.len() > limits::ACCOUNT_CLIENTS_MAX
+            || self.is_for_cluster(&grant.client_id, &grant.scopes)
+        {
+            others.clear();
+            account.cluster_token_us = self.time.0;
+        }
+        self.identity.sign_ins.accounts.set(account);
+    }
+
+    /// Whether an ID token of this time may not have expired by the clock of a cluster.
+    pub(super) fn may_cluster_accept(&self, issued: LogTime) -> bool {
+        self.time <= self.id_token_expiry(issued).plus_seconds(limits::CLUSTER_CLOCK_MARGIN_SECONDS)
+    }
+
+    /// When an account last got an ID token for a client that was or is that of a cluster.
+    pub(super) fn last_cluster_token(&self, account: &Account) -> LogTime {
+        let adopted =
+            account.other_tokens_us.iter().filter(|(client, _)| self.is_for_cluster(client, &[]));
+        LogTime(adopted.map(|(_, issued)| *issued).fold(account.cluster_token_us, u64::max))
     }
 }
 

@@ -9,11 +9,15 @@ pub const AUDIENCE_PREFIX: &str = "audience:server:client_id:";
 /// The path at which pachd receives logins, which cannot be configured.
 const PACHD_CALLBACK: &str = "/authorization-code/callback";
 
+/// The clients that accept the ID tokens which a client gets with these scopes.
+pub(super) fn audience<'a>(client: &'a str, scopes: &'a [String]) -> impl Iterator<Item = &'a str> {
+    scopes.iter().filter_map(|scope| scope.strip_prefix(AUDIENCE_PREFIX)).chain([client])
+}
+
 impl State {
     /// Whether a cluster may accept the ID tokens that a client gets with these scopes.
     pub fn is_for_cluster(&self, client: &str, scopes: &[String]) -> bool {
-        let peers = scopes.iter().filter_map(|scope| scope.strip_prefix(AUDIENCE_PREFIX));
-        peers.chain([client]).any(|id| self.is_client_of_cluster(id))
+        audience(client, scopes).any(|id| self.is_client_of_cluster(id))
     }
 
     /// It is linked to a cluster, a heartbeat has named it, or it redirects to a pachd.

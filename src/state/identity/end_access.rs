@@ -8,7 +8,7 @@ use muster_log::{BrowserSession, ConsoleSession, Grant};
 use super::accounts::AccountRef;
 use super::grants::{principal_of, user_of};
 use super::user::User;
-use crate::{LogTime, State, limits};
+use crate::State;
 
 /// Tokens of one name that the entry deletes. Further ones are invalid, and are deleted later.
 const DELETED_AT_ONCE: usize = 128;
@@ -192,10 +192,10 @@ impl State {
             account.key.as_ref().is_some_and(|key| user.has_account(AccountRef::of_id(key)))
                 || account.addresses.iter().any(|address| user.has_email(&address.email))
         });
-        let recorded = own.map(|account| LogTime(account.cluster_token_us)).max();
-        self.identity.keys.last_published_use(recorded).is_some_and(|issued| {
-            self.time
-                <= self.id_token_expiry(issued).plus_seconds(limits::CLUSTER_CLOCK_MARGIN_SECONDS)
-        })
+        let recorded = own.map(|account| self.last_cluster_token(account)).max();
+        self.identity
+            .keys
+            .last_published_use(recorded)
+            .is_some_and(|issued| self.may_cluster_accept(issued))
     }
 }

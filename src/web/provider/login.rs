@@ -352,6 +352,11 @@ impl ProviderRequest {
             Ok(query) => redirect(StatusCode::SEE_OTHER, &format!("{}?{query}", self.http.path())),
             Err(error) => {
                 self.report_connector_error(login.0, &error);
+                if matches!(&error, LoginError::Connector(error) if error.is_saml_refusal()) {
+                    // Only the next request has the cookie of the session that must end.
+                    let url = format!("{}?state={}&error=access_denied", self.http.path(), login.1);
+                    return redirect(StatusCode::SEE_OTHER, &url);
+                }
                 self.error_response(&error, pages::callback_error_message(&error))
             }
         }

@@ -89,6 +89,7 @@ pub(super) fn read(
         identity,
         // XML cannot contain the separator.
         id: hex::encode(Sha256::digest(format!("{issuer}\0{id}"))),
+        issued_at,
         session_expires_at: session.expires_at,
     })
 }

@@ -1,13 +1,18 @@
 //! Locks follow accounts, and older claims never undo newer ones.
 
+use std::time::Duration;
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use futures::future::join_all;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::site::{Site, Source};
-use crate::identity::saml::idp::Idp;
+use crate::identity::saml::idp::{AuthnRequest, Idp};
 use crate::support::auth::who_am_i;
 use crate::support::mock_oidc_provider::MockOidcProvider;
-use crate::support::provider::{Browser, authorization_query, claims, refresh_tokens, userinfo};
+use crate::support::provider::{
+    Browser, BrowserResponse, authorization_query, claims, refresh_tokens, userinfo,
+};
 
 async fn start(size: usize) -> (Site, MockOidcProvider) {
     let provider = MockOidcProvider::start();
@@ -20,10 +25,12 @@ fn set_user(provider: &MockOidcProvider, id: &str, email: &str, is_verified: boo
 }
 
 /// A login whose ID token no cluster accepts.
-async fn log_in_to_application(site: &Site) {
+async fn log_in_to_application(site: &Site) -> Value {
     let url = site.url(&format!("/auth?{}", authorization_query("app", "openid email", &[])));
     let code = site.browse(&mut Browser::default(), &url).await.query_parameter("code");
-    assert!(site.redeem(&code).await["id_token"].is_string());
+    let tokens = site.redeem(&code).await;
+    assert!(tokens["id_token"].is_string());
+    tokens
 }
 
 async fn assert_refused(site: &Site, reason: &str) {
@@ -212,4 +219,68 @@ async fn a_logout_reaches_two_logins_that_finish_at_once() {
     for tokens in logins {
         assert_eq!(userinfo(&site.replicas, 0, &tokens["access_token"]).await.status, 401);
     }
+}
+
+#[tokio::test]
+async fn a_lock_ends_the_id_tokens_of_a_client_that_a_cluster_has_adopted_since() {
+    let (site, provider) = start(1).await;
+    set_user(&provider, "1", "ann@example.com", true);
+    let tokens = log_in_to_application(&site).await;
+    let client =
+        json!({"id": "app", "redirect_uris": ["http://late.example/authorization-code/callback"]});
+    site.admin.ok_with(&["idp", "update-client"], &client.to_string());
+    assert!(site.cluster_accepts(&tokens).await);
+    site.admin.ok(&["auth", "lock", "ann@example.com"]);
+    assert!(!site.cluster_accepts(&tokens).await);
+}
+
+async fn start_saml_login(site: &Site, browser: &mut Browser) -> AuthnRequest {
+    let query = authorization_query("app", "openid email groups", &[("prompt", "login")]);
+    AuthnRequest::read(&browser.get(&site.url(&format!("/auth/company?{query}"))).await)
+}
+
+async fn finish_saml_login(
+    browser: &mut Browser,
+    request: &AuthnRequest,
+    response: &str,
+) -> BrowserResponse {
+    let form = [("SAMLResponse", response), ("RelayState", &request.relay_state)];
+    let posted = Browser::default().post(&request.callback, &form).await;
+    browser.get(&posted.location).await
+}
+
+#[tokio::test]
+async fn the_newest_assertion_counts_in_whichever_order_they_arrive() {
+    let site = Site::start(1, Source::Saml(Box::new(Idp::new()), Vec::new())).await;
+    let Source::Saml(idp, _) = &site.source else { unreachable!() };
+    let mut logins = Vec::new();
+    for group in ["first", "second", "third"] {
+        let mut browser = Browser::default();
+        let request = start_saml_login(&site, &mut browser).await;
+        let response = idp.respond(&request.id, &request.assertion(&[group]));
+        logins.push((browser, request, response));
+        // Assertions have whole seconds.
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+    for (at, expected) in [(1, "second"), (0, "second"), (2, "third")] {
+        let (browser, request, response) = &mut logins[at];
+        let code = finish_saml_login(browser, request, response).await.query_parameter("code");
+        assert_eq!(claims(&site.redeem(&code).await["id_token"])["groups"], json!([expected]));
+    }
+}
+
+#[tokio::test]
+async fn a_refusal_of_a_saml_provider_ends_single_sign_on() {
+    let site = Site::start(1, Source::Saml(Box::new(Idp::new()), Vec::new())).await;
+    let mut browser = Browser::default();
+    site.log_in(&mut browser).await;
+    let request = start_saml_login(&site, &mut browser).await;
+    let refusal = r#"<Response xmlns="urn:oasis:names:tc:SAML:2.0:protocol" Version="2.0"><Status>
+        <StatusCode Value="urn:oasis:names:tc:SAML:2.0:status:Responder">
+        <StatusCode Value="urn:oasis:names:tc:SAML:2.0:status:RequestDenied"/>
+        </StatusCode></Status></Response>"#;
+    assert_ne!(site.silent_code(&mut browser).await, "");
+    let page = finish_saml_login(&mut browser, &request, &BASE64_STANDARD.encode(refusal)).await;
+    assert_eq!(page.query_parameter("error"), "access_denied");
+    assert_eq!(site.silent_code(&mut browser).await, "");
 }
