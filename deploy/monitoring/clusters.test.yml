@@ -132,3 +132,14 @@ tests:
         exp_samples:
           - {labels: '{kind="cluster"}', value: 1}
       - {expr: 'ALERTS{alertname="MusterIdConflict"}', eval_time: 80m, exp_samples: []}
+
+  - name: unprotected clusters have the severity of their incidents
+    interval: 1m
+    input_series:
+      - series: 'muster_incidents{job="muster",instance="a",alert="MusterClusterUnprotected",severity="critical"}'
+        values: 0x4 2x10 0x5
+    promql_expr_test:
+      - expr: count by (severity) (ALERTS{alertname="MusterClusterUnprotected",alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{severity="critical"}', value: 1}]
+      - {expr: 'ALERTS{alertname="MusterClusterUnprotected"}', eval_time: 18m, exp_samples: []}

@@ -2,6 +2,7 @@
 //! settings of clients.
 
 pub mod heartbeat_metadata;
+pub mod sync_report;
 
 #[expect(
     clippy::pedantic,

@@ -39,7 +39,7 @@ const VERSION_BYTES_MAX: usize = 64;
 pub(super) const PROBLEM_BYTES_MAX: usize = 256;
 
 /// The text of every pachd while auth is not active.
-const AUTH_NOT_ACTIVATED: &str = "the auth service is not activated";
+pub(super) const AUTH_NOT_ACTIVATED: &str = "the auth service is not activated";
 
 /// Parts of the errors that only a pachd with auth returns, whose status codes are not specific: for
 /// a missing or unknown token, an expired token, and a license that is not active.
@@ -174,7 +174,7 @@ async fn enterprise_state(channel: Channel) -> Option<State> {
 }
 
 /// Whether auth is active, according to an error of `Authorize`; `None` if it does not show that.
-fn shows_active_auth(status: &Status) -> Option<bool> {
+pub(super) fn shows_active_auth(status: &Status) -> Option<bool> {
     if status.message().contains(AUTH_NOT_ACTIVATED) || status.code() == Code::Unimplemented {
         return Some(false);
     }
@@ -185,14 +185,14 @@ fn shows_active_auth(status: &Status) -> Option<bool> {
 
 /// Whether an error of `Authorize` is one of the database driver, which pachd passes on without a
 /// status code. An error with a source, or with another code, is one of the connection or a proxy.
-fn is_database_error(status: &Status) -> bool {
+pub(super) fn is_database_error(status: &Status) -> bool {
     status.code() == Code::Unknown
         && status.source().is_none()
         && !status.message().contains(NO_GRPC_RESPONSE)
         && shows_active_auth(status).is_none()
 }
 
-fn no_database(reason: &str) -> String {
+pub(super) fn no_database(reason: &str) -> String {
     format!("pachd cannot use its database: {reason}")
 }
 

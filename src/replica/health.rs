@@ -53,6 +53,8 @@ pub enum Problem {
     BackupsFailing,
     /// This process created an empty group although there are backups, and no cluster is registered.
     BackupsIgnored,
+    /// The group refuses users for lack of its own registration.
+    Unregistered,
 }
 
 impl Problem {
@@ -79,7 +81,8 @@ impl Problem {
             | Self::PreviousKeyUsed(_)
             | Self::TaskRestarted(_)
             | Self::BackupsFailing
-            | Self::BackupsIgnored => false,
+            | Self::BackupsIgnored
+            | Self::Unregistered => false,
         }
     }
 
@@ -103,6 +106,7 @@ impl Problem {
             Self::TaskRestarted(_) => "task_restarted",
             Self::BackupsFailing => "backups_failing",
             Self::BackupsIgnored => "backups_ignored",
+            Self::Unregistered => "unregistered",
         }
     }
 
@@ -124,6 +128,7 @@ impl Problem {
         "task_restarted",
         "backups_failing",
         "backups_ignored",
+        "unregistered",
     ];
 }
 
@@ -172,6 +177,10 @@ impl fmt::Display for Problem {
                 "the group was created empty although there are backups: to restore one, start \
                  again with empty data folders and --restore",
             ),
+            Self::Unregistered => f.write_str(
+                "Muster lacks its own registration, so it refuses all users except administrators: \
+                 run muster license activate",
+            ),
             Self::DiskFull => f.write_str("disk full"),
             Self::DiskLow => f.write_str("little free disk space"),
             Self::DiskStalled => f.write_str("the disk does not finish its writes"),
@@ -199,7 +208,7 @@ pub(crate) struct LocalHealth {
     /// Milliseconds by which this machine's clock is ahead of the group's time.
     pub(crate) clock_ahead_ms: i64,
     pub(crate) restarted_task: Option<&'static str>,
-    pub(crate) backups: [Option<Problem>; 2],
+    pub(crate) of_group: [Option<Problem>; 3],
 }
 
 /// All current problems, the most important first.
@@ -231,7 +240,7 @@ pub(crate) fn evaluate(status: &GroupStatus, own: LocalHealth) -> Vec<Problem> {
             .then_some(Problem::ClockSkew(own.clock_ahead_ms)),
         own.restarted_task.map(Problem::TaskRestarted),
     ];
-    problems.into_iter().chain(own.backups).flatten().collect()
+    problems.into_iter().chain(own.of_group).flatten().collect()
 }
 
 #[cfg(test)]
@@ -277,7 +286,7 @@ mod tests {
             secrets: SecretCounts::default(),
             clock_ahead_ms: 0,
             restarted_task: None,
-            backups: [None; 2],
+            of_group: [None; 3],
         };
         (status, own)
     }

@@ -217,16 +217,17 @@ impl Replica {
                 .with_local(|state| self.code_cipher.is_undecryptable(state)),
             secrets,
             clock_ahead_ms: self.clock_ahead(),
-            backups: self.group.with_local(|state| self.backup_problems(state)),
+            of_group: self.group.with_local(|state| self.group_problems(state)),
         };
         health::evaluate(&self.group.status(), own)
     }
 
-    fn backup_problems(&self, state: &State) -> [Option<Problem>; 2] {
+    fn group_problems(&self, state: &State) -> [Option<Problem>; 3] {
         let is_failing = state.incidents().find_open(IncidentKind::Backup, "").is_some();
         let is_ignored = self.flags.has_ignored_backups.load(Ordering::Relaxed)
             && state.fleet().iter().all(|(id, _)| id == fleet::OWN_ID);
         [
+            state.is_unregistered().then_some(Problem::Unregistered),
             is_failing.then_some(Problem::BackupsFailing),
             is_ignored.then_some(Problem::BackupsIgnored),
         ]

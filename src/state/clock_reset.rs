@@ -2,7 +2,9 @@
 //! whose time a wrong clock has moved far ahead.
 
 use muster_log::record::Kind;
-use muster_log::{ClusterHealth, Downtime, Incident, MaintenanceWindow, ManagementRecords, Record};
+use muster_log::{
+    ClusterHealth, Downtime, Incident, MaintenanceWindow, ManagementRecords, Protection, Record,
+};
 
 use crate::snapshot::StateLoadError;
 use crate::{LogTime, State};
@@ -46,6 +48,10 @@ impl ClockReset {
         let is_past = |it: &&Downtime| (1..=self.now).contains(&it.end_us);
         let health = ClusterHealth {
             has_incidents: old.has_incidents,
+            protection: old
+                .protection
+                .clone()
+                .map(|old| Protection { renewed_us: old.renewed_us.min(self.now), ..old }),
             downtimes: old.downtimes.iter().filter(is_past).copied().collect(),
             downtimes_known_since_us: old.downtimes_known_since_us.min(self.now),
             ..ClusterHealth::default()
@@ -78,8 +84,12 @@ impl ClockReset {
         }
         for cluster in &mut records.clusters {
             let requested = cluster.rotation.as_mut().map(|it| &mut it.requested_us);
-            let times =
-                [&mut cluster.enrolled_us, &mut cluster.reported_us, &mut cluster.rotated_us];
+            let times = [
+                &mut cluster.enrolled_us,
+                &mut cluster.reported_us,
+                &mut cluster.rotated_us,
+                &mut cluster.pachd_seen_us,
+            ];
             times.into_iter().chain(requested).for_each(|time| self.adjust_past(time));
         }
         for policy in &mut records.policies {

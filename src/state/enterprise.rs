@@ -91,6 +91,11 @@ impl Enterprise {
 }
 
 impl State {
+    /// Whether the server refuses all users except administrators, for lack of its own registration.
+    pub fn is_unregistered(&self) -> bool {
+        self.auth.is_on() && self.enterprise.license().is_none()
+    }
+
     /// The server's own heartbeat, with its auth state.
     fn own_heartbeat(&self, heartbeat: Beat) -> Beat {
         let is_on = self.auth.is_on();

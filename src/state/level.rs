@@ -52,6 +52,8 @@ pub enum Feature {
     /// Users have accounts, which locks follow and which order their claims. All commands that end
     /// access use `end_access`.
     Accounts,
+    /// Managed clusters have conditions, which expire, and enrolling gives a lesser role nothing.
+    Conditions,
 }
 
 impl Feature {
@@ -73,7 +75,7 @@ impl Feature {
             | Self::CentralManagement
             | Self::FleetViewer
             | Self::SignInRecords => 3,
-            Self::Accounts => 4,
+            Self::Accounts | Self::Conditions => 4,
         }
     }
 }
@@ -100,6 +102,9 @@ impl State {
     pub fn raise_level(&mut self, level: u32) {
         if !self.has(Feature::Accounts) && level >= Feature::Accounts.level() {
             self.identity.keys.note_unrecorded_tokens(self.time);
+        }
+        if !self.has(Feature::Conditions) && level >= Feature::Conditions.level() {
+            self.expect_reports();
         }
         self.level = self.level.max(level);
         if self.has(Feature::FleetMonitoring) {

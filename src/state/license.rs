@@ -10,6 +10,8 @@ use prost_types::Timestamp;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::ReplicatedCommand;
+use crate::fleet::OWN_ID;
+use crate::level::Feature;
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
 
@@ -66,7 +68,13 @@ impl ReplicatedCommand for ActivateLicense {
 
         state.enterprise.update_license(&license);
         let expires = license.expires;
+        // After `DeleteAll`, clients register the server themselves, which fails if the entry exists.
+        let repairs =
+            state.is_unregistered() || (state.auth.is_on() && state.licensing.record().is_some());
         state.licensing.set(license);
+        if repairs && state.has(Feature::Conditions) {
+            state.repair_own_registration(caller);
+        }
         state.fleet.monitoring.record_event(FleetEvent {
             kind: FleetEventKind::LicenseChanged.into(),
             principal: caller.name().to_owned(),
@@ -77,6 +85,7 @@ impl ReplicatedCommand for ActivateLicense {
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
         before.licensing.record() != after.licensing.record()
+            || before.cluster_changed(after, OWN_ID)
     }
 }
 

@@ -387,9 +387,9 @@ pub const KNOWN_USERS_BYTES_MAX: usize = 32 << 20;
 /// Differences in the report of an agent, and the size of each of their texts.
 pub const DRIFT_MAX: usize = 20;
 pub const DRIFT_TEXT_BYTES_MAX: usize = 256;
-/// Lost locks in the report of an agent. Once their users are locked again, it has the next ones.
-pub const LOST_LOCKS_MAX: usize = 20;
-/// Fits a report with the maximum of drift and of lost locks.
+/// Bytes of an ID, a URL or a principal in the report of an agent.
+pub const OBSERVED_NAME_BYTES_MAX: usize = 1 << 10;
+/// Fits a report with the maximum of drift, lost locks and roles.
 pub const SYNC_REPORT_BYTES_MAX: usize = 64 << 10;
 
 /// Restores without a change of the policies in between that are told apart.

@@ -1,10 +1,14 @@
 //! Clusters and events as text and as CSV, the same in the command line and in the console.
 
-use muster_proto::v1::{ClusterManagement, ClusterState, FleetCluster, FleetEvent, IntervalSource};
+use muster_proto::v1::{
+    ClusterManagement, ClusterState, DriftKind, FleetCluster, FleetEvent, IntervalSource,
+};
 use muster_text::{csv, format_duration};
 use prost_types::Timestamp;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
+
+use crate::management::is_unprotected;
 
 /// The most severe one first, as the server orders clusters.
 pub const STATES: [ClusterState; 6] = [
@@ -37,6 +41,7 @@ pub fn remarks(cluster: &FleetCluster) -> String {
 pub fn flags(cluster: &FleetCluster) -> impl Iterator<Item = &str> {
     let has = |test: fn(&ClusterManagement) -> bool| cluster.management.as_ref().is_some_and(test);
     let flags = [
+        (has(is_unprotected), "unprotected"),
         (cluster.secret_rejected, "sends a wrong secret"),
         (cluster.unobserved, "unobserved"),
         (cluster.restarting, "restarting"),
@@ -47,7 +52,10 @@ pub fn flags(cluster: &FleetCluster) -> impl Iterator<Item = &str> {
         (cluster.license_pending, "old license"),
         (has(|it| !it.managed), "agent not installed"),
         (has(|it| !it.problem.is_empty()), "agent cannot apply changes"),
-        (has(|it| !it.drift.is_empty()), "policy drift"),
+        (
+            has(|it| it.drift.iter().any(|drift| drift.kind() != DriftKind::LeftBehind)),
+            "policy drift",
+        ),
         (has(|it| it.has_newer_state), "newer policies than Muster"),
     ];
     flags.into_iter().filter(|(is_set, _)| *is_set).map(|(_, text)| text)

@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::v1::{AccessPolicy, ClusterManagement, DriftKind, PolicyDrift, UserLock};
+use muster_proto::v1::{
+    AccessPolicy, ClusterCondition, ClusterManagement, DriftKind, PolicyDrift, UserLock,
+};
 use prost_types::Timestamp;
 
 /// Names and values; a value may be empty. `ago` formats a time in the past.
 pub fn management_fields(
     management: &ClusterManagement,
     ago: impl Fn(Option<Timestamp>) -> String,
-) -> [(&'static str, String); 5] {
+) -> [(&'static str, String); 6] {
     let managed = match management.problem.as_str() {
         _ if !management.managed => {
             "no: it is enrolled, but its agent has not connected".to_owned()
@@ -17,7 +19,8 @@ pub fn management_fields(
         "" => "yes".to_owned(),
         problem => format!("yes, but its agent reports: {problem}"),
     };
-    let applied = |is_applied| if is_applied { "applied" } else { "not applied yet" };
+    let missing = if is_unprotected(management) { "not in force" } else { "not applied yet" };
+    let applied = |is_applied| if is_applied { "applied" } else { missing };
     let policies = management.policies.join(", ");
     let policies = if policies.is_empty() { "none" } else { &policies };
     let rotation = match management.rotation_requested_at {
@@ -26,11 +29,40 @@ pub fn management_fields(
     };
     [
         ("managed", managed),
+        ("conditions", conditions_text(&management.conditions)),
         ("linked clients", management.clients.join(", ")),
         ("policies", format!("{policies} ({})", applied(management.policies_applied))),
         ("locks", applied(management.locks_applied).to_owned()),
         ("secrets rotated", rotation),
     ]
+}
+
+pub fn failed_conditions(
+    management: &ClusterManagement,
+) -> impl Iterator<Item = &ClusterCondition> {
+    management.conditions.iter().filter(|condition| condition.status == "failed")
+}
+
+pub fn is_unprotected(management: &ClusterManagement) -> bool {
+    failed_conditions(management).next().is_some()
+}
+
+/// Such as `failed: auth; unknown, as the agent cannot read it: token, login`.
+fn conditions_text(conditions: &[ClusterCondition]) -> String {
+    let mut groups: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for ClusterCondition { name, status, detail, .. } in conditions {
+        let title = match status.as_str() {
+            "ok" => continue,
+            "unknown" => format!("unknown, as {detail}"),
+            _ => status.clone(),
+        };
+        groups.entry(title).or_default().push(name);
+    }
+    if groups.is_empty() && !conditions.is_empty() {
+        return "all ok".to_owned();
+    }
+    let groups = groups.into_iter().map(|(title, names)| format!("{title}: {}", names.join(", ")));
+    groups.collect::<Vec<_>>().join("; ")
 }
 
 pub fn drift_name(drift: &PolicyDrift) -> &'static str {
@@ -40,6 +72,7 @@ pub fn drift_name(drift: &PolicyDrift) -> &'static str {
         DriftKind::MissingProject => "missing-project",
         DriftKind::Refused => "refused",
         DriftKind::Kept => "kept",
+        DriftKind::LeftBehind => "left-behind",
     }
 }
 

@@ -20,12 +20,15 @@ macro_rules! mutants {
         $($(#[doc = $doc:literal])+ $name:ident,)+
         ;
         $($(#[doc = $alert_doc:literal])+ $alert:ident,)+
+        ;
+        $($(#[doc = $management_doc:literal])+ $management:ident,)+
     ) => {
         /// A deliberate bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Mutant {
             $($(#[doc = $doc])+ $name,)+
             $($(#[doc = $alert_doc])+ $alert,)+
+            $($(#[doc = $management_doc])+ $management,)+
         }
 
         impl Mutant {
@@ -33,6 +36,9 @@ macro_rules! mutants {
             pub const GROUP: &[Mutant] = &[$(Mutant::$name,)+];
             /// Those that the simulation of alerts must detect.
             pub const ALERTS: &[Mutant] = &[$(Mutant::$alert,)+];
+
+            /// Those that the simulation of a managed cluster must detect.
+            pub const MANAGEMENT: &[Mutant] = &[$(Mutant::$management,)+];
         }
     };
 }
@@ -146,4 +152,12 @@ mutants! {
     OutageUnexcused,
     /// The end of an incident is sent to no receiver.
     EndUnsent,
+    ;
+    // Managed clusters.
+    /// The report of an agent never expires.
+    ReportEverlasting,
+    /// A failed condition opens no incident.
+    FailureTolerated,
+    /// A change of the policies empties the list of lost locks.
+    LostLocksForgotten,
 }

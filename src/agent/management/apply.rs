@@ -3,22 +3,27 @@
 use std::collections::BTreeSet;
 
 use muster_base::secrets::entropy;
-use muster_pachyderm::enterprise_v2::ActivateRequest;
+use muster_pachyderm::enterprise_v2::{ActivateRequest, State};
 use muster_types::v1::SubmitSecretsRequest;
-use tonic::Status;
-use tracing::info;
+use tonic::{Code, Status};
+use tracing::{info, warn};
 
-use super::Manager;
 use super::record::NewSecrets;
+use super::{ManagementRecord, Manager, Task};
 use crate::AgentCredentials;
+
+/// For what was read back after a change.
+pub(super) fn verify(is_stored: bool, what: &str) -> Result<(), Status> {
+    if is_stored { Ok(()) } else { Err(Status::unknown(format!("pachd has not stored {what}"))) }
+}
 
 impl Manager {
     /// Stops early when further locks arrive, so that the next round can begin with them.
     pub(super) async fn revoke_tokens(&self) -> Result<(), Status> {
         let (record, started) = (self.record(), self.clock.now());
         let due = record.locks.due();
-        let known = if due.is_empty() { Vec::new() } else { self.cluster.users().await? };
-        let (revocations, mut done) = (due.revocations(known), Vec::new());
+        let known = if record.locks.is_idle() { Vec::new() } else { self.cluster.users().await? };
+        let (revocations, mut done) = (due.revocations(&known), Vec::new());
         for (user, names) in &revocations {
             for name in names {
                 self.cluster.revoke_tokens(name).await?;
@@ -34,7 +39,28 @@ impl Manager {
                 it.applied.locks = record.received.locks;
             }
         })
-        .await
+        .await?;
+        self.sweep(&record, &known).await
+    }
+
+    /// Revokes the tokens of the next users with an older lock. There are none, unless the database
+    /// of the cluster was restored, or it has another login.
+    async fn sweep(&self, record: &ManagementRecord, known: &[String]) -> Result<(), Status> {
+        let mut sweep = self.sweep.lock().await;
+        for name in sweep.start_round(&record.locks, known) {
+            if self.record().received.locks != record.received.locks {
+                break;
+            }
+            let had_token = self.cluster.revoke_tokens(&name).await?;
+            if had_token {
+                warn!(user = name, "revoked a token of a locked user");
+            }
+            sweep.revoked(name, had_token);
+        }
+        let found =
+            sweep.intruder().map(|user| Status::unknown(format!("{user} had a token again")));
+        self.note(Task::Sweep, &found.map_or(Ok(()), Err));
+        Ok(())
     }
 
     /// Users whom the cluster does not know get their groups at their first login.
@@ -46,6 +72,14 @@ impl Manager {
         let known = BTreeSet::from_iter(self.cluster.users().await?);
         for (user, groups) in record.groups.iter().filter(|(user, _)| known.contains(*user)) {
             self.cluster.set_groups(user, groups.names.clone()).await?;
+            let stored = match self.cluster.groups(user).await {
+                Err(status) if status.code() == Code::Unimplemented => continue,
+                stored => stored?,
+            };
+            verify(
+                BTreeSet::from_iter(&stored) == BTreeSet::from_iter(&groups.names),
+                "the groups",
+            )?;
         }
         self.change(|it| {
             it.groups.retain(|user, groups| {
@@ -57,14 +91,40 @@ impl Manager {
 
     pub(super) async fn fetch_license(&self) -> Result<(), Status> {
         let record = self.record();
-        if record.applied.license == record.received.license {
+        let is_wanted = {
+            let shared = self.shared.borrow();
+            shared.wants_heartbeat && !shared.has_sent_heartbeat
+        };
+        if record.applied.license == record.received.license && !is_wanted {
             return Ok(());
         }
-        if self.cluster.is_registered().await? {
-            self.cluster.send_heartbeat().await?;
-            info!("pachd has fetched the license");
+        match self.cluster.license().await?.map(|license| license.state()) {
+            None => (),
+            Some(State::None) => return Err(Status::unknown("pachd has no license server")),
+            Some(_) => {
+                self.send_heartbeat().await?;
+                info!("pachd has asked its license server");
+                self.observe().await;
+            }
         }
+        self.shared.send_modify(|shared| shared.has_sent_heartbeat = shared.wants_heartbeat);
         self.change(|it| it.applied.license = record.received.license).await
+    }
+
+    /// pachd returns no error if its license server rejects it.
+    async fn send_heartbeat(&self) -> Result<(), Status> {
+        self.cluster.send_heartbeat().await?;
+        if self
+            .cluster
+            .license()
+            .await?
+            .is_some_and(|license| license.state() == State::HeartbeatFailed)
+        {
+            return Err(Status::unknown(
+                "the license server rejects the ID or the secret of pachd",
+            ));
+        }
+        Ok(())
     }
 
     /// Stores new secrets, then gives them to Muster, and then to pachd. The confirmation, which ends
@@ -84,7 +144,7 @@ impl Manager {
         if secrets.is_delivered {
             // Shows that pachd uses the new secret, and repairs the rejection of a late heartbeat.
             if !secrets.cluster_secret.is_empty() {
-                self.cluster.send_heartbeat().await?;
+                self.send_heartbeat().await?;
             }
             self.change(|it| (it.applied.rotation, it.new_secrets) = (rotation, None)).await?;
             info!("secrets rotated");
@@ -101,7 +161,7 @@ impl Manager {
         clients: &[String],
     ) -> Result<NewSecrets, Status> {
         let mut secrets = NewSecrets { rotation, ..NewSecrets::default() };
-        if self.cluster.is_registered().await? {
+        if self.cluster.license().await?.is_some_and(|license| license.state() != State::None) {
             secrets.cluster_secret = entropy::url_secret();
         }
         let client_id = self.cluster.login_config().await?.client_id;
@@ -135,8 +195,12 @@ impl Manager {
         }
         let mut config = self.cluster.login_config().await?;
         if !client_id.is_empty() && config.client_id == client_id {
-            config.client_secret = client_secret;
+            config.client_secret.clone_from(&client_secret);
             self.cluster.set_login_config(config).await?;
+            verify(
+                self.cluster.login_config().await?.client_secret == client_secret,
+                "the secret of the client",
+            )?;
         }
         Ok(())
     }

@@ -8,11 +8,15 @@ use muster_base::net::address::{Address, AddressError};
 use muster_base::net::dial;
 use muster_base::net::dial::{MESSAGE_BYTES_MAX, TrustedCertificates};
 use muster_base::net::metadata::TOKEN;
+use muster_pachyderm::admin_v2::InspectClusterRequest;
+use muster_pachyderm::admin_v2::api_client::ApiClient as AdminClient;
 use muster_pachyderm::auth_v2 as auth;
 use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
 use muster_pachyderm::auth_v2::{OidcConfig, Resource, ResourceType};
 use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
-use muster_pachyderm::enterprise_v2::{ActivateRequest, GetStateRequest, HeartbeatRequest, State};
+use muster_pachyderm::enterprise_v2::{
+    ActivateRequest, GetStateRequest, GetStateResponse, HeartbeatRequest,
+};
 use muster_types::v1::agent_client::AgentClient;
 use muster_types::v1::{SubmitSecretsRequest, SyncRequest, SyncResponse};
 use parking_lot::Mutex;
@@ -21,6 +25,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use super::{Binding, Cluster, Server, WAIT};
+use crate::pachd::{is_database_error, no_database, shows_active_auth};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -120,15 +125,43 @@ fn resource(project: &str) -> Resource {
 
 #[async_trait]
 impl Cluster for Connection {
+    async fn deployment_id(&self) -> Result<String, Status> {
+        let mut client = AdminClient::new(self.channel().await?);
+        Ok(self
+            .call(client.inspect_cluster(self.request(InspectClusterRequest::default())))
+            .await?
+            .deployment_id)
+    }
+
+    async fn check_database(&self) -> Result<(), Status> {
+        let request = self.request(auth::AuthorizeRequest {
+            resource: Some(resource("")),
+            permissions: Vec::new(),
+        });
+        match self.call(self.auth().await?.authorize(request)).await {
+            Err(status) if is_database_error(&status) => {
+                Err(Status::unavailable(no_database(status.message())))
+            }
+            Err(status) if shows_active_auth(&status).is_none() => Err(status),
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
     async fn users(&self) -> Result<Vec<String>, Status> {
         let request = self.request(auth::GetUsersRequest::default());
         Ok(self.call(self.auth().await?.get_users(request)).await?.usernames)
     }
 
-    async fn revoke_tokens(&self, user: &str) -> Result<(), Status> {
+    async fn revoke_tokens(&self, user: &str) -> Result<bool, Status> {
         let request =
             self.request(auth::RevokeAuthTokensForUserRequest { username: user.to_owned() });
-        self.call(self.auth().await?.revoke_auth_tokens_for_user(request)).await.map(drop)
+        Ok(self.call(self.auth().await?.revoke_auth_tokens_for_user(request)).await?.number > 0)
+    }
+
+    async fn groups(&self, user: &str) -> Result<Vec<String>, Status> {
+        let request =
+            self.request(auth::GetGroupsForPrincipalRequest { principal: user.to_owned() });
+        Ok(self.call(self.auth().await?.get_groups_for_principal(request)).await?.groups)
     }
 
     async fn set_groups(&self, user: &str, groups: Vec<String>) -> Result<(), Status> {
@@ -169,11 +202,11 @@ impl Cluster for Connection {
         self.call(self.auth().await?.set_configuration(request)).await.map(drop)
     }
 
-    async fn is_registered(&self) -> Result<bool, Status> {
+    async fn license(&self) -> Result<Option<GetStateResponse>, Status> {
         let mut client = EnterpriseClient::new(self.channel().await?);
         match self.call(client.get_state(self.request(GetStateRequest {}))).await {
-            Err(status) if status.code() == Code::Unimplemented => Ok(false),
-            response => Ok(response?.state() != State::None),
+            Err(status) if status.code() == Code::Unimplemented => Ok(None),
+            response => response.map(Some),
         }
     }
 

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use muster_pachyderm::auth_v2::OidcConfig;
-use muster_pachyderm::enterprise_v2::ActivateRequest;
+use muster_pachyderm::enterprise_v2::{ActivateRequest, GetStateResponse};
 use muster_types::v1::{SubmitSecretsRequest, SyncRequest, SyncResponse};
 use tonic::Status;
 
@@ -18,9 +18,14 @@ pub trait Server: Send + Sync {
 /// pachd, as its administrator. An empty `project` is the cluster.
 #[async_trait]
 pub trait Cluster: Send + Sync {
+    async fn deployment_id(&self) -> Result<String, Status>;
+    /// Fails if pachd cannot use its database, whether or not it accepts the token.
+    async fn check_database(&self) -> Result<(), Status>;
     /// Everyone who has signed in.
     async fn users(&self) -> Result<Vec<String>, Status>;
-    async fn revoke_tokens(&self, user: &str) -> Result<(), Status>;
+    /// Returns whether there were any, which early versions do not tell.
+    async fn revoke_tokens(&self, user: &str) -> Result<bool, Status>;
+    async fn groups(&self, user: &str) -> Result<Vec<String>, Status>;
     async fn set_groups(&self, user: &str, groups: Vec<String>) -> Result<(), Status>;
     async fn binding(&self, project: &str) -> Result<Binding, Status>;
     async fn set_roles(
@@ -31,8 +36,8 @@ pub trait Cluster: Send + Sync {
     ) -> Result<(), Status>;
     async fn login_config(&self) -> Result<OidcConfig, Status>;
     async fn set_login_config(&self, config: OidcConfig) -> Result<(), Status>;
-    /// Whether it has a license server, which it never has from 2.12 on.
-    async fn is_registered(&self) -> Result<bool, Status>;
+    /// None from 2.12 on, which needs no license.
+    async fn license(&self) -> Result<Option<GetStateResponse>, Status>;
     async fn register(&self, request: ActivateRequest) -> Result<(), Status>;
     async fn send_heartbeat(&self) -> Result<(), Status>;
 }

@@ -13,17 +13,21 @@ use serde::{Deserialize, Serialize};
 /// browser for 3 minutes, and its clock may differ.
 const MARGIN_US: u64 = 5 * 60 * 1_000_000;
 
-/// A finished lock is kept as long as the server keeps an unlocked user, so that receiving it again
+/// An ended lock is kept as long as the server keeps an unlocked user, so that receiving it again
 /// does not sign that user out.
 const RETENTION_US: u64 = 90 * 24 * 3600 * 1_000_000;
 
-/// The server reads no more users from a report.
-const REPORTED_MAX: usize = 200;
+/// Users with an older lock whose tokens one round revokes. pachd needs about 5 ms for each.
+const SWEPT_PER_ROUND: usize = 20;
+
+/// For how many rounds a token of a locked user is reported.
+const SUSPECT_ROUNDS: u32 = 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Progress {
     New,
     Repeating,
+    /// Only the [`Sweep`] revokes, until the user is unlocked.
     Finished,
 }
 
@@ -38,6 +42,9 @@ struct Lock {
     repeat_until_us: u64,
     is_unlocked: bool,
     progress: Progress,
+    /// It is from another group than the current one, such as before a restore.
+    #[serde(default)]
+    is_inherited: bool,
 }
 
 /// By user, in lower case.
@@ -74,7 +81,9 @@ impl Locks {
         }
         // Otherwise a token from after the last repetition would outlast the lock.
         let is_done = known.is_some_and(|lock| {
-            lock.locked_at_us == locked_at_us && lock.progress == Progress::Finished
+            lock.locked_at_us == locked_at_us
+                && lock.is_unlocked
+                && lock.progress == Progress::Finished
         });
         let lock = Lock {
             revision,
@@ -82,6 +91,7 @@ impl Locks {
             locked_at_us,
             repeat_until_us: repeat_until_us(change.id_tokens_expire_at, server_time, now),
             is_unlocked: change.unlocked,
+            is_inherited: false,
             progress: if is_done { Progress::Finished } else { Progress::New },
         };
         self.0.insert(change.user, lock);
@@ -97,7 +107,8 @@ impl Locks {
 
     pub(super) fn forget_old(&mut self, now: Timestamp) {
         self.0.retain(|_, lock| {
-            lock.progress != Progress::Finished
+            !lock.is_unlocked
+                || lock.progress != Progress::Finished
                 || now.0 < lock.repeat_until_us.saturating_add(RETENTION_US)
         });
     }
@@ -110,26 +121,30 @@ impl Locks {
         Locks(due.map(|(user, lock)| (user.clone(), lock.clone())).collect())
     }
 
-    /// The users who are still locked, newest lock first.
-    pub(super) fn newest(&self) -> Vec<String> {
-        let mut locked: Vec<_> = self.0.iter().filter(|(_, lock)| !lock.is_unlocked).collect();
-        locked.sort_by_key(|(_, lock)| Reverse(lock.locked_at_us));
-        locked.into_iter().take(REPORTED_MAX).map(|(user, _)| user.clone()).collect()
+    /// Before another group sends all its locks.
+    pub(super) fn inherit(&mut self) {
+        self.0.values_mut().for_each(|lock| lock.is_inherited = true);
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+    /// The locked users whom the current group has not sent, newest lock first.
+    pub(super) fn inherited(&self) -> impl Iterator<Item = String> {
+        let mut locked: Vec<_> =
+            self.0.iter().filter(|(_, lock)| lock.is_inherited && !lock.is_unlocked).collect();
+        locked.sort_by_key(|(_, lock)| Reverse(lock.locked_at_us));
+        locked.into_iter().map(|(user, _)| user.clone())
+    }
+
+    /// Whether there is nothing to revoke.
+    pub(super) fn is_idle(&self) -> bool {
+        self.0.values().all(|lock| lock.is_unlocked && lock.progress == Progress::Finished)
     }
 
     /// Each lock with the names to revoke, the most urgent first: users whom the cluster knows, and
     /// of those the newest lock. Only the first revocation includes names that it does not know.
-    pub(super) fn revocations(
-        &self,
-        users_of_cluster: Vec<String>,
-    ) -> Vec<(&str, BTreeSet<String>)> {
+    pub(super) fn revocations(&self, users_of_cluster: &[String]) -> Vec<(&str, BTreeSet<String>)> {
         let mut known: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for user in users_of_cluster {
-            known.entry(case::fold(&user)).or_default().push(user);
+            known.entry(case::fold(user)).or_default().push(user.clone());
         }
         let mut by_urgency = BTreeMap::new();
         for (user, lock) in &self.0 {
@@ -166,6 +181,51 @@ impl Locks {
     }
 }
 
+/// Takes the locked users in turn, to show that they still have no token.
+#[derive(Debug, Default)]
+pub(super) struct Sweep {
+    last: String,
+    /// The last user who had a token, and for how many further rounds that is reported.
+    intruder: (String, u32),
+}
+
+impl Sweep {
+    /// The names to revoke. If the last round has found a token, there are probably more.
+    pub(super) fn start_round(
+        &mut self,
+        locks: &Locks,
+        users_of_cluster: &[String],
+    ) -> Vec<String> {
+        let rounds = &mut self.intruder.1;
+        let count = if *rounds == SUSPECT_ROUNDS { usize::MAX } else { SWEPT_PER_ROUND };
+        *rounds = rounds.saturating_sub(1);
+        let older = locks
+            .0
+            .iter()
+            .filter(|(_, lock)| !lock.is_unlocked && lock.progress == Progress::Finished);
+        let locked: BTreeSet<String> = older
+            .flat_map(|(user, lock)| lock.spellings.iter().chain([user]))
+            .map(|name| case::fold(name))
+            .collect();
+        let mut names: Vec<&String> =
+            users_of_cluster.iter().filter(|name| locked.contains(&case::fold(name))).collect();
+        names.sort_by_key(|name| (**name <= self.last, *name));
+        names.into_iter().take(count).cloned().collect()
+    }
+
+    pub(super) fn revoked(&mut self, name: String, had_token: bool) {
+        if had_token {
+            self.intruder = (name.clone(), SUSPECT_ROUNDS);
+        }
+        self.last = name;
+    }
+
+    pub(super) fn intruder(&self) -> Option<&str> {
+        let (user, rounds) = &self.intruder;
+        (*rounds > 0).then_some(user)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -192,7 +252,7 @@ mod tests {
     fn apply(locks: &mut Locks, hour: u64) -> bool {
         let due = locks.due();
         locks.revoked(&due, Timestamp(hour * HOUR));
-        !due.is_empty()
+        !due.0.is_empty()
     }
 
     #[test]
@@ -212,12 +272,12 @@ mod tests {
         assert!(apply(&mut locks, 4));
         receive(&mut locks, 1, true, 0);
         assert!(apply(&mut locks, 5), "the end of an earlier lock has ended this one");
-        assert_eq!(locks.newest(), ["user:ann@x"]);
+        assert!(!locks.0["user:ann@x"].is_unlocked);
         receive(&mut locks, 4, true, 0);
         assert!(apply(&mut locks, 6));
         receive(&mut locks, 4, true, 0);
         assert!(!apply(&mut locks, 7), "a repeated message has signed the user out");
-        assert!(locks.newest().is_empty());
+        assert!(locks.is_idle());
     }
 
     #[test]
@@ -229,7 +289,7 @@ mod tests {
         }
         let names = |locks: &Locks| {
             let known = vec!["user:bob@x".to_owned(), "user:Özlem@x".to_owned()];
-            locks.revocations(known).into_iter().flat_map(|(_, names)| names).collect::<Vec<_>>()
+            locks.revocations(&known).into_iter().flat_map(|(_, names)| names).collect::<Vec<_>>()
         };
         assert_eq!(names(&locks), ["user:Özlem@x", "user:özlem@x", "user:bob@x", "user:unknown@x"]);
         apply(&mut locks, 0);
@@ -241,19 +301,49 @@ mod tests {
         let mut locks = Locks::default();
         receive(&mut locks, 4, false, 0);
         locks.lift("user:ann@x", time(3));
-        assert_eq!(locks.newest(), ["user:ann@x"]);
+        assert!(!locks.0["user:ann@x"].is_unlocked);
         locks.lift("user:ann@x", time(5));
         assert_eq!([5, 6].map(|hour| apply(&mut locks, hour)), [true, false]);
     }
 
     #[test]
-    fn only_finished_locks_are_forgotten() {
+    fn only_ended_locks_are_forgotten() {
         let mut locks = Locks::default();
         receive(&mut locks, 1, false, 0);
         locks.forget_old(Timestamp(9000 * HOUR));
         assert!(apply(&mut locks, 9000));
         locks.forget_old(Timestamp(9000 * HOUR));
-        assert!(locks.is_empty());
+        assert!(!locks.is_idle());
+        locks.lift("user:ann@x", time(2));
+        locks.forget_old(Timestamp(9000 * HOUR));
+        assert!(locks.0.is_empty());
+    }
+
+    #[test]
+    fn older_locks_are_swept_in_turn_and_all_at_once_after_a_token_was_found() {
+        let (mut locks, mut sweep) = (Locks::default(), Sweep::default());
+        let users: Vec<_> = (10..60).map(|number| format!("user:{number}@x")).collect();
+        for user in &users {
+            locks.receive(
+                LockChange { user: user.clone(), ..LockChange::default() },
+                1,
+                None,
+                Timestamp(0),
+            );
+        }
+        apply(&mut locks, 1);
+        let mut round = |with_token: &str| {
+            let names = sweep.start_round(&locks, &users[..45]);
+            for name in &names {
+                sweep.revoked(name.clone(), name == with_token);
+            }
+            (names, sweep.intruder().is_some())
+        };
+        assert_eq!(round(""), (users[..20].to_vec(), false));
+        assert_eq!(round(""), (users[20..40].to_vec(), false));
+        assert_eq!(round(&users[0]), ([&users[40..45], &users[..15]].concat(), true));
+        assert_eq!(round("").0.len(), 45);
+        assert_eq!((0..20).filter(|_| round("").1).count(), 10);
     }
 
     #[test]
@@ -261,7 +351,7 @@ mod tests {
         let mut locks = Locks::default();
         receive(&mut locks, 1, false, 0);
         let (_, subjects) =
-            locks.revocations(vec!["user:ANN@X".to_owned(), "user:bob@x".to_owned()]).remove(0);
+            locks.revocations(&["user:ANN@X".to_owned(), "user:bob@x".to_owned()]).remove(0);
         assert_eq!(Vec::from_iter(subjects), ["user:ANN@X", "user:Ann@x", "user:ann@x"]);
     }
 }

@@ -8,6 +8,7 @@ mod apply;
 mod grpc;
 mod interfaces;
 mod locks;
+mod observe;
 mod policies;
 mod record;
 mod roles;
@@ -23,7 +24,7 @@ pub use interfaces::{Cluster, RecordStore, Server};
 use muster_base::net::dial::TrustedCertificates;
 use muster_base::runtime::clock::Clock;
 use muster_base::runtime::supervisor;
-use muster_types::v1::{SyncReport, SyncRequest};
+use muster_types::v1::{ClusterObservation, SyncReport, SyncRequest};
 pub use policies::Binding;
 pub use record::ManagementRecord;
 use sha2::{Digest, Sha256};
@@ -43,6 +44,7 @@ const WAIT: Duration = Duration::from_secs(25);
 enum Task {
     Store,
     Locks,
+    Sweep,
     Policies,
     Groups,
     License,
@@ -54,6 +56,7 @@ impl Task {
         match self {
             Task::Store => "store what Muster sends",
             Task::Locks => "revoke tokens",
+            Task::Sweep => "keep locked users out",
             Task::Policies => "apply the policies",
             Task::Groups => "update groups",
             Task::License => "update the license",
@@ -62,17 +65,32 @@ impl Task {
     }
 }
 
+#[derive(Default)]
 struct Shared {
     /// As on disk.
     record: Arc<ManagementRecord>,
     problems: BTreeMap<Task, String>,
     /// The last report that the server has certainly stored.
     acknowledged: Option<SyncReport>,
+    /// None until the first round.
+    observation: Option<ClusterObservation>,
+    wants_heartbeat: bool,
+    /// pachd has sent one since the server began to want it.
+    has_sent_heartbeat: bool,
 }
 
 impl Shared {
     fn report(&self) -> SyncReport {
-        self.record.report(self.problems.values().next().cloned().unwrap_or_default())
+        let first = |tasks: &[Task]| {
+            tasks.iter().find_map(|task| self.problems.get(task)).cloned().unwrap_or_default()
+        };
+        let observation = self.observation.clone().map(|seen| ClusterObservation {
+            locks_problem: first(&[Task::Store, Task::Locks, Task::Sweep]),
+            policies_problem: first(&[Task::Store, Task::Policies, Task::Groups]),
+            ..seen
+        });
+        let problem = self.problems.values().next().cloned().unwrap_or_default();
+        SyncReport { problem, observation, ..self.record.report() }
     }
 }
 
@@ -85,6 +103,7 @@ pub struct Manager {
     shared: watch::Sender<Shared>,
     /// Serializes changes of the record.
     change_lock: Mutex<()>,
+    sweep: Mutex<locks::Sweep>,
 }
 
 impl Manager {
@@ -95,10 +114,18 @@ impl Manager {
         clock: Arc<dyn Clock>,
     ) -> Manager {
         let record = record.for_enrollment(hex::encode(Sha256::digest(&credentials.secret)));
-        let shared =
-            Shared { record: Arc::new(record), problems: BTreeMap::new(), acknowledged: None };
+        let shared = Shared { record: Arc::new(record), ..Shared::default() };
         let (shared, change_lock) = (watch::Sender::new(shared), Mutex::new(()));
-        Manager { credentials, server, cluster, store, clock, shared, change_lock }
+        Manager {
+            credentials,
+            server,
+            cluster,
+            store,
+            clock,
+            shared,
+            change_lock,
+            sweep: Mutex::default(),
+        }
     }
 
     /// Its record is a file beside that of the license, which earlier releases can still read.
@@ -128,6 +155,9 @@ impl Manager {
     /// Returns whether the agent has policies or locks that a restore has lost; `None` without a
     /// response.
     pub async fn sync(&self) -> Result<Option<bool>, Status> {
+        if self.shared.borrow().observation.is_none() {
+            self.observe().await;
+        }
         let mut changes = self.shared.subscribe();
         let (report, received, is_known) = {
             let shared = changes.borrow();
@@ -150,6 +180,10 @@ impl Manager {
         };
         self.shared.send_modify(|it| it.acknowledged = response.is_ok().then_some(report));
         let response = response?;
+        self.shared.send_modify(|shared| {
+            shared.wants_heartbeat = response.wants_heartbeat;
+            shared.has_sent_heartbeat &= response.wants_heartbeat;
+        });
         let (has_newer_state, now) = (response.has_newer_state, self.clock.now());
         let users: Vec<_> =
             response.locks.iter().map(|it| (it.user.clone(), it.unlocked)).collect();
@@ -162,8 +196,9 @@ impl Manager {
         Ok(Some(has_newer_state))
     }
 
-    /// Revokes the tokens of locked users. Returns whether it succeeded.
+    /// Observes the cluster, and revokes the tokens of locked users. Returns whether it succeeded.
     pub async fn apply_locks(&self) -> bool {
+        self.observe().await;
         self.note(Task::Locks, &self.revoke_tokens().await)
     }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use muster_base::runtime::clock;
 use muster_cluster::types::Timestamp;
-use muster_types::v1::{AccessPolicy, DriftKind, PolicyDrift};
+use muster_types::v1::{AccessPolicy, BoundRole, DriftKind, PolicyDrift};
 use serde::{Deserialize, Serialize};
 
 use crate::ROBOT;
@@ -16,6 +16,9 @@ const DRIFT_MAX: usize = 20;
 
 /// A repair is reported for a day, so that operators can see it.
 const REPAIR_SHOWN_US: u64 = 24 * 3600 * 1_000_000;
+
+/// For how long a withdrawn role is watched: a restore of the cluster can bring it back.
+const WATCHED_US: u64 = 90 * 24 * 3600 * 1_000_000;
 
 /// The roles of each principal on one resource.
 pub type Binding = BTreeMap<String, BTreeSet<String>>;
@@ -45,21 +48,24 @@ struct Drift {
     since_us: u64,
 }
 
-/// A grant that a policy contains, or that the agent may still have to remove.
+/// A grant that a policy contains, or has contained.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Tracked {
     /// The first one that contains it.
     policy: Option<String>,
     pub(super) origin: Option<Origin>,
     drift: Option<Drift>,
+    /// When its last policy ended.
+    #[serde(default)]
+    withdrawn_us: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Add,
     Remove,
-    /// Not wanted any more, but indispensable.
-    Keep,
+    /// No policy grants it any more, but someone else may have bound it.
+    Leave,
     /// The cluster is as it should be, and this is the origin of the role.
     Settle(Option<Origin>),
 }
@@ -72,9 +78,10 @@ impl Tracked {
             (true, false, _) => Step::Add,
             (true, true, true) => Step::Settle(Some(Origin::Bound)),
             (true, true, false) => Step::Settle(Some(Origin::Found)),
-            (false, true, true) if is_indispensable(grant, binding) => Step::Keep,
+            (false, true, _) if is_role_of_agent(grant) => Step::Settle(None),
             (false, true, true) => Step::Remove,
-            (false, _, _) => Step::Settle(None),
+            (false, true, false) => Step::Leave,
+            (false, false, _) => Step::Settle(None),
         }
     }
 
@@ -88,6 +95,11 @@ impl Tracked {
         });
     }
 
+    pub(super) fn leave(&mut self, now: Timestamp) {
+        let detail = "it was also bound in the cluster itself, or came back with a restore";
+        self.drifted(DriftKind::LeftBehind, detail.to_owned(), now);
+    }
+
     pub(super) fn drifted(&mut self, kind: DriftKind, detail: String, now: Timestamp) {
         let kind = kind.into();
         let same = self.drift.as_ref().filter(|drift| drift.kind == kind);
@@ -96,18 +108,9 @@ impl Tracked {
     }
 }
 
-/// Root does not count as an administrator, because its token is often lost, and neither does the
-/// agent. A role of all users is never kept.
-fn is_indispensable(grant: &Grant, binding: &Binding) -> bool {
-    let counts = |principal: &str| {
-        principal != ROBOT
-            && ["user:", "group:", "robot:"].iter().any(|it| principal.starts_with(it))
-    };
-    let has_other = binding.iter().any(|(principal, roles)| {
-        *principal != grant.principal && counts(principal) && roles.contains(ADMIN)
-    });
-    let is_needed = grant.principal == ROBOT || counts(&grant.principal) && !has_other;
-    grant.project.is_empty() && grant.role == ADMIN && is_needed
+/// The enrollment has bound it, whatever policies say.
+fn is_role_of_agent(grant: &Grant) -> bool {
+    grant.project.is_empty() && grant.principal == ROBOT && grant.role == ADMIN
 }
 
 /// A list in the file, because keys in JSON must be text.
@@ -128,9 +131,12 @@ impl From<Policies> for Vec<(Grant, Tracked)> {
 }
 
 impl Policies {
-    pub(super) fn replace(&mut self, policies: Vec<AccessPolicy>) {
+    pub(super) fn replace(&mut self, policies: Vec<AccessPolicy>, now: Timestamp) {
         for tracked in self.0.values_mut() {
-            tracked.policy = None;
+            tracked.withdrawn_us.take_if(|time| now.0.saturating_sub(*time) > WATCHED_US);
+            if tracked.policy.take().is_some() && tracked.origin.is_some() {
+                tracked.withdrawn_us = Some(now.0);
+            }
         }
         for AccessPolicy { name, principals, roles, project, .. } in policies {
             for principal in &principals {
@@ -157,6 +163,27 @@ impl Policies {
         }
     }
 
+    /// Takes over the roles of an agent whose record is lost.
+    pub(super) fn adopt(&mut self, roles: Vec<BoundRole>) {
+        for BoundRole { project, principal, role } in roles {
+            let claimed = Tracked { origin: Some(Origin::Claimed), ..Tracked::default() };
+            self.0.entry(Grant { project, principal, role }).or_insert(claimed);
+        }
+    }
+
+    pub(super) fn bound(&self) -> impl Iterator<Item = BoundRole> {
+        // A role that pachd keeps refusing is claimed in each round.
+        let own = self.0.iter().filter(|(_, tracked)| match tracked.origin {
+            Some(Origin::Bound) => true,
+            Some(Origin::Claimed) => tracked.drift.is_none(),
+            Some(Origin::Found) | None => false,
+        });
+        own.map(|(grant, _)| {
+            let Grant { project, principal, role } = grant.clone();
+            BoundRole { project, principal, role }
+        })
+    }
+
     /// Takes over origin and drift. The policies may have been replaced in the meantime.
     pub(super) fn update(&mut self, grants: Vec<(Grant, Tracked)>) {
         for (grant, Tracked { origin, drift, .. }) in grants {
@@ -166,11 +193,13 @@ impl Policies {
         self.0.retain(|_, tracked| *tracked != Tracked::default());
     }
 
-    /// What still differs comes before what was repaired.
+    /// The most serious first.
     pub(super) fn drift(&self) -> Vec<PolicyDrift> {
         let drifted = self.0.iter().filter_map(|(grant, it)| Some((grant, it, it.drift.as_ref()?)));
         let mut drifted: Vec<_> = drifted.collect();
-        drifted.sort_by_key(|(_, _, drift)| drift.kind == i32::from(DriftKind::Repaired));
+        let lesser =
+            [DriftKind::LeftBehind, DriftKind::MissingProject, DriftKind::Repaired].map(i32::from);
+        drifted.sort_by_key(|(_, _, drift)| lesser.iter().position(|kind| *kind == drift.kind));
         let messages = drifted.into_iter().map(|(grant, tracked, drift)| PolicyDrift {
             kind: drift.kind,
             policy: tracked.policy.clone().unwrap_or_default(),
@@ -189,19 +218,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_last_administrator_and_the_agent_keep_a_role_that_no_policy_grants() {
-        let step = |principal: &str, other: &str| {
-            let admins = [principal, other, ROBOT, "pach:root", "internal:auth-server"];
-            let binding = admins.map(|it| (it.to_owned(), [ADMIN.to_owned()].into())).into();
+    fn a_withdrawn_role_is_removed_also_from_the_last_administrator() {
+        let step = |principal: &str, origin| {
+            let binding = [(principal.to_owned(), [ADMIN.to_owned()].into())].into();
             let (principal, role) = (principal.to_owned(), ADMIN.to_owned());
-            let tracked = Tracked { origin: Some(Origin::Bound), ..Tracked::default() };
+            let tracked = Tracked { origin: Some(origin), ..Tracked::default() };
             tracked.step(&Grant { project: String::new(), principal, role }, &binding)
         };
-        assert_eq!(step("group:ops", "pach:root"), Step::Keep);
-        assert_eq!(step("group:ops", "allClusterUsers"), Step::Keep);
-        assert_eq!(step("group:ops", "user:ann@x"), Step::Remove);
-        assert_eq!(step(ROBOT, "user:ann@x"), Step::Keep);
-        assert_eq!(step("allClusterUsers", "pach:root"), Step::Remove);
+        assert_eq!(step("group:ops", Origin::Bound), Step::Remove);
+        assert_eq!(step("group:ops", Origin::Found), Step::Leave);
+        assert_eq!(step(ROBOT, Origin::Bound), Step::Settle(None));
     }
 
     #[test]
@@ -209,12 +235,17 @@ mod tests {
         let roles = vec!["debugger".to_owned(), "repoReader".to_owned()];
         let principals = vec!["group:ops".to_owned()];
         let mut policies = Policies::default();
-        policies.replace(vec![AccessPolicy { principals, roles, ..AccessPolicy::default() }]);
+        policies.replace(
+            vec![AccessPolicy { principals, roles, ..AccessPolicy::default() }],
+            Timestamp(0),
+        );
         let (grant, unclaimed) = policies.grants().remove(0);
         policies.claim([&grant].into_iter());
-        policies.replace(Vec::new());
+        policies.replace(Vec::new(), Timestamp(0));
         assert_eq!(policies.0.keys().collect::<Vec<_>>(), [&grant]);
         policies.update(vec![(grant, unclaimed)]);
+        assert_eq!((policies.0.len(), policies.bound().count()), (1, 0));
+        policies.replace(Vec::new(), Timestamp(WATCHED_US + 1));
         assert_eq!(policies, Policies::default());
     }
 

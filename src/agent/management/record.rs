@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use muster_cluster::types::Timestamp;
+use muster_types::sync_report::{BOUND_ROLES_BYTES_MAX, LOST_LOCKS_BYTES_MAX, within};
 use muster_types::v1::{SyncReport, SyncResponse, SyncRevisions};
 use serde::{Deserialize, Serialize};
 
@@ -73,6 +74,12 @@ pub struct ManagementRecord {
     pub(super) new_secrets: Option<NewSecrets>,
     /// A restore of the server has lost some of the policies or locks.
     has_newer_state: bool,
+    /// The ID of the server's group.
+    #[serde(default)]
+    group: String,
+    /// That group has further locks to send.
+    #[serde(default)]
+    awaits_locks: bool,
 }
 
 impl ManagementRecord {
@@ -87,9 +94,23 @@ impl ManagementRecord {
     }
 
     pub(super) fn receive(&mut self, response: SyncResponse, now: Timestamp) {
+        let had_locks = self.received.locks != 0;
         self.received = response.revisions.unwrap_or_default().into();
+        self.awaits_locks &= !response.has_last_lock;
+        // Earlier releases name no group, and tell only by `has_newer_state` that they were restored.
+        if response.group.is_empty() && response.has_newer_state {
+            self.locks.inherit();
+        } else if !response.group.is_empty() && response.group != self.group {
+            self.locks.inherit();
+            (self.group, self.awaits_locks) =
+                (response.group, had_locks || !response.has_last_lock);
+            if had_locks {
+                (self.received.locks, self.applied.locks) = (0, 0);
+            }
+        }
+        self.policies.adopt(response.bound_roles);
         if let Some(policies) = response.policies {
-            self.policies.replace(policies.policies);
+            self.policies.replace(policies.policies, now);
         }
         for change in response.locks {
             self.locks.receive(change, self.received.locks, response.time, now);
@@ -106,10 +127,18 @@ impl ManagementRecord {
         self.has_newer_state = response.has_newer_state;
     }
 
-    pub(super) fn report(&self, problem: String) -> SyncReport {
+    pub(super) fn report(&self) -> SyncReport {
         let Revisions { policies, locks, license, rotation, .. } = self.applied;
-        let drift = self.policies.drift();
-        let locked_users = if self.has_newer_state { self.locks.newest() } else { Vec::new() };
-        SyncReport { policies, locks, license, rotation, problem, drift, locked_users }
+        let lost = self.locks.inherited().take_while(|_| !self.awaits_locks);
+        SyncReport {
+            policies,
+            locks,
+            license,
+            rotation,
+            drift: self.policies.drift(),
+            locked_users: within(LOST_LOCKS_BYTES_MAX, lost),
+            bound_roles: within(BOUND_ROLES_BYTES_MAX, self.policies.bound()),
+            ..SyncReport::default()
+        }
     }
 }

@@ -6,6 +6,7 @@ use muster_types::v1::DriftKind;
 use tonic::{Code, Status};
 use tracing::info;
 
+use super::apply::verify;
 use super::policies::{Grant, Origin, Step, Tracked};
 use super::{Binding, Manager};
 use crate::pachd::limit_text;
@@ -31,7 +32,7 @@ impl Manager {
     /// Stops early if something new has arrived, which starts the next round.
     pub(super) async fn bind_roles(&self) -> Result<(), Status> {
         let record = self.record();
-        // Needs an administrator, so that a useless token is reported before a lock depends on it.
+        // Also a server of an earlier release must learn of a useless token.
         self.cluster.login_config().await?;
         let mut bindings = BTreeMap::<String, Binding>::new();
         let (mut missing, mut unwanted, mut settled) = (Vec::new(), Vec::new(), Vec::new());
@@ -42,7 +43,11 @@ impl Manager {
             let Some(binding) = bindings.get(&grant.project) else { continue };
             match tracked.step(&grant, binding) {
                 Step::Add => missing.push((grant, tracked)),
-                Step::Remove | Step::Keep => unwanted.push((grant, tracked)),
+                Step::Remove => unwanted.push((grant, tracked)),
+                Step::Leave => {
+                    tracked.leave(self.clock.now());
+                    settled.push((grant, tracked));
+                }
                 Step::Settle(origin) => {
                     tracked.settle(origin, self.clock.now());
                     settled.push((grant, tracked));
@@ -91,9 +96,8 @@ impl Manager {
                 tracked.settle(origin, now);
                 return Ok(());
             }
-            Step::Keep => {
-                let detail = "the cluster would have no other administrator".to_owned();
-                tracked.drifted(DriftKind::Kept, detail, now);
+            Step::Leave => {
+                tracked.leave(now);
                 return Ok(());
             }
             Step::Add => {
@@ -115,6 +119,8 @@ impl Manager {
             tracked.drifted(kind, limit_text(status.message(), DETAIL_BYTES_MAX), now);
             return Ok(());
         }
+        let stored = self.cluster.binding(project).await?.remove(principal).unwrap_or_default();
+        verify(stored.contains(role) == is_added, &format!("the roles of {principal}"))?;
         let is_repair = is_added && matches!(origin, Some(Origin::Bound | Origin::Found));
         if is_added {
             info!(project, principal, role, is_repair, "role bound");

@@ -7,8 +7,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Code;
 use tracing::{info, warn};
 
-use super::Manager;
-use super::record::ManagementRecord;
+use super::{Manager, Shared};
 use crate::heartbeat::random_fraction;
 
 /// How long a token that a locked user gets by finishing an earlier login can be used.
@@ -31,8 +30,11 @@ impl Manager {
     /// checks replaces them.
     pub(crate) async fn run(&self, interval: Option<Duration>) {
         let at_most = |limit: Duration| interval.map_or(limit, |interval| interval.min(limit));
-        let locks = |record: &ManagementRecord| record.received.locks;
-        let settings = |record: &ManagementRecord| record.received.settings();
+        let locks = |shared: &Shared| shared.record.received.locks;
+        // The observation changes when pachd returns, possibly with other roles.
+        let settings = |shared: &Shared| {
+            (shared.record.received.settings(), shared.wants_heartbeat, shared.observation.clone())
+        };
         tokio::join!(
             self.keep_syncing(),
             self.repeat(at_most(LOCK_INTERVAL), locks, || self.apply_locks()),
@@ -44,22 +46,21 @@ impl Manager {
     async fn repeat<T: PartialEq, F: Future<Output = bool>>(
         &self,
         interval: Duration,
-        input: impl Fn(&ManagementRecord) -> T,
+        input: impl Fn(&Shared) -> T,
         apply: impl Fn() -> F,
     ) -> ! {
         let mut changes = self.shared.subscribe();
         let first_delays = Backoff::new(Duration::from_secs(1), interval);
         let mut delays = first_delays;
         loop {
-            let applied = input(&self.record());
+            let applied = input(&self.shared.borrow());
             let pause = if apply().await {
                 delays = first_delays;
                 interval
             } else {
                 delays.next_delay().min(interval)
             };
-            let changed =
-                async { changes.wait_for(|it| input(&it.record) != applied).await.is_ok() };
+            let changed = async { changes.wait_for(|it| input(it) != applied).await.is_ok() };
             tokio::select! {
                 () = sleep(pause) => {}
                 _ = changed => {}

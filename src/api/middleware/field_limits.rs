@@ -55,6 +55,7 @@ const LISTS: &[(&str, usize, &str)] = &[
     (".muster.v1.RevokeSessionsRequest.ids", limits::SESSIONS_ENDED_AT_ONCE_MAX, "sessions"),
     (".muster.v1.SetAttributesRequest.remove_labels", 1024, "labels to remove"),
     (".muster.v1.SetAttributesRequest.set_labels", limits::LABELS_MAX, "labels"),
+    (".muster.v1.SyncReport.bound_roles", 1024, "roles in a report"),
     (".muster.v1.SyncReport.drift", 1024, "differences in a report"),
     (".muster.v1.SyncReport.locked_users", 1024, "locked users in a report"),
 ];

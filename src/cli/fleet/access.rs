@@ -1,7 +1,9 @@
 //! `muster fleet access`.
 
 use clap::Args;
-use muster_proto::v1::{AccessGrant, ClusterFilter, GetAccessRequest, GetAccessResponse};
+use muster_proto::v1::{
+    AccessGrant, BoundRole, ClusterFilter, GetAccessRequest, GetAccessResponse, LeftoverRole,
+};
 use muster_state::auth::principal::USER_PREFIX;
 use muster_views::management::resource_text;
 use serde_json::{Value, json};
@@ -67,7 +69,32 @@ fn access_text(access: &GetAccessResponse) -> String {
         table(["ROLES", "ON", "POLICY", "THROUGH", "IN"], &rows)
     };
     let note = "Roles that were bound in a cluster itself are not listed.";
-    format!("{}\n{grants}\n{note}\n", properties(&lines))
+    let rows: Vec<_> = access.leftovers.iter().map(leftover_row).collect();
+    let header = ["LEFT BEHIND", "ON", "THROUGH", "IN", "REASON"];
+    let leftovers = if rows.is_empty() { String::new() } else { table(header, &rows) + "\n" };
+    format!("{}\n{grants}\n{leftovers}{note}\n", properties(&lines))
+}
+
+fn leftover_row(leftover: &LeftoverRole) -> [String; 5] {
+    let BoundRole { project, principal, role } = leftover.role.clone().unwrap_or_default();
+    [
+        role,
+        resource_text(&project),
+        principal,
+        sample::text(leftover.clusters.as_ref()),
+        or_dash(&leftover.reason),
+    ]
+}
+
+fn leftover_json(leftover: &LeftoverRole) -> Value {
+    let BoundRole { project, principal, role } = leftover.role.clone().unwrap_or_default();
+    json!({
+        "role": role,
+        "project": project,
+        "principal": principal,
+        "reason": leftover.reason,
+        "clusters": sample::json(leftover.clusters.as_ref()),
+    })
 }
 
 fn row(grant: &AccessGrant) -> [String; 5] {
@@ -95,5 +122,6 @@ fn access_json(access: &GetAccessResponse) -> Value {
         "groups_seen_at": time_json(access.groups_seen_at.as_ref()),
         "lock": access.lock.as_ref().map(lock_json),
         "grants": grants.collect::<Vec<_>>(),
+        "leftovers": access.leftovers.iter().map(leftover_json).collect::<Vec<_>>(),
     })
 }

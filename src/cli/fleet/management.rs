@@ -1,7 +1,7 @@
 //! Texts and JSON about the management of one cluster.
 
-use muster_proto::v1::{ClusterManagement, FleetCluster, PolicyDrift};
-use muster_views::management::{drift_name, management_fields};
+use muster_proto::v1::{ClusterCondition, ClusterManagement, FleetCluster, PolicyDrift};
+use muster_views::management::{drift_name, failed_conditions, management_fields};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -20,7 +20,10 @@ pub(super) fn lines(
 ) -> Vec<(&'static str, String)> {
     let Some(it) = &cluster.management else { return vec![("managed", "no".to_owned())] };
     let fields = management_fields(it, |time| ago(time.as_ref(), now));
-    fields.map(|(name, value)| (name, or_dash(&value))).into()
+    let failures = failed_conditions(it).flat_map(|failed| {
+        [("unprotected", or_dash(&failed.detail)), ("remedy", or_dash(&failed.remedy))]
+    });
+    fields.into_iter().map(|(name, value)| (name, or_dash(&value))).chain(failures).collect()
 }
 
 /// None without drift.
@@ -53,7 +56,12 @@ pub(super) fn management_json(management: &ClusterManagement) -> Value {
             "since": time_json(it.since.as_ref()),
         })
     });
+    let conditions = management.conditions.iter().map(|condition| {
+        let ClusterCondition { name, status, detail, remedy } = condition;
+        json!({ "name": name, "status": status, "detail": detail, "remedy": remedy })
+    });
     json!({
+        "conditions": conditions.collect::<Vec<_>>(),
         "enrolled_at": time_json(management.enrolled_at.as_ref()),
         "clients": management.clients,
         "policies": management.policies,

@@ -79,6 +79,11 @@ impl ManagementOverview {
         let of_clusters = of_clusters
             .map(|(it, text, command)| (format!("{text} {}", sample::text(it)), command));
         let of_names = [
+            (
+                self.locks.lost.iter().map(String::as_str).collect(),
+                "locks that Muster has lost remain",
+                "muster auth list-locks",
+            ),
             (self.unconfirmed_locks(), "locks are not confirmed", "muster auth list-locks"),
             (self.pending_policies(), "policies are not applied", "muster fleet policy list"),
             (self.drifted_policies(), "policies have drift", "muster fleet policy list"),
@@ -100,6 +105,7 @@ impl ManagementOverview {
             "license_pending": sample::json(self.license.pending.as_ref()),
             "newer_state": sample::json(self.policies.newer_state.as_ref()),
             "unconfirmed_locks": self.unconfirmed_locks(),
+            "lost_locks": self.locks.lost,
             "pending_policies": self.pending_policies(),
             "drifted_policies": self.drifted_policies(),
         })

@@ -78,7 +78,7 @@ fn row(cluster: &ClusterReport) -> [String; 10] {
 }
 
 fn license_text(license: &LicenseUse) -> String {
-    let LicenseUse { state, expires, clusters, max_clusters } = license;
+    let LicenseUse { state, expires, clusters, max_clusters, .. } = license;
     if expires.is_none() {
         return state.clone();
     }

@@ -3,8 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
-use muster_proto::v1::{ClusterFilter, ListRequest, RotateSecretsRequest, RotateSecretsResponse};
+use muster_proto::v1::{
+    ClusterFilter, FleetCluster, ListRequest, RotateSecretsRequest, RotateSecretsResponse,
+};
 use muster_text::go_duration;
+use muster_views::management::failed_conditions;
 use serde_json::json;
 use tonic::Status;
 
@@ -59,6 +62,14 @@ impl RotateSecrets {
         if skipped.clusters > 0 {
             options.show_plan(&format!("skipped, as not managed: {}\n", skipped.text()))?;
         }
+        let unlinked = matching(&server, &filter, lacks_client).await;
+        for id in unlinked
+            .map_err(|status| fleet_failure(&server, "cannot list the clusters of", &status))?
+        {
+            output::write_stderr_line(&format!(
+                "warning: the OIDC client of {id} is not linked, and keeps its secret: enroll the cluster again"
+            ));
+        }
         let mut unfinished = Vec::new();
         if !options.dry_run {
             if plan.clusters > 1 {
@@ -72,7 +83,11 @@ impl RotateSecrets {
             let connection = &options.remote.connection;
             let failure = "the rotation is requested, but its progress cannot be read from";
             let poll = Poll { connection, invocation, limit: wait, failure };
-            let waited = poll.until(server, async |it| rotating(it, &filter).await, Vec::is_empty);
+            let waited = poll.until(
+                server,
+                async |it| matching(it, &filter, is_rotating).await,
+                Vec::is_empty,
+            );
             unfinished = waited.await.map_err(|failure| failure.exit(Exit::Degraded))?;
         }
         output::data(&match options.remote.output {
@@ -112,13 +127,21 @@ async fn send(
     response.map_err(|status| fleet_failure(server, "cannot rotate secrets at", &status))
 }
 
-/// The IDs of the matching clusters with an unfinished rotation.
-async fn rotating(server: &Server, filter: &ClusterFilter) -> Result<Vec<String>, Status> {
+fn lacks_client(cluster: &FleetCluster) -> bool {
+    cluster.management.iter().flat_map(failed_conditions).any(|failed| failed.name == "client")
+}
+
+/// The IDs of the clusters that match the filter and pass the test.
+async fn matching(
+    server: &Server,
+    filter: &ClusterFilter,
+    test: fn(&FleetCluster) -> bool,
+) -> Result<Vec<String>, Status> {
     let mut request = ListRequest { filter: Some(filter.clone()), ..ListRequest::default() };
     let mut ids = Vec::new();
     loop {
         let page = server.call(server.fleet().list(request.clone())).await?;
-        ids.extend(page.clusters.into_iter().filter(is_rotating).map(|it| it.id));
+        ids.extend(page.clusters.into_iter().filter(test).map(|it| it.id));
         if page.next_page_token.is_empty() {
             return Ok(ids);
         }

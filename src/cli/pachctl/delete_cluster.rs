@@ -1,6 +1,7 @@
 //! `muster license delete-cluster`, which can also delete the cluster's linked OIDC clients.
 
 use clap::Args;
+use muster_base::license::SELF_ID;
 use muster_pachyderm::identity_v2::DeleteOidcClientRequest;
 use muster_pachyderm::license_v2::DeleteClusterRequest;
 use muster_proto::v1::{DescribeRequest, FleetCluster};
@@ -29,6 +30,7 @@ impl DeleteCluster {
         let cluster = self.describe(server).await?;
         let is_enrolled = cluster.management.is_some();
         let clients = cluster.management.unwrap_or_default().clients;
+        let is_own = self.id == SELF_ID && (cluster.enterprise_server || cluster.id.is_empty());
         let names = clients.join(", ");
         let question = format!("Also delete its OIDC clients ({names}), which ends its logins?");
         let is_kept = !clients.is_empty() && !self.delete_clients && !confirm::ask(&question)?;
@@ -36,6 +38,12 @@ impl DeleteCluster {
         let request = DeleteClusterRequest { id: self.id };
         let deleted = server.call(server.license().delete_cluster(request)).await;
         deleted.map_err(|status| failure_without_code(&status))?;
+        if is_own {
+            output::write_stderr_line(
+                "warning: localhost is the server's own registration, without which it can refuse all \
+                 users except administrators: muster license activate restores it",
+            );
+        }
         if is_enrolled {
             output::write_stderr_line(
                 "warning: up to Pachyderm 2.11, the cluster loses its license at its next \

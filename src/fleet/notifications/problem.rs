@@ -3,6 +3,7 @@
 use muster_log::{FleetEvent, FleetEventKind as Kind, Incident};
 use muster_state::LogTime;
 use muster_state::incidents::IncidentExt as _;
+use muster_state::management::conditions;
 use muster_state::monitoring::sentences::{LOCKED_OUT, event_sentence, format_seconds};
 
 #[derive(Clone, Copy, Debug)]
@@ -26,7 +27,7 @@ const CHECK_NETWORK: &str =
     "Check the network between these clusters and Muster, and its load balancer.";
 
 #[rustfmt::skip]
-const PROBLEMS: [(Kind, &str, &str, &str); 19] = [
+const PROBLEMS: [(Kind, &str, &str, &str); 21] = [
     (Kind::ClusterMissing, "MusterClusterMissing", "missing", CHECK_CLUSTER),
     (Kind::ClusterLost, "MusterClusterLost", "lost", CHECK_CLUSTER),
     (Kind::ClusterSilent, "MusterClusterSilent", "never heard", "Finish the installation of the cluster, or delete its registration."),
@@ -34,12 +35,14 @@ const PROBLEMS: [(Kind, &str, &str, &str); 19] = [
     (Kind::ClusterFlappingStarted, "MusterClusterFlapping", "flapping", "Check the network of the cluster, and whether its expected interval is correct."),
     (Kind::ClusterRestarting, "MusterClusterRestarting", "restarting", "Read the log of pachd. If it is not restarted, set the interval with muster fleet set."),
     (Kind::ClusterSecretRejected, "MusterClusterRejected", "wrong secret", "Register the cluster again, or find the other sender that uses its ID."),
+    (Kind::ClusterUnprotected, "MusterClusterUnprotected", "unprotected", "Repair the condition that muster fleet describe shows as failed."),
     (Kind::RegionDisrupted, "MusterRegionDisrupted", "region disrupted", CHECK_NETWORK),
     (Kind::FleetDisrupted, "MusterFleetDisrupted", "fleet disrupted", CHECK_NETWORK),
     (Kind::RegionDisconnected, "MusterRegionDisconnected", "region disconnected", "Check the replicas of the region, and the network between the regions."),
     (Kind::MemberUnreachable, "MusterReplicaUnreachable", "replica unreachable", "Start the replica, or replace it, before another one fails."),
     (Kind::LicenseExpiring, "MusterLicenseExpiring", "license expiring", RENEW_LICENSE),
     (Kind::LicenseExpired, "MusterLicenseExpired", "license expired", RENEW_LICENSE),
+    (Kind::ServerUnregistered, "MusterUnregistered", "not registered", "Activate the license again with muster license activate."),
     (Kind::QuotaNear, "MusterQuotaNear", "quota near", "Delete unused registrations, or activate a license for more clusters."),
     (Kind::CertificateExpiring, "MusterCertificateExpiring", "certificate expiring", "Replace the certificate file. The replica reloads it."),
     (Kind::BackupFailed, "MusterBackupFailing", "backup failing", "Read the log of the leader, and check the destination of the backups."),
@@ -67,6 +70,8 @@ impl Problem {
         // Only the certificate of a connector belongs to no replica.
         let advice = if event.kind() == Kind::CertificateExpiring && event.subject.is_empty() {
             REPLACE_CONNECTOR_CERTIFICATE
+        } else if event.kind() == Kind::ClusterUnprotected {
+            conditions::remedy(&event.current).unwrap_or(problem.advice)
         } else if problem.advice != CHECK_CLUSTER || event.reason.is_empty() {
             problem.advice
         } else if event.reason == LOCKED_OUT {

@@ -259,7 +259,7 @@ impl Provider {
             && parameters.get("error") == "access_denied"
         {
             (
-                Err(ConnectorError::Denied("the identity provider refused the user".into())),
+                Err(ConnectorError::Denied("the identity provider refused the user")),
                 AssertionTimes::default(),
             )
         } else if connector.uses_assertions() {

@@ -39,6 +39,7 @@ impl ReplicatedCommand for RecordHeartbeats {
 
         let resolves = state.has(Feature::ResolvedUnknownClusters);
         let has_owners = state.has(Feature::CompletedActivations);
+        let has_conditions = state.has(Feature::Conditions);
         let State { fleet, licensing, quarantine, identity, management, time, .. } = state;
         let mut record = |heartbeat: &Beat| {
             let outcome = record_heartbeat(fleet, licensing, *time, heartbeat);
@@ -62,7 +63,7 @@ impl ReplicatedCommand for RecordHeartbeats {
             }
             if outcome == BeatOutcome::Recorded && has_owners {
                 identity.clients.record_heartbeat(&heartbeat.client_id, &heartbeat.id, *time);
-                management.record_heartbeat(heartbeat);
+                management.record_heartbeat(heartbeat, has_conditions.then_some(*time));
             }
             outcome
         };

@@ -15,7 +15,7 @@ pub use cluster::Cluster;
 pub use heartbeats::check_heartbeat;
 pub use heartbeats::record_heartbeat;
 use imbl::OrdMap;
-use muster_log::{FleetEvent, FleetEventKind, Severity};
+use muster_log::{FleetEvent, FleetEventKind, Protection, Severity};
 pub use registration::count_licensed_clusters;
 pub(super) use registration::{check_registration, cluster_unknown, is_first_registration, upsert};
 pub(super) use secrets::{OtherSecrets, PreviousSecret};
@@ -215,6 +215,15 @@ impl Fleet {
         change(cluster);
         let after = cluster.counted_by();
         self.recount(&id, Some(before), Some(after));
+    }
+
+    /// Like a heartbeat, a mere renewal is no change for those who watch the fleet.
+    pub(super) fn set_protection(&mut self, id: &str, protection: Protection, is_news: bool) {
+        let Some((id, cluster)) = self.clusters.get_key_value_mut(id) else { return };
+        Arc::make_mut(cluster).health.set_protection(protection);
+        if is_news {
+            self.changes.add(id);
+        }
     }
 
     /// Updates the counts, and notes that the cluster has changed.

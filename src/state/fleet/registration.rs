@@ -58,6 +58,27 @@ impl State {
         Ok(())
     }
 
+    /// Puts the server's own entry back into the fleet, if it was deleted or has got another secret.
+    pub(crate) fn repair_own_registration(&mut self, caller: &Principal) {
+        let own =
+            self.enterprise.registration_mut().filter(|own| own.id == OWN_ID && !own.is_remote());
+        let Some(own) = own else { return };
+        let is_taken = self.fleet.get(OWN_ID).is_some_and(|cluster| !cluster.enterprise_server);
+        if is_taken || self.fleet.accepts_secret(OWN_ID, &own.secret, self.time) {
+            return;
+        }
+        let entry = AddCluster {
+            id: OWN_ID.to_owned(),
+            address: OWN_ADDRESS.to_owned(),
+            user_address: OWN_ADDRESS.to_owned(),
+            cluster_deployment_id: self.server.deployment_id.clone(),
+            enterprise_server: true,
+            ..AddCluster::default()
+        };
+        upsert(&mut self.fleet, self.time, &entry, own.secret, caller);
+        (own.license, own.last_heartbeat) = (self.licensing.record().cloned(), LogTime::NEVER);
+    }
+
     /// For a repeated request with a generated secret: stores the new secret, which is the one in
     /// this response. Returns false when the command has no generated secret. `registered` is the
     /// time of the first request: a cluster that was deleted and registered again since keeps its
@@ -266,6 +287,9 @@ impl ReplicatedCommand for UpdateCluster {
                 cluster.health.forget_rejected_secret();
             }
         });
+        if is_other_agent {
+            state.supersede_report(&id);
+        }
         let change = self.audited_change(state).filter(|_| state.has(Feature::AttributedAudit));
         state.fleet.record_update(&id, caller.name(), &change.unwrap_or_default());
         Ok(DONE)

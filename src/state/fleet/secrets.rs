@@ -89,6 +89,13 @@ impl Cluster {
         });
     }
 
+    /// Whether it is the secret of pachd, and not one that someone has set, but pachd has never used.
+    pub(crate) fn is_established_secret(&self, secret: &Digest) -> bool {
+        let is_settled = |other: &OtherSecrets| other.previous.is_none() && other.retired.is_none();
+        secret::is_same(&self.secret, secret)
+            && self.other_secrets.as_deref().is_none_or(is_settled)
+    }
+
     pub(crate) fn is_agent_secret(&self, secret: &Digest) -> bool {
         self.other_secrets.as_deref().is_some_and(|other| is(other.agent, secret))
     }

@@ -266,7 +266,10 @@ impl ReplicatedCommand for DeleteClient {
 
         clients.by_id.remove(self.id.as_str());
         clients.public.remove(self.id.as_str());
-        state.management.clusters.unlink(&self.id);
+        // Pachyderm's chart deletes and creates the client at each start of pachd.
+        if !state.has(Feature::Conditions) {
+            state.management.clusters.unlink(&self.id);
+        }
         if state.has(Feature::SignInRecords) {
             state.end_orphans();
         }

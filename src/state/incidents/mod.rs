@@ -25,11 +25,12 @@ use crate::snapshot::{RecordChunks, StateLoadError};
 use crate::time::LogTime;
 
 /// The kinds whose subject is a cluster.
-pub const CLUSTER_KINDS: [IncidentKind; 4] = [
+pub const CLUSTER_KINDS: [IncidentKind; 5] = [
     IncidentKind::ClusterUnheard,
     IncidentKind::ClusterFlapping,
     IncidentKind::ClusterRestarting,
     IncidentKind::ClusterRejected,
+    IncidentKind::ClusterUnprotected,
 ];
 
 #[derive(Clone, Debug, Default)]

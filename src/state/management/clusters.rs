@@ -27,6 +27,10 @@ impl ManagedClusters {
         self.get(id)?.report.as_ref()
     }
 
+    pub(super) fn count(&self) -> usize {
+        self.by_id.len()
+    }
+
     /// Ordered by ID.
     pub fn iter(&self) -> impl Iterator<Item = &ManagedCluster> {
         self.by_id.values().map(Arc::as_ref)
@@ -61,7 +65,6 @@ impl ManagedClusters {
         }
     }
 
-    /// After the deletion of a client: a new one with its ID does not belong to the cluster.
     pub(crate) fn unlink(&mut self, client: &str) {
         if let Some(id) = self.by_client.get(client).cloned() {
             self.modify(&id, |cluster| cluster.clients.retain(|it| it != client));
@@ -74,12 +77,10 @@ impl ManagedClusters {
         }
     }
 
-    /// Whether all clusters and clients exist, and no client is linked to two clusters.
+    /// Whether all clusters exist, and no client is linked to two clusters.
     pub(super) fn is_consistent(&self, state: &State) -> bool {
         let is_sound = |it: &ManagedCluster| {
-            state.fleet.get(&it.id).is_some()
-                && it.clients.len() <= limits::LINKED_CLIENTS_MAX
-                && it.clients.iter().all(|client| state.identity.clients.get(client).is_some())
+            state.fleet.get(&it.id).is_some() && it.clients.len() <= limits::LINKED_CLIENTS_MAX
         };
         self.iter().all(is_sound)
             && self.iter().map(|it| it.clients.len()).sum::<usize>() == self.by_client.len()

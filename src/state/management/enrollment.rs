@@ -14,7 +14,8 @@ use super::{require_feature, sorted};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
-use crate::fleet::cluster_unknown;
+use crate::fleet::{Cluster, cluster_unknown};
+use crate::level::Feature;
 use crate::monitoring::attributes::{AttributeChange, describe_change, invalid};
 use crate::names::check_visible;
 use crate::secret::Digest;
@@ -83,7 +84,9 @@ impl ReplicatedCommand for EnrollCluster {
         let mut next = state.clone();
         enrollment.authorize(&mut next)?;
         enrollment.register(&mut next)?;
-        enrollment.set_attributes(&mut next)?;
+        if !enrollment.repeats_token(state) {
+            enrollment.set_attributes(&mut next)?;
+        }
         enrollment.link_clients(state, &mut next)?;
 
         *state = next;
@@ -101,6 +104,27 @@ struct Enrollment<'a> {
 impl Enrollment<'_> {
     fn token_id(&self) -> String {
         self.token.as_ref().map(|it| id_of(&it.digest)).unwrap_or_default()
+    }
+
+    /// Whether its token has enrolled this cluster before. Administrators may have changed the
+    /// attributes since.
+    fn repeats_token(&self, before: &State) -> bool {
+        before.has(Feature::Conditions)
+            && before.fleet.get(&self.command.id).is_some()
+            && self.token.as_ref().is_some_and(|token| token.uses > 0)
+    }
+
+    /// The agent answers for the locks of its cluster, so a `licenseAdmin` must own that cluster.
+    fn check_first_agent(&self, state: &State, known: &Cluster) -> Result<(), Rejection> {
+        let secret = secret::read("secret_digest", &self.command.secret_digest);
+        if !state.has(Feature::Conditions)
+            || self.token.is_some()
+            || state.management.clusters.get(&self.command.id).is_some()
+            || secret.is_ok_and(|secret| known.is_established_secret(&secret))
+        {
+            return Ok(());
+        }
+        state.require_permissions(&self.caller, &[P::ClusterModifyBindings])
     }
 
     /// Also counts the use of the token.
@@ -146,6 +170,7 @@ impl Enrollment<'_> {
             if known.enterprise_server {
                 return Err(invalid("id", "it is that of an enterprise server"));
             }
+            self.check_first_agent(state, &known)?;
             let changed =
                 |new: &String, old: &str| if new == old { String::new() } else { new.clone() };
             let unchanged = UpdateCluster { id: id.clone(), ..UpdateCluster::default() };
@@ -162,7 +187,11 @@ impl Enrollment<'_> {
                 of_cluster.check_names(state)?;
                 of_cluster.execute(state, &self.caller)?;
             }
+            if !of_cluster.cluster_deployment_id.is_empty() {
+                state.supersede_report(id);
+            }
             if !known.is_agent_secret(&self.agent_secret) {
+                state.supersede_report(id);
                 if self.token.is_none() {
                     state.check_removal_of_agent(&self.caller, id)?;
                 }
@@ -170,6 +199,9 @@ impl Enrollment<'_> {
                 state.fleet.record_update(id, self.caller.name(), "sets the secret of its agent");
             }
         } else {
+            if self.token.is_some() && state.has(Feature::Conditions) {
+                state.fleet.deleted_attributes.remove(id.as_str());
+            }
             let registration = AddCluster {
                 id: id.clone(),
                 address: address.clone(),
@@ -222,6 +254,7 @@ impl Enrollment<'_> {
     fn link_clients(&self, before: &State, state: &mut State) -> Result<(), Rejection> {
         let (id, clients) = (&self.command.id, &self.command.clients);
         let linked = state.management.clusters.get(id).into_iter().flat_map(|it| &it.clients);
+        let linked = linked.filter(|client| state.identity.clients.get(client).is_some());
         let linked = sorted(linked.chain(clients.iter().map(|it| &it.id)));
         if linked.len().max(clients.len()) > limits::LINKED_CLIENTS_MAX {
             return Err(rejection::too_many("clients of a cluster", limits::LINKED_CLIENTS_MAX));
@@ -232,6 +265,7 @@ impl Enrollment<'_> {
                 return Err(rejection::with_subject(RejectionKind::ClientTaken, &client.id));
             }
             self.store_client(state, client)?;
+            state.management.clusters.unlink(&client.id);
         }
         state.modify_managed(id, |cluster| cluster.clients = linked);
         Ok(())
@@ -243,7 +277,8 @@ impl Enrollment<'_> {
             return false;
         }
         if let Some(owner) = clusters.of_client(&client.id) {
-            return owner == id;
+            let is_deleted = state.identity.clients.get(&client.id).is_none();
+            return owner == id || (is_deleted && self.token.is_none());
         }
         if let Some(known) = state.identity.clients.get(&client.id) {
             return known.secret_sealed == client.secret_sealed

@@ -32,18 +32,23 @@ impl Management {
         }
         match self.clusters.get(id).and_then(|it| Some((it.report.as_ref()?, it.fetched_license))) {
             // The heartbeats of its agent do not reach pachd.
-            Some((report, fetched)) => report.license != revision && fetched != revision,
+            Some((report, fetched)) => match &report.observation {
+                // pachd may have got the license of another server, or have given it up.
+                Some(seen) if !seen.license_state.is_empty() => {
+                    fetched != revision || seen.license_expires == 0
+                }
+                _ => report.license != revision && fetched != revision,
+            },
             None => cluster.last_heartbeat < changed,
         }
     }
 
-    /// After an accepted heartbeat.
-    pub(crate) fn record_heartbeat(&mut self, heartbeat: &Beat) {
-        let revision = self.counters.license_revision;
-        if heartbeat.report.is_none()
-            && self.clusters.get(&heartbeat.id).is_some_and(|it| it.fetched_license != revision)
-        {
-            self.clusters.modify(&heartbeat.id, |it| it.fetched_license = revision);
+    /// After an accepted heartbeat. Its time is stored from `Feature::Conditions` on.
+    pub(crate) fn record_heartbeat(&mut self, heartbeat: &Beat, time: Option<LogTime>) {
+        let seen = (self.counters.license_revision, time.map_or(0, |time| time.0));
+        if heartbeat.report.is_none() && self.clusters.get(&heartbeat.id).is_some() {
+            self.clusters
+                .modify(&heartbeat.id, |row| (row.fetched_license, row.pachd_seen_us) = seen);
         }
     }
 }

@@ -31,6 +31,8 @@ pub struct Locks {
     by_revision: OrdMap<u64, Arc<UserLock>>,
     /// The revisions of those that have ended.
     unlocked: OrdSet<u64>,
+    /// Of each active lock: when the last earlier ID token expires, and its revision.
+    by_expiry: OrdSet<(u64, u64)>,
     /// Further keys, each with the revision of its lock.
     by_key: OrdSet<(Key, u64)>,
 }
@@ -84,6 +86,21 @@ impl Locks {
         later.map(|(_, lock)| lock.as_ref())
     }
 
+    /// The active lock that covers an address as its own, or as another one of its accounts.
+    pub fn covering(&self, user: &str) -> Option<&UserLock> {
+        let has_name =
+            |lock: &&UserLock| lock.spellings.iter().any(|name| case::is_same(name, user));
+        self.get(user)
+            .into_iter()
+            .chain(self.after(0).filter(has_name))
+            .find(|lock| !lock.is_unlocked)
+    }
+
+    /// Whether all ID tokens from before some active lock have expired.
+    pub(super) fn outlast_id_tokens(&self, now: LogTime) -> bool {
+        self.by_expiry.get_min().is_some_and(|(expiry, _)| *expiry < now.0)
+    }
+
     /// The revision of the last change; 0 = there is no lock.
     pub fn revision(&self) -> u64 {
         self.by_revision.get_max().map_or(0, |(revision, _)| *revision)
@@ -103,6 +120,8 @@ impl Locks {
         self.remove(&lock.user);
         if lock.is_unlocked {
             self.unlocked.insert(lock.revision);
+        } else {
+            self.by_expiry.insert((lock.id_tokens_until_us, lock.revision));
         }
         self.by_key.extend(keys(&lock));
         let lock = Arc::new(lock);
@@ -114,6 +133,7 @@ impl Locks {
         if let Some(lock) = self.by_user.remove(user) {
             self.by_revision.remove(&lock.revision);
             self.unlocked.remove(&lock.revision);
+            self.by_expiry.remove(&(lock.id_tokens_until_us, lock.revision));
             for key in keys(&lock) {
                 self.by_key.remove(&key);
             }

@@ -5,13 +5,16 @@
 //! Each change that agents must learn gets a *revision*: its log time, increased if necessary so that
 //! it is unique. Log time never decreases, not even by a restore.
 
+mod checks;
 pub mod clusters;
+pub mod conditions;
 mod enrollment;
 pub mod enrollment_tokens;
 mod license_delivery;
 pub mod locks;
 pub mod policies;
 mod records;
+mod reports;
 mod restores;
 mod rotation;
 pub mod sync;

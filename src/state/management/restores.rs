@@ -3,7 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use muster_log::{ConfirmPolicies, LostTime, Rejection, reply};
+use muster_hooks::mutant;
+use muster_log::{ConfirmPolicies, LostTime, Rejection, SyncReport, reply};
 
 use super::{ADMINISTRATOR, Management, require_feature};
 use crate::access::AccessRule;
@@ -13,12 +14,27 @@ use crate::level::Feature;
 use crate::{LogTime, State, limits};
 
 impl Management {
-    /// The users that agents report as locked after a restore, and that are not locked here.
+    /// The users that agents have reported as locked, and that were neither locked nor unlocked since.
     pub fn lost_locks(&self) -> BTreeSet<&str> {
-        let clusters = self.clusters.iter().take_while(|_| !self.lost.is_empty());
-        let reports = clusters.filter_map(|it| it.report.as_ref()).filter(|it| it.has_newer_state);
-        let users = reports.flat_map(|it| &it.lost_locks).map(String::as_str);
-        users.filter(|user| !self.locks.is_locked(user)).collect()
+        let reports = self.clusters.iter().filter_map(|cluster| cluster.report.as_ref());
+        reports.flat_map(|report| self.lost_locks_of(report)).map(String::as_str).collect()
+    }
+
+    pub(super) fn lost_locks_of<'a>(
+        &'a self,
+        report: &'a SyncReport,
+    ) -> impl Iterator<Item = &'a String> {
+        report.lost_locks.iter().filter(|user| self.is_lock_lost(user, report.lost_locks_revision))
+    }
+
+    /// For a user whom an agent still has as locked, with all changes up to this revision; 0 = unknown.
+    pub(super) fn is_lock_lost(&self, user: &str, revision: u64) -> bool {
+        if mutant!(LostLocksForgotten) && self.lost.is_empty() {
+            return false;
+        }
+        self.locks
+            .get(user)
+            .is_none_or(|lock| lock.is_unlocked && (revision == 0 || lock.revision <= revision))
     }
 
     pub fn has_lost_lock(&self, user: &str) -> bool {

@@ -1,26 +1,19 @@
-//! What an agent fetches for its cluster, and what it reports.
+//! What an agent fetches for its cluster.
 
-use muster_log::{
-    KnownUser, PolicyDrift, RecordSyncs, Rejection, RejectionKind, SyncRecord, SyncReport,
-    UserLock, reply,
-};
-use muster_types::v1;
+use muster_log::{KnownUser, Rejection, RejectionKind, UserLock};
 use muster_types::v1::{
-    ClusterPolicies, GroupChange, LockChange, SecretRotation, SyncRequest, SyncResponse,
+    BoundRole, ClusterPolicies, GroupChange, LockChange, SecretRotation, SyncResponse,
     SyncRevisions,
 };
 use prost::Message;
 
-use super::locks::{check_user, was_locked};
-use super::rotation::agent_name;
-use super::{Management, policies, require_feature};
-use crate::access::AccessRule;
-use crate::audit::command_records::sanitized;
-use crate::auth::principal::{GROUP_PREFIX, Principal};
-use crate::command::{DONE, ReplicatedCommand};
+use super::locks::was_locked;
+use super::{Management, policies};
+use crate::auth::principal::GROUP_PREFIX;
 use crate::fleet::Cluster;
-use crate::secret::{Digest, cluster_secret_digest};
-use crate::{LogTime, State, limits, rejection, secret};
+use crate::level::Feature;
+use crate::secret::Digest;
+use crate::{LogTime, State, rejection};
 
 /// The locks of a response end with the one that exceeds this size, and so do its groups.
 const CHANGES_BYTES_TARGET: usize = 64 << 10;
@@ -29,7 +22,10 @@ impl State {
     /// The cluster of an agent. The secret of pachd does not count, as a `licenseAdmin` can set it.
     /// The rejection never has the text that disables a cluster.
     pub fn authenticate_agent(&self, id: &str, secret: &Digest) -> Result<&Cluster, Rejection> {
-        let cluster = self.fleet.get(id).filter(|it| !it.enterprise_server);
+        // Nor does that of an agent which has registered itself, without an enrollment.
+        let is_enrolled =
+            !self.has(Feature::Conditions) || self.management.clusters.get(id).is_some();
+        let cluster = self.fleet.get(id).filter(|it| !it.enterprise_server && is_enrolled);
         cluster.filter(|it| it.is_agent_secret(secret)).ok_or_else(|| {
             let is_restored = self.quarantine.is_active();
             rejection::new(if is_restored {
@@ -41,7 +37,7 @@ impl State {
     }
 
     /// What is new for the agent of a cluster: nothing if the revisions of the response are those that
-    /// it has received. None if the cluster is unknown.
+    /// it has received. None if the cluster is unknown. The caller adds the ID of the group.
     pub fn sync_response(
         &self,
         id: &str,
@@ -70,10 +66,10 @@ impl State {
 
         let locks = page(management.locks.after(revisions.locks));
         revisions.locks = locks.last().map_or(revisions.locks, |it| it.revision);
+        let unlocks = locks.iter().filter(|lock| lock.is_unlocked);
         // An agent that has lost its record must not end the sessions of unlocked users again.
         let confirmed = stored.map_or(0, |it| it.locks);
-        let locks = locks.into_iter().filter(|it| !it.is_unlocked || it.revision > confirmed);
-        let unlocks = locks.clone().filter(|lock| lock.is_unlocked);
+        let locks = locks.iter().filter(|it| !it.is_unlocked || it.revision > confirmed);
         let unlocks = unlocks
             .filter_map(|lock| Some((lock.user.clone(), LogTime(lock.unlocked_us).to_proto()?)));
         // Other clusters get the groups of their users from another provider.
@@ -83,6 +79,10 @@ impl State {
 
         let rotation = row.and_then(|row| Some((row.rotation.as_ref()?.revision, &row.clients)));
         revisions.rotation = rotation.map_or(received.rotation, |(revision, _)| revision);
+        let inherited = stored
+            .filter(|_| received.policies == 0)
+            .into_iter()
+            .flat_map(|report| &report.bound_roles);
         Some(SyncResponse {
             revisions: Some(revisions),
             policies,
@@ -95,10 +95,14 @@ impl State {
             rotation: rotation.map(|(_, clients)| SecretRotation { clients: clients.clone() }),
             has_newer_state: self.has_newer_state(id, received),
             time: now.max(self.time).to_proto(),
+            group: String::new(),
+            has_last_lock: revisions.locks >= management.locks.revision(),
+            wants_heartbeat: self.wants_heartbeat(id, now),
+            bound_roles: inherited.map(role_message).collect(),
         })
     }
 
-    fn has_newer_state(&self, id: &str, received: &SyncRevisions) -> bool {
+    pub(super) fn has_newer_state(&self, id: &str, received: &SyncRevisions) -> bool {
         let management = &self.management;
         let version = |cluster| policies::version(management.policies.of(cluster));
         management.clusters.report(id).is_some_and(|it| it.has_newer_state)
@@ -106,42 +110,11 @@ impl State {
             || (management.is_lost(received.policies_time)
                 && self.fleet.get(id).map(version) != Some(received.policies))
     }
-
-    /// What must be stored of the request of an agent; none if the state has all of it.
-    pub fn sync_record(&self, request: &SyncRequest) -> Option<SyncRecord> {
-        let (management, id) = (&self.management, request.id.as_str());
-        let (given, stored) =
-            (request.report.clone().unwrap_or_default(), management.clusters.report(id));
-        // An agent cannot confirm a lock in advance, and a confirmation is never taken back.
-        let locks = management.known_revision(given.locks).min(management.locks.revision());
-        let has_newer_state = self.has_newer_state(id, &request.received.unwrap_or_default());
-        let is_lost = |user: &&String| {
-            has_newer_state && check_user(user).is_ok() && !management.locks.is_locked(user)
-        };
-        let lost_locks = given.locked_users.iter().filter(is_lost).take(limits::LOST_LOCKS_MAX);
-        let report = SyncReport {
-            policies: given.policies,
-            locks: locks.max(stored.map_or(0, |it| it.locks)),
-            license: given.license,
-            problem: sanitized(&given.problem, limits::AGENT_PROBLEM_BYTES_MAX),
-            drift: given.drift.iter().take(limits::DRIFT_MAX).map(drift_record).collect(),
-            has_newer_state,
-            lost_locks: lost_locks.cloned().collect(),
-        };
-        let rotation = management.clusters.get(id).and_then(|it| it.rotation.as_ref());
-        let finishes = rotation.is_some_and(|it| it.revision == given.rotation);
-        (finishes || stored != Some(&report)).then(|| SyncRecord {
-            id: id.to_owned(),
-            secret_digest: cluster_secret_digest(id, &request.secret).to_vec().into(),
-            report: Some(report),
-            rotation: given.rotation,
-        })
-    }
 }
 
 impl Management {
     /// The revision that an agent has sent, or 0 if it cannot be from this server.
-    fn known_revision(&self, revision: u64) -> u64 {
+    pub(super) fn known_revision(&self, revision: u64) -> u64 {
         if revision <= self.revision() || self.is_lost(revision) { revision } else { 0 }
     }
 }
@@ -179,51 +152,7 @@ fn group_change(state: &State, user: &KnownUser) -> GroupChange {
     }
 }
 
-fn drift_record(drift: &v1::PolicyDrift) -> PolicyDrift {
-    let text = |text: &str| sanitized(text, limits::DRIFT_TEXT_BYTES_MAX);
-    PolicyDrift {
-        kind: drift.kind().into(),
-        policy: text(&drift.policy),
-        project: text(&drift.project),
-        principal: text(&drift.principal),
-        role: text(&drift.role),
-        detail: text(&drift.detail),
-        since_seconds: drift.since.and_then(|it| u32::try_from(it.seconds).ok()).unwrap_or(0),
-    }
-}
-
-impl ReplicatedCommand for RecordSyncs {
-    const ACCESS: AccessRule = AccessRule::Internal;
-    /// Locks must be confirmed when a disk is nearly full, and each cluster has one report.
-    const GROWS_STATE: bool = false;
-
-    fn audited_resource(&self, _: &State) -> Option<String> {
-        None
-    }
-
-    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        require_feature(state)?;
-        for report in self.records.iter().filter_map(|it| it.report.as_ref()) {
-            limits::check_size("report", report.encoded_len(), limits::SYNC_REPORT_BYTES_MAX)?;
-        }
-
-        let now = state.time;
-        for SyncRecord { id, secret_digest, report, rotation } in &self.records {
-            let secret = secret::read("secret_digest", secret_digest);
-            if secret.and_then(|it| state.authenticate_agent(id, &it)).is_err() {
-                continue;
-            }
-            let (management, mut report) = (&state.management, report.clone().unwrap_or_default());
-            let confirmed = management.clusters.report(id).map(|it| it.locks);
-            // The report may have been computed from an earlier state, or be a late one.
-            report.locks = report.locks.max(confirmed.unwrap_or(0));
-            report.has_newer_state &= !management.lost.is_empty();
-            if confirmed.is_none() {
-                state.fleet.record_update(id, &agent_name(id), "managed by its agent");
-            }
-            state.modify_managed(id, |it| (it.report, it.reported_us) = (Some(report), now.0));
-            state.finish_rotation(id, *rotation);
-        }
-        Ok(DONE)
-    }
+fn role_message(role: &muster_log::BoundRole) -> BoundRole {
+    let muster_log::BoundRole { project, principal, role } = role.clone();
+    BoundRole { project, principal, role }
 }

@@ -6,6 +6,7 @@ use muster_log::{FleetEvent, FleetEventKind, IncidentKind, Severity};
 
 use crate::fleet::{Cluster, Fleet};
 use crate::incidents::{CLUSTER_KINDS, closure, resolution};
+use crate::management::conditions;
 use crate::monitoring::attributes::Attributes;
 use crate::monitoring::evaluation::{Evaluation, event_kind, loss_severity};
 use crate::monitoring::sentences::UNOBSERVED;
@@ -72,6 +73,10 @@ impl Monitoring {
             (new.overdue && !old.overdue, overdue),
             (new.restarting && !old.restarting, Kind::ClusterRestarting),
             (new.rejected && !old.rejected, Kind::ClusterSecretRejected),
+            (
+                new.unprotected.is_some() && new.unprotected != old.unprotected,
+                Kind::ClusterUnprotected,
+            ),
         ];
         let facts = facts.into_iter().filter(|(has_happened, _)| *has_happened);
         facts.map(|(_, kind)| self.fact(kind, id, cluster, old.status)).collect()
@@ -79,6 +84,15 @@ impl Monitoring {
 
     fn fact(&self, kind: FleetEventKind, id: &str, cluster: &Cluster, old: Status) -> FleetEvent {
         let (event, status) = (cluster_event(kind, id, cluster), cluster.health.status);
+        if kind == FleetEventKind::ClusterUnprotected {
+            let current =
+                conditions::name(cluster.health.unprotected().unwrap_or_default()).to_owned();
+            return FleetEvent {
+                current,
+                reason: cluster.health.unprotected_reason().to_owned(),
+                ..event
+            };
+        }
         let is_unobserved = kind == FleetEventKind::ClusterUnobserved;
         if !is_unobserved && kind != event_kind(status) {
             return event;
@@ -124,6 +138,8 @@ impl Monitoring {
             warning(health.restarting, Event::ClusterRestarting)
         } else if kind == IncidentKind::ClusterRejected {
             warning(health.rejected, Event::ClusterSecretRejected)
+        } else if kind == IncidentKind::ClusterUnprotected {
+            health.unprotected().map(|_| (Event::ClusterUnprotected, loss))
         } else if health.status == Status::Lost {
             Some((Event::ClusterLost, loss))
         } else if health.overdue {
@@ -139,6 +155,13 @@ impl Monitoring {
         let silenced_by = self.silenced_by(cluster, self.now());
         if let Some(overrun) = take(&mut facts, &[FleetEventKind::MaintenanceOverrun]) {
             self.record_event(overrun);
+        }
+        // Another condition needs another remedy, and an acknowledgement must not hide it.
+        if facts.iter().any(|fact| fact.kind() == FleetEventKind::ClusterUnprotected)
+            && let Some(incident) = self.incidents.find_open(IncidentKind::ClusterUnprotected, id)
+        {
+            let end = closure(incident, "replaced", "another condition has failed");
+            self.resolve(IncidentKind::ClusterUnprotected, id, end);
         }
         for kind in CLUSTER_KINDS {
             let problem = self.problem(kind, id, cluster);
@@ -208,6 +231,8 @@ fn end_of(kind: IncidentKind) -> (&'static [FleetEventKind], &'static str) {
         (&[], "the cluster does not restart any more")
     } else if kind == IncidentKind::ClusterRejected {
         (&[], "no wrong secret arrives any more")
+    } else if kind == IncidentKind::ClusterUnprotected {
+        (&[], "the cluster enforces all locks and policies again")
     } else {
         (&[ClusterRecovered, ClusterFirstHeartbeat], "no heartbeat is missing")
     }

@@ -1,6 +1,6 @@
 //! Evaluates the health of one cluster at a time.
 
-use muster_log::{FleetEventKind, Severity};
+use muster_log::{ConditionKind, FleetEventKind, Severity};
 
 use crate::fleet::Cluster;
 use crate::monitoring::Monitoring;
@@ -30,6 +30,7 @@ pub struct Evaluation {
     pub overdue: bool,
     pub restarting: bool,
     pub rejected: bool,
+    pub unprotected: Option<ConditionKind>,
     pub has_incidents: bool,
     /// It has a downtime without an end.
     pub is_down: bool,
@@ -39,11 +40,11 @@ pub struct Evaluation {
 
 /// The earliest of several times.
 #[derive(Clone, Copy, Debug, Default)]
-struct Earliest(Option<LogTime>);
+pub(super) struct Earliest(Option<LogTime>);
 
 impl Earliest {
     /// Whether `time` has come; otherwise it is added.
-    fn has_come(&mut self, time: LogTime, now: LogTime) -> bool {
+    pub(super) fn has_come(&mut self, time: LogTime, now: LogTime) -> bool {
         self.add((now < time).then_some(time));
         now >= time
     }
@@ -75,6 +76,7 @@ impl Monitoring {
                 && (health.overdue || next.has_come(self.overdue_at(cluster), now));
             new.restarting = self.restarts_until(cluster).is_some_and(|it| !next.has_come(it, now));
             new.rejected = self.rejected_until(cluster).is_some_and(|it| !next.has_come(it, now));
+            new.unprotected = self.evaluate_protection(cluster, status, now, &mut next);
             let muted_until =
                 cluster.attributes.as_ref().map_or(LogTime::NEVER, |it| it.muted_until);
             new.ends_muting = muted_until != LogTime::NEVER && next.has_come(muted_until, now);
@@ -83,7 +85,11 @@ impl Monitoring {
                 || status == Status::Lost
                 || (status == Status::Missing && (!flapping || health.alerted));
             let is_watched = maintenance_end.is_none() && (!cluster.is_muted() || new.ends_muting);
-            has_problem = is_unheard || flapping || new.restarting || new.rejected;
+            has_problem = is_unheard
+                || flapping
+                || new.restarting
+                || new.rejected
+                || new.unprotected.is_some();
             (new.alerted, new.has_incidents) =
                 (is_unheard && is_watched, has_problem && is_watched);
         } else {

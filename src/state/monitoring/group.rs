@@ -10,6 +10,7 @@ use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::count_licensed_clusters;
 use crate::incidents::{IncidentExt as _, closure, resolution};
+use crate::level::Feature;
 use crate::license::effective_expiry;
 use crate::monitoring::Monitoring;
 use crate::monitoring::disconnection::{disconnected, region_event};
@@ -105,6 +106,8 @@ impl State {
             .quarantine
             .is_active()
             .then(|| plain_event(RestoreQuarantined, Severity::Critical));
+        let unregistered = (self.has(Feature::Conditions) && self.is_unregistered())
+            .then(|| plain_event(FleetEventKind::ServerUnregistered, Severity::Critical));
 
         let monitoring = &mut self.fleet.monitoring;
         monitoring.update_disruption_incidents(&self.fleet.counts);
@@ -112,6 +115,11 @@ impl State {
         monitoring.update_all(IncidentKind::Quarantine, Vec::from_iter(quarantine), |_| {
             plain_event(RestoreConfirmed, Severity::Info)
         });
+        monitoring.update_all(
+            IncidentKind::Registration,
+            Vec::from_iter(unregistered),
+            |incident| resolution(incident, "Muster is registered again"),
+        );
         let replaced = |incident: &Incident| resolution(incident, "the license was replaced");
         let known = monitoring.incidents.find_open(IncidentKind::License, "");
         if known.zip(license.as_ref()).is_some_and(|(old, new)| old.problem().reason != new.reason)

@@ -61,7 +61,7 @@ impl ShortGap {
     }
 }
 
-/// What only clusters with problems or with two senders of heartbeats have.
+/// What only clusters with problems or with an agent have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Irregularities {
     /// Times at which a problem started or ended, oldest first.
@@ -75,6 +75,7 @@ pub(super) struct Irregularities {
     /// The last heartbeat of the agent, if pachd has sent a later one.
     pub(super) agent_seen: LogTime,
     pub(super) downtimes: Downtimes,
+    pub(super) protection: Option<Box<log::Protection>>,
 }
 
 /// Where the expected interval comes from.
@@ -145,6 +146,7 @@ impl ClusterHealth {
             restarting: self.restarting,
             rejected: self.rejected,
             has_incidents: self.has_incidents,
+            unprotected: self.unprotected(),
             is_down: self.current_downtime().is_some(),
             ends_muting: false,
         }
@@ -153,6 +155,7 @@ impl ClusterHealth {
     pub(super) fn apply(&mut self, evaluation: Evaluation, now: LogTime) {
         self.set_status(evaluation.status, now);
         self.in_maintenance = evaluation.in_maintenance;
+        self.set_unprotected(evaluation.unprotected);
         self.flapping = evaluation.flapping;
         self.alerted = evaluation.alerted;
         (self.overdue, self.restarting) = (evaluation.overdue, evaluation.restarting);
@@ -234,6 +237,7 @@ impl ClusterHealth {
             locked_out: LogTime(record.locked_out_us),
             agent_seen: LogTime(record.agent_seen_us),
             downtimes: Downtimes::load(record),
+            protection: record.protection.clone().map(Box::new),
         };
         ClusterHealth {
             status: Status::from_proto(record.status()).unwrap_or(derived),
@@ -277,6 +281,7 @@ impl ClusterHealth {
             has_incidents: self.has_incidents,
             downtimes: irregular.downtimes.periods,
             downtimes_known_since_us: irregular.downtimes.known_since.0,
+            protection: irregular.protection.map(|protection| *protection),
         };
         (record != log::ClusterHealth::default()).then_some(record)
     }

@@ -24,6 +24,7 @@ mod level2;
 pub mod maintenance;
 mod occurrences;
 pub mod outages;
+pub(crate) mod protection;
 pub mod selector;
 mod selector_index;
 pub mod sentences;

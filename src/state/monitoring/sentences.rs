@@ -75,6 +75,7 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         Kind::ClusterSecretRejected => {
             format!("{clusters} sent a wrong secret, and has disabled its enterprise features")
         }
+        Kind::ClusterUnprotected => format!("{clusters} is unprotected{because}"),
         Kind::ClusterUpdated => format!("{clusters} updated{because}"),
         Kind::ClusterDeleted => format!("{clusters} deleted"),
         Kind::UnknownClusterHeartbeat => {
@@ -136,6 +137,10 @@ pub fn event_sentence(event: &FleetEvent) -> String {
              excused until one arrives"
         ),
         Kind::RegionReconnected => format!("region {subject} is connected again after {duration}"),
+        Kind::ServerUnregistered => {
+            "Muster lacks its own registration, so it refuses all users except administrators"
+                .to_owned()
+        }
         Kind::LicenseChanged => "license changed".to_owned(),
         Kind::RestoreQuarantined => {
             "the group was restored: check muster restore status, then run muster restore confirm"

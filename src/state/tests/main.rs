@@ -18,6 +18,7 @@ mod license_server_link;
 mod management;
 mod monitoring;
 mod notifications;
+mod protection;
 mod quarantine;
 mod random;
 mod revocations;

@@ -14,7 +14,7 @@ use muster_state::management::enrollment_tokens::id_of;
 use muster_state::monitoring::sentences::event_sentence;
 use muster_state::secret::cluster_secret_digest;
 use muster_state::{LogTime, State, level};
-use muster_types::v1::{SyncReport, SyncRequest, SyncResponse, SyncRevisions};
+use muster_types::v1::{ClusterObservation, SyncReport, SyncRequest, SyncResponse, SyncRevisions};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
@@ -94,15 +94,17 @@ impl ScriptLine<'_> {
 
 /// A replica with auth, the connector `ldap`, the client `app` and the token `member` of a
 /// `licenseAdmin`, and agents with the secret `a`.
-struct World {
-    replica: ScriptReplica,
+pub(super) struct World {
+    pub(super) replica: ScriptReplica,
     received: BTreeMap<String, SyncRevisions>,
     /// What the agents report as locked.
     locked_users: Vec<String>,
+    /// None for agents of an earlier release.
+    pub(super) observation: Option<ClusterObservation>,
 }
 
 impl World {
-    fn at_level(level: u32) -> World {
+    pub(super) fn at_level(level: u32) -> World {
         let mut replica = ScriptReplica::at_level(level);
         let prepared = "connector-create ldap name=n config=c as=root
                         client-create app name=n secret=s peers=console as=root
@@ -112,7 +114,7 @@ impl World {
         for line in AUTH_ON.lines().chain(prepared.lines()).filter(|it| !it.trim().is_empty()) {
             assert!(!replica.run_line(line).starts_with("rejected"), "{line}");
         }
-        World { replica, received: BTreeMap::new(), locked_users: Vec::new() }
+        World { replica, received: BTreeMap::new(), locked_users: Vec::new(), observation: None }
     }
 
     /// The call of an agent that has applied all that it has received.
@@ -129,15 +131,17 @@ impl World {
                 license,
                 rotation,
                 locked_users: self.locked_users.clone(),
+                observation: self.observation.clone(),
                 ..SyncReport::default()
             }),
             wait: None,
         };
-        if let Some(record) = self.replica.state.sync_record(&request) {
+        let now = LogTime(self.replica.now * 1_000_000);
+        if let Some(record) = self.replica.state.sync_record(&request, now) {
             let mut entry = command("confirm-restore as=internal");
             entry.kind = Some(Kind::RecordSyncs(RecordSyncs { records: vec![record] }));
             assert_eq!(format_reply(&self.replica.apply(&entry)), "done");
-            assert_eq!(self.replica.state.sync_record(&request), None, "stored once");
+            assert_eq!(self.replica.state.sync_record(&request, now), None, "stored once");
         }
         self.replica.state.sync_response(id, &received, LogTime::NEVER).unwrap()
     }
@@ -165,7 +169,7 @@ impl World {
         all.reduce(|all, next| format!("{all}, {next}")).unwrap_or_else(|| "nothing".to_owned())
     }
 
-    fn run_line(&mut self, text: &str) -> String {
+    pub(super) fn run_line(&mut self, text: &str) -> String {
         let line = ScriptLine::parse(text);
         self.replica.now = line.number("at").unwrap_or(self.replica.now);
         let state = &self.replica.state;
@@ -219,7 +223,7 @@ impl World {
     }
 
     /// Also continues each line from a snapshot, and checks that a rejection changes nothing.
-    fn check(&mut self, script: &str) {
+    pub(super) fn check(&mut self, script: &str) {
         for line in script.lines() {
             let (line, expected) = line.trim().split_once(" => ").unwrap();
             let content = |state: &State| {
@@ -270,7 +274,12 @@ fn an_enrollment_is_atomic_and_takes_over_no_client() {
          enroll c3 agent=a client=app/s as=root => rejected: CLIENT_TAKEN app
          client-delete one as=root => done
          client-create one name=n secret=z as=root => created with b\"z\"
-         enroll c1 agent=b client=one/y as=root => rejected: CLIENT_TAKEN one",
+         client one => b\"z\" of c1 previous until 0
+         client-delete one as=root => done
+         invite t as=root => done
+         enroll c3 agent=a client=one/y token=t => rejected: CLIENT_TAKEN one
+         enroll c3 agent=a client=one/y as=root => done
+         client one => b\"y\" of c3 previous until 0",
     );
 }
 
@@ -313,7 +322,10 @@ fn a_license_administrator_cannot_take_the_place_of_an_agent() {
     check(&format!(
         "add c1 grpc://c1:1650 secret=p as=member => done
          update c1 secret=b agent as=member => done
-         enroll c1 agent=a as=member => done
+         agent c1 b => AgentUnknown
+         enroll c1 agent=b as=member => {denied}
+         enroll c1 agent=a secret=guess as=member => {denied}
+         enroll c1 agent=a secret=p as=member => done
          sync c1 => policies []
          event => cluster c1 updated: managed by its agent by agent:c1
          enroll c1 agent=a as=member => done
@@ -330,8 +342,31 @@ fn a_license_administrator_cannot_take_the_place_of_an_agent() {
          update c1 secret=c agent as=root => done
          agent c1 c => accepted
          add c2 grpc://c2:1650 secret=p as=member => done
+         update c2 secret=q as=member => done
+         enroll c2 agent=a secret=q as=member => {denied}
          delete c2 as=member => done"
     ));
+}
+
+#[test]
+fn a_token_neither_undoes_nor_inherits_attributes() {
+    check(
+        "policy p where=tier=test for=group:a roles=repoOwner as=root => done
+         invite t tier=test as=root => done
+         enroll c1 agent=a token=t => done
+         sync c1 => policies [p]
+         enroll c1 agent=a tier=production as=root => done
+         invite u for=c1 tier=test as=root => done
+         enroll c1 agent=a token=u => done
+         attributes c1 tier=production as=root => done
+         enroll c1 agent=a tier=test token=u => done
+         sync c1 => policies []
+         enroll c2 agent=a tier=test as=root => done
+         delete c2 as=root => done
+         invite v as=root => done
+         enroll c2 agent=a token=v => done
+         sync c2 => policies []",
+    );
 }
 
 #[test]
@@ -574,7 +609,14 @@ fn locks_that_a_restore_has_lost_are_listed_until_an_operator_decides() {
     let undecided = world.replica.state.clone();
     world.check("user-unlock user:C as=root => done\nsync c1 => unlock user:c [] until 30, newer");
     world.replica.state = undecided;
-    world.check("policies-confirm as=root => done\nlost-locks => {}");
+    world.locked_users.clear();
+    world.check(
+        "policies-confirm as=root => done
+         sync c1 => nothing
+         lost-locks => {\"user:c\"}
+         user-unlock user:c as=root => done
+         lost-locks => {}",
+    );
 }
 
 #[test]

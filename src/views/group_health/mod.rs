@@ -15,6 +15,9 @@ const LAG_MAX: u64 = 10_000;
 /// A notice is given this many seconds before something expires.
 const EXPIRY_NOTICE_SECONDS: i64 = 30 * 24 * 60 * 60;
 
+/// The problems that all replicas report, and that are listed once.
+const OF_GROUP: [&str; 2] = ["unregistered", "backups_failing"];
+
 /// The license in [`Expiry`].
 const LICENSE: &str = "the license";
 
@@ -45,7 +48,7 @@ pub fn evaluate(group: &GroupStatus) -> GroupHealth {
         problems.extend(reported_problems(report));
     }
     problems.extend(license_key_problems(group));
-    problems.extend(leader.and_then(backup_problem));
+    problems.extend(leader.into_iter().flat_map(group_problems));
     problems.extend(leader.and_then(unaccepted_clock_problem));
     let (expired, mut notices) = expiries(group);
     notices.extend(layout::warnings(group));
@@ -111,8 +114,7 @@ fn replica_problem(report: &Report, leader: Option<&ReplicaStatus>) -> Option<St
 
 /// The problems that a replica reports, except those that are evaluated here for the whole group.
 fn reported_problems(report: &Report) -> Vec<String> {
-    const EVALUATED_HERE: [&str; 8] = [
-        "backups_failing",
+    const EVALUATED_HERE: [&str; 7] = [
         "draining",
         "no_leader",
         "lagging",
@@ -123,15 +125,16 @@ fn reported_problems(report: &Report) -> Vec<String> {
     ];
     let problems = report.status.iter().flat_map(|it| it.problem_labels.iter().zip(&it.problems));
     problems
-        .filter(|(label, _)| !EVALUATED_HERE.contains(&label.as_str()))
+        .filter(|(label, _)| !EVALUATED_HERE.iter().chain(&OF_GROUP).any(|known| known == label))
         .map(|(_, problem)| format!("{}: {problem}", report.name))
         .collect()
 }
 
-/// All replicas report it, but it is listed once.
-fn backup_problem(leader: &ReplicaStatus) -> Option<String> {
-    let mut problems = leader.problem_labels.iter().zip(&leader.problems);
-    problems.find(|(label, _)| *label == "backups_failing").map(|(_, problem)| problem.clone())
+fn group_problems(leader: &ReplicaStatus) -> impl Iterator<Item = String> {
+    let problems = leader.problem_labels.iter().zip(&leader.problems);
+    problems
+        .filter(|(label, _)| OF_GROUP.contains(&label.as_str()))
+        .map(|(_, problem)| problem.clone())
 }
 
 fn unaccepted_clock_problem(leader: &ReplicaStatus) -> Option<String> {

@@ -8,7 +8,7 @@ use super::RunningAgent;
 use crate::support::auth::{ROOT_TOKEN, root_cli, use_token};
 use crate::support::cli::{Cli, CommandOutput};
 use crate::support::identity_admin::IdentityAdmin;
-use crate::support::provider::start_provider;
+use crate::support::provider::start_provider_with_flags;
 use crate::support::replicas::Replicas;
 use crate::support::test_pachd::TestPachd;
 use crate::support::transcript::Transcript;
@@ -25,7 +25,11 @@ fn words(line: &str) -> Vec<&str> {
 
 impl Administrator {
     pub(super) async fn start() -> Administrator {
-        let replicas = start_provider(1).await;
+        Administrator::with_flags(&[]).await
+    }
+
+    pub(super) async fn with_flags(flags: &[&str]) -> Administrator {
+        let replicas = start_provider_with_flags(1, flags).await;
         replicas.client(0).wait_newest_level().await;
         Administrator { cli: root_cli(&replicas, 0), replicas }
     }

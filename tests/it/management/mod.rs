@@ -3,6 +3,7 @@
 mod administrator;
 mod agent;
 mod apply;
+mod conditions;
 mod convergence;
 mod enroll;
 mod locks;

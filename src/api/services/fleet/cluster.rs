@@ -76,7 +76,7 @@ pub(super) fn fleet_cluster(
         secret_rejected: monitoring.is_secret_rejected(cluster, now),
         suppressed: cluster.health.status >= Health::Missing && !cluster.health.alerted,
         agent_problem: cluster.report.as_ref().map(|it| it.problem.clone()).unwrap_or_default(),
-        management: management_message(state, id, cluster),
+        management: management_message(state, id, cluster, now),
         license_pending: state.management().is_license_pending(id, cluster),
         region_reported: !cluster.region().is_empty()
             && attributes.is_none_or(|it| it.region.is_empty()),

@@ -98,6 +98,7 @@ fn license_use(state: &State, now: LogTime) -> LicenseUse {
         expires: license.and_then(|it| it.expires),
         clusters: count_licensed_clusters(state.fleet(), state.enterprise()),
         max_clusters: license.and_then(|it| it.max_clusters),
+        unregistered: state.is_unregistered(),
     }
 }
 

@@ -1,6 +1,11 @@
 //! Which roles policies give a principal, and why.
 
-use muster_proto::v1::{AccessGrant, GetAccessRequest, GetAccessResponse};
+use std::collections::BTreeMap;
+
+use muster_proto::v1::{
+    AccessGrant, BoundRole, ClusterSample, DriftKind, GetAccessRequest, GetAccessResponse,
+    LeftoverRole,
+};
 use muster_replica::CallError;
 use muster_replica::status::required;
 use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, USER_PREFIX};
@@ -12,6 +17,8 @@ use super::View;
 use super::locks::{lock_message, with_prefix};
 use super::policies::spelling_warning;
 use crate::services::fleet::Query;
+
+const LEFTOVERS_MAX: usize = 1000;
 
 pub(super) fn of_principal(
     view: &View<'_>,
@@ -52,6 +59,7 @@ pub(super) fn of_principal(
     };
     let grants = management.policies().iter().filter_map(grant).collect();
     Ok(GetAccessResponse {
+        leftovers: leftovers(view, &query, |name| applies(&name)),
         lock: management.locks().get(&principal).filter(|it| !it.is_unlocked).map(lock_message),
         principal,
         groups,
@@ -59,6 +67,49 @@ pub(super) fn of_principal(
         grants,
         time: view.now.to_proto(),
     })
+}
+
+/// The roles that clusters had at their last report, although no policy grants them there.
+fn leftovers(
+    view: &View<'_>,
+    query: &Query,
+    applies: impl Fn(&String) -> bool,
+) -> Vec<LeftoverRole> {
+    let mut found: BTreeMap<_, ClusterSample> = BTreeMap::new();
+    for (id, cluster) in view.members() {
+        let Some(report) = view.report(id).filter(|_| query.matches(id, cluster, view.now)) else {
+            continue;
+        };
+        let bound = report.bound_roles.iter().map(|bound| {
+            ((&bound.project, &bound.principal, &bound.role), "the agent has not removed it yet")
+        });
+        let kinds = [DriftKind::Kept, DriftKind::LeftBehind].map(i32::from);
+        let kept = report.drift.iter().filter(|drift| kinds.contains(&drift.kind));
+        let kept = kept
+            .map(|drift| ((&drift.project, &drift.principal, &drift.role), drift.detail.as_str()));
+        let policies = view.state.management().policies().of(cluster);
+        for key @ ((project, principal, role), _) in bound.chain(kept) {
+            let grants = |Policy { definition, .. }: &Policy| {
+                definition.project == *project
+                    && definition.principals.contains(principal)
+                    && definition.roles.contains(role)
+            };
+            if applies(principal) && !policies.iter().copied().any(grants) {
+                view.add_to(found.entry(key).or_default(), id);
+            }
+        }
+    }
+    let leftovers =
+        found.into_iter().map(|(((project, principal, role), reason), clusters)| LeftoverRole {
+            role: Some(BoundRole {
+                project: project.clone(),
+                principal: principal.clone(),
+                role: role.clone(),
+            }),
+            reason: reason.to_owned(),
+            clusters: Some(clusters),
+        });
+    leftovers.take(LEFTOVERS_MAX).collect()
 }
 
 /// The policies that name the user in a spelling without effect.

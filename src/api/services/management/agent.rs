@@ -49,8 +49,9 @@ impl agent_server::Agent for AgentService {
         let _share = self.clusters.acquire(request.id.clone())?;
         let wait = Duration::try_from(request.wait.unwrap_or_default())
             .map_err(|_| Status::invalid_argument("wait must not be negative"))?;
-        let end = call.deadline.min(Instant::now() + wait.min(WAIT_MAX));
-        let record = state.sync_record(&request);
+        let wait = wait.min(WAIT_MAX).min(Duration::from_micros(state.sync_wait_us(&request.id)));
+        let end = call.deadline.min(Instant::now() + wait);
+        let record = state.sync_record(&request, self.server.now());
         // It would keep old versions of all that changes during the wait.
         drop(state);
         if let Some(record) = record {
@@ -150,6 +151,7 @@ impl AgentService {
         let digest = cluster_secret_digest(id, &request.secret);
         state.authenticate_agent(id, &digest).map_err(CallError::Rejected)?;
         let response = state.sync_response(id, &request.received.unwrap_or_default(), now);
-        Ok(response.ok_or(CallError::UnexpectedReply)?)
+        let group = self.server.replica.group_id().to_string();
+        Ok(SyncResponse { group, ..response.ok_or(CallError::UnexpectedReply)? })
     }
 }

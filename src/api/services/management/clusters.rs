@@ -4,13 +4,14 @@ use muster_fleet::schedule::COMMAND_BYTES;
 use muster_log as log;
 use muster_log::RequestRotation;
 use muster_proto::v1::{
-    ClusterManagement, ClusterSample, GetLicenseDeliveryRequest, GetLicenseDeliveryResponse,
-    PolicyDrift, RotateSecretsRequest, RotateSecretsResponse, SampledCluster,
+    ClusterCondition, ClusterManagement, ClusterSample, GetLicenseDeliveryRequest,
+    GetLicenseDeliveryResponse, PolicyDrift, RotateSecretsRequest, RotateSecretsResponse,
+    SampledCluster,
 };
 use muster_replica::Call;
 use muster_replica::status::{partly_done, required};
 use muster_state::fleet::Cluster;
-use muster_state::management::policies;
+use muster_state::management::conditions::{self, Condition, Conditions, Verdict};
 use muster_state::{LogTime, State, limits};
 use prost_types::Timestamp;
 use tonic::Status;
@@ -54,19 +55,27 @@ pub(crate) fn management_message(
     state: &State,
     id: &str,
     cluster: &Cluster,
+    now: LogTime,
 ) -> Option<ClusterManagement> {
     let management = state.management();
     let row = management.clusters().get(id)?;
     let (report, selecting) = (row.report.as_ref(), management.policies().of(cluster));
-    let version = policies::version(selecting.iter().copied());
+    let conditions = state.conditions(id, now);
+    let clients =
+        row.clients.iter().filter(|client| state.identity().clients().get(client).is_some());
     let rotation = row.rotation.as_ref();
     Some(ClusterManagement {
         managed: report.is_some(),
         enrolled_at: LogTime(row.enrolled_us).to_proto(),
-        clients: row.clients.clone(),
+        clients: clients.cloned().collect(),
         policies: selecting.iter().map(|it| it.definition.name.clone()).collect(),
-        policies_applied: report.is_some_and(|it| it.policies == version),
-        locks_applied: report.is_some_and(|it| it.locks >= management.locks().revision()),
+        policies_applied: conditions.as_ref().is_some_and(Conditions::are_policies_applied),
+        locks_applied: conditions.as_ref().is_some_and(Conditions::are_locks_applied),
+        conditions: conditions
+            .iter()
+            .flat_map(|conditions| &conditions.all)
+            .map(condition_message)
+            .collect(),
         problem: report.map(|it| it.problem.clone()).unwrap_or_default(),
         drift: report.iter().flat_map(|it| &it.drift).map(drift_message).collect(),
         has_newer_state: report.is_some_and(|it| it.has_newer_state),
@@ -74,6 +83,22 @@ pub(crate) fn management_message(
         rotation_requested_at: rotation.and_then(|it| LogTime(it.requested_us).to_proto()),
         rotated_at: LogTime(row.rotated_us).to_proto(),
     })
+}
+
+fn condition_message(condition: &Condition) -> ClusterCondition {
+    let name = conditions::name(condition.kind);
+    let (status, detail, remedy) = match &condition.verdict {
+        Verdict::Ok => ("ok", "", None),
+        Verdict::Pending(detail) => ("pending", *detail, None),
+        Verdict::Failed(detail) => ("failed", detail.as_str(), conditions::remedy(name)),
+        Verdict::Unknown(detail) => ("unknown", *detail, None),
+    };
+    ClusterCondition {
+        name: name.to_owned(),
+        status: status.to_owned(),
+        detail: detail.to_owned(),
+        remedy: remedy.unwrap_or_default().to_owned(),
+    }
 }
 
 fn drift_message(drift: &log::PolicyDrift) -> PolicyDrift {

@@ -21,6 +21,7 @@ use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_server::context::ServerContext;
 use muster_state::command::access_rule;
+use muster_state::level::Feature;
 use muster_state::management::enrollment_tokens::id_of;
 use muster_state::secret::{cluster_secret_digest, token_digest};
 use muster_state::{LogTime, State, limits, secret};
@@ -93,7 +94,10 @@ fn plan(command: &EnrollCluster, before: &State, after: &State) -> EnrollRespons
     let cluster = after.fleet().get(id);
     let attributes = cluster.and_then(|it| it.attributes.as_deref()).cloned().unwrap_or_default();
     let policies = cluster.into_iter().flat_map(|it| after.management().policies().of(it));
+    let of_pachd =
+        managed.get(id).map(|row| row.pachd_seen_us).filter(|_| before.has(Feature::Conditions));
     EnrollResponse {
+        heartbeat_revision: of_pachd.or_else(|| Some(before.fleet().get(id)?.last_heartbeat.0)),
         cluster: action(before.fleet().get(id), cluster, is_enrolled),
         clients: clients.collect(),
         issuer: after.identity().config().map(|it| it.issuer.clone()).unwrap_or_default(),

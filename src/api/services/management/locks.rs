@@ -66,6 +66,11 @@ pub(super) async fn unlock(
     let user = with_prefix(&request.user);
     let was_locked = state.management().locks().is_locked(&user)
         || (state.has(Feature::Accounts) && state.management().has_lost_lock(&user));
+    if !was_locked && let Some(lock) = state.management().locks().covering(&user) {
+        let text =
+            format!("the account of this address is locked as {}: unlock that user", lock.user);
+        return Err(Status::failed_precondition(text));
+    }
     service.server.session.send(call, UnlockUser { user }).await?;
     Ok(UnlockUserResponse { was_locked })
 }
@@ -88,52 +93,49 @@ pub(super) fn lock_message(lock: &log::UserLock) -> UserLock {
     }
 }
 
-/// Why a managed cluster is not expected to confirm a lock soon.
-fn obstacle(cluster: &Cluster, report: &log::SyncReport) -> Option<String> {
-    if cluster.health.status >= Health::Late {
-        return Some(format!("the cluster is {}", cluster.health.status.name()));
-    }
-    let mut problems = cluster.report.iter().map(|it| &it.problem).chain([&report.problem]);
-    problems.find(|it| !it.is_empty()).cloned()
+/// Where a managed cluster stands with all locks.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Standing {
+    /// The revision up to which its agent has applied them.
+    applied: u64,
+    /// They are in force now.
+    is_enforcing: bool,
+    /// Why it is not expected to confirm a lock soon.
+    obstacle: Option<String>,
 }
 
-/// The revisions of locks that the clusters have confirmed, from which the counts of any lock follow.
-#[derive(Default)]
-struct Confirmations {
-    /// In order.
-    reachable: Vec<u64>,
-    /// In order.
-    unreachable: Vec<u64>,
-    unmanaged: u64,
+impl Standing {
+    fn of(view: &View<'_>, id: &str, cluster: &Cluster) -> Option<Standing> {
+        let (conditions, health) = (view.state.conditions(id, view.now)?, cluster.health.status);
+        let failure = conditions.lock_obstacle().map(str::to_owned);
+        let silence = (health >= Health::Late).then(|| format!("the cluster is {}", health.name()));
+        Some(Standing {
+            applied: conditions.applied_locks,
+            is_enforcing: failure.is_none(),
+            obstacle: failure.or(silence),
+        })
+    }
 }
 
-impl Confirmations {
-    fn of(view: &View<'_>) -> Confirmations {
-        let mut all = Confirmations::default();
-        for (id, cluster) in view.members() {
-            match view.report(id) {
-                None => all.unmanaged += 1,
-                Some(it) if obstacle(cluster, it).is_some() => all.unreachable.push(it.locks),
-                Some(it) => all.reachable.push(it.locks),
-            }
-        }
-        all.reachable.sort_unstable();
-        all.unreachable.sort_unstable();
-        all
+/// An unlock needs no enforcement.
+fn lock_state(standing: Option<&Standing>, lock: &log::UserLock) -> LockState {
+    let Some(standing) = standing else { return LockState::Unmanaged };
+    if standing.applied >= lock.revision && (standing.is_enforcing || lock.is_unlocked) {
+        LockState::Confirmed
+    } else if standing.obstacle.is_some() {
+        LockState::Unreachable
+    } else {
+        LockState::Pending
     }
+}
 
-    fn status(&self, lock: &log::UserLock) -> LockStatus {
-        let count = |clusters: usize| u64::try_from(clusters).unwrap_or(u64::MAX);
-        let behind = |revisions: &[u64]| revisions.partition_point(|it| *it < lock.revision);
-        let (pending, unreachable) = (behind(&self.reachable), behind(&self.unreachable));
-        LockStatus {
-            lock: Some(lock_message(lock)),
-            confirmed: count(self.reachable.len() + self.unreachable.len() - pending - unreachable),
-            pending: count(pending),
-            unreachable: count(unreachable),
-            unmanaged: self.unmanaged,
-        }
-    }
+fn count(status: &mut LockStatus, state: LockState, clusters: u64) {
+    *match state {
+        LockState::Confirmed => &mut status.confirmed,
+        LockState::Pending => &mut status.pending,
+        LockState::Unreachable => &mut status.unreachable,
+        LockState::Unmanaged | LockState::Unspecified => &mut status.unmanaged,
+    } += clusters;
 }
 
 pub(super) fn describe(
@@ -142,18 +144,18 @@ pub(super) fn describe(
 ) -> Result<DescribeLockResponse, Status> {
     let user = with_prefix(&request.user);
     check_user(&user).map_err(CallError::Rejected)?;
-    let lock = view.state.management().locks().get(&user).filter(|lock| was_locked(lock));
+    let locks = view.state.management().locks();
+    let lock = locks.covering(&user).or_else(|| locks.get(&user)).filter(|lock| was_locked(lock));
     let lock = lock.ok_or_else(|| Status::not_found("this user has no lock"))?;
+    let mut status = LockStatus { lock: Some(lock_message(lock)), ..LockStatus::default() };
     let mut by_state: BTreeMap<LockState, Vec<ClusterLock>> = BTreeMap::new();
     for (id, cluster) in view.members() {
-        let (state, reason) = match view.report(id) {
-            None => (LockState::Unmanaged, None),
-            Some(report) if report.locks >= lock.revision => (LockState::Confirmed, None),
-            Some(report) => match obstacle(cluster, report) {
-                None => (LockState::Pending, None),
-                reason => (LockState::Unreachable, reason),
-            },
-        };
+        let standing = Standing::of(view, id, cluster);
+        let state = lock_state(standing.as_ref(), lock);
+        let reason = standing
+            .and_then(|standing| standing.obstacle)
+            .filter(|_| state == LockState::Unreachable);
+        count(&mut status, state, 1);
         let listed = by_state.entry(state).or_default();
         if listed.len() < LISTED_MAX {
             let reason = reason.unwrap_or_default();
@@ -161,7 +163,7 @@ pub(super) fn describe(
         }
     }
     Ok(DescribeLockResponse {
-        status: Some(Confirmations::of(view).status(lock)),
+        status: Some(status),
         clusters: by_state.into_values().flatten().collect(),
         time: view.now.to_proto(),
     })
@@ -177,12 +179,22 @@ pub(super) fn list(
         locks.filter(|it| (request.include_unlocked && was_locked(it)) || !it.is_unlocked);
     let page: Vec<&log::UserLock> = locks.by_ref().take(PAGE_MAX).collect();
     let next_page_token = locks.next().and(page.last()).map(|it| it.user.clone());
-    let confirmations =
-        if page.is_empty() { Confirmations::default() } else { Confirmations::of(view) };
+    // Most clusters stand alike.
+    let mut standings: BTreeMap<Option<Standing>, u64> = BTreeMap::new();
+    for (id, cluster) in view.members().take_while(|_| !page.is_empty()) {
+        *standings.entry(Standing::of(view, id, cluster)).or_default() += 1;
+    }
+    let status = |lock| {
+        let mut status = LockStatus { lock: Some(lock_message(lock)), ..LockStatus::default() };
+        for (standing, clusters) in &standings {
+            count(&mut status, lock_state(standing.as_ref(), lock), *clusters);
+        }
+        status
+    };
     let lost = request.page_token.is_empty().then(|| view.state.management().lost_locks());
     Ok(ListLocksResponse {
         lost: lost.into_iter().flatten().take(PAGE_MAX).map(str::to_owned).collect(),
-        locks: page.into_iter().map(|it| confirmations.status(it)).collect(),
+        locks: page.into_iter().map(status).collect(),
         next_page_token: next_page_token.unwrap_or_default(),
         time: view.now.to_proto(),
     })

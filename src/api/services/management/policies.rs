@@ -12,7 +12,6 @@ use muster_proto::v1::{
 };
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
-use muster_state::management::policies;
 use muster_state::management::policies::{Policy, policy_unknown};
 use muster_state::{LogTime, State};
 use tonic::Status;
@@ -144,8 +143,10 @@ pub(super) fn list(
     let mut newer_state = sample();
     for (id, cluster) in view.members().take_while(|_| !request.definitions_only) {
         let (report, selecting) = (view.report(id), all.of(cluster));
-        let is_pending =
-            report.is_some_and(|it| it.policies != policies::version(selecting.iter().copied()));
+        let is_pending = view
+            .state
+            .conditions(id, view.now)
+            .is_some_and(|conditions| !conditions.are_policies_applied());
         if report.is_some_and(|it| it.has_newer_state) {
             view.add_to(newer_state.get_or_insert_default(), id);
         }

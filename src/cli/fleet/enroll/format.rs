@@ -59,6 +59,10 @@ impl Enrollment<'_> {
             (!facts.is_robot_token_valid).then(|| format!("create a token for {ROBOT}")),
         ];
         changes.extend(at_pachd.into_iter().flatten().map(|change| format!("pachd:  {change}")));
+        changes.extend(
+            self.replaced_address()
+                .map(|old| format!("agent:  reach Muster at {server}, instead of at {old}")),
+        );
         changes
     }
 

@@ -46,6 +46,10 @@ pub(crate) struct Enroll {
     /// File with the token of an administrator of the cluster, if its auth is active.
     #[arg(long, value_name = "FILE")]
     cluster_token_file: Option<PathBuf>,
+    /// File with the secret of a cluster that is registered already, instead of the role
+    /// clusterAdmin at Muster.
+    #[arg(long, value_name = "FILE")]
+    cluster_secret_file: Option<PathBuf>,
     /// File with an enrollment token, instead of roles at Muster.
     #[arg(long, env = "MUSTER_ENROLLMENT_TOKEN_FILE", value_name = "FILE")]
     enrollment_token_file: Option<PathBuf>,
@@ -57,7 +61,8 @@ pub(crate) struct Enroll {
     /// Address at which users reach the cluster. Default: unchanged, at first `--pachd-address`.
     #[arg(long, value_name = "ADDRESS")]
     pachd_user_address: Option<Address>,
-    /// Address at which pachd and the agent reach Muster. Default: the one that this command uses.
+    /// Address at which pachd and the agent reach Muster. Default: as in the folder, at first the one
+    /// that this command uses.
     #[arg(long, value_name = "ADDRESS")]
     enterprise_server_address: Option<Address>,
     #[command(flatten)]
@@ -123,6 +128,8 @@ struct Enrollment<'a> {
     server: Server,
     pachd: Pachd,
     folder: Folder,
+    /// Where the credentials in the folder reach Muster.
+    stored_address: Option<Address>,
 }
 
 impl Enroll {
@@ -132,7 +139,10 @@ impl Enroll {
         let (pachd, token) = self.connect_to_pachd(invocation).await?;
         let name = self.id.replace(|c: char| !c.is_alphanumeric() && !"-_.".contains(c), "_");
         let folder = Folder(self.out.clone().unwrap_or_else(|| format!("muster-{name}").into()));
-        let mut enrollment = Enrollment { args: &self, server, pachd, folder };
+        let credentials =
+            folder.read(CREDENTIALS)?.and_then(|text| AgentCredentials::parse(&text).ok());
+        let stored_address = credentials.and_then(|credentials| credentials.server.parse().ok());
+        let mut enrollment = Enrollment { args: &self, server, pachd, folder, stored_address };
         let mut plan = Box::pin(enrollment.plan(&token)).await?;
         let changes = enrollment.changes(&plan);
         options.show_plan(&enrollment.plan_text(&plan, &changes))?;
@@ -175,7 +185,13 @@ impl Enroll {
 
 impl Enrollment<'_> {
     fn server_address(&self) -> &Address {
-        self.args.enterprise_server_address.as_ref().unwrap_or(&self.server.address)
+        let chosen = self.args.enterprise_server_address.as_ref().or(self.stored_address.as_ref());
+        chosen.unwrap_or(&self.server.address)
+    }
+
+    /// The address of the last enrollment, if this one replaces it.
+    fn replaced_address(&self) -> Option<&Address> {
+        self.stored_address.as_ref().filter(|stored| *stored != self.server_address())
     }
 
     /// The private CAs that the agent needs: file name, flag and PEM.

@@ -70,6 +70,11 @@ impl Enrollment<'_> {
         }
 
         plan.request = self.request(&plan.progress)?;
+        // It only proves the ownership. Later, it would undo a rotation.
+        let is_enrolled = registered.as_ref().is_some_and(|cluster| cluster.management.is_some());
+        if let Some(path) = self.args.cluster_secret_file.as_deref().filter(|_| !is_enrolled) {
+            plan.request.cluster_secret = read_token(path)?;
+        }
         let found = self.send(&plan.request, true).await?;
         if found.cluster() == EnrollAction::Update && !plan.progress.robot_token.is_empty() {
             is_secret_new = self.check_is_not_replaced(&plan.request).await?;
@@ -80,6 +85,7 @@ impl Enrollment<'_> {
             let text = "the cluster's agent stops working until it gets the new credentials";
             plan.warnings.push(text.to_owned());
         }
+        plan.keeps_agent &= self.replaced_address().is_none();
         let is_new = is_taken_over || found.cluster() == EnrollAction::Create;
         if !is_new && self.args.pachd_address.is_none() {
             plan.request.address.clear();
@@ -89,15 +95,43 @@ impl Enrollment<'_> {
         }
         match plan.facts.license {
             None => plan.progress.cluster_secret.clear(),
-            Some(State::Active | State::Expired) if !is_new => (),
+            Some(State::Active | State::Expired)
+                if !is_new && self.has_license_server(&plan.request, &found).await? => {}
+            Some(_) if !plan.request.cluster_secret.is_empty() => {
+                plan.progress.cluster_secret.clone_from(&plan.request.cluster_secret);
+            }
             Some(_) => fill(&mut plan.progress.cluster_secret, entropy::url_secret),
         }
-        plan.request.cluster_secret.clone_from(&plan.progress.cluster_secret);
+        if !plan.progress.cluster_secret.is_empty() {
+            plan.request.cluster_secret.clone_from(&plan.progress.cluster_secret);
+        }
         if !self.args.login.no_login {
             self.plan_login(&mut plan, found.issuer, registered.as_ref())?;
         }
         plan.preview = self.send(&plan.request, true).await?;
+        if !has_attributes(&plan.preview, &plan.request) {
+            plan.warnings
+                .push("a repetition with an enrollment token changes no attribute".to_owned());
+        }
         Ok(plan)
+    }
+
+    /// Whether pachd gets its license from this Muster, at the wanted address. pachd does not tell
+    /// what it has stored, so it is asked for a heartbeat, which must arrive.
+    async fn has_license_server(
+        &self,
+        request: &EnrollRequest,
+        before: &EnrollResponse,
+    ) -> Result<bool, Failure> {
+        let wanted = &self.args.enterprise_server_address;
+        if (wanted.is_some() && *wanted != self.stored_address)
+            || self.pachd.send_heartbeat().await.is_err()
+        {
+            return Ok(false);
+        }
+        // An earlier release does not tell.
+        let after = self.send(request, true).await?.heartbeat_revision;
+        Ok(after.is_none() || after != before.heartbeat_revision)
     }
 
     /// The first ID would stay registered, and never confirm a lock again.
@@ -285,6 +319,13 @@ impl Enrollment<'_> {
             ..EnrollClient::default()
         }))
     }
+}
+
+fn has_attributes(result: &EnrollResponse, request: &EnrollRequest) -> bool {
+    let is_set = |asked: &str, value: &str| asked.is_empty() || asked == value;
+    is_set(&request.region, &result.region)
+        && is_set(&request.tier, &result.tier)
+        && request.labels.iter().all(|(key, value)| result.labels.get(key) == Some(value))
 }
 
 fn default_redirect(users: &Address) -> String {

@@ -33,7 +33,7 @@ pub(crate) enum LockCommand {
     /// Block the logins of a user, and revoke the user's tokens in all managed clusters.
     ///
     /// The exit code is 0 if all clusters have confirmed, and 7 if the lock is stored but some have
-    /// not. Unreachable clusters catch up when they return.
+    /// not. A cluster confirms only while the lock is in force there.
     Lock {
         #[command(flatten)]
         user: UserArgs,
@@ -180,7 +180,7 @@ impl UserArgs {
         ));
         if late > 0 {
             failure = failure
-                .cause("pending and unreachable clusters apply it as soon as they can")
+                .cause("pending clusters apply it soon, and unreachable ones once their reason is gone")
                 .hint(format!("muster auth describe-lock {user}"));
         }
         if unmanaged > 0 {
@@ -208,7 +208,7 @@ async fn list(all: bool, remote: &Remote, invocation: &Invocation) -> Result<(),
     };
     if !lost.is_empty() {
         output::write_stderr_line(&format!(
-            "warning: a restore has lost the locks of {}: lock them again",
+            "warning: a restore has lost the locks of {}: lock or unlock each of them",
             lost.join(", ")
         ));
     }

@@ -1,6 +1,7 @@
 //! One cluster: why it has its state, what happens next, and its past.
 
 use askama::Template;
+use muster_base::license::SELF_ID;
 use muster_proto::v1::{
     Availability, ClusterState, DescribeRequest, DescribeResponse, FleetCluster, HeartbeatRecord,
     HeartbeatResult, ListIncidentsRequest, ReportRequest,
@@ -30,6 +31,7 @@ struct Cluster<'a> {
     /// `?cluster=…`
     filter: String,
     is_muted: bool,
+    is_own: bool,
     verdicts: Vec<Verdict>,
     remarks: Vec<String>,
     /// Oldest first, each with its time.
@@ -43,6 +45,11 @@ struct Cluster<'a> {
     drift: Option<Section>,
     incidents: IncidentList,
     events: EventList,
+}
+
+/// Whether it is the registration of Muster itself.
+pub(super) fn is_own(cluster: &FleetCluster) -> bool {
+    cluster.id == SELF_ID && cluster.enterprise_server
 }
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
@@ -71,6 +78,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         query: url("", &[("id", id)]),
         filter: url("", &[("cluster", id)]),
         is_muted: cluster.muted,
+        is_own: is_own(&cluster),
         verdicts: vec![
             state(visit, &cluster),
             next(visit, &cluster),

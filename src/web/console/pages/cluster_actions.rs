@@ -7,7 +7,7 @@ use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
 use muster_proto::v1::{ClusterFilter, SetAttributesRequest};
 use tonic::Status;
 
-use super::cluster::describe;
+use super::cluster::{describe, is_own};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::{Field, Form};
@@ -109,6 +109,11 @@ pub(in crate::console) async fn unmute(visit: &Visit) -> Outcome {
 
 pub(in crate::console) async fn delete(visit: &Visit) -> Outcome {
     let cluster = describe(visit).await?.cluster.unwrap_or_default();
+    if is_own(&cluster) {
+        return Err(Status::failed_precondition(
+            "this is the registration of Muster itself, without which it refuses its users",
+        ));
+    }
     let id = &cluster.id;
     let last = match cluster.last_heartbeat {
         None => "It has never sent a heartbeat.".to_owned(),

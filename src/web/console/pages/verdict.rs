@@ -88,6 +88,7 @@ impl Verdict {
         };
         let (tone, headline) = match license.state.as_str() {
             "NONE" => ("warn", "No license".to_owned()),
+            "ACTIVE" if license.unregistered => ("bad", "Not in force".to_owned()),
             "ACTIVE" if left > LICENSE_NOTICE_SECONDS => ("good", valid),
             "ACTIVE" if left > 0 => ("warn", valid),
             "ACTIVE" => ("bad", "Expired, in its grace period".to_owned()),
@@ -98,6 +99,7 @@ impl Verdict {
             |max| format!("{} of {} used", number(license.clusters), count(max, "cluster")),
         );
         let detail = match Time::exact(license.expires).text().split_once(' ') {
+            _ if license.unregistered => "Muster lacks its own registration, so it refuses all users except administrators. Activate the license again.".to_owned(),
             Some((day, _)) => format!("{} {day}; {used}.", if left > 0 { "Ends" } else { "Ended" }),
             None => "Activate one before you register clusters.".to_owned(),
         };

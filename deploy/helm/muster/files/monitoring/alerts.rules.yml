@@ -269,6 +269,15 @@ groups:
           summary: Two clusters use the same ID
           description: A {{ $labels.kind }} was to be registered with the ID of another one, and may have replaced it.
           runbook_url: https://git.example/muster/docs/runbooks.md#musteridconflict
+      - alert: MusterClusterUnprotected
+        expr: >-
+          max by (job, severity) (sum by (job, instance, severity) (muster_incidents{alert="MusterClusterUnprotected"})) > 0
+        for: 2m
+        labels: {replaceable: "unprotected_{{ $labels.severity }}"}
+        annotations:
+          summary: Managed clusters are unprotected
+          description: "{{ $value }} managed clusters may not enforce all locks and policies."
+          runbook_url: https://git.example/muster/docs/runbooks.md#musterclusterunprotected
       - alert: MusterRestoreQuarantine
         expr: max by (job) (muster_restore_quarantined) == 1
         for: 1h

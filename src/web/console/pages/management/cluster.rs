@@ -3,7 +3,7 @@
 use askama::Template;
 use muster_proto::v1::{ClusterFilter, FleetCluster, PolicyDrift, RotateSecretsRequest};
 use muster_views::fleet::is_managed;
-use muster_views::management::{drift_name, management_fields, resource_text};
+use muster_views::management::{drift_name, failed_conditions, management_fields, resource_text};
 use tonic::Status;
 
 use super::{api, facts, may, total};
@@ -20,6 +20,8 @@ use crate::console::visit::{Visit, url};
 pub(in crate::console::pages) struct ManagementCard {
     /// Empty if the cluster was never enrolled.
     facts: Vec<(String, String)>,
+    /// Each with its remedy.
+    failures: Vec<String>,
     enroll_command: String,
     rotate_url: Option<String>,
 }
@@ -35,9 +37,13 @@ impl ManagementCard {
             Some(_) => visit.relative(time).text().to_owned(),
         };
         let fields = cluster.management.iter().flat_map(|it| management_fields(it, ago));
+        let failures = cluster.management.iter().flat_map(failed_conditions);
         let enroll = muster("fleet enroll --cluster PACHD_ADDRESS").argument(&cluster.id);
         (!cluster.enterprise_server).then(|| ManagementCard {
             facts: facts(fields),
+            failures: failures
+                .map(|failed| format!("Unprotected: {}. {}", failed.detail, failed.remedy))
+                .collect(),
             enroll_command: enroll.to_string(),
             rotate_url: (is_managed(cluster) && may(visit, "RotateSecrets"))
                 .then(|| url("/console/cluster/rotate", &[("id", &cluster.id)])),

@@ -54,7 +54,7 @@ fn groups(status: &LockStatus) -> Vec<Group> {
             LockState::Unreachable,
             UNREACHABLE,
             status.unreachable,
-            "They catch up when they return.",
+            "The change is not in force there until the reason is gone.",
         ),
         group(
             LockState::Pending,
@@ -80,7 +80,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     page.offer("LockUser", "primary", "Lock a user", "/console/locks/new");
     if !found.lost.is_empty() {
         let text = format!(
-            "A restore has lost the locks of these users, so they can sign in. Lock them again: {}",
+            "A restore has lost the locks of these users, so they can sign in. Lock or unlock each of them: {}",
             found.lost.join(", ")
         );
         page.banners.push(("bad", text));

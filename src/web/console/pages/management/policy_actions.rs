@@ -247,7 +247,6 @@ pub(in crate::console) async fn confirm(visit: &Visit) -> Outcome {
             "In {clusters}, agents give up the policies from after the backup and apply the \
              restored ones. That can end roles, and bring back roles that were removed."
         ))
-        .effect("The page Locks then no longer lists the locks that the restore has lost, so lock these users first.")
         .destructive()
         .run("Confirm the policies", async {
             let confirmed = api(visit).confirm_policies(ConfirmPoliciesRequest {}).await;

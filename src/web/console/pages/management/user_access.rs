@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::v1::{AccessGrant, ClusterFilter, GetAccessRequest, GetAccessResponse};
+use muster_proto::v1::{
+    AccessGrant, ClusterFilter, GetAccessRequest, GetAccessResponse, LeftoverRole,
+};
 use muster_state::auth::principal::USER_PREFIX;
 use muster_views::management::resource_text;
 use tonic::Code;
@@ -69,6 +71,9 @@ fn describe(page: &mut Page<'_>, access: &GetAccessResponse) {
         }
     }
     page.facts = facts(fields);
+    if !access.leftovers.is_empty() {
+        page.sections.push(leftovers(&access.leftovers));
+    }
     page.sections.push(reasons(&access.grants));
     if !access.grants.is_empty() {
         page.sections.push(clusters(visit, &access.grants));
@@ -84,6 +89,25 @@ fn roles(grant: &AccessGrant) -> String {
 
 fn policy_name(grant: &AccessGrant) -> &str {
     grant.policy.as_ref().map_or("", |it| &it.name)
+}
+
+fn leftovers(leftovers: &[LeftoverRole]) -> Section {
+    let row = |leftover: &LeftoverRole| {
+        let bound = leftover.role.clone().unwrap_or_default();
+        let cells =
+            [bound.principal, sample_text(leftover.clusters.as_ref()), sentence(&leftover.reason)];
+        Row {
+            name: format!("{} on {}", bound.role, resource_text(&bound.project)),
+            cells: cells.map(Cell::Text).into(),
+        }
+    };
+    Section {
+        title: "Roles left behind",
+        columns: vec![column("Role"), column("Through"), column("In"), optional("Reason")],
+        rows: leftovers.iter().map(row).collect(),
+        summary: "These clusters still have roles that no policy grants any more.".to_owned(),
+        ..Section::default()
+    }
 }
 
 fn reasons(grants: &[AccessGrant]) -> Section {

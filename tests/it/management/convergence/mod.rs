@@ -1,33 +1,27 @@
 //! The real agent and the real state machine under a seeded schedule: requests and responses are
 //! lost, leaders fail with reports under way, disks fail, and the agent is killed at any point.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::future::poll_fn;
-use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Waker};
+mod link;
+mod protection;
 
-use futures::future::BoxFuture;
-use muster_agent::management::{Binding, Cluster, ManagementRecord, Manager, RecordStore, Server};
-use muster_agent::{AgentCredentials, ROBOT};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+
+use muster_agent::ROBOT;
+use muster_agent::management::{Binding, ManagementRecord};
 use muster_base::runtime::clock;
-use muster_base::runtime::clock::Clock;
-use muster_cluster::types::Timestamp;
 use muster_log as log;
 use muster_log::caller::Who;
 use muster_log::command::Kind;
 use muster_log::reply;
-use muster_pachyderm::auth_v2 as auth;
-use muster_pachyderm::auth_v2::{OidcConfig, Resource, ResourceType};
-use muster_pachyderm::enterprise_v2::ActivateRequest;
-use muster_proto::v1::{SubmitSecretsRequest, SyncRequest, SyncResponse, SyncRevisions};
+use muster_proto::v1::SyncRevisions;
 use muster_state::secret::cluster_secret_digest;
 use muster_state::{LogTime, State, level};
-use prost::Message;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
-use tonic::{Status, async_trait};
 
+use self::link::{Link, Loops};
 use crate::support::pachd_state::PachdState;
 
 const SEEDS: u64 = 60;
@@ -51,7 +45,10 @@ const FOREIGN: [(&str, &str); 3] =
 struct World {
     seed: u64,
     random: StdRng,
-    has_faults: bool,
+    /// One of this many messages is lost; 0 = none.
+    fault_ratio: u32,
+    /// The ID of the group, which a restore changes.
+    group: u32,
     now: u64,
     muster: State,
     /// Proposed by a leader that has failed; the next one may still commit them.
@@ -76,7 +73,8 @@ impl World {
         let mut world = World {
             seed,
             random: StdRng::seed_from_u64(seed),
-            has_faults: true,
+            fault_ratio: 15,
+            group: 1,
             now: 1_800_000_000 * SECOND,
             muster: State::default(),
             late_reports: Vec::new(),
@@ -116,7 +114,7 @@ impl World {
     }
 
     fn fails(&mut self) -> bool {
-        self.has_faults && self.random.random_ratio(1, 15)
+        self.fault_ratio > 0 && self.random.random_ratio(1, self.fault_ratio)
     }
 
     fn pick(&mut self, texts: &[&str]) -> String {
@@ -210,195 +208,6 @@ impl World {
     }
 }
 
-/// The agent's view of the world.
-#[derive(Clone)]
-struct Link(Arc<Mutex<World>>);
-
-impl std::fmt::Debug for Link {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Link")
-    }
-}
-
-impl Link {
-    /// Anything can happen here, also that the message is lost.
-    async fn travel(&self) -> Result<(), Status> {
-        let mut has_waited = false;
-        poll_fn(|_| {
-            if std::mem::replace(&mut has_waited, true) { Poll::Ready(()) } else { Poll::Pending }
-        })
-        .await;
-        if self.0.lock().unwrap().fails() { Err(Status::unavailable("lost")) } else { Ok(()) }
-    }
-
-    async fn call<T>(
-        &self,
-        work: impl FnOnce(&mut World) -> Result<T, Status>,
-    ) -> Result<T, Status> {
-        self.travel().await?;
-        let response = work(&mut self.0.lock().unwrap());
-        self.travel().await.and(response)
-    }
-
-    async fn auth<R: Message + Default>(
-        &self,
-        method: &str,
-        request: impl Message,
-    ) -> Result<R, Status> {
-        let (path, request) = (format!("auth_v2.API/{method}"), request.encode_to_vec());
-        let response = self.call(|it| it.pachd.call(&path, &it.token, &request)).await?;
-        Ok(R::decode(response).unwrap())
-    }
-
-    fn start_agent(&self) -> Arc<Manager> {
-        let credentials = AgentCredentials {
-            server: String::new(),
-            id: ID.to_owned(),
-            secret: SECRET.to_owned(),
-            cluster_token: String::new(),
-            license_server: String::new(),
-        };
-        let record = serde_json::from_str(&self.0.lock().unwrap().disk).unwrap();
-        let link = || Box::new(self.clone());
-        Arc::new(Manager::new(
-            credentials,
-            record,
-            (link(), link(), link()),
-            Arc::new(self.clone()),
-        ))
-    }
-}
-
-impl Clock for Link {
-    fn now(&self) -> Timestamp {
-        Timestamp(self.0.lock().unwrap().now)
-    }
-}
-
-#[async_trait]
-impl RecordStore for Link {
-    async fn save(&self, record: &ManagementRecord) -> Result<(), Status> {
-        self.call(|world| {
-            world.disk = serde_json::to_string(record).unwrap();
-            Ok(())
-        })
-        .await
-    }
-}
-
-fn not_simulated<T>() -> Result<T, Status> {
-    panic!("this cluster has no license, groups or rotations")
-}
-
-#[async_trait]
-impl Server for Link {
-    async fn sync(&self, request: SyncRequest) -> Result<SyncResponse, Status> {
-        self.call(|world| {
-            if let Some(record) = world.muster.sync_record(&request) {
-                if world.fails() {
-                    world.late_reports.push(record);
-                    return Err(Status::unavailable("the leader has failed"));
-                }
-                world.commit(Kind::RecordSyncs(log::RecordSyncs { records: vec![record] }));
-            }
-            let received = request.received.unwrap();
-            Ok(world.muster.sync_response(ID, &received, LogTime(world.now)).unwrap())
-        })
-        .await
-    }
-
-    async fn submit_secrets(&self, _: SubmitSecretsRequest) -> Result<(), Status> {
-        not_simulated()
-    }
-}
-
-fn resource(project: &str) -> Resource {
-    let kind = if project.is_empty() { ResourceType::Cluster } else { ResourceType::Project };
-    Resource { r#type: kind.into(), name: project.to_owned() }
-}
-
-#[async_trait]
-impl Cluster for Link {
-    async fn users(&self) -> Result<Vec<String>, Status> {
-        Ok(self.auth::<auth::GetUsersResponse>("GetUsers", ()).await?.usernames)
-    }
-
-    async fn revoke_tokens(&self, user: &str) -> Result<(), Status> {
-        let request = auth::RevokeAuthTokensForUserRequest { username: user.to_owned() };
-        self.auth("RevokeAuthTokensForUser", request).await
-    }
-
-    async fn binding(&self, project: &str) -> Result<Binding, Status> {
-        self.call(|world| Ok(world.pachd.bindings.get(project).cloned().unwrap_or_default())).await
-    }
-
-    async fn set_roles(
-        &self,
-        project: &str,
-        principal: &str,
-        roles: Vec<String>,
-    ) -> Result<(), Status> {
-        let (resource, principal) = (Some(resource(project)), principal.to_owned());
-        self.auth(
-            "ModifyRoleBinding",
-            auth::ModifyRoleBindingRequest { resource, principal, roles },
-        )
-        .await
-    }
-
-    async fn login_config(&self) -> Result<OidcConfig, Status> {
-        self.call(|world| Ok(world.pachd.config.clone())).await
-    }
-
-    async fn is_registered(&self) -> Result<bool, Status> {
-        self.call(|world| Ok(world.pachd.registration.is_some())).await
-    }
-
-    async fn set_groups(&self, _: &str, _: Vec<String>) -> Result<(), Status> {
-        not_simulated()
-    }
-
-    async fn set_login_config(&self, _: OidcConfig) -> Result<(), Status> {
-        not_simulated()
-    }
-
-    async fn register(&self, _: ActivateRequest) -> Result<(), Status> {
-        not_simulated()
-    }
-
-    async fn send_heartbeat(&self) -> Result<(), Status> {
-        not_simulated()
-    }
-}
-
-/// The three loops of an agent, which advance from one message to the next.
-struct Loops {
-    manager: Arc<Manager>,
-    rounds: [Option<BoxFuture<'static, ()>>; 3],
-}
-
-impl Loops {
-    fn start(link: &Link) -> Loops {
-        Loops { manager: link.start_agent(), rounds: [None, None, None] }
-    }
-
-    fn advance(&mut self, which: usize) {
-        let manager = Arc::clone(&self.manager);
-        let round = self.rounds[which].get_or_insert_with(|| {
-            Box::pin(async move {
-                let _succeeded = match which {
-                    0 => manager.sync().await.is_ok(),
-                    1 => manager.apply_locks().await,
-                    _ => manager.apply_settings().await,
-                };
-            })
-        });
-        if round.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready() {
-            self.rounds[which] = None;
-        }
-    }
-}
-
 #[test]
 fn locks_are_never_lost_and_policies_converge() {
     let mut revoked = 0;
@@ -416,7 +225,7 @@ fn locks_are_never_lost_and_policies_converge() {
             }
             world().check_always();
         }
-        world().has_faults = false;
+        world().fault_ratio = 0;
         for step in 0..900 {
             loops.advance(step % 3);
         }
@@ -432,7 +241,7 @@ fn locks_are_never_lost_and_policies_converge() {
 fn a_removal_does_not_wait_for_many_additions() {
     let link = Link(Arc::new(Mutex::new(World::new(0))));
     let world = || link.0.lock().unwrap();
-    world().has_faults = false;
+    world().fault_ratio = 0;
     let mut loops = Loops::start(&link);
     let mut run_until = |is_done: &dyn Fn(&Binding) -> bool| {
         let mut steps = 0..20_000;

@@ -1,0 +1,20 @@
+//! The limits of the lists in a report, for the agent and the server.
+
+use prost::Message;
+
+/// Bytes of the lost locks in the report of an agent. Once their users are locked again, it has the
+/// next ones.
+pub const LOST_LOCKS_BYTES_MAX: usize = 8 << 10;
+
+/// Bytes of the roles that the server keeps for an agent.
+pub const BOUND_ROLES_BYTES_MAX: usize = 16 << 10;
+
+/// The first items that fit into a repeated field of this size.
+pub fn within<T: Message>(bytes_max: usize, items: impl Iterator<Item = T>) -> Vec<T> {
+    let mut bytes = 0;
+    let fits = |item: &T| {
+        bytes += item.encoded_len() + 2;
+        bytes <= bytes_max
+    };
+    items.take_while(fits).collect()
+}

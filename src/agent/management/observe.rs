@@ -1,0 +1,49 @@
+//! Reads the facts from which Muster derives the conditions of the cluster.
+
+use muster_types::v1::ClusterObservation;
+use tonic::Status;
+
+use super::Manager;
+use crate::pachd::{AUTH_NOT_ACTIVATED, PROBLEM_BYTES_MAX, limit_text, shows_active_auth};
+
+/// Bytes of an ID or a URL, so that a report always fits into a request.
+const NAME_BYTES_MAX: usize = 2 << 10;
+
+impl Manager {
+    pub(super) async fn observe(&self) {
+        let seen = self.read_facts().await.unwrap_or_else(|status| {
+            let problem = format!("the agent cannot use pachd: {}", status.message());
+            ClusterObservation {
+                pachd_problem: limit_text(&problem, PROBLEM_BYTES_MAX),
+                ..ClusterObservation::default()
+            }
+        });
+        self.shared
+            .send_if_modified(|shared| shared.observation.replace(seen) != shared.observation);
+    }
+
+    async fn read_facts(&self) -> Result<ClusterObservation, Status> {
+        let deployment_id = limit_text(&self.cluster.deployment_id().await?, NAME_BYTES_MAX);
+        let mut seen = ClusterObservation { deployment_id, ..ClusterObservation::default() };
+        if let Some(license) = self.cluster.license().await? {
+            license.state().as_str_name().clone_into(&mut seen.license_state);
+            seen.license_expires =
+                license.info.and_then(|info| info.expires).map_or(0, |end| end.seconds);
+        }
+        match self.cluster.login_config().await {
+            Ok(login) => {
+                seen.issuer = limit_text(&login.issuer, NAME_BYTES_MAX);
+                seen.client_id = limit_text(&login.client_id, NAME_BYTES_MAX);
+                seen.has_local_issuer = login.localhost_issuer;
+            }
+            Err(status) if status.message().contains(AUTH_NOT_ACTIVATED) => seen.is_auth_off = true,
+            Err(status) if shows_active_auth(&status) == Some(true) => {
+                // Without its database, pachd takes every token for a bad one.
+                self.cluster.check_database().await?;
+                seen.is_token_refused = true;
+            }
+            Err(status) => return Err(status),
+        }
+        Ok(seen)
+    }
+}

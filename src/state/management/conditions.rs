@@ -1,0 +1,125 @@
+//! The conditions under which a managed cluster enforces locks and policies. They are never stored:
+//! they follow from the last report of its agent, the age of that report, and the current state.
+//! "Confirmed" and "applied" in turn follow from them.
+
+use muster_log::{ConditionKind as Kind, SyncReport};
+
+use super::checks::Checks;
+use crate::monitoring::protection;
+use crate::{LogTime, State};
+
+pub(crate) const AGENT_SILENT: &str = "its agent does not report";
+
+/// The name of each condition, and what an operator should do when it fails.
+#[rustfmt::skip]
+const CONDITIONS: [(Kind, &str, &str); 13] = [
+    (Kind::Agent, "agent", "Start the agent with the credentials of the last enrollment, and read its log."),
+    (Kind::Pachd, "pachd", "Check that pachd and its database run, and that the agent reaches pachd."),
+    (Kind::Auth, "auth", "Repeat muster fleet enroll, which activates auth, and give the agent the new credentials."),
+    (Kind::Token, "token", "Repeat muster fleet enroll with the cluster's root token, and give the agent the new credentials."),
+    (Kind::Deployment, "deployment", "Correct the agent's address of pachd. If the cluster was reinstalled, repeat muster fleet enroll with --force."),
+    (Kind::License, "license", "Repeat muster fleet enroll, which registers pachd again."),
+    (Kind::Restore, "restore", "Lock or unlock each user that muster auth list-locks names as lost, and run muster fleet policy confirm."),
+    (Kind::Locks, "locks", "Read the log of the agent, and find out how locked users get tokens of the cluster."),
+    (Kind::Policies, "policies", "Read the logs of the agent and of pachd."),
+    (Kind::Login, "login", "Repeat muster fleet enroll with --replace-login."),
+    (Kind::Client, "client", "Repeat muster fleet enroll, which creates and links the OIDC client."),
+    (Kind::LicenseServer, "license-server", "Repeat muster fleet enroll with an --enterprise-server-address that pachd reaches."),
+    (Kind::Roles, "roles", "Correct the policy or the role that muster fleet describe lists as drift."),
+];
+
+/// Without these, the agent enforces nothing.
+const BASICS: [Kind; 5] = [Kind::Agent, Kind::Pachd, Kind::Auth, Kind::Token, Kind::Deployment];
+
+pub fn name(kind: Kind) -> &'static str {
+    CONDITIONS.iter().find(|(other, ..)| *other == kind).map_or("", |(_, name, _)| name)
+}
+
+pub fn remedy(name: &str) -> Option<&'static str> {
+    CONDITIONS.iter().find(|(_, other, _)| *other == name).map(|(.., remedy)| *remedy)
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Ok,
+    /// A change is on its way.
+    Pending(&'static str),
+    Failed(String),
+    Unknown(&'static str),
+}
+
+#[derive(Clone, Debug)]
+pub struct Condition {
+    pub kind: Kind,
+    pub verdict: Verdict,
+}
+
+#[derive(Clone, Debug)]
+pub struct Conditions {
+    /// The most basic one first.
+    pub all: Vec<Condition>,
+    /// The revision up to which the agent has applied locks and unlocks.
+    pub applied_locks: u64,
+}
+
+impl Conditions {
+    /// The detail of the first failure among the basic conditions and these further ones.
+    fn failure(&self, further: &[Kind]) -> Option<&str> {
+        self.all.iter().find_map(|Condition { kind, verdict }| {
+            let Verdict::Failed(detail) = verdict else { return None };
+            (BASICS.contains(kind) || further.contains(kind)).then_some(detail.as_str())
+        })
+    }
+
+    fn is_ok(&self, kind: Kind) -> bool {
+        self.all.iter().any(|condition| condition.kind == kind && condition.verdict == Verdict::Ok)
+    }
+
+    /// Why no lock is confirmed, whatever the agent has applied.
+    pub fn lock_obstacle(&self) -> Option<&str> {
+        self.failure(&[Kind::Locks, Kind::Login])
+    }
+
+    pub fn are_locks_applied(&self) -> bool {
+        self.is_ok(Kind::Locks) && self.lock_obstacle().is_none()
+    }
+
+    pub fn are_policies_applied(&self) -> bool {
+        self.is_ok(Kind::Policies) && self.failure(&[Kind::License]).is_none()
+    }
+}
+
+pub(super) fn applied_locks(report: &SyncReport) -> u64 {
+    report.observation.as_ref().map_or(report.locks, |seen| seen.locks)
+}
+
+impl State {
+    /// None unless the cluster is managed.
+    pub fn conditions(&self, id: &str, now: LogTime) -> Option<Conditions> {
+        let applied_locks = applied_locks(self.management.clusters.report(id)?);
+        let mut all = self.reported_conditions(id, now)?;
+        let agent = match self.fleet.get(id)?.health.protection() {
+            None => Verdict::Unknown("not all replicas are upgraded"),
+            Some(known) if known.is_superseded || protection::is_expired(known, now) => {
+                for condition in &mut all {
+                    condition.verdict = Verdict::Unknown("the last report is too old");
+                }
+                Verdict::Failed(AGENT_SILENT.to_owned())
+            }
+            Some(_) => Verdict::Ok,
+        };
+        all.first_mut()?.verdict = agent;
+        Some(Conditions { all, applied_locks })
+    }
+
+    /// As if the last report had just arrived.
+    pub(super) fn reported_conditions(&self, id: &str, now: LogTime) -> Option<Vec<Condition>> {
+        let checks = Checks::new(self, id, now)?;
+        Some(CONDITIONS.map(|(kind, ..)| Condition { kind, verdict: checks.verdict(kind) }).into())
+    }
+
+    /// Whether the agent should make pachd show which license server it has.
+    pub(super) fn wants_heartbeat(&self, id: &str, now: LogTime) -> bool {
+        Checks::new(self, id, now).is_some_and(|checks| checks.wants_heartbeat())
+    }
+}

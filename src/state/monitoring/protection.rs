@@ -1,0 +1,122 @@
+//! When the failed conditions of a managed cluster, or the silence of its agent, make it unprotected.
+//!
+//! The agent renews its report once in each *period*, like a lease. Only reports make a failure
+//! older, so an outage of the group never does.
+
+use muster_hooks::mutant;
+use muster_log::{ConditionKind, FailedCondition, Protection};
+
+use super::Monitoring;
+use super::evaluation::Earliest;
+use super::health::ClusterHealth;
+use super::silence::Silence;
+use super::status::Status;
+use crate::LogTime;
+use crate::fleet::Cluster;
+use crate::management::conditions::{AGENT_SILENT, Condition, Verdict};
+
+/// For how many periods a report is believed.
+const VALID_PERIODS: u64 = 2;
+
+/// For how many periods a condition may fail without an incident, as during a restart.
+const TOLERATED_PERIODS: u64 = 3;
+
+pub(crate) fn is_expired(protection: &Protection, now: LogTime) -> bool {
+    let age = now.0.saturating_sub(protection.renewed_us);
+    age > protection.period_us.saturating_mul(VALID_PERIODS) && !mutant!(ReportEverlasting)
+}
+
+/// The failures after a report with these conditions, which has arrived at `now`.
+pub(crate) fn failures(
+    before: &Protection,
+    conditions: Vec<Condition>,
+    now: LogTime,
+) -> Vec<FailedCondition> {
+    let elapsed = now.0.saturating_sub(before.renewed_us).min(before.period_us);
+    let failure = |Condition { kind, verdict }| {
+        let known = before.failures.iter().find(|failure| failure.kind() == kind);
+        let detail = match verdict {
+            Verdict::Ok => return None,
+            Verdict::Unknown(_) => return known.cloned(),
+            Verdict::Pending(detail) => detail.to_owned(),
+            Verdict::Failed(detail) => detail,
+        };
+        let tolerated_us = match known.filter(|_| !mutant!(FailureTolerated)) {
+            Some(known) => known.tolerated_us.saturating_sub(elapsed),
+            None => before.period_us.saturating_mul(TOLERATED_PERIODS),
+        };
+        Some(FailedCondition { kind: kind.into(), detail, tolerated_us })
+    };
+    conditions.into_iter().filter_map(failure).collect()
+}
+
+impl ClusterHealth {
+    pub fn protection(&self) -> Option<&Protection> {
+        self.irregular.as_ref()?.protection.as_deref()
+    }
+
+    fn protection_mut(&mut self) -> Option<&mut Protection> {
+        self.irregular.as_mut()?.protection.as_deref_mut()
+    }
+
+    pub(crate) fn set_protection(&mut self, protection: Protection) {
+        self.irregular.get_or_insert_default().protection = Some(Box::new(protection));
+    }
+
+    /// The condition that makes the cluster unprotected, as of the last evaluation.
+    pub fn unprotected(&self) -> Option<ConditionKind> {
+        Some(self.protection()?.cause()).filter(|kind| *kind != ConditionKind::Unspecified)
+    }
+
+    /// The detail of that condition.
+    pub(super) fn unprotected_reason(&self) -> &str {
+        let mut failures =
+            self.protection().into_iter().flat_map(|protection| &protection.failures);
+        failures
+            .find(|failure| Some(failure.kind()) == self.unprotected())
+            .map_or("", |failure| &failure.detail)
+    }
+
+    pub(super) fn set_unprotected(&mut self, cause: Option<ConditionKind>) {
+        let Some(protection) = self.protection_mut() else { return };
+        if cause == Some(ConditionKind::Agent) && protection.cause() != ConditionKind::Agent {
+            // So that only a report ends it, and not an outage that excuses the silence.
+            let (kind, detail) = (ConditionKind::Agent.into(), AGENT_SILENT.to_owned());
+            protection.failures.insert(0, FailedCondition { kind, detail, tolerated_us: 0 });
+        }
+        protection.set_cause(cause.unwrap_or_default());
+    }
+}
+
+impl Monitoring {
+    /// The condition that makes a cluster with this `status` unprotected at `now`.
+    pub(super) fn evaluate_protection(
+        &self,
+        cluster: &Cluster,
+        status: Status,
+        now: LogTime,
+        next: &mut Earliest,
+    ) -> Option<ConditionKind> {
+        let (protection, current) = (cluster.health.protection()?, cluster.health.unprotected());
+        let renewed = LogTime(protection.renewed_us);
+        let outages = self.outages.since(cluster.region(), renewed);
+        let silence = Silence::new(renewed, protection.period_us, (self.grace(), true), outages);
+        let missing = silence.next_status(Status::Late, LogTime::NEVER);
+        let is_silent = missing.is_some_and(|(_, at)| next.has_come(at, now));
+
+        // A cluster that is down has an incident of its own. When it returns, its agent needs a moment.
+        let settled = LogTime(cluster.health.since.0.saturating_add(protection.period_us));
+        let counts = |kind: &ConditionKind| {
+            *kind > ConditionKind::Pachd
+                || current == Some(*kind)
+                || (status < Status::Late && next.has_come(settled, now))
+        };
+        let lasting = protection.failures.iter().filter(|failure| failure.tolerated_us == 0);
+        let mut causes = is_silent
+            .then_some(ConditionKind::Agent)
+            .into_iter()
+            .chain(lasting.map(FailedCondition::kind));
+        // The cluster is protected again only when nothing fails.
+        causes.find(counts).or(current.filter(|_| !protection.failures.is_empty()))
+    }
+}

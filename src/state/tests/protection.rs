@@ -1,0 +1,141 @@
+//! When a managed cluster gets the incident "unprotected", and when it does not.
+
+use muster_log::{EvaluateFleet, command::Kind};
+use muster_state::incidents::IncidentExt as _;
+use muster_state::level;
+use muster_state::management::conditions::{Verdict, name};
+use muster_types::v1::ClusterObservation;
+
+use super::command;
+use super::management::World;
+
+const SYNC: &str = "sync c1";
+const AGENT_HEARTBEAT: &str = "heartbeat c1/a every=60";
+const RUNNING: &[&str] = &[SYNC, AGENT_HEARTBEAT];
+
+impl World {
+    fn managed(level: u32) -> World {
+        let mut world = World::at_level(level);
+        world.observation = Some(ClusterObservation::default());
+        world.check("enroll c1 agent=a secret=p as=root => done");
+        assert_eq!(world.pass(60, RUNNING), "");
+        world
+    }
+
+    /// Repeats the lines for some seconds. Returns all incidents of the cluster so far.
+    fn pass(&mut self, seconds: u64, lines: &[&str]) -> String {
+        for _ in 0..seconds / 5 {
+            self.replica.now += 5;
+            let mut entry = command("confirm-restore as=internal");
+            entry.kind = Some(Kind::EvaluateFleet(EvaluateFleet {
+                term: 1,
+                clusters: vec!["c1".to_owned()],
+                ..Default::default()
+            }));
+            self.replica.apply(&entry);
+            for line in lines {
+                self.run_line(line);
+            }
+        }
+        let incidents =
+            self.replica.state.incidents().iter().filter(|incident| incident.subject == "c1");
+        let incidents = incidents.map(|incident| {
+            format!(
+                "{} {}",
+                incident.problem().current,
+                if incident.is_open() { "open" } else { "ended" }
+            )
+        });
+        incidents.collect::<Vec<_>>().join(", ")
+    }
+
+    fn seen(&mut self) -> &mut ClusterObservation {
+        self.observation.as_mut().unwrap()
+    }
+
+    fn enforces_locks(&self) -> bool {
+        let state = &self.replica.state;
+        state.conditions("c1", state.time()).unwrap().are_locks_applied()
+    }
+}
+
+#[test]
+fn restarts_an_outage_and_a_stream_of_locks_raise_none() {
+    let mut world = World::managed(level::NEWEST);
+    world.pass(125, &[]);
+    assert!(!world.enforces_locks());
+    world.seen().pachd_problem = "down".to_owned();
+    world.pass(120, RUNNING);
+    world.replica.now += 3600;
+    world.pass(30, &[]);
+    world.seen().pachd_problem.clear();
+    world.pass(600, &["user-lock user:a as=root", SYNC, AGENT_HEARTBEAT]);
+    assert_eq!(world.pass(10, RUNNING), "");
+    assert!(world.enforces_locks());
+}
+
+#[test]
+fn a_cluster_that_is_down_has_one_incident_and_pachd_does_not_vouch_for_the_agent() {
+    let mut world = World::managed(level::NEWEST);
+    assert_eq!(world.pass(300, &[]), "MISSING open");
+    world.run_line("heartbeat c1/p");
+    world.pass(30, &[]);
+    assert_eq!(world.pass(120, RUNNING), "MISSING ended");
+
+    world.pass(300, &[]);
+    world.run_line("heartbeat c1/p");
+    assert_eq!(world.pass(65, &[]), "MISSING ended, MISSING ended, agent open");
+    world.replica.now += 600;
+    assert_eq!(world.pass(10, &[]), "MISSING ended, MISSING ended, agent open");
+    assert_eq!(world.pass(10, RUNNING), "MISSING ended, MISSING ended, agent ended");
+}
+
+#[test]
+fn a_worse_condition_is_a_new_incident_but_a_restart_is_not() {
+    let mut world = World::managed(level::NEWEST);
+    world.seen().issuer = "https://other.example".to_owned();
+    assert_eq!(world.pass(240, RUNNING), "login open");
+    world.seen().pachd_problem = "down".to_owned();
+    assert_eq!(world.pass(120, RUNNING), "login open");
+    (world.seen().pachd_problem, world.seen().is_auth_off) = (String::new(), true);
+    assert_eq!(world.pass(240, RUNNING), "login ended, auth open");
+}
+
+#[test]
+fn a_maintenance_delays_the_incident_but_confirms_nothing() {
+    let mut world = World::managed(level::NEWEST);
+    world.check("attributes c1 maintenance=600 as=root => done");
+    world.seen().is_auth_off = true;
+    assert_eq!(world.pass(500, RUNNING), "");
+    assert!(!world.enforces_locks());
+    assert_eq!(world.pass(60, RUNNING), "auth open");
+}
+
+#[test]
+fn an_earlier_agent_is_believed_only_while_it_revokes() {
+    let mut world = World::managed(level::NEWEST);
+    world.observation = None;
+    world.run_line("user-lock user:a as=root");
+    assert_eq!(world.pass(300, RUNNING), "");
+    assert!(world.enforces_locks());
+    let conditions = world.replica.state.conditions("c1", world.replica.state.time()).unwrap().all;
+    let unknown =
+        conditions.iter().filter(|condition| matches!(condition.verdict, Verdict::Unknown(_)));
+    let unknown: Vec<_> = unknown.map(|condition| name(condition.kind)).collect();
+    assert_eq!(unknown.join(" "), "auth token deployment license login client license-server");
+    world.replica.now += 24 * 3600;
+    assert_eq!(world.pass(240, RUNNING), "login open");
+    assert!(!world.enforces_locks());
+}
+
+#[test]
+fn a_report_from_before_an_upgrade_or_a_new_enrollment_confirms_nothing() {
+    let mut world = World::managed(3);
+    world.replica.state.raise_level(4);
+    assert!(!world.enforces_locks());
+    assert_eq!(world.pass(200, &[AGENT_HEARTBEAT]), "agent open");
+    world.pass(10, RUNNING);
+    assert!(world.enforces_locks());
+    world.check("enroll c1 agent=b as=root => done");
+    assert!(!world.enforces_locks());
+}

@@ -1,0 +1,183 @@
+//! What operators see and receive when a managed cluster, or Muster itself, stops protecting.
+
+use muster_agent::ROBOT;
+use serde_json::json;
+
+use super::RunningAgent;
+use super::administrator::{Administrator, enroll};
+use crate::support::authority::code;
+use crate::support::pachd_state::PachdState;
+use crate::support::test_pachd::TestPachd;
+use crate::support::wait;
+use crate::support::webhook_server::WebhookServer;
+
+const ANN: &str = "user:ann@x.example";
+
+/// The condition, how to break it, a part of its message, and whether locks still hold.
+type Damage = (&'static str, fn(&mut PachdState), &'static str, bool);
+
+const DAMAGES: [Damage; 7] = [
+    ("auth", |pachd| pachd.bindings.clear(), "auth is off", false),
+    (
+        "token",
+        |pachd| pachd.tokens.retain(|_, owner| owner != ROBOT),
+        "does not accept the agent",
+        false,
+    ),
+    (
+        "deployment",
+        |pachd| pachd.deployment_id.push('2'),
+        "the agent manages the deployment",
+        false,
+    ),
+    ("login", |pachd| pachd.config.issuer.push('2'), "where no lock blocks them", false),
+    ("client", |pachd| "app".clone_into(&mut pachd.config.client_id), "app is not linked", true),
+    (
+        "license",
+        |pachd| (pachd.license, pachd.registration) = (None, None),
+        "no active license",
+        true,
+    ),
+    (
+        "license-server",
+        |pachd| {
+            pachd.registration = None;
+            pachd.license.as_mut().unwrap().expires.as_mut().unwrap().seconds -= 60;
+        },
+        "does not get its license from this Muster",
+        true,
+    ),
+];
+
+fn wait_unprotected(admin: &Administrator, id: &str, text: &str) {
+    wait::until(&format!("an incident of {id} with {text:?}"), || {
+        let listed = admin.json(&format!("incident list --cluster {id}"));
+        let mut incidents = listed["incidents"].as_array()?.iter();
+        incidents.find(|incident| incident["problem"] == "unprotected")?["message"]
+            .as_str()?
+            .contains(text)
+            .then_some(())
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
+    let admin = Administrator::with_flags(&["--heartbeat-grace=4s"]).await;
+    let receiver = WebhookServer::start(|_| Some(200));
+    admin.ok(&format!("notification add webhook ops {}", receiver.url));
+    admin.ok("fleet policy set all --all --principal group:all --role repoReader --yes");
+    let mut clusters = Vec::new();
+    for (id, ..) in DAMAGES {
+        clusters.push(admin.manage(id, 11, "").await);
+    }
+    admin.run("auth lock ann@x.example --wait 0s");
+    let confirmed = |count: usize| {
+        admin.wait_json("auth describe-lock ann@x.example --wait 0s", "/confirmed", count);
+    };
+    confirmed(DAMAGES.len());
+
+    let before: Vec<_> = clusters.iter().map(|(pachd, _)| pachd.state().clone()).collect();
+    for ((_, damage, ..), (pachd, _)) in DAMAGES.iter().zip(&clusters) {
+        damage(&mut pachd.state());
+    }
+    for (id, _, text, locks_hold) in DAMAGES {
+        wait_unprotected(&admin, id, text);
+        admin.wait_json(&format!("fleet describe {id}"), "/management/locks_applied", locks_hold);
+        let remedy = muster_state::management::conditions::remedy(id).unwrap();
+        wait::until(&format!("the message about {id}"), || {
+            receiver
+                .requests(None)
+                .iter()
+                .any(|sent| sent.text.contains(text) && sent.text.contains(remedy))
+                .then_some(())
+        });
+    }
+    confirmed(3);
+    assert!(admin.run("status").out.contains("unprotected"));
+    assert!(admin.ok("fleet describe auth").contains("all (not in force)"));
+    let series = r#"muster_incidents{alert="MusterClusterUnprotected",severity="warning",acknowledged="false"}"#;
+    let open = |count: usize| {
+        wait::until(series, || {
+            admin.replicas.metrics(0).contains(&format!("{series} {count}\n")).then_some(())
+        });
+    };
+    open(DAMAGES.len());
+
+    for ((pachd, _), state) in clusters.iter().zip(before) {
+        *pachd.state() = state;
+    }
+    open(0);
+    confirmed(DAMAGES.len());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_roles_of_a_lost_record_are_removed_and_others_are_shown() {
+    let admin = Administrator::start().await;
+    let (pachd, mut agent) = admin.manage("a", 12, "").await;
+    pachd.set_roles("", ANN, &["debugger"]);
+    admin.ok(&format!(
+        "fleet policy set p --all --principal {ANN} --role clusterAdmin,debugger --yes"
+    ));
+    admin.wait_json("fleet describe a", "/management/policies_applied", true);
+    agent.kill();
+    let leftover =
+        |role: &str| admin.wait_json("fleet access ann@x.example", "/leftovers/0/role", role);
+    admin.ok(&format!("fleet policy set p --all --principal {ANN} --role debugger --yes"));
+    leftover("clusterAdmin");
+
+    let _agent = RunningAgent::start(&agent.credentials, &pachd);
+    admin.wait_json("fleet describe a", "/management/policies_applied", true);
+    assert_eq!(pachd.roles("", ANN), ["debugger"]);
+    admin.ok("fleet policy remove p --yes");
+    leftover("debugger");
+    assert!(admin.ok("fleet access ann@x.example").contains("LEFT BEHIND"));
+    pachd.set_roles("", ANN, &[]);
+    admin.wait_json("fleet access ann@x.example", "/leftovers", json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_enrollment_moves_pachd_to_this_server_and_keeps_its_address() {
+    let (admin, other, pachd) =
+        (Administrator::start().await, Administrator::start().await, TestPachd::start(11).await);
+    let server = || pachd.state().registration.clone().unwrap().license_server;
+    other.ok(&format!("{} --no-login", enroll("a", &pachd)));
+    admin.write("root", &other.read("muster-a/root-token"));
+    admin.write("secret", "of-a\n");
+    admin.ok(&format!("license add-cluster --id a --address {} --secret of-a", pachd.address));
+    let command = format!("{} --cluster-token-file root", enroll("a", &pachd));
+    admin.with_roles("licenseAdmin,oidcAppAdmin", || {
+        admin.fails(&command, 1, "not authorized");
+        assert!(
+            admin
+                .ok(&format!("{command} --cluster-secret-file secret"))
+                .contains("instead of its current source")
+        );
+    });
+    assert_eq!(server(), admin.replicas.pachd_address(0));
+
+    let alias = server().replace("127.0.0.1", "localhost");
+    assert!(
+        admin
+            .ok(&format!("{command} --enterprise-server-address {alias}"))
+            .contains("agent:  reach Muster at")
+    );
+    assert!(admin.ok(&command).contains("nothing to change"));
+    assert!(server() == alias && admin.read("muster-a/credentials.json").contains(&alias));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn muster_is_degraded_without_its_own_registration_until_a_license_is_activated() {
+    let admin = Administrator::start().await;
+    admin.ok("license add-cluster --id a --address grpc://a.example:30650");
+    admin.fails("license delete-cluster --id localhost", 0, "own registration");
+    admin.run("enterprise heartbeat --enterprise");
+    admin.wait_json("incident list", "/incidents/0/alert", "MusterUnregistered");
+    admin.wait_json("status", "/health", "degraded");
+    admin.with_roles("fleetViewer", || assert_ne!(admin.run("fleet list").code, 0));
+
+    admin.cli.ok_with(&["license", "activate", "--no-register"], &code());
+    admin.ok("enterprise heartbeat --enterprise");
+    admin.with_roles("fleetViewer", || assert!(admin.ok("fleet list").contains("localhost")));
+    admin.wait_json("status", "/health", "healthy");
+    admin.wait_json("incident list", "/incidents", json!([]));
+}
