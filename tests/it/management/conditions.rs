@@ -86,7 +86,7 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
         let remedy = muster_state::management::conditions::remedy(id).unwrap();
         wait::until(&format!("the message about {id}"), || {
             receiver
-                .requests(None)
+                .requests(Some(200))
                 .iter()
                 .any(|sent| sent.text.contains(text) && sent.text.contains(remedy))
                 .then_some(())

@@ -93,7 +93,8 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
         2|   cause: the user's tokens stay valid in unmanaged clusters
         2|   try:   run pachctl auth revoke --user user:kilgore@kilgore.trout in each of them
         exit 7
-    "#]].assert_eq(&without_times(&transcript.text));
+    "#]]
+    .assert_eq(&without_times(&transcript.text));
     admin.ok(&format!("{describe} --ignore-unmanaged"));
 
     // With an ID token from before the lock.
