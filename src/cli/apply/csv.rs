@@ -113,6 +113,29 @@ fn rows(text: &str, delimiter: u8) -> Vec<(u64, Vec<String>)> {
     rows.filter(|(_, cells): &(u64, Vec<String>)| cells.iter().any(|it| !it.is_empty())).collect()
 }
 
+/// The line of a quote that swallows later rows: it ends with the file, or in the middle of a cell on
+/// another line. The library accepts both.
+fn unclosed_quote(text: &str, delimiter: u8) -> Option<u64> {
+    let (mut bytes, mut line, mut opened, mut previous) = (text.bytes().peekable(), 1, None, b'\n');
+    while let Some(byte) = bytes.next() {
+        match (byte, opened) {
+            (b'\n', _) => line += 1,
+            (b'"', None) if [delimiter, b'\n'].contains(&previous) => opened = Some(line),
+            (b'"', Some(start)) if bytes.next_if_eq(&b'"').is_none() => {
+                if start < line
+                    && bytes.peek().is_some_and(|next| ![delimiter, b'\n', b' '].contains(next))
+                {
+                    break;
+                }
+                opened = None;
+            }
+            _ => (),
+        }
+        previous = byte;
+    }
+    opened
+}
+
 /// Without what protects a text from being read as a formula or a number.
 fn cell(text: &str) -> String {
     let text = text.trim();
@@ -123,6 +146,7 @@ fn cell(text: &str) -> String {
 
 struct Table {
     header_line: u64,
+    unclosed_quote: Option<u64>,
     columns: Vec<Column>,
     rows: Vec<(u64, Vec<String>)>,
 }
@@ -139,7 +163,12 @@ fn table(text: &str) -> Option<Table> {
                     columns.contains(&Column::Id) && columns.iter().any(Column::is_attribute);
                 is_header.then_some((line, columns))
             })?;
-        Some(Table { header_line, columns, rows: rows.collect() })
+        Some(Table {
+            header_line,
+            unclosed_quote: unclosed_quote(&text, delimiter),
+            columns,
+            rows: rows.collect(),
+        })
     })
 }
 
@@ -149,11 +178,14 @@ pub(super) fn has_header(text: &str) -> bool {
 }
 
 pub(super) fn read(source: &Rc<Source>, text: &str, into: &mut Document, problems: &mut Problems) {
-    let Some(Table { header_line, columns, rows }) = table(text) else {
+    let Some(Table { header_line, unclosed_quote, columns, rows }) = table(text) else {
         let text = "no header is found: a row must have the title id, and one of region, tier, \
                     labels, label:KEY, interval and muted";
         return problems.add(source, 1, text);
     };
+    if let Some(line) = unclosed_quote {
+        return problems.add(source, line, "a cell starts with a quote that is not closed");
+    }
     for (at, column) in columns.iter().enumerate() {
         if let Column::Unknown(title) = column {
             output::write_stderr_line(&format!(

@@ -1,11 +1,12 @@
 //! Finds and reads the files of `--file`.
 
 use std::collections::BTreeSet;
+use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::{fs, io};
 
-use muster_text::file_name;
+use muster_text::{TextError, file_name};
 
 use super::document::Document;
 use super::problem::{Problems, Source};
@@ -15,6 +16,9 @@ use crate::output::{self, Exit, Failure};
 const YAML_EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 const CSV_EXTENSIONS: [&str; 2] = ["csv", "tsv"];
 const SCHEMA_SUFFIX: &str = ".schema.json";
+
+/// Fits the export of 100,000 clusters with 10 KB of labels each.
+const FILE_BYTES_MAX: u64 = 1 << 30;
 
 /// Merges all files into one document, or fails with all their problems.
 pub(super) fn read(paths: &[PathBuf], is_recursive: bool) -> Result<Document, Failure> {
@@ -26,9 +30,9 @@ pub(super) fn read(paths: &[PathBuf], is_recursive: bool) -> Result<Document, Fa
                 continue;
             }
             let (name, text) = if file == Path::new("-") {
-                ("standard input".to_owned(), muster_text::read_from(io::stdin()))
+                ("standard input".to_owned(), read_stream(io::stdin()))
             } else {
-                (file_name(&file).into_owned(), muster_text::read(&file))
+                (file_name(&file).into_owned(), read_file(&file))
             };
             let text = text.map_err(|error| unreadable(&name).caused_by(&error))?;
             let directory = file.parent().map(Path::to_owned).unwrap_or_default();
@@ -50,6 +54,23 @@ pub(super) fn read(paths: &[PathBuf], is_recursive: bool) -> Result<Document, Fa
             .exit(Exit::Usage));
     }
     Ok(document)
+}
+
+fn read_file(path: &Path) -> Result<String, TextError> {
+    let file = fs::File::open(path)?;
+    if file.metadata()?.len() > FILE_BYTES_MAX {
+        return Err(TextError::TooLarge { max: FILE_BYTES_MAX });
+    }
+    read_stream(file)
+}
+
+fn read_stream(stream: impl Read) -> Result<String, TextError> {
+    let (mut stream, mut bytes) = (stream.take(FILE_BYTES_MAX + 1), Vec::new());
+    stream.read_to_end(&mut bytes)?;
+    if stream.limit() == 0 {
+        return Err(TextError::TooLarge { max: FILE_BYTES_MAX });
+    }
+    muster_text::decode(&bytes)
 }
 
 /// For `--prune` without `--recursive`, which would delete what these files define.
@@ -79,19 +100,26 @@ fn files_at(path: &Path, is_recursive: bool) -> Result<Vec<PathBuf>, Failure> {
 
 /// Ordered by name, without hidden files, the lock files of Excel, and schemas.
 fn files_in(directory: &Path, is_recursive: bool) -> io::Result<Vec<PathBuf>> {
-    let mut files = Vec::new();
-    for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        let path = entry.path();
-        let name = entry.file_name().to_string_lossy().into_owned();
-        if name.starts_with(['.', '~']) || name.ends_with(SCHEMA_SUFFIX) {
+    let (mut files, mut waiting, mut visited) =
+        (Vec::new(), vec![directory.to_owned()], BTreeSet::new());
+    while let Some(directory) = waiting.pop() {
+        // Links can form a loop.
+        if !visited.insert(fs::canonicalize(&directory)?) {
             continue;
         }
-        // Links to directories are not followed, as they can form a loop.
-        if is_recursive && entry.file_type()?.is_dir() {
-            files.extend(files_in(&path, is_recursive)?);
-        } else if has_extension(&path, &YAML_EXTENSIONS) || has_extension(&path, &CSV_EXTENSIONS) {
-            files.push(path);
+        for entry in fs::read_dir(directory)? {
+            let entry = entry?;
+            let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+            if name.starts_with(['.', '~']) || name.ends_with(SCHEMA_SUFFIX) {
+                continue;
+            }
+            if is_recursive && path.is_dir() {
+                waiting.push(path);
+            } else if has_extension(&path, &YAML_EXTENSIONS)
+                || has_extension(&path, &CSV_EXTENSIONS)
+            {
+                files.push(path);
+            }
         }
     }
     files.sort();

@@ -9,7 +9,7 @@ use muster_config::is_text_field;
 use muster_text::parse_error;
 use muster_text::yaml::{self, Booleans};
 use serde::Deserialize;
-use serde::de::{Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value, json};
 use serde_saphyr::Spanned;
 
@@ -20,11 +20,22 @@ use super::problem::{Place, Problem, Problems, Source};
 /// All other fields are texts, also if they look like numbers.
 const SWITCHES: [&str; 4] = ["muted", "public", "device_flow", "client_credentials"];
 
+/// It does not name the key, which may be the second half of a password.
+const BARE_KEY: &str =
+    "a key has no value: write key: value, and put a text with a comma in quotes";
+
 pub(super) fn read(source: &Rc<Source>, text: &str, into: &mut Document, problems: &mut Problems) {
     for (lines_before, text) in documents(text) {
         let mut reader = Reader { source, lines_before, problems };
         match parse(&text) {
-            Ok((value, outline)) => reader.document(value, &outline, into),
+            Ok((value, outline)) => match outline.bare_keys(&text).as_slice() {
+                [] => reader.document(value, &outline, into),
+                lines => lines.iter().for_each(|line| reader.add(*line, BARE_KEY)),
+            },
+            Err(error) if matches!(error.without_snippet(), serde_saphyr::Error::Budget { .. }) => {
+                let text = "the document is too large or too deep: split it into several with ---";
+                reader.add(error.location().map_or(1, |at| at.line()), text);
+            }
             Err(error) => {
                 let message = parse_error::yaml(&error);
                 let what = message.split(" at line ").next().unwrap_or_default();
@@ -53,7 +64,9 @@ fn parse(text: &str) -> Result<(Value, Outline), serde_saphyr::Error> {
     // Tabs are valid in JSON, but not in YAML.
     let is_json = text.trim_start().starts_with('{');
     let spaced = if is_json { text.replace('\t', " ") } else { text.to_owned() };
-    let outline = serde_saphyr::from_str_with_options(&spaced, yaml::options(Booleans::Strict))?;
+    let mut options = yaml::options(Booleans::Strict);
+    options.reject_unsupported_tags = true;
+    let outline = serde_saphyr::from_str_with_options(&spaced, options)?;
     Ok((yaml::read(text, Booleans::Strict, &|path, _| is_text(path))?, outline))
 }
 
@@ -134,7 +147,12 @@ fn entry<K: Kind>(mut value: Value) -> Result<K, Vec<Problem>> {
         return Err(vec![Problem::new("", format!("expected {expected}"))]);
     }
     if let Some(fields) = value.as_object_mut() {
-        fields.retain(|_, value| !value.is_null());
+        // `null` leaves a field out, but only one that exists.
+        let is_unknown = |field: &String| {
+            K::deserialize(json!({ field: null }))
+                .is_err_and(|error| error.to_string().starts_with("unknown field"))
+        };
+        fields.retain(|field, value| !value.is_null() || is_unknown(field));
     }
     K::deserialize(&value).map_err(|error| {
         let of_field = |(field, value): (&String, &Value)| {
@@ -163,12 +181,27 @@ fn describe(error: &serde_json::Error) -> String {
 #[derive(Debug, Default)]
 struct Outline {
     line: u64,
+    /// The byte after its key.
+    key_end: Option<usize>,
+    /// The maps in a list.
+    items: Vec<Outline>,
     keys: BTreeMap<String, Outline>,
 }
 
 impl Outline {
     fn get(&self, key: &str) -> &Outline {
         self.keys.get(key).unwrap_or(self)
+    }
+
+    /// The lines with a key that has no colon, such as `b` in `{a: x,b}`. YAML gives it the value `null`.
+    fn bare_keys(&self, text: &str) -> Vec<u64> {
+        let rest = self.key_end.and_then(|end| text.get(end..));
+        let own = rest.filter(|rest| !rest.trim_start().starts_with(':')).map(|_| self.line);
+        let inner = self.keys.values().chain(&self.items).flat_map(|inner| inner.bare_keys(text));
+        let mut lines: Vec<u64> = own.into_iter().chain(inner).collect();
+        lines.sort_unstable();
+        lines.dedup();
+        lines
     }
 
     /// Adds the lines of all keys. Nested keys are joined with dots.
@@ -209,13 +242,20 @@ impl<'de> Visitor<'de> for Outline {
         Ok(self)
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, items: A) -> Result<Outline, A::Error> {
-        IgnoredAny.visit_seq(items).map(|_| self)
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut items: A) -> Result<Outline, A::Error> {
+        while let Some(item) = items.next_element::<Outline>()? {
+            self.items.extend(Some(item).filter(|item| !item.keys.is_empty()));
+        }
+        Ok(self)
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Outline, A::Error> {
         while let Some((key, inner)) = map.next_entry::<Spanned<String>, Outline>()? {
-            self.keys.insert(key.value, Outline { line: key.referenced.line(), ..inner });
+            // Through an alias, the text is elsewhere, and is checked there.
+            let span = Some(key.defined).filter(|at| *at == key.referenced).map(|at| at.span());
+            let key_end =
+                span.and_then(|span| usize::try_from(span.byte_offset()? + span.byte_len()?).ok());
+            self.keys.insert(key.value, Outline { line: key.referenced.line(), key_end, ..inner });
         }
         Ok(self)
     }

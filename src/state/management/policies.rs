@@ -1,5 +1,6 @@
 //! Access policies, which give principals roles in all clusters that a selector matches.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -21,6 +22,7 @@ use crate::auth::principal::{
 use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::Cluster;
 use crate::monitoring::attributes::{Attributes, invalid};
+use crate::monitoring::keyed_selector::KeyedSelector;
 use crate::monitoring::selector;
 use crate::monitoring::selector::Selector;
 use crate::names::check_visible;
@@ -37,7 +39,7 @@ pub struct Policy {
     pub definition: AccessPolicy,
     pub updated_by: String,
     pub updated_us: u64,
-    selector: Selector,
+    selector: KeyedSelector,
     /// Of [`Policy::for_agents`].
     digest: Digest,
 }
@@ -53,7 +55,7 @@ impl Policy {
         };
         check(&definition)?;
         let mut policy = Policy {
-            selector: Selector::parse(&definition.selector)?,
+            selector: KeyedSelector::new(Selector::parse(&definition.selector)?),
             definition,
             updated_by: record.updated_by,
             updated_us: record.updated_us,
@@ -94,12 +96,18 @@ impl Policy {
 
     /// Only the attributes that operators set count: an agent must not choose its policies.
     fn matches(&self, attributes: Option<&Attributes>) -> bool {
-        self.selector.matches(|key| match key {
-            selector::REGION => Some(&*attributes?.region).filter(|it| !it.is_empty()),
-            selector::TIER => Some(&*attributes?.tier).filter(|it| !it.is_empty()),
-            _ => attributes?.labels.get(key).map(String::as_str),
-        })
+        self.selector.matches(labels(attributes))
     }
+}
+
+/// With region and tier.
+fn labels(attributes: Option<&Attributes>) -> impl Iterator<Item = (&str, &str)> {
+    attributes.into_iter().flat_map(|attributes| {
+        let built_in =
+            [(selector::REGION, &*attributes.region), (selector::TIER, &*attributes.tier)];
+        let labels = attributes.labels.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+        built_in.into_iter().filter(|(_, value)| !value.is_empty()).chain(labels)
+    })
 }
 
 fn check(policy: &AccessPolicy) -> Result<(), Rejection> {
@@ -186,7 +194,12 @@ impl Policies {
 
     /// Whether other policies select a cluster after this change of its attributes.
     pub(super) fn differ(&self, before: Option<&Attributes>, after: &Attributes) -> bool {
-        self.iter().any(|it| it.matches(before) != it.matches(Some(after)))
+        let [old, new] =
+            [before, Some(after)].map(|attributes| labels(attributes).collect::<BTreeSet<_>>());
+        let changed = &old ^ &new;
+        let mut affected =
+            self.iter().filter(|policy| changed.iter().any(|(key, _)| policy.selector.names(key)));
+        affected.any(|policy| policy.matches(before) != policy.matches(Some(after)))
     }
 
     pub(super) fn set(&mut self, policy: Policy) {

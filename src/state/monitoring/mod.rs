@@ -20,6 +20,7 @@ pub mod group;
 pub mod health;
 pub mod heartbeats;
 pub mod history;
+pub(crate) mod keyed_selector;
 mod level2;
 pub mod maintenance;
 mod occurrences;

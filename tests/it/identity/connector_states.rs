@@ -18,12 +18,14 @@ async fn list_and_metrics_follow_the_state_of_a_connector() {
     let wait_for = |text: &str, value| {
         wait::until(text, || {
             let up = replicas.metric(0, r#"muster_connector_up{connector="up",type="oidc"}"#);
-            (up == value && cli.ok(&["idp", "list-connector"]).contains(text)).then_some(())
+            let listed = cli.run(&["idp", "list-connector"]);
+            assert!(listed.out.lines().all(|line| line.ends_with(')')), "{listed:?}");
+            (up == value && (listed.out + &listed.err).contains(text)).then_some(())
         });
     };
-    wait_for("(oidc): FAILING, cannot read the discovery document", Some(0));
+    wait_for("up: FAILING, cannot read the discovery document", Some(0));
     provider.update(|it| it.discovery_fields = json!({}));
-    wait_for("(oidc): ok", Some(1));
+    wait_for("up: ok", Some(1));
     cli.ok(&["idp", "delete-connector", "up"]);
     wait_for("(mockPassword)\n", None);
 }

@@ -417,3 +417,39 @@ fn the_published_schema_is_that_of_the_code() {
     let schema = Cli::new().ok(&["export", "--schema"]);
     expect_file!["../../../docs/reference/apply.schema.json"].assert_eq(&schema);
 }
+
+#[test]
+fn what_could_be_misread_is_an_error() {
+    let cli = Cli::new();
+    for (text, problem) in [
+        (
+            "policies:\n  ä: {selector: team=hr,tier=test, principals: [], roles: []}",
+            ":2: a key has no value",
+        ),
+        ("clusters: {a: {labels: {team=data}}}", ":1: a key has no value"),
+        ("connectors: {a: {config: {orgs: [{bindPW: a,hush}]}}}", ":1: a key has no value"),
+        ("clusters:\n  a:\n    teir:\n", ":3: cluster a: teir: unknown field"),
+        ("receivers:\n  a:\n    selector: !legacy\n    kind: slack", "must be in quotes"),
+        ("id,region,notes\na,us,\"19 inch\nb,us,x\n", ":2: a cell starts with a quote"),
+        ("id,region,notes\na,us,\"19 inch\nb,us,\"x\"\n", ":2: a cell starts with a quote"),
+    ] {
+        let error = run(&cli, "apply -f -", text, 2).err;
+        assert!(error.contains(problem), "{text}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn linked_directories_large_files_and_aliases_are_read() {
+    let (replicas, _) = Replicas::start_licensed(1).await;
+    replicas.client(0).wait_newest_level().await;
+    let cli = Cli::connected(&replicas.pachd_address(0));
+    add_clusters(&cli);
+    let entries = "clusters:\n  'a' : &all {\"tier\": linked, region: }\n  b: {<<: *all}\n";
+    write(&cli, "config/..data/teams/hr.yaml", entries);
+    for (target, link) in [("..data/teams", "config/teams"), (".", "config/loop")] {
+        std::os::unix::fs::symlink(target, cli.home().join(link)).unwrap();
+    }
+    assert_eq!(run(&cli, "diff -R -f config", "", 1).out.matches("linked").count(), 2);
+    write(&cli, "large.csv", format!("id,tier,\na,large,{}\n", "x".repeat(17 << 20)));
+    assert!(run(&cli, "diff -f large.csv", "", 1).out.contains("large"));
+}

@@ -99,6 +99,8 @@ impl Kind for Cluster {
             let text = format!("a cluster can have at most {}", limits::LABELS_MAX);
             return Err(Problem::new("labels", text));
         }
+        let mut removed = self.labels.iter().flatten().filter(|(_, value)| value.is_none());
+        removed.try_for_each(|(key, _)| check_label(key, ""))?;
         let request = new.request(&old);
         request.set_labels.iter().try_for_each(|(key, value)| check_label(key, value))?;
         if new != old && !context.checked_attributes.borrow().contains(&request.encode_to_vec()) {

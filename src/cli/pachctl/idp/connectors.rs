@@ -73,10 +73,16 @@ pub(super) async fn list(server: &Server) -> Result<(), Failure> {
     let states =
         if_implemented(server.call(server.provider().list_connector_states(request)).await);
     let states = states.map_err(|status| failure_without_code(&status))?.unwrap_or_default().states;
-    output::data(&output::lines(found.iter().map(|it| {
-        let state = states.iter().find(|state| state.id == it.id).map(state_text);
-        format!("{} - {} ({}){}", it.id, it.name, it.r#type, state.unwrap_or_default())
-    })))
+    output::data(&output::lines(
+        found.iter().map(|it| format!("{} - {} ({})", it.id, it.name, it.r#type)),
+    ))?;
+    // Scripts read the standard output as that of pachctl.
+    for state in
+        states.iter().filter(|state| found.iter().any(|connector| connector.id == state.id))
+    {
+        output::write_stderr_line(&format!("{}{}", state.id, state_text(state)));
+    }
+    Ok(())
 }
 
 fn state_text(state: &ConnectorState) -> String {
