@@ -12,6 +12,9 @@ use super::record::NewSecrets;
 use super::{ManagementRecord, Manager, Task};
 use crate::AgentCredentials;
 
+/// The default lifetime of a user's token in pachd. The next login replaces the user's groups.
+const SESSION_US: u64 = 30 * 24 * 3600 * 1_000_000;
+
 /// For what was read back after a change.
 pub(super) fn verify(is_stored: bool, what: &str) -> Result<(), Status> {
     if is_stored { Ok(()) } else { Err(Status::unknown(format!("pachd has not stored {what}"))) }
@@ -70,23 +73,44 @@ impl Manager {
             return Ok(());
         }
         let known = BTreeSet::from_iter(self.cluster.users().await?);
-        for (user, groups) in record.groups.iter().filter(|(user, _)| known.contains(*user)) {
-            self.cluster.set_groups(user, groups.names.clone()).await?;
-            let stored = match self.cluster.groups(user).await {
-                Err(status) if status.code() == Code::Unimplemented => continue,
-                stored => stored?,
-            };
-            verify(
-                BTreeSet::from_iter(&stored) == BTreeSet::from_iter(&groups.names),
-                "the groups",
-            )?;
+        let users = record.groups.iter().filter(|(user, _)| known.contains(*user));
+        let (settled, due): (Vec<_>, Vec<_>) = users.partition(|(_, groups)| groups.is_settled);
+        for (user, groups) in due {
+            self.store_groups(user, &groups.names).await?;
         }
-        self.change(|it| {
-            it.groups.retain(|user, groups| {
-                started.0 <= groups.repeat_until_us || record.groups.get(user) != Some(&*groups)
+        // A restore of the cluster's database brings back the earlier groups, and the user's token.
+        let swept = self.sweep.lock().await.next_members(settled);
+        for (user, groups) in swept {
+            let stored = self.stored_groups(user).await?.unwrap_or_default();
+            if stored.iter().any(|name| !groups.names.contains(name)) {
+                warn!(user, "removing groups that the provider does not name");
+                self.store_groups(user, &groups.names).await?;
+            }
+        }
+        self.change(|stored| {
+            stored.groups.retain(|user, groups| {
+                groups.is_settled |=
+                    started.0 > groups.repeat_until_us && record.groups.get(user) == Some(&*groups);
+                !groups.is_settled || started.0.saturating_sub(groups.repeat_until_us) < SESSION_US
             });
         })
         .await
+    }
+
+    async fn store_groups(&self, user: &str, names: &[String]) -> Result<(), Status> {
+        self.cluster.set_groups(user, names.to_vec()).await?;
+        let stored = self.stored_groups(user).await?;
+        let is_equal =
+            |stored: Vec<String>| BTreeSet::from_iter(&stored) == BTreeSet::from_iter(names);
+        verify(stored.is_none_or(is_equal), "the groups")
+    }
+
+    /// None if pachd cannot tell.
+    async fn stored_groups(&self, user: &str) -> Result<Option<Vec<String>>, Status> {
+        match self.cluster.groups(user).await {
+            Err(status) if status.code() == Code::Unimplemented => Ok(None),
+            stored => stored.map(Some),
+        }
     }
 
     pub(super) async fn fetch_license(&self) -> Result<(), Status> {

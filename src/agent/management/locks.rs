@@ -43,7 +43,7 @@ struct Lock {
     is_unlocked: bool,
     progress: Progress,
     /// It is from another group than the current one, such as before a restore.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_inherited: bool,
 }
 
@@ -181,10 +181,11 @@ impl Locks {
     }
 }
 
-/// Takes the locked users in turn, to show that they still have no token.
+/// Takes users in turn, to show that a token or a group has not come back.
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
     last: String,
+    last_member: String,
     /// The last user who had a token, and for how many further rounds that is reported.
     intruder: (String, u32),
 }
@@ -211,6 +212,19 @@ impl Sweep {
             users_of_cluster.iter().filter(|name| locked.contains(&case::fold(name))).collect();
         names.sort_by_key(|name| (**name <= self.last, *name));
         names.into_iter().take(count).cloned().collect()
+    }
+
+    /// The users whose groups this round checks.
+    pub(super) fn next_members<'a, T>(
+        &mut self,
+        mut users: Vec<(&'a String, T)>,
+    ) -> Vec<(&'a String, T)> {
+        users.sort_by_key(|(name, _)| (**name <= self.last_member, *name));
+        users.truncate(SWEPT_PER_ROUND);
+        if let Some((name, _)) = users.last() {
+            self.last_member.clone_from(name);
+        }
+        users
     }
 
     pub(super) fn revoked(&mut self, name: String, had_token: bool) {
@@ -344,6 +358,14 @@ mod tests {
         assert_eq!(round(&users[0]), ([&users[40..45], &users[..15]].concat(), true));
         assert_eq!(round("").0.len(), 45);
         assert_eq!((0..20).filter(|_| round("").1).count(), 10);
+    }
+
+    #[test]
+    fn the_groups_of_all_users_are_checked_in_turn() {
+        let (users, mut sweep): (Vec<_>, _) =
+            ((10..55).map(|n| n.to_string()).collect(), Sweep::default());
+        let rounds = (0..3).flat_map(|_| sweep.next_members(users.iter().zip(0..).collect()));
+        assert!(rounds.map(|(_, number)| number).eq((0..45).chain(0..15)));
     }
 
     #[test]

@@ -235,9 +235,12 @@ impl Manager {
 
     /// Keeps the problem of a task for the report, and logs when it changes.
     fn note(&self, task: Task, result: &Result<(), Status>) -> bool {
+        let of_pachd = self.shared.borrow().observation.clone().unwrap_or_default().pachd_problem;
         let problem = result.as_ref().err().map(|status| {
             let is_token = [Code::Unauthenticated, Code::PermissionDenied].contains(&status.code());
-            let reason = if is_token {
+            let reason = if is_token && !of_pachd.is_empty() {
+                &of_pachd
+            } else if is_token {
                 "pachd does not accept the agent as its administrator: enroll the cluster again"
             } else {
                 status.message()

@@ -56,7 +56,7 @@ pub(super) struct Tracked {
     pub(super) origin: Option<Origin>,
     drift: Option<Drift>,
     /// When its last policy ended.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     withdrawn_us: Option<u64>,
 }
 
@@ -164,10 +164,14 @@ impl Policies {
     }
 
     /// Takes over the roles of an agent whose record is lost.
-    pub(super) fn adopt(&mut self, roles: Vec<BoundRole>) {
-        for BoundRole { project, principal, role } in roles {
-            let claimed = Tracked { origin: Some(Origin::Claimed), ..Tracked::default() };
-            self.0.entry(Grant { project, principal, role }).or_insert(claimed);
+    pub(super) fn adopt(&mut self, bound: Vec<BoundRole>, left: Vec<BoundRole>, now: Timestamp) {
+        let claimed = Tracked { origin: Some(Origin::Claimed), ..Tracked::default() };
+        let mut foreign = Tracked::default();
+        foreign.leave(now);
+        for (roles, tracked) in [(bound, claimed), (left, foreign)] {
+            for BoundRole { project, principal, role } in roles {
+                self.0.entry(Grant { project, principal, role }).or_insert_with(|| tracked.clone());
+            }
         }
     }
 

@@ -1,4 +1,6 @@
 //! What a managing agent keeps on disk: the desired state, and how much of it the cluster has.
+//!
+//! The checksum is that of the serialized record, so a new field must be left out while it is empty.
 
 use std::collections::BTreeMap;
 
@@ -46,6 +48,9 @@ impl From<Revisions> for SyncRevisions {
 pub(super) struct Groups {
     pub(super) names: Vec<String>,
     pub(super) repeat_until_us: u64,
+    /// They were set after that time, and are only checked in turn.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_settled: bool,
 }
 
 /// The secrets of an unfinished rotation. Empty ones are not replaced.
@@ -67,7 +72,7 @@ pub struct ManagementRecord {
     pub(super) applied: Revisions,
     pub(super) policies: Policies,
     pub(super) locks: Locks,
-    /// By user: the groups that pachd does not have yet, or that an earlier ID token can replace.
+    /// By user: the groups after a recent change.
     pub(super) groups: BTreeMap<String, Groups>,
     /// While a rotation is requested: the OIDC clients of the cluster.
     pub(super) rotating_clients: Option<Vec<String>>,
@@ -75,10 +80,10 @@ pub struct ManagementRecord {
     /// A restore of the server has lost some of the policies or locks.
     has_newer_state: bool,
     /// The ID of the server's group.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "String::is_empty")]
     group: String,
     /// That group has further locks to send.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     awaits_locks: bool,
 }
 
@@ -102,13 +107,15 @@ impl ManagementRecord {
             self.locks.inherit();
         } else if !response.group.is_empty() && response.group != self.group {
             self.locks.inherit();
+            // A restored server may see no change in the groups of the next login.
+            self.groups.retain(|_, groups| !groups.is_settled);
             (self.group, self.awaits_locks) =
                 (response.group, had_locks || !response.has_last_lock);
             if had_locks {
                 (self.received.locks, self.applied.locks) = (0, 0);
             }
         }
-        self.policies.adopt(response.bound_roles);
+        self.policies.adopt(response.bound_roles, response.left_roles, now);
         if let Some(policies) = response.policies {
             self.policies.replace(policies.policies, now);
         }
@@ -121,7 +128,10 @@ impl ManagementRecord {
         self.locks.forget_old(now);
         for change in response.groups {
             let repeat_until_us = repeat_until_us(change.id_tokens_expire_at, response.time, now);
-            self.groups.insert(change.user, Groups { names: change.groups, repeat_until_us });
+            self.groups.insert(
+                change.user,
+                Groups { names: change.groups, repeat_until_us, is_settled: false },
+            );
         }
         self.rotating_clients = response.rotation.map(|rotation| rotation.clients);
         self.has_newer_state = response.has_newer_state;

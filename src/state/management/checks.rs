@@ -98,7 +98,14 @@ impl<'a> Checks<'a> {
         }
     }
 
+    /// The agent of an earlier release tells of a failure only in the text of its problem.
+    fn require_no_problem_with(&self, text: &str) -> Check {
+        let SyncReport { observation, problem, .. } = self.report;
+        require(observation.is_some() || !problem.contains(text), || problem)
+    }
+
     fn auth(&self) -> Check {
+        self.require_no_problem_with("the auth service is not activated")?;
         require(
             !self.seen()?.is_auth_off,
             || "auth is off, so everybody can read and change its data",
@@ -106,6 +113,7 @@ impl<'a> Checks<'a> {
     }
 
     fn token(&self) -> Check {
+        self.require_no_problem_with("does not accept the agent")?;
         let seen = self.seen()?;
         if seen.is_auth_off {
             return Err(NOT_READABLE);
@@ -172,6 +180,12 @@ impl<'a> Checks<'a> {
 
     fn login(&self) -> Check {
         self.readable()?;
+        let client = self.cluster.client_id();
+        if self.report.observation.is_none() && !client.is_empty() {
+            require(self.state.identity.clients.get(client).is_some(), || {
+                format!("users log in with the client {client}, which Muster does not have")
+            })?;
+        }
         if self.report.observation.is_none() && self.row.clients.is_empty() {
             require(
                 !self.state.management.locks.outlast_id_tokens(self.now),

@@ -15,7 +15,7 @@ pub(crate) const AGENT_SILENT: &str = "its agent does not report";
 const CONDITIONS: [(Kind, &str, &str); 13] = [
     (Kind::Agent, "agent", "Start the agent with the credentials of the last enrollment, and read its log."),
     (Kind::Pachd, "pachd", "Check that pachd and its database run, and that the agent reaches pachd."),
-    (Kind::Auth, "auth", "Repeat muster fleet enroll, which activates auth, and give the agent the new credentials."),
+    (Kind::Auth, "auth", "Repeat muster fleet enroll, with --force if the cluster was reinstalled, and give the agent the new credentials."),
     (Kind::Token, "token", "Repeat muster fleet enroll with the cluster's root token, and give the agent the new credentials."),
     (Kind::Deployment, "deployment", "Correct the agent's address of pachd. If the cluster was reinstalled, repeat muster fleet enroll with --force."),
     (Kind::License, "license", "Repeat muster fleet enroll, which registers pachd again."),

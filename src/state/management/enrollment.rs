@@ -199,6 +199,10 @@ impl Enrollment<'_> {
                 state.fleet.record_update(id, self.caller.name(), "sets the secret of its agent");
             }
         } else {
+            let own_registration = state.enterprise.registration().filter(|own| !own.is_remote());
+            if state.has(Feature::Conditions) && own_registration.is_some_and(|own| own.id == *id) {
+                return Err(invalid("id", "it is that of an enterprise server"));
+            }
             if self.token.is_some() && state.has(Feature::Conditions) {
                 state.fleet.deleted_attributes.remove(id.as_str());
             }

@@ -21,6 +21,7 @@ use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::level::Feature;
 use crate::monitoring::protection;
+use crate::monitoring::silence::GRACE_DEFAULT;
 use crate::secret::cluster_secret_digest;
 use crate::{LogTime, State, limits, secret};
 
@@ -106,6 +107,7 @@ impl State {
         report.observation = given.observation.as_ref().map(|seen| observation_record(seen, locks));
         // A new agent has not fetched them yet.
         report.bound_roles = if received.policies == 0 {
+            report.drift.clone_from(&stored.drift);
             stored.bound_roles.clone()
         } else {
             within(BOUND_ROLES_BYTES_MAX, given.bound_roles.iter().map(role_record))
@@ -121,13 +123,15 @@ impl State {
         }
     }
 
-    /// When the group gets `Feature::Conditions`. The stored reports may be of any age.
+    /// When the group gets `Feature::Conditions`. Agents are then in calls that know no period, so
+    /// the first one is never short.
     pub(crate) fn expect_reports(&mut self) {
         for row in self.management.clusters.clone().iter() {
             let seen = self.time.0;
             self.management.clusters.modify(&row.id, |row| row.pachd_seen_us = seen);
             if row.report.is_some() {
-                let protection = Protection { is_superseded: true, ..self.fresh_protection() };
+                let period_us = self.report_period().max(GRACE_DEFAULT);
+                let protection = Protection { period_us, ..self.fresh_protection() };
                 self.fleet.set_protection(&row.id, protection, true);
             }
         }

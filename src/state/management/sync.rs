@@ -1,8 +1,8 @@
 //! What an agent fetches for its cluster.
 
-use muster_log::{KnownUser, Rejection, RejectionKind, UserLock};
+use muster_log::{KnownUser, PolicyDrift, Rejection, RejectionKind, UserLock};
 use muster_types::v1::{
-    BoundRole, ClusterPolicies, GroupChange, LockChange, SecretRotation, SyncResponse,
+    BoundRole, ClusterPolicies, DriftKind, GroupChange, LockChange, SecretRotation, SyncResponse,
     SyncRevisions,
 };
 use prost::Message;
@@ -79,10 +79,16 @@ impl State {
 
         let rotation = row.and_then(|row| Some((row.rotation.as_ref()?.revision, &row.clients)));
         revisions.rotation = rotation.map_or(received.rotation, |(revision, _)| revision);
-        let inherited = stored
-            .filter(|_| received.policies == 0)
-            .into_iter()
-            .flat_map(|report| &report.bound_roles);
+        let inherited = stored.filter(|_| received.policies == 0).into_iter();
+        let left = inherited
+            .clone()
+            .flat_map(|report| &report.drift)
+            .filter(|drift| drift.kind == i32::from(DriftKind::LeftBehind));
+        let left = left.cloned().map(|PolicyDrift { project, principal, role, .. }| BoundRole {
+            project,
+            principal,
+            role,
+        });
         Some(SyncResponse {
             revisions: Some(revisions),
             policies,
@@ -98,7 +104,11 @@ impl State {
             group: String::new(),
             has_last_lock: revisions.locks >= management.locks.revision(),
             wants_heartbeat: self.wants_heartbeat(id, now),
-            bound_roles: inherited.map(role_message).collect(),
+            bound_roles: inherited
+                .flat_map(|report| &report.bound_roles)
+                .map(role_message)
+                .collect(),
+            left_roles: left.collect(),
         })
     }
 

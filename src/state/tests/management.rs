@@ -364,6 +364,8 @@ fn a_token_neither_undoes_nor_inherits_attributes() {
          enroll c2 agent=a tier=test as=root => done
          delete c2 as=root => done
          invite v as=root => done
+         delete localhost as=root => done
+         enroll localhost agent=a token=v => rejected: FIELD_INVALID id: it is that of an enterprise server
          enroll c2 agent=a token=v => done
          sync c2 => policies []",
     );

@@ -129,11 +129,12 @@ fn an_earlier_agent_is_believed_only_while_it_revokes() {
 }
 
 #[test]
-fn a_report_from_before_an_upgrade_or_a_new_enrollment_confirms_nothing() {
+fn a_report_expires_after_an_upgrade_and_ends_with_a_new_enrollment() {
     let mut world = World::managed(3);
     world.replica.state.raise_level(4);
-    assert!(!world.enforces_locks());
+    assert!(world.enforces_locks());
     assert_eq!(world.pass(200, &[AGENT_HEARTBEAT]), "agent open");
+    assert!(!world.enforces_locks());
     world.pass(10, RUNNING);
     assert!(world.enforces_locks());
     world.check("enroll c1 agent=b as=root => done");

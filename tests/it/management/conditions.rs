@@ -93,7 +93,7 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
         });
     }
     confirmed(3);
-    assert!(admin.run("status").out.contains("unprotected"));
+    assert!(admin.run("status").out.contains("7 clusters are UNPROTECTED"));
     assert!(admin.ok("fleet describe auth").contains("all (not in force)"));
     let series = r#"muster_incidents{alert="MusterClusterUnprotected",severity="warning",acknowledged="false"}"#;
     let open = |count: usize| {
@@ -125,11 +125,15 @@ async fn the_roles_of_a_lost_record_are_removed_and_others_are_shown() {
     admin.ok(&format!("fleet policy set p --all --principal {ANN} --role debugger --yes"));
     leftover("clusterAdmin");
 
-    let _agent = RunningAgent::start(&agent.credentials, &pachd);
+    agent = RunningAgent::start(&agent.credentials, &pachd);
     admin.wait_json("fleet describe a", "/management/policies_applied", true);
     assert_eq!(pachd.roles("", ANN), ["debugger"]);
     admin.ok("fleet policy remove p --yes");
     leftover("debugger");
+    agent.kill();
+    let _agent = RunningAgent::start(&agent.credentials, &pachd);
+    admin.ok("fleet policy set other --all --principal group:other --role debugger --yes");
+    admin.wait_json("fleet describe a", "/management/policies_applied", true);
     assert!(admin.ok("fleet access ann@x.example").contains("LEFT BEHIND"));
     pachd.set_roles("", ANN, &[]);
     admin.wait_json("fleet access ann@x.example", "/leftovers", json!([]));
@@ -180,4 +184,17 @@ async fn muster_is_degraded_without_its_own_registration_until_a_license_is_acti
     admin.with_roles("fleetViewer", || assert!(admin.ok("fleet list").contains("localhost")));
     admin.wait_json("status", "/health", "healthy");
     admin.wait_json("incident list", "/incidents", json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repetition_restores_the_redirect_that_pachd_has_lost() {
+    let (admin, pachd) = (Administrator::start().await, TestPachd::start(12).await);
+    let redirect = "https://a.example/authorization-code/callback";
+    admin.ok(&format!("{} --redirect {redirect}", enroll("a", &pachd)));
+    pachd
+        .state()
+        .call("auth_v2.API/Deactivate", admin.read("muster-a/root-token").trim(), &[])
+        .unwrap();
+    admin.ok(&enroll("a", &pachd));
+    assert_eq!(pachd.state().config.redirect_uri, redirect);
 }

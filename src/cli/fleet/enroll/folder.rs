@@ -30,6 +30,8 @@ pub(super) struct Progress {
     pub(super) cluster_secret: String,
     /// Deleted like `cluster_secret`.
     pub(super) client_secret: String,
+    /// Of the login, which pachd forgets when auth is deactivated.
+    pub(super) redirect: Option<String>,
     /// Auth may be active, but not yet for repos and pipelines.
     pub(super) is_activating: bool,
     /// The token of the agent's robot at pachd.

@@ -285,7 +285,12 @@ impl Enrollment<'_> {
                 client_id: client_id.clone(),
                 client_secret: plan.progress.client_secret.clone(),
                 redirect_uri: current.as_ref().map_or_else(
-                    || default_redirect(self.user_address()),
+                    || {
+                        plan.progress
+                            .redirect
+                            .clone()
+                            .unwrap_or_else(|| default_redirect(self.user_address()))
+                    },
                     |it| it.redirect_uri.clone(),
                 ),
                 scopes: DEFAULT_SCOPES.map(str::to_owned).into(),
@@ -296,6 +301,7 @@ impl Enrollment<'_> {
             }
         });
         login.redirect_uri = args.redirect.clone().unwrap_or(login.redirect_uri);
+        plan.progress.redirect = Some(login.redirect_uri.clone());
         let console = self.console_client()?;
         plan.console_secret = console.as_ref().map(|it| it.secret.clone());
         plan.request.clients.push(EnrollClient {
