@@ -99,7 +99,7 @@ fn order(backup: &StoredBackup) -> (i64, BackupKind, i64) {
 }
 
 /// The newest backup of each group that no other one has replaced, oldest first. Only if there is
-/// exactly one is it the latest backup.
+/// exactly one is there a latest backup, which [`most_advanced`] then finds.
 pub fn latest(backups: &[StoredBackup]) -> Vec<BackupName> {
     let mut sorted: Vec<&StoredBackup> = backups.iter().collect();
     sorted.sort_by_key(|it| order(it));
@@ -118,22 +118,40 @@ pub fn latest(backups: &[StoredBackup]) -> Vec<BackupName> {
     let mut newest: Vec<&StoredBackup> = spans.values().map(|(_, last)| *last).collect();
     newest.retain(|last| !is_replaced(last));
     newest.sort_by_key(|it| order(it));
-    newest.into_iter().map(|it| late_backup_after(it, backups).unwrap_or(it).name).collect()
+    newest.into_iter().map(|it| it.name).collect()
 }
 
-/// A scheduled backup that has an earlier time in its name than the manual one, but was written after
-/// it: the first one of a schedule, or one that was missed. Copies have lost their time of writing.
-fn late_backup_after<'a>(
-    manual: &StoredBackup,
-    backups: &'a [StoredBackup],
-) -> Option<&'a StoredBackup> {
-    let written = whole_seconds(manual.written);
-    let is_original = manual.name.kind != BackupKind::Scheduled
-        && written <= manual.name.seconds.saturating_add(CLOCK_SKEW_SECONDS_MAX);
-    let own = backups.iter().filter(|it| it.name.group == manual.name.group);
-    let last = own.filter(|it| it.name.kind == BackupKind::Scheduled).max_by_key(|it| order(it))?;
-    let is_later = whole_seconds(last.written) > written.saturating_add(CLOCK_SKEW_SECONDS_MAX);
-    (is_original && is_later).then_some(last)
+/// The backup with the highest log index in the group of `newest`. Times only choose the candidates:
+/// a scheduled backup can be written long after the time in its name, and any clock can be wrong.
+/// `read_index` is called only if there are several, and returns none for one that it cannot read.
+pub async fn most_advanced<F: Future<Output = Option<u64>>>(
+    newest: BackupName,
+    backups: &[StoredBackup],
+    read_index: impl Fn(BackupName) -> F,
+) -> BackupName {
+    let own = backups.iter().filter(|backup| backup.name.group == newest.group);
+    let (scheduled, manual): (Vec<_>, Vec<_>) =
+        own.partition(|backup| backup.name.kind == BackupKind::Scheduled);
+    let candidates = [
+        scheduled.iter().copied().max_by_key(|backup| backup.name),
+        scheduled.iter().copied().max_by_key(|backup| order(backup)),
+        manual.into_iter().max_by_key(|backup| (backup.name.kind, order(backup))),
+    ];
+    let mut candidates: Vec<&StoredBackup> = candidates.into_iter().flatten().collect();
+    candidates.dedup_by_key(|backup| backup.name);
+    let last_written = candidates.iter().map(|backup| backup.written).max();
+    let mut ranked = Vec::new();
+    for backup in &candidates {
+        let index = match backup.name.kind {
+            BackupKind::Manual(index) => Some(index),
+            BackupKind::Scheduled if candidates.len() == 1 => None,
+            BackupKind::Scheduled => read_index(backup.name).await,
+        };
+        // A damaged backup that may be the latest one must be reported, not skipped.
+        let may_be_latest = backup.name == newest || Some(backup.written) == last_written;
+        ranked.push((index.or(may_be_latest.then_some(u64::MAX)), order(backup), backup.name));
+    }
+    ranked.into_iter().max().map_or(newest, |(.., name)| name)
 }
 
 /// The newest backup of a group that was restored from `name`.
@@ -198,13 +216,17 @@ mod tests {
         assert_eq!(latest(&copies), [copies[1].name]);
     }
 
-    #[test]
-    fn a_scheduled_backup_that_was_written_late_follows_a_manual_one() {
-        // The hours of writing; the names have the hours 1 and 2.
-        for (scheduled, manual, expected) in [(3, 2, 0), (1, 2, 1), (9, 8, 1)] {
-            let mut backups = [stored(FIRST, 1, scheduled), stored(FIRST, 2, manual)];
-            backups[1].name.kind = BackupKind::Manual(7);
-            assert_eq!(latest(&backups), [backups[expected].name]);
+    #[tokio::test]
+    async fn the_index_decides_within_a_group_whatever_the_clocks_say() {
+        // When the scheduled backup was written, its index, and the latest backup.
+        for (written, index, expected) in
+            [(1, Some(9), 0), (9, Some(5), 1), (9, None, 0), (1, None, 1)]
+        {
+            let mut backups = [stored(FIRST, 1, written), stored(FIRST, 2, 2), stored(FIRST, 3, 3)];
+            (backups[1].name.kind, backups[2].name.kind) =
+                (BackupKind::Manual(7), BackupKind::Manual(6));
+            let found = most_advanced(latest(&backups)[0], &backups, |_| std::future::ready(index));
+            assert_eq!(found.await, backups[expected].name);
         }
     }
 

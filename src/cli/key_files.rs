@@ -36,7 +36,13 @@ pub struct DataKeyFiles {
 }
 
 impl DataKeyFiles {
+    #[expect(clippy::disallowed_methods, reason = "the variable is only named in a warning")]
     pub fn read(&self) -> Result<Option<DataKey>, Failure> {
+        if self.data_key_file.is_none() && std::env::var("MUSTER_DATA_KEY_FILE").is_ok() {
+            crate::output::write_stderr_line(
+                "warning: MUSTER_DATA_KEY_FILE has no effect here: to check the key, set --data-key-file",
+            );
+        }
         let Some(current) = &self.data_key_file else { return Ok(None) };
         let previous = self.previous_data_key_file.iter().map(|file| read_data_key(file));
         let previous: Vec<DataKey> = previous.collect::<Result<_, _>>()?;

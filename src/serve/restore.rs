@@ -133,13 +133,26 @@ pub(super) async fn load(
         origins.extend(found.iter().map(|it| (it.name, location)));
         backups.extend(found);
     }
-    let name = select(&backups, wanted, &source)?;
-    let origin = origins.iter().find(|(stored, _)| *stored == name);
-    let (_, location) = origin.ok_or(RestoreError::NotFound { name, location: source })?;
+    let (origins, source) = (&origins, &source);
+    let location = |name| {
+        let origin = origins.iter().find(|(stored, _)| *stored == name);
+        origin
+            .map(|(_, location)| *location)
+            .ok_or_else(|| RestoreError::NotFound { name, location: source.clone() })
+    };
+    let read = |name| async move {
+        let failed = |error| RestoreError::Load { name, error };
+        let store = open(location(name)?).await.map_err(failed)?;
+        store.with_keys(config.backup_keys.clone()).load(name).await.map_err(failed)
+    };
+    let mut name = select(&backups, wanted, source)?;
+    if wanted.is_none() {
+        let read_index = |name| async move { Some(read(name).await.ok()?.meta.index) };
+        name = lineage::most_advanced(name, &backups, read_index).await;
+    }
+    location(name)?;
     on_selected(name);
-    let failed = |error| RestoreError::Load { name, error };
-    let store = open(location).await.map_err(failed)?.with_keys(config.backup_keys.clone());
-    let snapshot = store.load(name).await.map_err(failed)?;
+    let snapshot = read(name).await?;
     if wanted.is_none() {
         check_latest(name, &snapshot)?;
     }
@@ -154,7 +167,7 @@ pub(super) async fn load(
     if let Some(ahead) = backups.iter().rfind(|it| lineage::is_dated_ahead(it)) {
         tracing::warn!(
             name = %ahead.name,
-            "a backup is dated in the future, using the time at which it was written"
+            "a backup is dated in the future: check the clocks of the replicas and of the storage"
         );
     }
     Ok(SelectedBackup { name, snapshot, predecessor: Predecessor::backup(name, &backups) })

@@ -184,7 +184,7 @@ impl Source {
         backups.retain(|it| group_of(it.name).starts_with(group));
         if let Some(ahead) = backups.iter().rfind(|it| lineage::is_dated_ahead(it)) {
             output::write_stderr_line(&format!(
-                "warning: {} is dated in the future, so the time at which it was written counts",
+                "warning: {} is dated in the future: check the clocks of the replicas and of the storage",
                 ahead.name
             ));
         }
@@ -192,8 +192,9 @@ impl Source {
     }
 
     /// The backup with this name, the latest ones, or without a name all. There is at least one.
-    fn select(
+    async fn select(
         &self,
+        store: &BackupStore,
         backups: &[StoredBackup],
         wanted: Option<&str>,
     ) -> Result<Vec<BackupName>, Failure> {
@@ -202,7 +203,14 @@ impl Source {
         let (found, what): (Vec<BackupName>, _) = match wanted {
             None => (names.collect(), String::new()),
             Some(wanted) if wanted.eq_ignore_ascii_case(LATEST) => {
-                (lineage::latest(&backups), String::new())
+                let read_index = |name| async move {
+                    Some(load(store, name, "comparing the backups").await.ok()?.meta.index)
+                };
+                let mut latest = lineage::latest(&backups);
+                for name in &mut latest {
+                    *name = lineage::most_advanced(*name, &backups, read_index).await;
+                }
+                (latest, String::new())
             }
             Some(wanted) => {
                 (names.filter(|it| it.to_string() == wanted).collect(), format!(" {wanted:?}"))
@@ -281,7 +289,8 @@ impl Verify {
         let keys = self.keys.read()?;
         let (store, backups) = source.list().await?;
         let store = store.with_keys(keys);
-        let names = source.select(&backups, (!self.all).then_some(self.backup.as_str()))?;
+        let names =
+            source.select(&store, &backups, (!self.all).then_some(self.backup.as_str())).await?;
         let mut results = Vec::new();
         for (number, name) in (1..).zip(&names) {
             let doing = format!("verifying backup {number} of {}", names.len());
@@ -316,6 +325,9 @@ fn check(
         output::write_stderr_line(&format!(
             "warning: {name} has no encrypted secrets, so the data key was not checked"
         ));
+    }
+    if verified.is_empty() {
+        output::write_stderr_line(&format!("warning: {name} has neither a license nor clusters"));
     }
     let group = verified.meta.group;
     let lost = data_key.map(|key| disaster_recovery::check_data_key(&verified.state, Some(key)));
@@ -375,7 +387,8 @@ impl Restore {
     async fn run(self) -> Result<(), Failure> {
         let keys = self.keys.read()?;
         let (store, backups) = self.source.list().await?;
-        let names = self.source.select(&backups, Some(&self.backup))?;
+        let store = store.with_keys(keys);
+        let names = self.source.select(&store, &backups, Some(&self.backup)).await?;
         // After a loss of all data, the newest backup may be that of a new, empty group.
         let [name] = names[..] else {
             let what = format!("{} has backups of several groups", self.source.from);
@@ -385,7 +398,7 @@ impl Restore {
             let cause = |name| format!("the latest of one group is {name}");
             return Err(names.iter().map(cause).fold(failure, Failure::cause));
         };
-        let verified = load(&store.with_keys(keys), name, "reading the backup").await;
+        let verified = load(&store, name, "reading the backup").await;
         let verified = verified.map_err(|error| cannot_verify(name, &error))?;
         output::write_stderr_line(&format!("restoring {name}"));
         if let Some(newer) = lineage::continuation(name, &backups) {

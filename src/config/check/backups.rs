@@ -8,13 +8,17 @@ use muster_backup::{
 
 use super::Check;
 use crate::resolved::RestoreChoice;
+use crate::settings::SettingSource;
 use crate::values;
 
 impl Check<'_> {
     /// `None` without a schedule, or if a problem was reported.
     pub(super) fn backups(&mut self, destination: Option<Destination>) -> Option<BackupOptions> {
         let retention = self.retention();
-        self.text("backup-schedule")?;
+        if self.text("backup-schedule").is_none() {
+            self.warn_of_missing_schedule(retention.as_ref());
+            return None;
+        }
         if self.text("backup-to").is_none() {
             self.problem("backup-to", "is required with --backup-schedule");
         }
@@ -23,6 +27,18 @@ impl Check<'_> {
             destination: destination?,
             retention: retention?,
         })
+    }
+
+    fn warn_of_missing_schedule(&mut self, retention: Option<&Retention>) {
+        let has_retention = !matches!(self.settings.origin("backup-keep"), SettingSource::Default)
+            || retention
+                .is_some_and(|rules| rules.daily.max(rules.weekly) > 0 || !rules.max_age.is_zero());
+        // A restore reads from the destination, with the keys.
+        let has_destination = self.text("restore").is_none()
+            && ["backup-to", "backup-key-file"].iter().any(|name| self.text(name).is_some());
+        if has_retention || has_destination {
+            self.warnings.push("no backup is written or deleted: set --backup-schedule".to_owned());
+        }
     }
 
     fn retention(&mut self) -> Option<Retention> {

@@ -444,3 +444,17 @@ fn the_shared_address_needs_its_own_certificate_for_other_hosts() {
     assert!(shared(&[open, cert]).unwrap_err().contains("together with --shared-tls-key"));
     assert!(shared(&[cert, key]).unwrap_err().contains("without --shared-listen"));
 }
+
+#[test]
+fn settings_of_backups_without_a_schedule_get_a_warning() {
+    let warns = |more: &[(&str, &str)]| {
+        let config = check(&[&[("data", "/d"), ("insecure", "true")], more].concat()).unwrap();
+        config.warnings.iter().any(|warning| warning.contains("--backup-schedule"))
+    };
+    for setting in [("backup-to", "/b"), ("backup-keep", "3"), ("backup-keep-daily", "7")] {
+        assert!(warns(&[setting]), "{setting:?}");
+    }
+    assert!(!warns(&[("backup-keep-daily", "0")]));
+    assert!(!warns(&[("backup-to", "/b"), ("restore", "latest")]));
+    assert!(!warns(&[("backup-to", "/b"), ("backup-schedule", "@daily")]));
+}

@@ -5,6 +5,7 @@ mod pages;
 use std::future::ready;
 use std::sync::Arc;
 
+use actix_web::http::header::ACCEPT;
 use actix_web::http::header::RETRY_AFTER;
 use actix_web::web::{self, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse};
@@ -41,8 +42,17 @@ pub fn start(context: &'static ServerContext, api: LocalApi) -> std::io::Result<
     let app = move |app: &mut ServiceConfig| {
         let ok = || ready("ok\n");
         let not_found = |request: HttpRequest| ready(Page::NotFound.response(&request));
+        let home = move |request: HttpRequest| {
+            let accept = request.headers().get(ACCEPT);
+            let is_browser = accept.is_some_and(|types| types.as_bytes().starts_with(b"text/html"));
+            ready(if is_browser && context.config.console {
+                web::Either::Left(web::Redirect::to(console::PREFIX).see_other())
+            } else {
+                web::Either::Right("ok\n")
+            })
+        };
         let routes = web::scope("")
-            .route("/", get_or_head().to(ok))
+            .route("/", get_or_head().to(home))
             .route(PATH, web::get().to(handle_callback))
             // Link checkers send HEAD requests, which must not use the authorization code.
             .route(PATH, web::head().to(ok))

@@ -1,6 +1,7 @@
 //! The commands with which containers and scripts wait for replicas.
 
 use crate::support::cli::Cli;
+use crate::support::provider::Browser;
 use crate::support::replicas::{Replicas, Setup};
 use crate::support::wait;
 
@@ -39,4 +40,14 @@ fn health_and_status_follow_the_start_of_a_group() {
     // The same CA has issued it.
     let ran = status("r1", &[]);
     assert!(ran.code != 0 && ran.err.contains("is not trusted"), "{ran:?}");
+}
+
+#[tokio::test]
+async fn the_bare_address_leads_browsers_to_the_console_and_answers_probes() {
+    let address = format!("127.0.0.1:{}", crate::support::ports::free());
+    let _replicas = Replicas::start_with(1, Setup::with_flags(&["--login-listen", &address]));
+    let (mut browser, url) = (Browser::default(), format!("http://{address}/"));
+    let page = browser.request(&url, None, &[("accept", "text/html,*/*")]).await;
+    assert!(page.location.ends_with("/console"), "{page:?}");
+    assert_eq!(browser.request(&url, None, &[("accept", "*/*")]).await.body, "ok\n");
 }
