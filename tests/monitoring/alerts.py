@@ -27,6 +27,8 @@ OPERATORS = "operators@corp.example"
 OFFICE = "office@corp.example"
 # Other alerts may be pending, such as that of a slow disk.
 FIRING = 'ALERTS{alertstate="firing"}'
+# Uncomments the optional route of alertmanager.yml.
+ONLY_MUSTER = (r"# (- matchers: .*\n +)# ", r"\1")
 
 
 def request(url, body=None):
@@ -46,7 +48,7 @@ def replaced(text, *replacements):
 class Monitoring:
     """Prometheus and Alertmanager with the shipped files, and a mail server."""
 
-    def __init__(self, group, processes, certificate):
+    def __init__(self, group, processes, certificate, route_changes):
         self.prometheus, self.alertmanager, self.agent, port = free_ports(4)
         self.mail = processes.enter_context(mail_server.MailServer(certificate, port))
         self.folder = group.folder
@@ -78,6 +80,7 @@ class Monitoring:
             (r"group_wait: \w+", "group_wait: 1s"),
             (r"group_interval: \w+", "group_interval: 1s"),
             (r"webhook_configs:\n.*", f"email_configs: [{json.dumps(email)}]"),
+            *route_changes,
         )
         (self.folder / "prometheus.yml").write_text(config)
         (self.folder / "alerts.rules.yml").write_text(alerts)
@@ -154,7 +157,7 @@ def start_agent(group, port):
         *("--enterprise-server", group.address(0)),
         *("--id", CLUSTER),
         *("--address", f"grpc://127.0.0.1:{port}"),
-        # Also the time in which the warning must be sent before the loss inhibits it.
+        # Also the time between the warning and the loss, whose mails must arrive in this order.
         *("--interval", "5s"),
     ]
     with open(group.folder / "log-agent", "ab") as log:
@@ -165,49 +168,6 @@ def check_scrape(group):
     """Every name, type and description of a real scrape follows the rules of Prometheus."""
     metrics = request(f"http://127.0.0.1:{group.ops[0]}/metrics")
     subprocess.run(["promtool", "check", "metrics"], input=metrics, check=True)
-
-
-def check_inhibition(monitoring):
-    """Of the alerts that Prometheus and Muster itself send, only the most useful ones remain."""
-    url = f"http://127.0.0.1:{monitoring.alertmanager}/api/v2/alerts"
-    alerts = [
-        ("active", "MusterRegionDisrupted", "critical", "muster=a region=eu"),
-        ("suppressed", "MusterClusterLost", "warning", "muster=a region=eu cluster_id=lab"),
-        ("active", "MusterClusterLost", "critical", "muster=a region=eu cluster_id=payroll"),
-        ("active", "MusterClusterLost", "warning", "muster=b region=eu cluster_id=lab"),
-        ("active", "MusterFleetDisrupted", "critical", "muster=c"),
-        ("suppressed", "MusterClusterMissing", "warning", "muster=c region=us cluster_id=lab"),
-        ("active", "MusterClusterLost", "critical", "muster=c region=us cluster_id=payroll"),
-        # Escalations.
-        ("suppressed", "MusterClusterMissing", "warning", "muster=b region=eu cluster_id=lab"),
-        ("active", "MusterClusterMissing", "warning", "muster=b region=asia cluster_id=payroll"),
-        ("active", "MusterCertificateExpiring", "critical", "muster=a subject=r0"),
-        ("suppressed", "MusterCertificateExpiring", "warning", "muster=a subject=r0"),
-        ("active", "MusterCertificateExpiring", "warning", "muster=a subject=r1"),
-        ("active", "MusterLicenseExpired", "critical", "muster=a"),
-        ("suppressed", "MusterLicenseExpiring", "critical", "muster=a"),
-        ("active", "MusterLicenseExpiring", "critical", "muster=b"),
-        # Rules of Prometheus.
-        ("suppressed", "MusterRegionDisrupted", "critical", "job=a region=eu replaceable=region"),
-        ("suppressed", "MusterClustersLost", "critical", "job=a region=us replaceable=lost"),
-        ("suppressed", "MusterClustersMissing", "warning", "job=b region=asia replaceable=missing"),
-        ("active", "MusterAlertReplaced", "info", "job=a region=asia replaceable=missing"),
-        ("active", "MusterClustersLost", "critical", "job=a region=asia replaceable=lost"),
-        ("active", "MusterNoLeader", "critical", "job=a"),
-        ("suppressed", "MusterNoHeartbeats", "critical", "job=a"),
-        ("active", "MusterNoHeartbeats", "critical", "job=b"),
-    ]
-    expected = [
-        (state, {"alertname": name, "severity": severity, **dict(it.split("=") for it in labels.split())})
-        for state, name, severity, labels in alerts
-    ]
-    request(url, [{"labels": labels} for _, labels in expected])
-
-    def has_states():
-        found = [(it["status"]["state"], it["labels"]) for it in json.loads(request(url))]
-        return all(it in found for it in expected)
-
-    until("the expected inhibition of alerts", has_states)
 
 
 def lose_cluster(group, monitoring, processes):
@@ -259,7 +219,6 @@ def only_prometheus(group, monitoring, processes):
     ends = ["[RESOLVED] MusterClustersMissing", "[RESOLVED] MusterClustersLost"]
     recover_cluster(group, monitoring, processes, earlier, ends)
     check_scrape(group)
-    check_inhibition(monitoring)
 
 
 def add_receivers(group, monitoring):
@@ -310,10 +269,10 @@ def both_sources(group, monitoring, processes):
         assert part in loss, loss
 
 
-def run(scenario, certificate):
+def run(scenario, certificate, *route_changes):
     flags = ("--heartbeat-grace", "2s", "--issuer-ca", str(certificate))
     with Group(sys.argv[1], flags=flags) as group, contextlib.ExitStack() as processes:
-        monitoring = Monitoring(group, processes, certificate)
+        monitoring = Monitoring(group, processes, certificate, route_changes)
         group.run("connect", group.address(0))
         group.run("license", "activate", "--no-register", text=group.license())
         scenario(group, monitoring, processes)
@@ -323,8 +282,8 @@ def run(scenario, certificate):
 def main():
     with tempfile.TemporaryDirectory(prefix="muster-mail-") as folder:
         certificate = mail_server.create_certificate(pathlib.Path(folder))
-        for scenario in (only_prometheus, both_sources):
-            run(scenario, certificate)
+        run(only_prometheus, certificate)
+        run(both_sources, certificate, ONLY_MUSTER)
 
 
 if __name__ == "__main__":

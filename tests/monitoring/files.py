@@ -75,6 +75,7 @@ def main():
         for part in ("summary:", "description:", f"/runbooks.md#{name.lower()}\n"):
             assert part in alert, f"{name} has no {part}"
         assert not ("replaceable:" in alert and "keep_firing_for:" in alert), f"{name} would page after the recovery"
+    assert "inhibit_rules" not in (FILES / "alertmanager.yml").read_text(), "an inhibition can hide an end"
     print(f"{len(alerts)} alerts and {len(documented)} metrics agree with dashboards, runbook and code")
 
 

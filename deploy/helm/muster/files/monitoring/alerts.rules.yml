@@ -1,10 +1,9 @@
 # Alerts for Muster. They need recording.rules.yml, and Prometheus 2.42 or later for `keep_firing_for`.
 #
 # Replace https://git.example/muster with the address of your copy of the manual.
-# alertmanager.yml has the inhibition rules.
 #
-# The label `replaceable` marks the rules that an alert of Muster itself replaces. They must start after that alert and
-# end with the recovery, so they have no `keep_firing_for`. Rules that can fire together have different values.
+# The label `replaceable` marks the rules whose problems Muster also reports itself. alertmanager.yml has an optional
+# route for them. Like incidents, they end with the recovery, so they have no `keep_firing_for`.
 groups:
   # The group of replicas.
   - name: muster-group
@@ -258,7 +257,7 @@ groups:
         for: 1m
         labels: {severity: warning, replaceable: secret}
         annotations:
-          summary: A cluster has disabled its enterprise features
+          summary: Heartbeats with an unknown ID or a wrong secret were rejected
           description: >-
             Within an hour, {{ printf "%.0f" $value }} heartbeats had an unknown cluster ID or a wrong secret.
           runbook_url: https://git.example/muster/docs/runbooks.md#mustersecretrejections
@@ -412,8 +411,7 @@ groups:
             {{ $value }} notifications of {{ $labels.job }} wait. A receiver rejects them, does not respond, or is
             disabled.
           runbook_url: https://git.example/muster/docs/runbooks.md#musternotificationsfailing
-      # Only for the inhibition in alertmanager.yml. It waits longer than `group_interval`, so an alert that Muster has
-      # not replaced, for example because of the filters of its receiver, is sent first.
+      # For information: alertmanager.yml sends it to nobody, and no other alert depends on it.
       - alert: MusterAlertReplaced
         expr: >-
           count by (replaceable, job, instance, listener, region, tier)
@@ -422,6 +420,6 @@ groups:
         for: 6m
         labels: {severity: info}
         annotations:
-          summary: An alert of Prometheus is not sent any more
+          summary: Prometheus and Muster may report the same problem
           description: Muster sends the incidents of {{ $labels.job }} to Alertmanager itself.
           runbook_url: https://git.example/muster/docs/runbooks.md#musteralertreplaced

@@ -1,0 +1,161 @@
+"""A real Alertmanager sends every start and every end: routes.py [CONFIGURATION]
+
+Uses deploy/monitoring/alertmanager.yml by default, with shorter times. Needs prometheus-alertmanager.
+"""
+
+import contextlib
+import datetime
+import http.server
+import json
+import pathlib
+import subprocess
+import sys
+import tempfile
+import threading
+
+from alerts import FILES, ONLY_MUSTER, replaced, request, stop
+from replicas import free_ports, until
+
+
+def alert(name, severity="warning", **labels):
+    return {"alertname": name, "severity": severity, **labels}
+
+
+def own(name, severity="warning", **labels):
+    return alert(name, severity, muster="a", region="eu", **labels)
+
+
+def rule(name, severity="warning", **labels):
+    return alert(name, severity, job="a", **labels)
+
+
+class Webhook(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.server.alerts += json.loads(self.rfile.read(int(self.headers["Content-Length"])))["alerts"]
+        self.send_response(200)
+        self.end_headers()
+
+    def log_message(self, *_):
+        pass
+
+
+class Alertmanager:
+    def __init__(self, configuration, stack):
+        folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="muster-routes-")))
+        self.webhook = stack.enter_context(http.server.HTTPServer(("127.0.0.1", 0), Webhook))
+        self.webhook.alerts = []
+        threading.Thread(target=self.webhook.serve_forever).start()
+        stack.callback(self.webhook.shutdown)
+        configuration = replaced(
+            configuration,
+            (r"(group_wait|group_interval): \w+", r"\1: 200ms"),
+            (r"receiver\.example", f"127.0.0.1:{self.webhook.server_port}"),
+        )
+        (folder / "alertmanager.yml").write_text(configuration)
+        (port,) = free_ports(1)
+        command = [
+            "prometheus-alertmanager",
+            f"--config.file={folder}/alertmanager.yml",
+            f"--storage.path={folder}",
+            f"--web.listen-address=127.0.0.1:{port}",
+            "--cluster.listen-address=",
+            "--log.level=error",
+        ]
+        stack.callback(stop, subprocess.Popen(command, stdin=subprocess.DEVNULL))
+        self.url = f"http://127.0.0.1:{port}/api/v2/alerts"
+        until("Alertmanager", self.responds)
+
+    def responds(self):
+        with contextlib.suppress(OSError):
+            return request(self.url)
+
+    def last_sent(self, labels):
+        return next((it["status"] for it in reversed(self.webhook.alerts) if it["labels"] == labels), None)
+
+    def send(self, status, alerts, **times):
+        """Returns when the operators know that all `alerts` have this `status`."""
+
+        def is_known():
+            # Repeated, as by both sources: Alertmanager can drop a start that arrives while it sends the previous end.
+            request(self.url, [{"labels": it, **times} for it in alerts])
+            return all(self.last_sent(it) == status for it in alerts)
+
+        until(f"{status}: {alerts}", is_known)
+
+    def start(self, *alerts):
+        self.send("firing", alerts)
+
+    def end(self, *alerts):
+        self.send("resolved", alerts, endsAt=datetime.datetime.now(datetime.timezone.utc).isoformat())
+
+    def receivers(self, labels):
+        request(self.url, [{"labels": labels}])
+        (found,) = (it for it in json.loads(request(self.url)) if it["labels"] == labels)
+        return [it["name"] for it in found["receivers"]]
+
+
+def lost_disrupted_recovered_lost_again(manager):
+    lost = own("MusterClusterLost", cluster_id="lab")
+    manager.start(lost)
+    manager.start(own("MusterRegionDisrupted", "critical"), alert("MusterFleetDisrupted", "critical", muster="a"))
+    manager.end(lost)
+    manager.start(lost)
+
+
+def lost_recovered_missing_again(manager):
+    missing, lost = own("MusterClusterMissing", cluster_id="lab"), own("MusterClusterLost", cluster_id="lab")
+    neighbor = own("MusterClusterMissing", cluster_id="web")
+    manager.start(missing)
+    manager.start(lost)
+    # If `lost` inhibited `missing`, this would resolve their group, and Alertmanager would send no further end for it.
+    manager.start(neighbor)
+    manager.end(neighbor)
+    manager.end(missing, lost)
+    manager.start(missing)
+
+
+def rules_end_and_start_beside_other_alerts(manager):
+    rules = [
+        rule("MusterReplicaDown", replaceable="replica"),
+        rule("MusterClustersMissing", region="eu", replaceable="missing"),
+    ]
+    manager.start(*rules)
+    manager.start(
+        rule("MusterNoLeader", "critical"),
+        rule("MusterClustersLost", region="eu", replaceable="lost"),
+        own("MusterClusterLost", cluster_id="lab"),
+    )
+    manager.end(*rules)
+    manager.start(*rules)
+    assert manager.receivers(rule("MusterAlertReplaced", "info", replaceable="lost")) == ["none"]
+
+
+def the_optional_route_drops_only_duplicates(manager):
+    assert manager.receivers(rule("MusterClustersLost", "critical", replaceable="lost")) == ["none"]
+    assert manager.receivers(rule("MusterAlertReplaced", "info", replaceable="receiver")) == ["none"]
+    manager.start(
+        own("MusterClusterLost", "critical", cluster_id="payroll"),
+        rule("MusterNoLeader", "critical"),
+        rule("MusterNotificationsFailing", replaceable="receiver"),
+        rule("MusterReplicaDown", replaceable="replica"),
+        rule("MusterBackupFailing", replaceable="retention"),
+        rule("MusterSecretRejections", replaceable="secret"),
+    )
+
+
+def run(scenario, configuration):
+    with contextlib.ExitStack() as stack:
+        scenario(Alertmanager(configuration, stack))
+    print(f"{scenario.__name__}: ok")
+
+
+def main():
+    configuration = pathlib.Path(sys.argv[1] if sys.argv[1:] else FILES / "alertmanager.yml").read_text()
+    run(lost_disrupted_recovered_lost_again, configuration)
+    run(lost_recovered_missing_again, configuration)
+    run(rules_end_and_start_beside_other_alerts, configuration)
+    run(the_optional_route_drops_only_duplicates, replaced(configuration, ONLY_MUSTER))
+
+
+if __name__ == "__main__":
+    main()
