@@ -2,6 +2,8 @@
 //! one of the `services`, which reads the state or sends a message to an actor.
 
 mod caller;
+mod dry_run;
+mod effects;
 mod middleware;
 mod router;
 mod search;

@@ -4,13 +4,14 @@
 use std::sync::Arc;
 
 use imbl::{OrdMap, Vector};
-use muster_log::{Command, Rejection, RejectionKind, Reply, command};
+use muster_log::{Command, Rejection, RejectionKind, Reply, command, reply};
 use prost::Message;
 use sha2::{Digest as _, Sha256};
 
+use crate::level::Feature;
 use crate::secret::Digest;
 use crate::time::LogTime;
-use crate::{limits, rejection};
+use crate::{State, limits, rejection};
 
 /// The newest responses. Rejections are not cached: they changed nothing, so a retry is executed.
 #[derive(Clone, Debug, Default)]
@@ -25,6 +26,8 @@ pub(super) struct CachedResponse {
     pub(super) request_digest: Digest,
     pub(super) reply: Reply,
     pub(super) at: LogTime,
+    /// Of the token that the request has created.
+    pub(super) token_digest: Option<Digest>,
 }
 
 /// A request with a request ID. `key` is a digest of caller and request ID.
@@ -51,12 +54,46 @@ impl IdempotentRequest {
     }
 }
 
+impl State {
+    /// After a request for a token: ends the token of an equal request with the same ID, whose
+    /// response was lost.
+    pub(super) fn replace_earlier_token(&mut self, command: &Command, done: &reply::Kind) {
+        if command.request_id.is_empty() || !self.has(Feature::RepeatedTokenRequests) {
+            return;
+        }
+        let Some((key, token)) = split_token_request(command) else { return };
+        let cache = &mut self.idempotency_cache;
+        let request = IdempotentRequest { key, request_digest: key };
+        cache.insert(request, &Reply { kind: Some(done.clone()) }, self.time);
+        let cached = cache.by_key.get_mut(&key).map(Arc::make_mut);
+        let earlier = cached.and_then(|cached| cached.token_digest.replace(token));
+        if let Some(earlier) = earlier.filter(|earlier| *earlier != token) {
+            self.auth.tokens.revoke(&earlier, self.index);
+            self.management.replace_enrollment_token(&earlier, &token);
+        }
+    }
+}
+
+/// The digests of the request without its generated token, and of that token.
+fn split_token_request(command: &Command) -> Option<(Digest, Digest)> {
+    let Command { caller, request_id, mut kind, .. } = command.clone();
+    let token = match &mut kind {
+        Some(command::Kind::IssueRobotToken(issue)) => &mut issue.token_digest,
+        Some(command::Kind::CreateEnrollmentToken(create)) => &mut create.token.as_mut()?.digest,
+        _ => return None,
+    };
+    let token = Digest::try_from(std::mem::take(token).as_ref()).ok()?;
+    let request = Command { caller, request_id, kind, ..Command::default() };
+    Some((Sha256::digest(request.encode_to_vec()).into(), token))
+}
+
 fn returns_new_token(command: &Command) -> bool {
     matches!(
         command.kind,
         Some(
             command::Kind::ActivateAuth(_)
                 | command::Kind::IssueRobotToken(_)
+                | command::Kind::CreateEnrollmentToken(_)
                 | command::Kind::IssueUserToken(_)
                 | command::Kind::RotateRootToken(_)
                 | command::Kind::PublishSigningKey(_)
@@ -97,7 +134,12 @@ impl IdempotencyCache {
     pub(super) fn insert(&mut self, named: IdempotentRequest, reply: &Reply, now: LogTime) {
         self.push(
             named.key,
-            CachedResponse { request_digest: named.request_digest, reply: reply.clone(), at: now },
+            CachedResponse {
+                request_digest: named.request_digest,
+                reply: reply.clone(),
+                at: now,
+                token_digest: None,
+            },
         );
         while self.must_evict_oldest(now) {
             if let Some(key) = self.order.pop_front() {

@@ -54,6 +54,8 @@ pub enum Feature {
     Accounts,
     /// Managed clusters have conditions, which expire, and enrolling gives a lesser role nothing.
     Conditions,
+    /// A repeated request for a token replaces the token of the first one.
+    RepeatedTokenRequests,
 }
 
 impl Feature {
@@ -75,7 +77,7 @@ impl Feature {
             | Self::CentralManagement
             | Self::FleetViewer
             | Self::SignInRecords => 3,
-            Self::Accounts | Self::Conditions => 4,
+            Self::Accounts | Self::Conditions | Self::RepeatedTokenRequests => 4,
         }
     }
 }

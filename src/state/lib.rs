@@ -24,6 +24,7 @@ pub mod monitoring;
 mod names;
 pub mod notifications;
 pub mod quarantine;
+mod rehearsal;
 pub mod rejection;
 pub mod restore;
 pub mod rpcs;
@@ -176,7 +177,9 @@ impl State {
             command::check_names(kind, self)?;
         }
         let Some(request) = IdempotentRequest::of(command)? else {
-            return command::execute(kind, self, &principal).map(CommandOutcome::Executed);
+            let done = command::execute(kind, self, &principal)?;
+            self.replace_earlier_token(command, &done);
+            return Ok(CommandOutcome::Executed(done));
         };
         if let Some(cached) = self.idempotency_cache.find(request)? {
             let (reply, at) = (cached.reply.kind.clone(), cached.at);

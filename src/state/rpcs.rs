@@ -70,6 +70,8 @@ const OPERATOR_CHANGE: AccessRule = PermissionIfAuthOn(P::ClusterEnterprisePause
 const SMALL: usize = limits::REQUEST_BYTES_MAX;
 /// Fits a connector or a client with fields of maximum length.
 const USUAL: usize = 256 << 10;
+/// Fits two changes of each policy, and those of some clusters.
+const POLICIES: usize = USUAL + 2 * limits::POLICIES_MAX * limits::POLICY_BYTES_MAX;
 /// Fits the maximum number of member names, each with its length prefix.
 const NAMES: usize = SMALL + limits::MEMBERS_PER_COMMAND_MAX * (limits::PRINCIPAL_BYTES_MAX + 4);
 
@@ -177,6 +179,7 @@ pub static RPCS: &[Rpc] = &[
     rpc("/muster.v1.Management/ListLocks", FLEET_READ, Denials, USUAL, General),
     rpc("/muster.v1.Management/ListPolicies", FLEET_READ, Denials, USUAL, General),
     rpc("/muster.v1.Management/LockUser", LockUser::ACCESS, Always, USUAL, General),
+    rpc("/muster.v1.Management/Plan", SetClusterAttributes::ACCESS, Denials, POLICIES, General),
     rpc("/muster.v1.Management/RemovePolicy", RemoveAccessPolicy::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Management/RevokeEnrollmentToken", RevokeEnrollmentToken::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Management/RotateSecrets", RequestRotation::ACCESS, Always, USUAL, General),

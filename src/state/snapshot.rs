@@ -410,6 +410,7 @@ fn cached_response_record(key: &Digest, response: &CachedResponse) -> AnswerReco
         question: response.request_digest.to_vec().into(),
         reply: Some(response.reply.clone()),
         answered_us: response.at.0,
+        token_digest: response.token_digest.map(|digest| digest.to_vec().into()),
     }
 }
 
@@ -424,6 +425,10 @@ fn load_cached_responses(
                 request_digest: read_digest("question", &record.question)?,
                 reply: record.reply.ok_or(StateLoadError::FieldDamaged("reply"))?,
                 at: LogTime(record.answered_us),
+                token_digest: record
+                    .token_digest
+                    .map(|digest| read_digest("token_digest", &digest))
+                    .transpose()?,
             },
         );
     }

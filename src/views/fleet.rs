@@ -73,9 +73,38 @@ pub fn interval_text(cluster: &FleetCluster) -> String {
 }
 
 /// Such as `env=prod,team=data`.
-pub fn labels_text(cluster: &FleetCluster) -> String {
+fn labels_text(cluster: &FleetCluster) -> String {
     let labels = cluster.labels.iter().map(|(key, value)| format!("{key}={value}"));
     labels.collect::<Vec<_>>().join(",")
+}
+
+/// Follows a region or labels that only the agent of the cluster reports.
+pub const REPORTED: &str = "from the agent, ignored by policies";
+
+/// Each as `key=value`: those that only the agent reports, or the others.
+pub fn labels(cluster: &FleetCluster, are_reported: bool) -> Vec<String> {
+    let labels = cluster
+        .labels
+        .iter()
+        .filter(|(key, _)| cluster.reported_labels.contains(key) == are_reported);
+    labels.map(|(key, value)| format!("{key}={value}")).collect()
+}
+
+/// For people, such as `env=prod; team=data (from the agent, ignored by policies)`.
+pub fn marked_labels(cluster: &FleetCluster) -> String {
+    match [false, true].map(|are_reported| labels(cluster, are_reported).join(",")) {
+        [own, reported] if reported.is_empty() => own,
+        [own, reported] if own.is_empty() => format!("{reported} ({REPORTED})"),
+        [own, reported] => format!("{own}; {reported} ({REPORTED})"),
+    }
+}
+
+pub fn marked_region(cluster: &FleetCluster) -> String {
+    if cluster.region_reported {
+        format!("{} ({REPORTED})", cluster.region)
+    } else {
+        cluster.region.clone()
+    }
 }
 
 pub fn interval_ms(cluster: &FleetCluster) -> Option<u64> {

@@ -1,5 +1,6 @@
 //! What the API, the console and the command line derive alike from the messages of the API.
 
+pub mod effects;
 pub mod fleet;
 pub mod group_health;
 pub mod management;

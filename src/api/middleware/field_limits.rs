@@ -49,6 +49,7 @@ const LISTS: &[(&str, usize, &str)] = &[
     (".muster.v1.NotificationReceiver.email_to", limits::RECEIVER_RECIPIENTS_MAX, "recipients"),
     (".muster.v1.NotificationReceiver.regions", limits::RECEIVER_REGIONS_MAX, "regions of a receiver"),
     (".muster.v1.NotificationReceiver.urls", limits::RECEIVER_URLS_MAX, "URLs of a receiver"),
+    (".muster.v1.PlanRequest.steps", 4096, "steps"),
     (".muster.v1.PromoteRequest.ids", 1024, "replicas"),
     (".muster.v1.ReceiverCredentials.headers", 32, "headers of a receiver"),
     (".muster.v1.RemoveRequest.ids", 1024, "replicas"),
@@ -182,7 +183,12 @@ impl FieldLimits {
                     return Err(Status::invalid_argument(text));
                 }
                 (Content::Message(name), Some(inner)) => {
+                    let outer = counts.lists;
                     self.check_message(name, inner, depth + 1, counts)?;
+                    // Each item has lists of its own, except in a configuration, which can be nested.
+                    if field.is_repeated && !name.starts_with(".google.") {
+                        counts.lists = outer;
+                    }
                 }
                 _ => {}
             }

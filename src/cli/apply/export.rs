@@ -16,7 +16,7 @@ use crate::client::failures::is_auth_inactive;
 use crate::client::remote::Connection;
 use crate::output::{self, Exit, Failure};
 
-/// Keeps each YAML document below the parser's limit of nodes.
+/// Earlier releases read no larger YAML document.
 const ENTRIES_PER_DOCUMENT: usize = 2000;
 
 /// Print the configuration for `muster apply`, without secrets.

@@ -8,16 +8,19 @@
 
 mod csv;
 mod document;
+mod dry_run;
 mod duration;
 mod export;
 mod files;
 mod kinds;
+mod narrowing;
 mod plan;
 mod problem;
 mod report;
 mod request;
 mod secret;
 mod yaml;
+mod yaml_tree;
 
 use std::path::PathBuf;
 
@@ -41,7 +44,7 @@ pub(crate) struct ApplyArgs {
     /// Print the plan, without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// With `--prune`: delete without asking for confirmation.
+    /// Do not ask for confirmation. Without a terminal, only deletions need it.
     #[arg(long)]
     yes: bool,
 }
@@ -100,8 +103,10 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
     let has_deletions = plan.changes.iter().any(|it| it.action == Action::Delete || it.prunes);
     if has_deletions && !command.yes {
         confirm::require_yes("--prune deletes what the files do not list, as shown", "--yes")?;
+    } else if !command.yes && !plan.effects.effects.is_empty() {
+        confirm::ask_person("This changes access or alerts, as shown")?;
     }
-    Box::pin(request::send_all(&server, &plan.changes)).await?;
+    Box::pin(request::send_all(&server, &plan)).await?;
     match command.input.remote.output {
         Format::Table => output::data("All changes are applied.\n"),
         Format::Json => Ok(()),

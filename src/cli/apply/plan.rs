@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt as _, stream};
+use muster_proto::v1::Effects;
 use serde::Serialize;
 use serde_json::Value;
 use tonic::{Code, Status};
@@ -12,6 +13,7 @@ use super::kinds::{Context, Kind, Target, read_failure};
 use super::problem::{Problem, Problems};
 use super::request::{PARALLEL_REQUESTS, Request};
 use super::secret::HIDDEN;
+use super::{dry_run, narrowing};
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
 use crate::output::Failure;
@@ -22,6 +24,9 @@ pub(super) struct Plan {
     pub(super) changes: Vec<Change>,
     pub(super) skipped: Vec<Skipped>,
     pub(super) unchanged: usize,
+    /// Precedes the changes, see [`narrowing`].
+    pub(super) preparation: Vec<Change>,
+    pub(super) effects: Effects,
 }
 
 /// An entry that differs from the files, and is left as it is.
@@ -133,18 +138,20 @@ impl Plan {
     ) -> Result<Plan, Failure> {
         let context = Context::new(server, document, prunes);
         let mut planner = Planner { context, plan: Plan::default(), problems: Problems::default() };
-        planner.section(document.clusters.as_ref()).await?;
-        planner.section(document.policies.as_ref()).await?;
+        let clusters = planner.section(document.clusters.as_ref()).await?;
+        let policies = planner.section(document.policies.as_ref()).await?;
         planner.section(document.receivers.as_ref()).await?;
         planner.section(document.maintenance.as_ref()).await?;
         planner.section(document.role_bindings.as_ref()).await?;
         planner.section(document.connectors.as_ref()).await?;
         planner.section(document.clients.as_ref()).await?;
-        let Planner { mut plan, problems, .. } = planner;
-        problems.into_result()?;
+        let Planner { mut plan, mut problems, .. } = planner;
         // A replacement exists before its predecessor is deleted.
         plan.changes.sort_by_key(|it| (it.is_last, it.action == Action::Delete));
-        Ok(plan)
+        plan.preparation = narrowing::prepare(&mut plan.changes, &clusters, &policies);
+        let effects = dry_run::effects(server, document, &plan, &mut problems).await;
+        problems.into_result()?;
+        Ok(Plan { effects: effects?, ..plan })
     }
 
     fn add<K: Kind>(&mut self, name: &str, action: Action, outcome: Outcome) {
@@ -166,8 +173,12 @@ struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    async fn section<K: Kind>(&mut self, section: Option<&Section<K>>) -> Result<(), Failure> {
-        let Some(Section(entries)) = section else { return Ok(()) };
+    /// Returns the stored entries, if the files have the section.
+    async fn section<K: Kind>(
+        &mut self,
+        section: Option<&Section<K>>,
+    ) -> Result<BTreeMap<String, K::Stored>, Failure> {
+        let Some(Section(entries)) = section else { return Ok(BTreeMap::new()) };
         let context = &self.context;
         let failure = |status: &Status| read_failure::<K>(context.server, status);
         let all = K::list(context.server).await.map_err(|status| failure(&status))?;
@@ -213,7 +224,8 @@ impl Planner<'_> {
                 self.plan.add::<K>(name, Action::Delete, outcome);
             }
         }
-        Ok(())
+        drop(outcomes);
+        Ok(all)
     }
 }
 

@@ -96,6 +96,7 @@ impl Problems {
 
     pub(super) fn into_result(mut self) -> Result<(), Failure> {
         self.0.sort();
+        self.0.dedup();
         let what = match self.0.len() {
             0 => return Ok(()),
             1 => "the files have a problem, nothing was changed".to_owned(),

@@ -4,6 +4,7 @@ use muster_text::escape::escape_line;
 use serde_json::{Value, json};
 
 use super::plan::{Action, FieldChange, Plan, Skipped};
+use crate::fleet::effects;
 use crate::output;
 
 pub(super) fn text(plan: &Plan) -> String {
@@ -21,6 +22,8 @@ pub(super) fn text(plan: &Plan) -> String {
     for Skipped { kind, name, reason } in &plan.skipped {
         lines.push(format!("! {kind} {name} is skipped: {reason}"));
     }
+    lines
+        .extend(muster_views::effects::lines(&plan.effects).iter().map(|line| format!("* {line}")));
     let [create, update, delete] = [Action::Create, Action::Update, Action::Delete]
         .map(|action| plan.changes.iter().filter(|it| it.action == action).count());
     let unchanged = plan.unchanged;
@@ -51,5 +54,10 @@ fn shown(value: &Value) -> String {
 }
 
 pub(super) fn json(plan: &Plan) -> Value {
-    json!({ "changes": plan.changes, "skipped": plan.skipped, "unchanged": plan.unchanged })
+    json!({
+        "changes": plan.changes,
+        "skipped": plan.skipped,
+        "unchanged": plan.unchanged,
+        "effects": effects::json(&plan.effects),
+    })
 }

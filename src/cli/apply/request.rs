@@ -12,7 +12,7 @@ use prost::Message as _;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
-use super::plan::Change;
+use super::plan::{Change, Plan};
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
 use crate::output::Failure;
@@ -44,7 +44,8 @@ pub(super) enum Request {
     DeleteClient(identity_v2::DeleteOidcClientRequest),
 }
 
-pub(super) async fn send_all<'a>(server: &'a Server, changes: &'a [Change]) -> Result<(), Failure> {
+pub(super) async fn send_all<'a>(server: &'a Server, plan: &'a Plan) -> Result<(), Failure> {
+    let changes = &plan.changes;
     let done = &Cell::new(0);
     let send_batch = |batch: Vec<&'a Change>| async move {
         let Some(first) = batch.first() else { return Ok(()) };
@@ -60,6 +61,10 @@ pub(super) async fn send_all<'a>(server: &'a Server, changes: &'a [Change]) -> R
         done.set(done.get() + batch.len());
         Ok::<(), Failure>(())
     };
+    for change in &plan.preparation {
+        send_batch(vec![change]).await?;
+        done.set(0);
+    }
     // Only the changes of clusters are independent of each other, and can be many.
     let of_clusters = stream::iter(batches(changes)).map(send_batch);
     of_clusters.buffer_unordered(PARALLEL_REQUESTS).try_collect::<()>().await?;
@@ -69,7 +74,7 @@ pub(super) async fn send_all<'a>(server: &'a Server, changes: &'a [Change]) -> R
     Ok(())
 }
 
-fn attributes(change: &Change) -> Option<&SetAttributesRequest> {
+pub(super) fn attributes(change: &Change) -> Option<&SetAttributesRequest> {
     if let [Request::SetAttributes(it)] = change.requests.as_slice() { Some(it) } else { None }
 }
 

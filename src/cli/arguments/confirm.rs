@@ -43,6 +43,13 @@ pub(crate) fn ask(question: &str) -> Result<bool, Failure> {
     Ok(io::stdin().is_terminal() && is_yes(&read_answer(&format!("{question} [y/N] "))?))
 }
 
+/// Asks before a change that scripts may make without a flag: only if the command runs at a terminal.
+pub(crate) fn ask_person(question: &str) -> Result<(), Failure> {
+    let is_interactive =
+        io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal();
+    if is_interactive { require_yes(question, "--yes") } else { Ok(()) }
+}
+
 /// Succeeds only if the user types exactly `wanted`. Without a terminal it fails, and `flag` names
 /// the flags that a script has to set.
 pub fn require_typed(question: &str, wanted: &str, flag: &str) -> Result<(), Failure> {

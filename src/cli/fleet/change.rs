@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use muster_proto::v1::{ClusterFilter, SetAttributesRequest};
+use muster_proto::v1::{ClusterFilter, Effects, SetAttributesRequest};
+use muster_views::effects::clusters_text;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::fleet_failure;
+use super::{effects, fleet_failure};
 use crate::arguments::confirm;
 use crate::client::connect::Server;
 use crate::client::remote::{Format, Remote};
@@ -19,10 +20,10 @@ const SHOWN_MAX: usize = 10;
 // Not a doc comment: clap would print it as the description of the commands.
 #[derive(Debug, Args)]
 pub(super) struct ChangeOptions {
-    /// Print which clusters would be changed, without changing them.
+    /// Print the clusters and the effects on roles and alerts, without changing anything.
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Change several clusters without asking for confirmation.
+    /// Do not ask for confirmation.
     #[arg(long)]
     yes: bool,
     #[command(flatten)]
@@ -30,27 +31,18 @@ pub(super) struct ChangeOptions {
 }
 
 /// The clusters that a command changes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Plan {
     pub(super) clusters: u64,
     /// The first ones, ordered by ID.
     pub(super) ids: Vec<String>,
+    pub(super) effects: Effects,
 }
 
 impl Plan {
     /// Such as `12 clusters: a, b, … and 2 more`.
     pub(super) fn text(&self) -> String {
-        let shown: Vec<&str> = self.ids.iter().take(SHOWN_MAX).map(String::as_str).collect();
-        let noun = if self.clusters == 1 { "cluster" } else { "clusters" };
-        let mut text = format!("{} {noun}", self.clusters);
-        if !shown.is_empty() {
-            text.extend([": ", &shown.join(", ")]);
-        }
-        let more = self.clusters.saturating_sub(u64::try_from(shown.len()).unwrap_or(u64::MAX));
-        if more > 0 && !shown.is_empty() {
-            text.extend([" and ", &more.to_string(), " more"]);
-        }
-        text
+        clusters_text(self.clusters, &self.ids, 0)
     }
 }
 
@@ -95,15 +87,27 @@ impl ChangeOptions {
             }
             changed = send(server, request) => changed?,
         };
-        self.print("changed", &changed)
+        self.print("changed", &Plan { effects: plan.effects, ..changed })
     }
 
-    /// Asks before several clusters are changed.
+    /// Shows the effects, and asks if there are any, or several clusters.
     pub(super) fn confirm(&self, action: &str, plan: &Plan) -> Result<(), Failure> {
-        if self.yes || plan.clusters <= 1 {
-            return Ok(());
+        self.confirm_effects(&format!("This will {action} {}", plan.text()), plan)
+    }
+
+    pub(super) fn confirm_effects(&self, question: &str, plan: &Plan) -> Result<(), Failure> {
+        output::write_stderr(&effects::text(&plan.effects));
+        match plan.clusters {
+            _ if self.yes => Ok(()),
+            2.. => confirm::require_yes(question, "--yes"),
+            _ if plan.effects.effects.is_empty() => Ok(()),
+            _ => confirm::ask_person(question),
         }
-        confirm::require_yes(&format!("This will {action} {}", plan.text()), "--yes")
+    }
+
+    /// A real change has shown them before.
+    pub(super) fn effects_of_dry_run(&self, plan: &Plan) -> String {
+        if self.dry_run { effects::text(&plan.effects) } else { String::new() }
     }
 
     pub(super) fn print(&self, done: &str, plan: &Plan) -> Result<(), Failure> {
@@ -117,14 +121,19 @@ impl ChangeOptions {
         plan: &Plan,
         starts: &[String],
     ) -> Result<(), Failure> {
+        let effects = self.effects_of_dry_run(plan);
         output::data(&match self.remote.output {
             Format::Table if starts.len() > 1 => {
-                format!("{done} {}\nnext starts: {}\n", plan.text(), starts.join(", "))
+                format!("{done} {}\nnext starts: {}\n{effects}", plan.text(), starts.join(", "))
             }
-            Format::Table => format!("{done} {}\n", plan.text()),
+            Format::Table => format!("{done} {}\n{effects}", plan.text()),
             Format::Json => {
-                let mut value =
-                    json!({ "clusters": plan.clusters, "ids": plan.ids, "dry_run": self.dry_run });
+                let mut value = json!({
+                    "clusters": plan.clusters,
+                    "ids": plan.ids,
+                    "dry_run": self.dry_run,
+                    "effects": effects::json(&plan.effects),
+                });
                 if let Some(fields) = value.as_object_mut().filter(|_| !starts.is_empty()) {
                     fields.insert("next_starts".to_owned(), json!(starts));
                 }
@@ -148,7 +157,11 @@ async fn send(server: &Server, request: SetAttributesRequest) -> Result<Plan, Fa
     let response = server.call(server.fleet().set_attributes(request)).await;
     let response =
         response.map_err(|status| fleet_failure(server, "cannot change clusters of", &status))?;
-    Ok(Plan { clusters: response.changed, ids: response.ids })
+    Ok(Plan {
+        clusters: response.changed,
+        ids: response.ids,
+        effects: response.effects.unwrap_or_default(),
+    })
 }
 
 /// Fails if nothing matches the filter, or one of its IDs is unknown.
@@ -189,7 +202,7 @@ mod tests {
     }
 
     fn plan(clusters: u64, listed: &[&str]) -> Plan {
-        Plan { clusters, ids: ids(listed) }
+        Plan { clusters, ids: ids(listed), ..Plan::default() }
     }
 
     #[test]

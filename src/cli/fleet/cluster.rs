@@ -42,6 +42,8 @@ pub(crate) fn cluster_json(cluster: &FleetCluster) -> Value {
         "region": cluster.region,
         "tier": cluster.tier,
         "labels": cluster.labels,
+        "reported_labels": cluster.reported_labels,
+        "region_reported": cluster.region_reported,
         "interval_ms": interval_ms(cluster),
         "interval_source": source_name(cluster.interval_source()),
         "maintenance_until": time_json(cluster.maintenance_until.as_ref()),

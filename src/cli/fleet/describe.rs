@@ -4,7 +4,9 @@ use clap::Args;
 use muster_proto::v1::{
     DescribeRequest, DescribeResponse, FleetCluster, HeartbeatRecord, HeartbeatResult, ListRequest,
 };
-use muster_views::fleet::{flags, format_csv, interval_text, labels_text, state_name};
+use muster_views::fleet::{
+    flags, format_csv, interval_text, marked_labels, marked_region, state_name,
+};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 use tonic::Code;
@@ -146,9 +148,9 @@ fn muting_text(cluster: &FleetCluster, now: Option<&Timestamp>) -> String {
 fn property_lines(cluster: &FleetCluster, now: Option<&Timestamp>) -> Vec<(&'static str, String)> {
     let created = cluster.created_at.as_ref();
     vec![
-        ("region", or_dash(&cluster.region)),
+        ("region", or_dash(&marked_region(cluster))),
         ("tier", or_dash(&cluster.tier)),
-        ("labels", or_dash(&labels_text(cluster))),
+        ("labels", or_dash(&marked_labels(cluster))),
         ("address", cluster.address.clone()),
         ("user address", or_dash(&cluster.user_address)),
         ("deployment id", or_dash(&cluster.cluster_deployment_id)),

@@ -3,7 +3,7 @@
 use clap::ValueEnum;
 use muster_proto::v1::{FleetCluster, ListResponse};
 use muster_views::fleet::format_csv;
-use muster_views::fleet::{interval_text, is_managed, labels_text, remarks, state_name};
+use muster_views::fleet::{interval_text, is_managed, marked_labels, remarks, state_name};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -171,7 +171,7 @@ pub(super) fn wide_row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [Stri
         region,
         version,
         tier,
-        or_dash(&labels_text(cluster)),
+        or_dash(&marked_labels(cluster)),
         or_dash(&interval_text(cluster)),
         match &cluster.maintenance_until {
             None => "-".to_owned(),

@@ -2,19 +2,19 @@
 
 use clap::{Args, Subcommand};
 use muster_proto::v1::{
-    ClusterFilter, EndMaintenanceRequest, ListRequest, MaintenanceWindow, SetAttributesRequest,
-    StartMaintenanceRequest, SummaryRequest, SummaryResponse,
+    ClusterFilter, EndMaintenanceRequest, ListRequest, MaintenanceWindow, PlanRequest, PlanStep,
+    SetAttributesRequest, StartMaintenanceRequest, SummaryRequest, SummaryResponse, plan_step,
 };
 use muster_state::monitoring::selector::is_label_value;
 use prost_types::Timestamp;
 use serde_json::json;
 
 use super::change::{ChangeOptions, Plan, check_found};
-use super::fleet_failure;
 use super::list::fetch_page;
 use super::maintenance_format::{format_windows, windows_json};
 use super::maintenance_times::Times;
 use super::set::{older_release, server_time};
+use super::{effects, fleet_failure};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
 use crate::format::relative_time::whole_seconds;
@@ -148,7 +148,11 @@ impl Start {
             let response = response.map_err(|status| {
                 fleet_failure(server, "cannot start a maintenance at", &status)
             })?;
-            let plan = Plan { clusters: response.clusters, ids: first.ids.clone() };
+            let plan = Plan {
+                clusters: response.clusters,
+                ids: first.ids.clone(),
+                effects: response.effects.unwrap_or_default(),
+            };
             Ok::<_, Failure>((plan, response.window, response.next_starts_local))
         };
         let (plan, planned, starts) = start(true).await?;
@@ -173,7 +177,7 @@ impl Start {
         } else {
             format!("in maintenance until {}:", stored.end_local)
         };
-        self.options.print_with_starts(&done, &started, &starts)
+        self.options.print_with_starts(&done, &Plan { effects: plan.effects, ..started }, &starts)
     }
 }
 
@@ -201,7 +205,7 @@ async fn matching(server: &Server, filter: ClusterFilter) -> Result<(Plan, Times
     let response = fetch_page(server, request).await?;
     let ids: Vec<String> = response.clusters.into_iter().map(|cluster| cluster.id).collect();
     let clusters = u64::try_from(ids.len()).unwrap_or(u64::MAX);
-    Ok((Plan { clusters, ids }, response.time.unwrap_or_default()))
+    Ok((Plan { clusters, ids, ..Plan::default() }, response.time.unwrap_or_default()))
 }
 
 impl End {
@@ -225,11 +229,13 @@ impl End {
             return self.options.change(&server, request).await;
         };
         let is_dry_run = self.options.dry_run;
+        let request = EndMaintenanceRequest { name: name.clone(), delete_schedule: self.delete };
+        let plan = plan_end(&server, request.clone()).await?;
         let recurs = if is_dry_run {
             would_recur(&summary, &name, self.delete)?
         } else {
-            let request =
-                EndMaintenanceRequest { name: name.clone(), delete_schedule: self.delete };
+            self.options
+                .confirm_effects(&format!("This will end the maintenance {name}"), &plan)?;
             let response = server.call(server.fleet().end_maintenance(request)).await;
             let response =
                 response.map_err(|status| {
@@ -254,12 +260,35 @@ impl End {
                     (false, false, false) => ("ended", "would end", ""),
                 };
                 let verb = if is_dry_run { planned } else { done };
-                format!("{verb} the maintenance {name}{rest}\n")
+                format!(
+                    "{verb} the maintenance {name}{rest}\n{}",
+                    self.options.effects_of_dry_run(&plan)
+                )
             }
             Format::Json => {
-                format!("{:#}\n", json!({ "name": name, "dry_run": is_dry_run, "recurs": recurs }))
+                let value = json!({
+                    "name": name,
+                    "dry_run": is_dry_run,
+                    "recurs": recurs,
+                    "effects": effects::json(&plan.effects),
+                });
+                format!("{value:#}\n")
             }
         })
+    }
+}
+
+async fn plan_end(server: &Server, request: EndMaintenanceRequest) -> Result<Plan, Failure> {
+    let steps = vec![PlanStep { request: Some(plan_step::Request::EndMaintenance(request)) }];
+    match server
+        .call(server.management().plan(PlanRequest { steps, ..PlanRequest::default() }))
+        .await
+    {
+        Ok(response) => {
+            Ok(Plan { effects: response.effects.unwrap_or_default(), ..Plan::default() })
+        }
+        Err(status) if effects::is_unsupported(&status) => Ok(Plan::default()),
+        Err(status) => Err(fleet_failure(server, "cannot end a maintenance at", &status)),
     }
 }
 

@@ -5,6 +5,7 @@ mod change;
 pub(crate) mod cluster;
 mod csv;
 mod describe;
+pub(crate) mod effects;
 mod enroll;
 mod enrollment_token;
 pub mod event;

@@ -6,7 +6,7 @@ use prost_types::Timestamp;
 use serde_json::{Value, json};
 
 use super::cluster::time_json;
-use super::sample;
+use super::{effects, sample};
 use crate::format::relative_time::ago;
 use crate::format::table::{or_dash, properties, table};
 
@@ -38,11 +38,8 @@ pub(super) fn plan_text(name: &str, plan: &PolicyPlan) -> String {
     if lines.len() == before {
         lines.push(("affects", "no cluster".to_owned()));
     }
-    let is_admin = |it: &AccessPolicy| it.roles.iter().any(|role| role == "clusterAdmin");
-    if sample::total(plan.removed.as_ref()) > 0 && plan.previous.as_ref().is_some_and(is_admin) {
-        lines.push(("note", "a cluster keeps its last administrator, shown as drift".to_owned()));
-    }
-    format!("plan: {action} the policy {name}\n{}", properties(&lines))
+    let effects = plan.effects.as_ref().map(effects::text).unwrap_or_default();
+    format!("plan: {action} the policy {name}\n{}{effects}", properties(&lines))
 }
 
 fn policy_table(response: &ListPoliciesResponse) -> String {
@@ -135,6 +132,7 @@ pub(super) fn plan_json(plan: &PolicyPlan, dry_run: bool) -> Value {
         "updated": sample::json(plan.updated.as_ref()),
         "removed": sample::json(plan.removed.as_ref()),
         "dry_run": dry_run,
+        "effects": plan.effects.as_ref().map(effects::json),
     })
 }
 

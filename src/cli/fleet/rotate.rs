@@ -52,6 +52,7 @@ impl RotateSecrets {
         let found = Plan {
             clusters: plan.clusters + skipped.clusters,
             ids: [plan.ids.clone(), skipped.ids.clone()].concat(),
+            ..Plan::default()
         };
         check_found(Some(&filter), &found)?;
         if plan.clusters == 0 {
@@ -109,7 +110,8 @@ impl RotateSecrets {
 
 fn require_finished(ids: Vec<String>) -> Result<(), Failure> {
     let Some(first) = ids.first().cloned() else { return Ok(()) };
-    let left = Plan { clusters: u64::try_from(ids.len()).unwrap_or(u64::MAX), ids };
+    let left =
+        Plan { clusters: u64::try_from(ids.len()).unwrap_or(u64::MAX), ids, ..Plan::default() };
     Err(Failure::new(format!("the rotation is not finished in {}", left.text()))
         .cause("their agents continue it, and the previous secrets stay valid meanwhile")
         .hint(format!("muster fleet describe {first}"))

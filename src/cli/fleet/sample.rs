@@ -1,6 +1,7 @@
 //! Sets of clusters, of which a response names only the first ones.
 
 use muster_proto::v1::ClusterSample;
+use muster_views::effects::clusters_text;
 use serde_json::{Value, json};
 
 use super::change::Plan;
@@ -11,19 +12,15 @@ pub(crate) fn total(sample: Option<&ClusterSample>) -> u64 {
 
 pub(super) fn plan(sample: Option<&ClusterSample>) -> Plan {
     let ids = sample.iter().flat_map(|it| &it.clusters).map(|it| it.id.clone()).collect();
-    Plan { clusters: total(sample), ids }
+    Plan { clusters: total(sample), ids, ..Plan::default() }
 }
 
 /// Such as `3 clusters: a, b, c (1 not managed)`.
 pub(crate) fn text(sample: Option<&ClusterSample>) -> String {
-    let text = plan(sample).text();
-    match sample.map_or(0, |it| it.unmanaged) {
-        0 => text,
-        unmanaged => format!("{text} ({unmanaged} not managed)"),
-    }
+    clusters_text(total(sample), &plan(sample).ids, sample.map_or(0, |sample| sample.unmanaged))
 }
 
 pub(crate) fn json(sample: Option<&ClusterSample>) -> Value {
-    let Plan { clusters, ids } = plan(sample);
+    let Plan { clusters, ids, .. } = plan(sample);
     json!({ "total": clusters, "unmanaged": sample.map_or(0, |it| it.unmanaged), "ids": ids })
 }

@@ -217,7 +217,7 @@ impl AuthTokens {
 
     /// Revokes a token with the log entry at index `at`. Returns whether the token was valid or
     /// expired, but not revoked.
-    pub(super) fn revoke(&mut self, digest: &Digest, at: u64) -> bool {
+    pub(crate) fn revoke(&mut self, digest: &Digest, at: u64) -> bool {
         self.get(digest).is_some() && self.remove_revoked(digest, at)
     }
 

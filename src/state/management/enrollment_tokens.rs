@@ -9,7 +9,7 @@ use muster_log::{
 };
 
 use super::enrollment::attribute_change;
-use super::{ADMINISTRATOR, require_feature};
+use super::{ADMINISTRATOR, Management, require_feature};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
@@ -57,6 +57,18 @@ impl EnrollmentTokens {
 
     pub(crate) fn retain(&mut self, keeps: impl Fn(&EnrollmentToken) -> bool) {
         self.by_id = self.by_id.clone().into_iter().filter(|(_, token)| keeps(token)).collect();
+    }
+}
+
+impl Management {
+    /// The new token keeps only the uses that the earlier one has left.
+    pub(crate) fn replace_enrollment_token(&mut self, earlier: &[u8], new: &[u8]) {
+        let tokens = &mut self.enrollment_tokens.by_id;
+        if let Some(earlier) = tokens.remove(&id_of(earlier))
+            && let Some(new) = tokens.get_mut(&id_of(new))
+        {
+            Arc::make_mut(new).uses = earlier.uses;
+        }
     }
 }
 

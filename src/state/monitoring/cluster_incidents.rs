@@ -16,7 +16,7 @@ use crate::time::LogTime;
 
 impl Fleet {
     /// Changes the health of a cluster to what it should be now.
-    pub(super) fn evaluate(&mut self, id: &str, now: LogTime) {
+    pub(crate) fn evaluate(&mut self, id: &str, now: LogTime) {
         let Some(cluster) = self.get(id) else { return };
         let (old, (new, _)) = (cluster.health.evaluation(), self.monitoring.evaluate(cluster, now));
         if new == old {

@@ -42,6 +42,18 @@ pub struct ParsedWindow {
     position: Option<usize>,
 }
 
+impl ParsedWindow {
+    /// By its selector or its IDs, whether it is running or not.
+    pub fn selects(&self, id: &str, cluster: &Cluster) -> bool {
+        let ids = &self.window.clusters;
+        if ids.is_empty() {
+            cluster.matches(&self.selector)
+        } else {
+            ids.iter().any(|own| own == id)
+        }
+    }
+}
+
 impl MaintenanceWindows {
     /// Adds a window, or replaces the one with its name.
     pub(super) fn insert(&mut self, window: MaintenanceWindow, selector: Selector) {
@@ -146,7 +158,7 @@ pub(super) fn clusters_text(window: &MaintenanceWindow) -> String {
 }
 
 /// Checks that a maintenance can be started at `now`, and returns its selector.
-pub fn check_window(
+fn check_window(
     window: &MaintenanceWindow,
     state: &State,
     now: LogTime,

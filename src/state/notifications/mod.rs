@@ -2,7 +2,6 @@
 //! notifications, see `actors::notifier`.
 
 mod commands;
-pub mod preview;
 mod routing;
 
 use std::sync::Arc;
@@ -15,7 +14,6 @@ use muster_log::{
 };
 
 pub use self::commands::{has_new_destination, resource as audited_resource};
-pub use self::preview::preview;
 pub use self::routing::{Route, bit_of, plain_events, queue_len};
 use crate::monitoring::attributes::invalid;
 use crate::monitoring::events::EventLog;

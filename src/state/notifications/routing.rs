@@ -41,6 +41,11 @@ impl Route<'_> {
             && self.selector.matches(label)
     }
 
+    /// Whether the receiver gets those incidents of a cluster that are severe enough.
+    pub fn selects(&self, cluster: &Cluster) -> bool {
+        self.is_in_region(cluster.region()) && cluster.matches(&self.selector)
+    }
+
     fn matches_event(&self, event: &FleetEvent, state: &State) -> bool {
         use FleetEventKind::{RegionDisrupted, RegionRecovered};
         let is_cluster = is_about_cluster(event.kind());

@@ -160,6 +160,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Management/ListLocks: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Management/ListPolicies: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Management/LockUser: (off) clusterAdmin root
+        /muster.v1.Management/Plan: (off) clusterAdmin licenseAdmin root
         /muster.v1.Management/RemovePolicy: (off) clusterAdmin root
         /muster.v1.Management/RevokeEnrollmentToken: (off) clusterAdmin root
         /muster.v1.Management/RotateSecrets: (off) clusterAdmin root

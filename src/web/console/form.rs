@@ -4,10 +4,12 @@
 use actix_web::http::StatusCode;
 use askama::Template;
 use futures::future::LocalBoxFuture;
+use muster_proto::v1::plan_step::Request as Step;
 use tonic::Status;
 
 use super::command::Command;
 use super::frame::Frame;
+use super::plan::Plan;
 use super::visit::Visit;
 use super::{Outcome, problem};
 use crate::http_status;
@@ -25,6 +27,8 @@ pub(super) struct Form<'a> {
     /// The page to return to.
     back: String,
     error: String,
+    step: Option<Result<Step, Status>>,
+    plan: Plan,
 }
 
 #[derive(Default)]
@@ -84,6 +88,8 @@ impl<'a> Form<'a> {
             name: None,
             back: back.to_owned(),
             error: String::new(),
+            step: None,
+            plan: Plan::default(),
         }
     }
 
@@ -96,6 +102,11 @@ impl<'a> Form<'a> {
     pub(super) fn field(mut self, field: Field) -> Form<'a> {
         self.fields.push(field);
         self
+    }
+
+    /// The request of the action, whose effects must be confirmed.
+    pub(super) fn planned(self, step: Result<Step, Status>) -> Form<'a> {
+        Form { step: Some(step), ..self }
     }
 
     pub(super) fn destructive(self) -> Form<'a> {
@@ -128,6 +139,14 @@ impl<'a> Form<'a> {
         Form { button, ..self }.run_boxed(next, Box::pin(action)).await
     }
 
+    /// Makes the plan. A change without effects needs no confirmation.
+    async fn is_confirmed(&mut self) -> Result<bool, Status> {
+        if let Some(step) = self.step.take() {
+            self.plan = Box::pin(Plan::request(self.frame.visit, step?)).await?;
+        }
+        Ok(self.plan.lines.is_empty() || self.plan.is_confirmed(self.frame.visit))
+    }
+
     async fn run_boxed(
         mut self,
         next: &str,
@@ -135,6 +154,10 @@ impl<'a> Form<'a> {
     ) -> Outcome {
         let visit = self.frame.visit;
         if !visit.is_post() {
+            // A form whose input is still missing has no plan yet.
+            if visit.may("/muster.v1.Management/Plan") {
+                drop(self.is_confirmed().await);
+            }
             return Ok(visit.show(&self));
         }
         let is_missing = |it: &&Field| it.is_required && visit.get(it.name).trim().is_empty();
@@ -143,8 +166,12 @@ impl<'a> Form<'a> {
         } else if self.name.as_ref().is_some_and(|name| name != visit.get("confirmation").trim()) {
             (StatusCode::BAD_REQUEST, "That is not the name. Nothing was changed.".to_owned())
         } else {
-            match action.await {
-                Ok(notice) => return Ok(visit.done(next, &notice)),
+            let done = async {
+                if self.is_confirmed().await? { action.await.map(Some) } else { Ok(None) }
+            };
+            match done.await {
+                Ok(Some(notice)) => return Ok(visit.done(next, &notice)),
+                Ok(None) => (StatusCode::OK, String::new()),
                 Err(status) => (http_status::of(&status), problem::explain(visit, &status)),
             }
         };

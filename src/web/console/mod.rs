@@ -11,6 +11,7 @@ mod form;
 mod frame;
 mod live;
 mod pages;
+mod plan;
 mod problem;
 mod sign_in;
 mod text;

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tonic::Status;
 
+use super::ambiguity::Shape;
 use super::body::Body;
 use super::error::ApiError;
 
@@ -61,34 +62,21 @@ async fn run<T: Send + 'static>(
 fn parse(descriptor: &MessageDescriptor, json: &[u8]) -> Result<Vec<u8>, String> {
     let mut reader = serde_json::Deserializer::from_slice(json);
     let message = DynamicMessage::deserialize(descriptor.clone(), &mut reader);
-    let message = message.and_then(|message| reader.end().map(|()| message)).map_err(|error| {
-        // The search takes several times as long as the parser.
-        let value = serde_json::from_slice(json.get(..INLINE_BYTES_MAX).unwrap_or(json)).ok();
-        let field = value.and_then(|value| invalid_field(descriptor, &value));
-        let place = field.map(|field| format!(" in the field {field}")).unwrap_or_default();
-        let error: String = error.to_string().chars().take(ERROR_CHARS_MAX).collect();
-        format!("invalid JSON for {}{place}: {error}", descriptor.full_name())
-    })?;
-    if depth(json) > DEPTH_MAX {
+    let mut message =
+        message.and_then(|message| reader.end().map(|()| message)).map_err(|error| {
+            // The search takes several times as long as the parser.
+            let value = serde_json::from_slice(json.get(..INLINE_BYTES_MAX).unwrap_or(json)).ok();
+            let field = value.and_then(|value| invalid_field(descriptor, &value));
+            let place = field.map(|field| format!(" in the field {field}")).unwrap_or_default();
+            let error: String = error.to_string().chars().take(ERROR_CHARS_MAX).collect();
+            format!("invalid JSON for {}{place}: {error}", descriptor.full_name())
+        })?;
+    let shape: Shape = serde_json::from_slice(json).map_err(|error| error.to_string())?;
+    if shape.depth() > DEPTH_MAX {
         return Err(format!("the JSON has more than {DEPTH_MAX} levels of nesting"));
     }
+    shape.resolve(&mut message)?;
     Ok(message.encode_to_vec())
-}
-
-/// Levels of objects and arrays in valid JSON.
-fn depth(json: &[u8]) -> usize {
-    let (mut bytes, mut is_text, mut depth, mut deepest) = (json.iter(), false, 0_usize, 0);
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'\\' => _ = bytes.next(),
-            b'"' => is_text = !is_text,
-            b'{' | b'[' if !is_text => depth += 1,
-            b'}' | b']' if !is_text => depth = depth.saturating_sub(1),
-            _ => (),
-        }
-        deepest = deepest.max(depth);
-    }
-    deepest
 }
 
 /// The path of a known field with an invalid value, such as `filter.states`.

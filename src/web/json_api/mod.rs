@@ -1,6 +1,7 @@
 //! Every RPC as JSON over HTTP: `POST /api/SERVICE/METHOD`. Requests are translated with the
 //! descriptors and sent to the gRPC services of this process, so a new RPC needs no code here.
 
+mod ambiguity;
 mod body;
 mod codec;
 mod error;

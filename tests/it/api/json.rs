@@ -243,3 +243,39 @@ async fn notifications_link_to_their_incident() {
         });
     }
 }
+
+#[tokio::test]
+async fn empty_lists_select_nothing_and_repetitions_do_no_more() {
+    const ENROLLMENT: &str = "muster.v1.Management/CreateEnrollmentToken";
+    let server = Server::start(&[]);
+    activate_auth(&server.replicas.client(0)).await;
+    server.replicas.client(0).wait_newest_level().await;
+    let ok = |rpc: &str, body: &str| server.ok(rpc, ROOT_TOKEN, body);
+    ok(ADD, &cluster("a"));
+    assert_eq!(ok(LIST, r#"{"filter": {"ids": []}}"#)["clusters"], json!([]));
+    let start = |window: &str, rest: &str| {
+        let body = format!(
+            r#"{{"window": {{"name": "m", "end": "2099-01-01T00:00:00Z"{window}}}{rest}}}"#
+        );
+        server.call("muster.v1.Fleet/StartMaintenance", ROOT_TOKEN, &body)
+    };
+    start(r#", "clusters": []"#, "").fails(400, "JSON_INVALID");
+    start(r#", "name": "n""#, "").fails(400, "JSON_INVALID");
+    start("", r#", "dryRun": true, "dry_run": false"#).fails(400, "JSON_INVALID");
+    assert_eq!(start(r#", "clusters": [], "selector": "team""#, "").json(200)["clusters"], "0");
+    assert_ne!(start("", "").json(200)["clusters"], "0");
+
+    let headers = [JSON, "muster-request-id: 1", &format!("authorization: Bearer {ROOT_TOKEN}")];
+    let twice = |rpc: &str, body| {
+        [(); 2].map(|()| server.send(&format!("POST /api/{rpc}"), &headers, body).json(200))
+    };
+    let tokens = twice("auth_v2.API/GetRobotToken", r#"{"robot": "r"}"#);
+    let statuses = tokens
+        .map(|it| server.call("auth_v2.API/WhoAmI", it["token"].as_str().unwrap(), "").status);
+    assert_eq!(statuses, [401, 200]);
+    let [_, last] = twice(ENROLLMENT, "{}");
+    assert_eq!(
+        ok("muster.v1.Management/ListEnrollmentTokens", "")["tokens"],
+        json!([last["token"]])
+    );
+}

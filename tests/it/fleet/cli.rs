@@ -108,7 +108,7 @@ async fn silent_clusters_are_listed_described_and_put_into_maintenance() {
     let start = ["fleet", "maintenance", "start", "upgrade", "--for", "2h"];
     let in_region = [&start[..], &["--region", "eu", "--reason", "new release"]].concat();
     let planned = cli.ok(&[&in_region[..], &["--dry-run"]].concat());
-    assert_eq!(planned, "would start a maintenance of 1 cluster: pach-1\n");
+    assert!(planned.starts_with("would start a maintenance of 1 cluster: pach-1\n* "), "{planned}");
     assert!(cli.ok(&in_region).ends_with(": 1 cluster: pach-1\n"));
     let listed = cli.ok(&["fleet", "maintenance", "list"]);
     assert!(listed.contains("region=eu") && listed.contains("new release"), "{listed}");

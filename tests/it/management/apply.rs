@@ -166,7 +166,7 @@ async fn all_kinds_are_applied_exported_and_pruned() {
     run(&cli, "apply -f -", "role_bindings: {'robot:viewer': [fleetViewer]}", 0);
     use_token(&cli, &create_robot_token(&replicas.client(0), "viewer", 0).await);
     let denied = run(&cli, "apply -f -", "clusters: {a: {tier: x}, b: {tier: y}}", 1).err;
-    assert!(denied.contains("cannot check the cluster a (standard input:1)"), "{denied}");
+    assert!(denied.contains("cannot check the changes"), "{denied}");
     use_token(&cli, &create_robot_token(&replicas.client(0), "ci", 0).await);
     pruning_keeps_what_logins_need(&cli, replicas.replica(0).identity);
     the_clients_of_clusters_are_protected(&cli, &TestPachd::start(12).await);
@@ -275,7 +275,6 @@ fn pruning_keeps_what_logins_need(cli: &Cli, identity_port: u16) {
         ~ cluster a
             - labels.cost: 0123
         - policy readers
-            # ends in a (1 in all, 1 without an agent)
         - maintenance move
         - maintenance weekly
         - role binding robot:viewer
@@ -285,6 +284,9 @@ fn pruning_keeps_what_logins_need(cli: &Cli, identity_port: u16) {
         ! role binding allClusterUsers is skipped: you would lose its roles
         ! role binding robot:ci is skipped: you would lose its roles
         ! client app is skipped: logins to this server use it
+        * Policy readers withdraws repoReader from group:a, group:b in 1 cluster: a (1 not managed)
+        * Maintenance move no longer covers 1 cluster: b
+        * Maintenance weekly no longer covers 3 clusters: a, b, localhost
         Plan: 0 to create, 1 to update, 7 to delete, 0 unchanged.
         All changes are applied.
     "#]]

@@ -7,6 +7,7 @@ mod conditions;
 mod convergence;
 mod enroll;
 mod locks;
+mod plans;
 mod policies;
 mod rotation;
 mod server;

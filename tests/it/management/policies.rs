@@ -62,6 +62,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         on:          cluster
         description: -
         grants in:   2 clusters: a, plain (1 not managed)
+        * Policy readers grants debugger, repoReader to group:data in 2 clusters: a, plain (1 not managed)
         $ fleet policy list
         no policies
         $ fleet policy set readers --principal group:data -l team=data --role repoReader,debugger --yes
@@ -72,6 +73,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         on:          cluster
         description: -
         grants in:   2 clusters: a, plain (1 not managed)
+        * Policy readers grants debugger, repoReader to group:data in 2 clusters: a, plain (1 not managed)
         policy readers is set
         $ fleet policy set readers --principal group:data -l team=data --role repoReader,debugger
         policy readers is unchanged
@@ -107,6 +109,8 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         description: -
         grants in:   1 cluster: b
         ends in:     2 clusters: a, plain (1 not managed)
+        * Policy readers grants projectViewer on project lab to group:data in 1 cluster: b
+        * Policy readers withdraws debugger, repoReader from group:data in 2 clusters: a, plain (1 not managed)
         policy readers is set
         $ fleet policy remove readers --yes
         plan: remove the policy readers
@@ -116,6 +120,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         on:          project lab
         description: -
         ends in:     1 cluster: b
+        * Policy readers withdraws projectViewer on project lab from group:data in 1 cluster: b
         policy readers is removed
         $ fleet policy confirm --yes
         no policies

@@ -36,8 +36,7 @@ export function managementScenarios(site, pictures) {
       await follow(page, button(page, 'Show the plan'));
       await follow(page, link(page, 'Edit again'));
       await follow(page, button(page, 'Show the plan'));
-      assert.match(await text(page), /The roles are granted in 2 clusters \(1 not managed\)/);
-      assert.match(await row(page, 'lab-2').innerText(), /No effect until it has an agent/);
+      assert.match(await text(page), /grants repoReader to .* in 2 clusters: lab-1, lab-2 \(1 not managed\)/);
       assert.equal(await policy('lab'), undefined);
       await follow(page, button(page, 'Save the policy'));
       const { principals, description } = await policy('lab');
@@ -65,19 +64,43 @@ export function managementScenarios(site, pictures) {
       await follow(page, link(page, 'Edit'));
       await fill(page, { roles: 'repoWriter' });
       await follow(page, button(page, 'Show the plan'));
-      assert.match(await text(page), /The roles change in 2 clusters.*repoReader → repoWriter/s);
+      assert.match(await text(page), /repoReader → repoWriter.*grants repoWriter.*withdraws repoReader/s);
       await manage('SetPolicy', { policy: { ...await policy('lab'), project: 'images' } });
       await follow(page, button(page, 'Save the policy'));
-      assert.match(await text(page), /has changed the policy meanwhile.*project images → cluster/s);
+      assert.match(await text(page), /have changed meanwhile.*project images → cluster/s);
       const form = { 'form-token': await page.locator('[name=form-token]').first().inputValue(), name: 'lab', scope: 'all', principals: 'group:a', roles: 'repoOwner' };
       assert.match(await (await page.request.post(`${site.url}/policies/edit`, { form })).text(), /A policy with this name exists/);
       await follow(page, link(page, 'Cancel'));
       await follow(page, link(page, 'Remove'));
-      assert.match(await text(page), /The roles end in 2 clusters/);
+      assert.match(await text(page), /withdraws repoReader on project images .* in 2 clusters/);
       assert.deepEqual((await policy('lab')).roles, ['repoReader']);
       await follow(page, button(page, 'Remove the policy'));
       assert.equal(await page.getByRole('status').innerText(), 'The policy lab is removed.');
       assert.equal(await policy('lab'), undefined);
+    }),
+
+    'console: a label and a maintenance take effect only after their effects were confirmed': () => visit(true, async (page) => {
+      const cluster = async () => (await site.call('muster.v1.Fleet/Describe', { id: 'moved' })).cluster;
+      await site.addIncident('moved');
+      await manage('SetPolicy', { policy: { name: 'students', selector: 'team=campus', principals: ['group:students'], roles: ['clusterAdmin'] } });
+      await page.goto(`${site.url}/cluster/edit?id=moved`);
+      await fill(page, { labels: 'team=campus' });
+      await follow(page, button(page, 'Save'));
+      assert.match(await text(page), /Policy students grants clusterAdmin to group:students in 1 cluster: moved/);
+      assert.deepEqual(await check(page, '/cluster/edit, effects', pictures), []);
+      assert.deepEqual((await cluster()).labels, {});
+      await follow(page, button(page, 'Save'));
+      assert.deepEqual((await cluster()).labels, { team: 'campus' });
+
+      await page.goto(`${site.url}/maintenance/start`);
+      for (const [selector, effect] of [['team=typo', /covers no further cluster/], ['team=campus', /covers 1 cluster: moved.*incidents end/s]]) {
+        await fill(page, { name: 'patch', selector });
+        await follow(page, button(page, 'Start maintenance'));
+        assert.match(await text(page), effect);
+      }
+      assert.ok(!(await cluster()).maintenanceUntil);
+      await follow(page, button(page, 'Start maintenance'));
+      assert.ok((await cluster()).maintenanceUntil);
     }),
 
     'console: a lock needs a confirmation, and its page follows the clusters': () => visit(true, async (page) => {

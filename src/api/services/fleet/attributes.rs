@@ -3,25 +3,25 @@
 use muster_fleet::schedule::COMMAND_BYTES;
 use muster_log::{Label, SetClusterAttributes};
 use muster_proto::v1::{ClusterFilter, SetAttributesRequest};
-use muster_replica::status::{id_without_spaces, partly_done};
-use muster_replica::{Call, CallError};
+use muster_replica::Call;
+use muster_replica::status::{id_without_spaces, partly_done, required};
 use muster_server::context::ServerContext;
 use muster_state::level::Feature;
-use muster_state::monitoring::attributes::{AttributeChange, Attributes};
+use muster_state::monitoring::attributes::Attributes;
 use muster_state::{LogTime, State, limits};
 use prost_types::{Duration, Timestamp};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::query::Query;
 use super::require_incidents;
-use crate::search::Search;
+use crate::dry_run::DryRun;
 use crate::times::check_time;
 
 /// IDs in a response.
 pub(super) const SHOWN_MAX: usize = 100;
 
 /// The command without the IDs of the clusters.
-pub(super) fn command(
+fn command(
     request: &SetAttributesRequest,
     state: &State,
     now: LogTime,
@@ -101,60 +101,94 @@ fn label(key: &str, value: &str) -> Label {
     Label { key: key.to_owned(), value: value.to_owned() }
 }
 
-/// The IDs of all clusters that match, if the command can be applied to each of them.
-pub(super) fn select(
-    search: &Search,
-    state: &State,
-    now: LogTime,
-    query: &Query,
-    command: &SetClusterAttributes,
-) -> Result<Vec<String>, Status> {
-    let change = AttributeChange::new(command).map_err(CallError::Rejected)?;
-    let clusters = search.scan(query.candidates(state));
-    let matching = clusters.filter(|(id, cluster)| query.matches(id, cluster, now));
+/// A change of attributes, which takes several log entries for many clusters.
+pub(crate) struct Change {
+    /// Without IDs.
+    pub(super) command: SetClusterAttributes,
+    pub(super) ids: Vec<String>,
+}
+
+pub(crate) fn rehearse(
+    run: &mut DryRun<'_>,
+    request: &SetAttributesRequest,
+) -> Result<Change, Status> {
+    let (state, now) = (&run.after, run.now);
+    let command = command(request, state, now)?;
+    let query = Query::new(request.filter.as_ref(), "")?;
+    if query.is_unrestricted() {
+        return Err(required("SetAttributesRequest", "filter"));
+    }
     let ends_maintenance = command.maintenance_until_us.is_some_and(|until| until <= now.0);
     let has_only_windows =
-        |it: &Attributes| it.maintenance_until <= now && !it.maintenance_windows.is_empty();
-    let checked = matching.map(|(id, cluster)| match change.apply_to(cluster, state.fleet()) {
-        Ok(_)
-            if ends_maintenance && cluster.attributes.as_deref().is_some_and(has_only_windows) =>
-        {
-            Err(Status::invalid_argument(format!(
+        |own: &Attributes| own.maintenance_until <= now && !own.maintenance_windows.is_empty();
+    let mut ids = Vec::new();
+    for (id, cluster) in run.search.scan(query.candidates(state)) {
+        if !query.matches(id, cluster, now) {
+            continue;
+        }
+        if ends_maintenance && cluster.attributes.as_deref().is_some_and(has_only_windows) {
+            return Err(Status::invalid_argument(format!(
                 "the cluster with {} has only a planned maintenance, which must be ended by its \
                  name, nothing was changed",
                 id_without_spaces(id)
-            )))
+            )));
         }
-        Ok(_) => Ok(id.to_owned()),
-        Err(rejection) => {
-            let status = Status::from(CallError::Rejected(rejection));
-            let (problem, id) = (status.message(), id_without_spaces(id));
-            let text = format!("{problem} for the cluster with {id}, nothing was changed");
-            Err(Status::new(status.code(), text))
-        }
-    });
-    checked.collect()
+        ids.push(id.to_owned());
+    }
+    let change = Change { command, ids };
+    change.rehearse(run)?;
+    Ok(change)
 }
 
-/// Applies the command to all clusters, in several log entries if there are many.
-pub(super) async fn apply(
-    server: &'static ServerContext,
-    call: &Call,
-    command: &SetClusterAttributes,
-    ids: &[String],
-) -> Result<(), Status> {
-    let longest = ids.iter().map(String::len).max().unwrap_or(0).max(1);
-    let mut changed = 0;
-    for clusters in ids.chunks((COMMAND_BYTES / longest).clamp(1, limits::CLUSTERS_PER_COMMAND_MAX))
-    {
-        // Repeating the entries after the first changes nothing.
-        let call = if changed == 0 { call.clone() } else { call.without_request_id() };
-        let command = SetClusterAttributes { clusters: clusters.to_vec(), ..command.clone() };
-        let executed = server.monitor.send(call, command).await;
-        executed.map_err(|error| partial_failure(error.into(), changed, ids.len()))?;
-        changed += clusters.len();
+impl Change {
+    fn for_clusters(&self, ids: &[String]) -> SetClusterAttributes {
+        SetClusterAttributes { clusters: ids.to_vec(), ..self.command.clone() }
     }
-    Ok(())
+
+    /// The IDs of each log entry.
+    fn entries(&self) -> impl Iterator<Item = &[String]> {
+        let longest = self.ids.iter().map(String::len).max().unwrap_or(0).max(1);
+        self.ids.chunks((COMMAND_BYTES / longest).clamp(1, limits::CLUSTERS_PER_COMMAND_MAX))
+    }
+
+    /// The error names the cluster, unless the change is invalid for any.
+    pub(super) fn rehearse(&self, run: &mut DryRun<'_>) -> Result<(), Status> {
+        run.execute(self.command.clone())?;
+        for ids in run.search.scan(self.entries()) {
+            let Err(status) = run.execute(self.for_clusters(ids)) else { continue };
+            for id in ids {
+                run.execute(self.for_clusters(std::slice::from_ref(id)))
+                    .map_err(|status| naming(&status, id))?;
+            }
+            return Err(status);
+        }
+        Ok(())
+    }
+
+    pub(super) async fn apply(
+        &self,
+        server: &'static ServerContext,
+        call: &Call,
+    ) -> Result<(), Status> {
+        let mut changed = 0;
+        for ids in self.entries() {
+            // Repeating the entries after the first changes nothing.
+            let call = if changed == 0 { call.clone() } else { call.without_request_id() };
+            let executed = server.monitor.send(call, self.for_clusters(ids)).await;
+            executed.map_err(|error| partial_failure(error.into(), changed, self.ids.len()))?;
+            changed += ids.len();
+        }
+        Ok(())
+    }
+}
+
+fn naming(status: &Status, id: &str) -> Status {
+    // Clients match the whole text of a denial.
+    if status.code() == Code::PermissionDenied {
+        return status.clone();
+    }
+    let (problem, id) = (status.message(), id_without_spaces(id));
+    Status::new(status.code(), format!("{problem} for the cluster with {id}, nothing was changed"))
 }
 
 /// The error of a log entry, after earlier ones have changed some of the clusters.
@@ -188,8 +222,6 @@ pub(super) fn log_time(field: &str, time: Option<&Timestamp>) -> Result<Option<L
 
 #[cfg(test)]
 mod tests {
-    use tonic::Code;
-
     use super::*;
 
     #[test]

@@ -15,12 +15,13 @@ use muster_replica::status::required;
 use muster_replica::{Call, CallError};
 use muster_state::level::Feature;
 use muster_state::monitoring::attributes::{Attributes, invalid};
-use muster_state::monitoring::maintenance::{check_window, is_extended};
+use muster_state::monitoring::maintenance::is_extended;
 use muster_state::{LogTime, State};
 use tonic::Status;
 
-use super::attributes::{self, log_time, milliseconds};
-use super::{FleetService, require_incidents, time};
+use super::attributes::{Change, log_time, milliseconds};
+use super::{FleetService, require_incidents};
+use crate::dry_run::DryRun;
 use crate::search::Search;
 
 /// Single clusters in a summary.
@@ -36,29 +37,32 @@ pub(super) async fn start(
     request: StartMaintenanceRequest,
 ) -> Result<StartMaintenanceResponse, Status> {
     let (server, is_dry_run) = (service.server, request.dry_run);
-    let now = time(&state, server.now());
-    let prepare = move |search: &Search| {
-        let (window, response) = plan(search, &state, now, request)?;
-        let replaced = single_clusters_named(search, &state, now, &window.name);
-        Ok::<_, Status>((window, response, replaced))
+    let rehearse = move |run: &mut DryRun<'_>| {
+        let mut start = rehearse_start(run, request)?;
+        start.response.effects = is_dry_run.then(|| run.effects());
+        Ok(start)
     };
-    let (window, response, replaced) = service.admission.search(call, prepare).await??;
+    let start = service.admission.dry_run(call, &state, rehearse).await?;
     if is_dry_run {
         call.origin.set_plain_read();
     } else {
-        server.monitor.send(call.clone(), log::StartMaintenance { window: Some(window) }).await?;
-        end_single_clusters(service, &call.without_request_id(), &replaced).await?;
+        server.monitor.send(call.clone(), start.command).await?;
+        start.replaced.apply(server, &call.without_request_id()).await?;
     }
-    Ok(response)
+    Ok(start.response)
 }
 
-/// Checks a request, and returns the window for its command and the response.
-fn plan(
-    search: &Search,
-    state: &State,
-    now: LogTime,
+pub(crate) struct Start {
+    command: log::StartMaintenance,
+    replaced: Change,
+    response: StartMaintenanceResponse,
+}
+
+pub(crate) fn rehearse_start(
+    run: &mut DryRun<'_>,
     request: StartMaintenanceRequest,
-) -> Result<(log::MaintenanceWindow, StartMaintenanceResponse), Status> {
+) -> Result<Start, Status> {
+    let (state, now) = (&run.after, run.now);
     let window = requested_window(request, now)?;
     if is_extended(&window) {
         require_incidents(state, "a maintenance with a later start, a schedule or IDs")?;
@@ -69,27 +73,27 @@ fn plan(
             "a maintenance with a schedule has it; use another name, or delete that first";
         return Err(CallError::Rejected(invalid("name", problem)).into());
     }
-    let selector = check_window(&window, state, now).map_err(CallError::Rejected)?;
-    let clusters = if window.clusters.is_empty() {
-        search.scan(state.fleet().iter()).filter(|(_, it)| it.matches(&selector)).count()
-    } else {
-        window.clusters.len()
-    };
-    let stored = log::MaintenanceWindow {
-        start_us: window.start_us.max(now.0),
-        is_waiting: window.start_us > now.0,
-        ..window.clone()
-    };
-    let starts = successors(upcoming_start(&stored, now), |last| {
+    let replaced = end_of_single_clusters(run, &window.name);
+    let command = log::StartMaintenance { window: Some(window.clone()) };
+    run.execute(command.clone())?;
+    replaced.rehearse(run)?;
+
+    let parsed = run.after.fleet().monitoring().maintenance().get(&window.name);
+    let parsed = parsed.ok_or_else(|| Status::internal("the maintenance was not stored"))?;
+    let all = run.search.scan(run.after.fleet().iter());
+    let clusters = all.filter(|(id, cluster)| parsed.selects(id, cluster)).count();
+    let stored = &parsed.window;
+    let starts = successors(upcoming_start(stored, now), |last| {
         next_start(&log::MaintenanceWindow { start_us: last.0, ..stored.clone() }, now)
     });
     let zone: Zone = stored.time_zone.parse().unwrap_or_default();
     let response = StartMaintenanceResponse {
         next_starts_local: starts.take(NEXT_STARTS).filter_map(|it| zone.format(it)).collect(),
         clusters: u64::try_from(clusters).unwrap_or(u64::MAX),
-        window: Some(window_message(&stored, now)),
+        window: Some(window_message(stored, now)),
+        effects: None,
     };
-    Ok((window, response))
+    Ok(Start { command, replaced, response })
 }
 
 fn requested_window(
@@ -134,37 +138,49 @@ pub(super) async fn end(
     state: State,
     request: EndMaintenanceRequest,
 ) -> Result<EndMaintenanceResponse, Status> {
-    let (server, name) = (service.server, request.name);
-    let window = state.fleet().monitoring().maintenance().get(&name);
-    let has_schedule = window.is_some_and(|it| !it.window.schedule.is_empty());
-    let deletes_schedule = request.delete_schedule && state.has(Feature::Incidents);
-    let recurs = has_schedule && !deletes_schedule;
-    let can_end = window.is_some_and(|it| !(recurs && it.window.is_waiting));
-    let (now, wanted) = (time(&state, server.now()), name.clone());
-    let select = move |search: &Search| single_clusters_named(search, &state, now, &wanted);
-    let ids = service.admission.search(call, select).await?;
+    let end = service.admission.dry_run(call, &state, |run| Ok(End::new(run, request))).await?;
     let mut call = call.clone();
-    if can_end || ids.is_empty() {
-        server.monitor.send(call.clone(), log::EndMaintenance { name, deletes_schedule }).await?;
+    if let Some(command) = end.command {
+        service.server.monitor.send(call.clone(), command).await?;
         call = call.without_request_id();
     }
-    end_single_clusters(service, &call, &ids).await?;
-    Ok(EndMaintenanceResponse { recurs })
+    end.single_clusters.apply(service.server, &call).await?;
+    Ok(EndMaintenanceResponse { recurs: end.recurs })
 }
 
-async fn end_single_clusters(
-    service: &FleetService,
-    call: &Call,
-    ids: &[String],
-) -> Result<(), Status> {
-    let command = log::SetClusterAttributes { maintenance_until_us: Some(0), ..<_>::default() };
-    attributes::apply(service.server, call, &command, ids).await
+pub(crate) struct End {
+    command: Option<log::EndMaintenance>,
+    single_clusters: Change,
+    recurs: bool,
 }
 
-fn single_clusters_named(search: &Search, state: &State, now: LogTime, name: &str) -> Vec<String> {
-    let all = single_clusters(search, state, now);
-    let named = all.filter(|(_, it)| !name.is_empty() && it.maintenance_name == name);
-    named.map(|(id, _)| id.to_owned()).collect()
+impl End {
+    pub(crate) fn new(run: &DryRun<'_>, request: EndMaintenanceRequest) -> End {
+        let name = request.name;
+        let window =
+            run.after.fleet().monitoring().maintenance().get(&name).map(|parsed| &parsed.window);
+        let deletes_schedule = request.delete_schedule && run.after.has(Feature::Incidents);
+        let recurs = window.is_some_and(|window| !window.schedule.is_empty()) && !deletes_schedule;
+        let can_end = window.is_some_and(|window| !(recurs && window.is_waiting));
+        let single_clusters = end_of_single_clusters(run, &name);
+        let command = (can_end || single_clusters.ids.is_empty())
+            .then_some(log::EndMaintenance { name, deletes_schedule });
+        End { command, single_clusters, recurs }
+    }
+
+    pub(crate) fn rehearse(self, run: &mut DryRun<'_>) -> Result<(), Status> {
+        self.command.map_or(Ok(()), |command| run.execute(command))?;
+        self.single_clusters.rehearse(run)
+    }
+}
+
+fn end_of_single_clusters(run: &DryRun<'_>, name: &str) -> Change {
+    let all = single_clusters(run.search, &run.after, run.now);
+    let named = all.filter(|(_, own)| !name.is_empty() && own.maintenance_name == name);
+    Change {
+        command: log::SetClusterAttributes { maintenance_until_us: Some(0), ..<_>::default() },
+        ids: named.map(|(id, _)| id.to_owned()).collect(),
+    }
 }
 
 /// The clusters that are in a maintenance of their own, which no window has started.

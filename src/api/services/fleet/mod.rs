@@ -1,10 +1,10 @@
 //! `muster.v1.Fleet`: the registered clusters, their health, attributes and events.
 
-mod attributes;
+pub(super) mod attributes;
 mod availability;
 mod cluster;
 mod events;
-mod maintenance;
+pub(super) mod maintenance;
 mod query;
 mod report;
 mod version;
@@ -29,6 +29,7 @@ use tonic::{Request, Response, Status};
 use self::events::EventFilter;
 pub(crate) use self::events::event_message;
 pub(crate) use self::query::Query;
+use crate::dry_run::DryRun;
 use crate::middleware::admission::RequestAdmission;
 use crate::stream::{ResponseStream, StreamAdmission};
 
@@ -122,25 +123,24 @@ impl fleet_server::Fleet for FleetService {
         let (_permit, call) = self.admission.admit(&request)?;
         let state = self.monitored_state(&call).await?;
         let request = request.into_inner();
-        let now = time(&state, self.server.now());
-        let command = attributes::command(&request, &state, now)?;
-        let query = Query::new(request.filter.as_ref(), "")?;
-        if query.is_unrestricted() {
-            return Err(required("SetAttributesRequest", "filter"));
-        }
-        let change = command.clone();
-        let select = move |search: &_| attributes::select(search, &state, now, &query, &change);
-        let ids = self.admission.search(&call, select).await??;
-        if request.dry_run {
+        let is_dry_run = request.dry_run;
+        let rehearse = move |run: &mut DryRun<'_>| {
+            let change = attributes::rehearse(run, &request)?;
+            let response = SetAttributesResponse {
+                changed: u64::try_from(change.ids.len()).unwrap_or(u64::MAX),
+                ids: change.ids.iter().take(attributes::SHOWN_MAX).cloned().collect(),
+                time: run.now.to_proto(),
+                effects: is_dry_run.then(|| run.effects_on(change.ids.iter().map(String::as_str))),
+            };
+            Ok((change, response))
+        };
+        let (change, response) = self.admission.dry_run(&call, &state, rehearse).await?;
+        if is_dry_run {
             call.origin.set_plain_read();
         } else {
-            attributes::apply(self.server, &call, &command, &ids).await?;
+            change.apply(self.server, &call).await?;
         }
-        Ok(Response::new(SetAttributesResponse {
-            changed: u64::try_from(ids.len()).unwrap_or(u64::MAX),
-            ids: ids.into_iter().take(attributes::SHOWN_MAX).collect(),
-            time: now.to_proto(),
-        }))
+        Ok(Response::new(response))
     }
 
     async fn start_maintenance(

@@ -28,6 +28,7 @@ use muster_state::{LogTime, State, limits, secret};
 use tonic::Status;
 
 use super::{ManagementService, View};
+use crate::dry_run::DryRun;
 
 const TOKEN_LIFETIME: Duration = Duration::from_hours(1);
 
@@ -62,12 +63,12 @@ pub(super) async fn enroll(
         clients: clients.collect::<Result<_, _>>()?,
         enrollment_token_digest: token.unwrap_or_default(),
     };
-    let (caller, planned) = (call.clone(), command.clone());
-    let plan = move |view: &View<'_>| {
-        let after = view.preview(&caller, Kind::EnrollCluster(planned.clone()))?;
-        Ok(plan(&planned, view.state, &after))
+    let planned = command.clone();
+    let plan = move |run: &mut DryRun<'_>| {
+        run.execute(planned.clone())?;
+        Ok(plan(&planned, run.before, &run.after))
     };
-    let response = service.search(&call, state, plan).await?;
+    let response = service.admission.dry_run(&call, &state, plan).await?;
     if is_dry_run {
         call.origin.set_plain_read();
     } else {
@@ -171,7 +172,7 @@ fn digest(token: &str) -> Bytes {
 pub(super) async fn create_token(
     service: &ManagementService,
     call: Call,
-    _: State,
+    state: State,
     request: CreateEnrollmentTokenRequest,
 ) -> Result<CreateEnrollmentTokenResponse, Status> {
     // The state rejects a lifetime of 0.
@@ -186,8 +187,10 @@ pub(super) async fn create_token(
         ..log::EnrollmentToken::default()
     };
     let command = CreateEnrollmentToken { token: Some(token.clone()), seconds: lifetime.as_secs() };
-    // A repeated request has another token, so it cannot get the first response.
-    service.server.management.send(call.without_request_id(), command).await?;
+    // The previous release would take a repetition, which has another token, for another request.
+    let call =
+        if state.has(Feature::RepeatedTokenRequests) { call } else { call.without_request_id() };
+    service.server.management.send(call, command).await?;
     let state = service.server.reader.local();
     let stored = state.management().enrollment_tokens().find(&token.digest, LogTime::NEVER);
     Ok(CreateEnrollmentTokenResponse {

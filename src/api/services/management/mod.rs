@@ -5,23 +5,23 @@ mod agent;
 mod clusters;
 mod enrollment;
 mod locks;
+mod plan;
 mod policies;
 
 use muster_base::net::metadata::WARNINGS;
-use muster_log::{Command, command, reply};
 use muster_proto::v1::{
     ConfirmPoliciesRequest, ConfirmPoliciesResponse, CreateEnrollmentTokenRequest,
     CreateEnrollmentTokenResponse, DescribeLockRequest, DescribeLockResponse, EnrollRequest,
     EnrollResponse, GetAccessRequest, GetAccessResponse, GetLicenseDeliveryRequest,
     GetLicenseDeliveryResponse, ListEnrollmentTokensRequest, ListEnrollmentTokensResponse,
     ListLocksRequest, ListLocksResponse, ListPoliciesRequest, ListPoliciesResponse,
-    LockUserRequest, LockUserResponse, PolicyPlan, RemovePolicyRequest,
+    LockUserRequest, LockUserResponse, PlanRequest, PlanResponse, PolicyPlan, RemovePolicyRequest,
     RevokeEnrollmentTokenRequest, RevokeEnrollmentTokenResponse, RotateSecretsRequest,
     RotateSecretsResponse, SetPolicyRequest, UnlockUserRequest, UnlockUserResponse,
     management_server,
 };
 use muster_replica::staleness::response_with_age;
-use muster_replica::{Call, CallError, StateRead};
+use muster_replica::{Call, StateRead};
 use muster_server::context::ServerContext;
 use muster_state::level::Feature;
 use muster_state::{LogTime, State};
@@ -86,6 +86,7 @@ methods! {
         revoke_enrollment_token(RevokeEnrollmentTokenRequest) -> RevokeEnrollmentTokenResponse: enrollment::revoke_token;
         set_policy(SetPolicyRequest) -> PolicyPlan: policies::set, policies::warnings;
         remove_policy(RemovePolicyRequest) -> PolicyPlan: policies::remove;
+        plan(PlanRequest) -> PlanResponse: plan::plan;
         confirm_policies(ConfirmPoliciesRequest) -> ConfirmPoliciesResponse: policies::confirm;
         lock_user(LockUserRequest) -> LockUserResponse: locks::lock;
         unlock_user(UnlockUserRequest) -> UnlockUserResponse: locks::unlock;
@@ -122,20 +123,6 @@ impl ManagementService {
         let now = state.time().max(self.server.now());
         let work = move |search: &Search| work(&View { search, state: &state, now });
         Box::pin(self.admission.search(call, work)).await?
-    }
-}
-
-impl View<'_> {
-    /// The state as it would be after a command of this caller. So a plan has all checks of its change.
-    fn preview(&self, call: &Call, kind: command::Kind) -> Result<State, Status> {
-        let mut state = self.state.clone();
-        let command =
-            Command { caller: Some(call.caller.clone()), kind: Some(kind), ..Command::default() };
-        let reply = state.apply(&command, self.state.index().saturating_add(1), self.now);
-        if let Some(reply::Kind::Rejected(rejection)) = reply.kind {
-            return Err(CallError::Rejected(rejection).into());
-        }
-        Ok(state)
     }
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use muster_log as log;
-use muster_log::command::Kind;
 use muster_log::{ConfirmPolicies, RemoveAccessPolicy, SetAccessPolicy};
 use muster_proto::v1::{
     AccessPolicy, ClusterSample, ConfirmPoliciesRequest, ConfirmPoliciesResponse,
@@ -11,12 +10,13 @@ use muster_proto::v1::{
     SetPolicyRequest,
 };
 use muster_replica::status::required;
-use muster_replica::{Call, CallError};
+use muster_replica::{Call, CallError, Command};
 use muster_state::management::policies::{Policy, policy_unknown};
 use muster_state::{LogTime, State};
 use tonic::Status;
 
 use super::{ManagementService, View};
+use crate::dry_run::DryRun;
 
 pub(super) async fn set(
     service: &ManagementService,
@@ -24,18 +24,22 @@ pub(super) async fn set(
     state: State,
     request: SetPolicyRequest,
 ) -> Result<PolicyPlan, Status> {
-    let AccessPolicy { name, selector, principals, roles, project, description } =
-        request.policy.ok_or_else(|| required("SetPolicyRequest", "policy"))?;
-    let policy =
-        log::AccessPolicy { name: name.clone(), selector, principals, roles, project, description };
-    let command = SetAccessPolicy { policy: Some(policy) };
-    let plan = plan(service, &call, state, name, Kind::SetAccessPolicy(command.clone())).await?;
+    let name = request.policy.as_ref().map(|policy| policy.name.clone()).unwrap_or_default();
+    let command = command(request.policy)?;
+    let plan = plan(service, &call, state, name, command.clone()).await?;
     if request.dry_run {
         call.origin.set_plain_read();
     } else {
         service.server.management.send(call, command).await?;
     }
     Ok(plan)
+}
+
+pub(super) fn command(policy: Option<AccessPolicy>) -> Result<SetAccessPolicy, Status> {
+    let AccessPolicy { name, selector, principals, roles, project, description } =
+        policy.ok_or_else(|| required("SetPolicyRequest", "policy"))?;
+    let policy = log::AccessPolicy { name, selector, principals, roles, project, description };
+    Ok(SetAccessPolicy { policy: Some(policy) })
 }
 
 /// The users of a policy who get no roles, because they log in with another spelling.
@@ -63,8 +67,7 @@ pub(super) async fn remove(
         service.server.management.send(call, command).await?;
         return Ok(PolicyPlan { changed: true, ..PolicyPlan::default() });
     }
-    let kind = Kind::RemoveAccessPolicy(command.clone());
-    let plan = plan(service, &call, state, request.name, kind).await?;
+    let plan = plan(service, &call, state, request.name, command.clone()).await?;
     if request.dry_run {
         call.origin.set_plain_read();
     } else {
@@ -89,13 +92,13 @@ async fn plan(
     call: &Call,
     state: State,
     name: String,
-    command: Kind,
+    command: impl Command + Send + 'static,
 ) -> Result<PolicyPlan, Status> {
-    let caller = call.clone();
-    let compare = move |view: &View<'_>| {
-        let after = view.preview(&caller, command)?;
+    let compare = move |run: &mut DryRun<'_>| {
+        run.execute(command)?;
+        let view = View { search: run.search, state: run.before, now: run.now };
         let old = view.state.management().policies().get(&name);
-        let new = after.management().policies().get(&name);
+        let new = run.after.management().policies().get(&name);
         let grants_differ = old.map(Policy::for_agents) != new.map(Policy::for_agents);
         let [mut added, mut removed, mut updated]: [ClusterSample; 3] = Default::default();
         for (id, cluster) in view.members() {
@@ -114,9 +117,10 @@ async fn plan(
             added: Some(added),
             removed: Some(removed),
             updated: Some(updated),
+            effects: Some(run.effects()),
         })
     };
-    service.search(call, state, compare).await
+    service.admission.dry_run(call, &state, compare).await
 }
 
 pub(super) fn list(

@@ -19,12 +19,13 @@ use muster_replica::{CallError, StateRead, receiver_url};
 use muster_server::context::ServerContext;
 use muster_state::level::Feature;
 use muster_state::notifications::{
-    audited_resource, bit_of, has_new_destination, needs_incidents, preview, queue_len, urls_of,
+    audited_resource, bit_of, has_new_destination, needs_incidents, queue_len, urls_of,
 };
 use muster_state::{LogTime, State};
 use tonic::{Request, Response, Status};
 
 use super::fleet::{event_message, require_monitoring};
+use crate::dry_run::DryRun;
 use crate::middleware::admission::RequestAdmission;
 
 #[derive(Clone)]
@@ -76,15 +77,19 @@ impl notification_server::Notification for NotificationService {
         let name = command.settings.as_ref().map_or("", |it| it.name.as_str());
         // The response confirms a guessed secret, so the audit log has every call.
         call.origin.set_action(audited_resource(name, &state));
-        let new = preview(&command, &state).map_err(CallError::Rejected)?;
+        let planned = command.clone();
+        let rehearse =
+            |run: &mut DryRun<'_>| run.execute(planned).map(|()| run.after.receivers().clone());
+        let receivers = self.admission.dry_run(&call, &state, rehearse).await?;
+        let new = receivers.require(name).map_err(CallError::Rejected)?;
         let old = state.receivers().get(name).cloned().unwrap_or_default();
         let secrets = [
-            ("urls", urls_of(&new) != urls_of(&old)),
+            ("urls", urls_of(new) != urls_of(&old)),
             ("credentials", new.credentials_sealed != old.credentials_sealed),
             ("secret", new.secret_sealed != old.secret_sealed),
         ];
         let changed = secrets.into_iter().filter(|(_, differs)| *differs);
-        let urls = receiver_url::masked(&new, key);
+        let urls = receiver_url::masked(new, key);
         Ok(Response::new(CheckReceiverResponse {
             receiver: new.settings.as_ref().map(|it| settings::to_message(it, urls)),
             changed_secrets: changed.map(|(name, _)| name.to_owned()).collect(),

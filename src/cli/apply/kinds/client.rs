@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use muster_base::secrets::entropy;
 use muster_identity::client_settings;
 use muster_log as log;
 use muster_pachyderm::identity_v2::{DeleteOidcClientRequest, ListOidcClientsRequest, OidcClient};
@@ -136,6 +137,12 @@ impl Kind for Client {
                 return Err(Problem::new(field, text));
             }
         }
+        // The server still has the secret from before the client became public.
+        if old_settings.public && !self.public {
+            let mut renewed = old_client.clone();
+            renewed.secret = self.given_secret(&target)?.unwrap_or_else(entropy::client_secret);
+            change.requests.push(Request::UpdateClient(renewed));
+        }
         if settings != *old_settings {
             let fields = SETTINGS.map(str::to_owned).to_vec();
             let request = ConfigureClientRequest { id, settings: Some(settings), fields };
@@ -162,18 +169,20 @@ impl Kind for Client {
 }
 
 impl Client {
+    fn given_secret(&self, target: &Target<'_, Stored>) -> Result<Option<String>, Problem> {
+        match &self.secret {
+            None => Ok(None),
+            Some(_) if self.public => Err(Problem::new("secret", "a public client has none")),
+            Some(Secret::Stored) if target.stored.is_none() => {
+                Err(Problem::new("secret", NOT_STORED))
+            }
+            Some(secret) => secret.read("secret", target.directory),
+        }
+    }
+
     /// Checked with the server's rules. The secret is empty unless it is a new one.
     fn messages(&self, target: &Target<'_, Stored>) -> Result<Stored, Problem> {
-        let secret = match &self.secret {
-            None => None,
-            Some(_) if self.public => {
-                return Err(Problem::new("secret", "a public client has none"));
-            }
-            Some(Secret::Stored) if target.stored.is_none() => {
-                return Err(Problem::new("secret", NOT_STORED));
-            }
-            Some(secret) => secret.read("secret", target.directory)?,
-        };
+        let secret = self.given_secret(target)?;
         let secret = secret.filter(|new| target.stored.is_none_or(|(old, _)| old.secret != *new));
         let client = OidcClient {
             id: target.name.to_owned(),

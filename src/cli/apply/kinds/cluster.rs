@@ -3,13 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_log::{AgentReport, Label};
-use muster_proto::v1::{
-    ClusterFilter, FleetCluster, IntervalSource, ListRequest, SetAttributesRequest,
-};
+use muster_proto::v1::{FleetCluster, IntervalSource, ListRequest, SetAttributesRequest};
 use muster_state::limits;
 use muster_state::monitoring::attributes::check_report;
 use muster_state::monitoring::evaluation::PRODUCTION;
-use prost::Message as _;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
@@ -103,13 +100,6 @@ impl Kind for Cluster {
         removed.try_for_each(|(key, _)| check_label(key, ""))?;
         let request = new.request(&old);
         request.set_labels.iter().try_for_each(|(key, value)| check_label(key, value))?;
-        if new != old && !context.checked_attributes.borrow().contains(&request.encode_to_vec()) {
-            let filter = ClusterFilter { ids: vec![stored.id.clone()], ..ClusterFilter::default() };
-            let check =
-                SetAttributesRequest { filter: Some(filter), dry_run: true, ..request.clone() };
-            context.server.call(context.server.fleet().set_attributes(check)).await?;
-            context.checked_attributes.borrow_mut().insert(request.encode_to_vec());
-        }
         let tier = request.tier.as_deref().unwrap_or_default();
         let is_misspelled = tier != PRODUCTION && tier.eq_ignore_ascii_case(PRODUCTION);
         let mut change = Change::new(Request::SetAttributes(request)).compare(Some(&old), &new);

@@ -1,6 +1,5 @@
 //! What plans need to know besides their own entry. Each fact is requested at most once.
 
-use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_pachyderm::auth_v2::{
@@ -18,8 +17,6 @@ pub(in crate::apply) struct Context<'a> {
     pub(in crate::apply) server: &'a Server,
     pub(in crate::apply) prunes: bool,
     document: &'a Document,
-    /// The encoded changes of attributes that the server has accepted for another cluster.
-    pub(super) checked_attributes: RefCell<BTreeSet<Vec<u8>>>,
     caller: OnceCell<Caller>,
     login: OnceCell<OidcConfig>,
     cluster_clients: OnceCell<BTreeMap<String, String>>,
@@ -40,7 +37,7 @@ impl<'a> Context<'a> {
             server,
             prunes,
             document,
-            checked_attributes: RefCell::default(),
+
             caller: OnceCell::new(),
             login: OnceCell::new(),
             cluster_clients: OnceCell::new(),

@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use muster_proto::v1::{
-    AccessPolicy, ListPoliciesRequest, PolicyPlan, RemovePolicyRequest, SetPolicyRequest,
-};
+use muster_proto::v1::{AccessPolicy, ListPoliciesRequest, RemovePolicyRequest, SetPolicyRequest};
 use muster_state::limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -15,9 +13,6 @@ use crate::apply::plan::{Change, Outcome};
 use crate::apply::problem::Problem;
 use crate::apply::request::Request;
 use crate::client::connect::Server;
-
-/// IDs of the affected clusters in a plan.
-const SHOWN_MAX: usize = 10;
 
 /// Roles that agents keep in force in the selected clusters.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
@@ -64,35 +59,18 @@ impl Kind for Policy {
         let policy = Some(AccessPolicy { name, selector, principals, roles, project, description });
         let check = SetPolicyRequest { policy: policy.clone(), dry_run: true };
         let plan = context.server.call(context.server.management().set_policy(check)).await?;
-        let (notes, old) = (notes(&plan), target.stored.map(Policy::exported));
+        let old = target.stored.map(Policy::exported);
         let change = Change::new(Request::SetPolicy(SetPolicyRequest { policy, dry_run: false }))
             .compare(old.as_ref(), &Policy::exported(&plan.current.unwrap_or_default()));
-        Ok(Outcome::Change(Change { notes, ..change }))
+        Ok(Outcome::Change(change))
     }
 
     async fn prune(
-        context: &Context<'_>,
+        _: &Context<'_>,
         name: &str,
         _: &AccessPolicy,
     ) -> Result<Option<Outcome>, Status> {
-        let request = |dry_run| RemovePolicyRequest { name: name.to_owned(), dry_run };
-        let server = context.server;
-        let plan = server.call(server.management().remove_policy(request(true))).await?;
-        let change = Change::new(Request::RemovePolicy(request(false)));
-        Ok(Some(Outcome::Change(Change { notes: notes(&plan), ..change })))
+        let request = RemovePolicyRequest { name: name.to_owned(), dry_run: false };
+        Ok(Some(Outcome::Change(Change::new(Request::RemovePolicy(request)))))
     }
-}
-
-/// The affected clusters, by the labels that they have before the other changes.
-fn notes(plan: &PolicyPlan) -> Vec<String> {
-    let all = [("starts", &plan.added), ("changes", &plan.updated), ("ends", &plan.removed)];
-    let notes = all.into_iter().filter_map(|(verb, sample)| {
-        let sample = sample.as_ref().filter(|it| it.total > 0)?;
-        let ids: Vec<&str> =
-            sample.clusters.iter().take(SHOWN_MAX).map(|it| it.id.as_str()).collect();
-        let more = if sample.clusters.len() > SHOWN_MAX { ", ..." } else { "" };
-        let (total, ids, unmanaged) = (sample.total, ids.join(", "), sample.unmanaged);
-        Some(format!("{verb} in {ids}{more} ({total} in all, {unmanaged} without an agent)"))
-    });
-    notes.collect()
 }

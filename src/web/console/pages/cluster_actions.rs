@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use muster_pachyderm::license_v2::DeleteClusterRequest;
 use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
+use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{ClusterFilter, SetAttributesRequest};
+use muster_views::fleet::{REPORTED, labels};
 use tonic::Status;
 
 use super::cluster::{describe, is_own};
@@ -22,89 +24,90 @@ const MUTE_DURATIONS: [(&str, &str); 5] = [
     ("never", "Until it is unmuted"),
 ];
 
+const EDIT_EFFECT: &str = "Access policies, maintenance and receivers select clusters by these \
+    attributes. If roles or alerts would change, you see that first.";
+const MUTE_EFFECT: &str = "Open incidents of the cluster end, and its problems open no new ones, \
+    so no receiver hears of its loss. Its events are still recorded.";
+
 pub(in crate::console) async fn edit(visit: &Visit) -> Outcome {
     let cluster = describe(visit).await?.cluster.unwrap_or_default();
-    let id = &cluster.id;
-    let lines: Vec<String> =
-        cluster.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
-    let or = |value: &str, placeholder: &str| {
-        if value.is_empty() { placeholder } else { value }.to_owned()
-    };
+    let (id, own, mut reported) = (&cluster.id, labels(&cluster, false), labels(&cluster, true));
+    let region = if cluster.region_reported { "" } else { &cluster.region };
+    reported.extend(cluster.region_reported.then(|| format!("region={}", cluster.region)));
     let command = muster("fleet set")
-        .flag("--region", &or(&cluster.region, "REGION"))
-        .flag("--tier", &or(&cluster.tier, "TIER"));
+        .flag("--region", if region.is_empty() { "REGION" } else { region })
+        .flag("--tier", if cluster.tier.is_empty() { "TIER" } else { &cluster.tier });
     let tier_hint = "The loss of a cluster of the tier production is critical.";
     let labels =
-        Field::new("labels", "Labels", &lines.join("\n")).hint("One key=value in each line.");
-    Form::new(visit, &format!("Edit {id}"), command.argument(id), &cluster_url(id))
-        .effect("Filters, maintenance and receivers select clusters by these attributes.")
-        .field(Field::new("region", "Region", &cluster.region))
+        Field::new("labels", "Labels", &own.join("\n")).hint("One key=value in each line.");
+    let mut form = Form::new(visit, &format!("Edit {id}"), command.argument(id), &cluster_url(id))
+        .effect(EDIT_EFFECT)
+        .field(Field::new("region", "Region", region))
         .field(Field::new("tier", "Tier", &cluster.tier).hint(tier_hint))
         .field(labels.multiline())
-        .field(Field::hidden("shown-region", &cluster.region))
+        .field(Field::hidden("shown-region", region))
         .field(Field::hidden("shown-tier", &cluster.tier))
-        .field(Field::hidden("shown-labels", &lines.join(",")))
-        .run("Save", async {
-            // What the user has not changed stays as it is now: the agent or another user may set it.
-            let changed = |name: &str| {
-                let shown = visit.get(&format!("shown-{name}"));
-                Some(visit.get(name).trim()).filter(|new| *new != shown).map(str::to_owned)
-            };
-            let shown = parse_labels(visit.get("shown-labels"))?;
-            let mut labels = parse_labels(visit.get("labels"))?;
-            let remove_labels =
-                shown.keys().filter(|key| !labels.contains_key(*key)).cloned().collect();
-            labels.retain(|key, value| shown.get(key) != Some(&*value));
-            let request = SetAttributesRequest {
-                region: changed("region"),
-                tier: changed("tier"),
-                set_labels: labels,
-                remove_labels,
-                ..SetAttributesRequest::default()
-            };
-            if request == SetAttributesRequest::default() {
-                return Ok("Nothing was changed.".to_owned());
-            }
-            change(visit, request).await.map(|()| "The attributes are saved.".to_owned())
-        })
-        .await
+        .field(Field::hidden("shown-labels", &own.join(",")));
+    if !reported.is_empty() {
+        let reported = reported.join(", ");
+        form = form.effect(format!("Also {reported} ({REPORTED}). Enter one here to adopt it."));
+    }
+    let request = edited(visit);
+    if request.as_ref().is_ok_and(|request| *request == SetAttributesRequest::default()) {
+        return form.run("Save", async { Ok("Nothing was changed.".to_owned()) }).await;
+    }
+    change(visit, form, "Save", of_cluster(id, request), "The attributes are saved.").await
+}
+
+/// What the user has not changed stays as it is now: another user may have set it.
+fn edited(visit: &Visit) -> Result<SetAttributesRequest, Status> {
+    let changed = |name: &str| {
+        let shown = visit.get(&format!("shown-{name}"));
+        Some(visit.get(name).trim()).filter(|new| *new != shown).map(str::to_owned)
+    };
+    let shown = parse_labels(visit.get("shown-labels"))?;
+    let mut labels = parse_labels(visit.get("labels"))?;
+    let remove_labels = shown.keys().filter(|key| !labels.contains_key(*key)).cloned().collect();
+    labels.retain(|key, value| shown.get(key) != Some(&*value));
+    Ok(SetAttributesRequest {
+        region: changed("region"),
+        tier: changed("tier"),
+        set_labels: labels,
+        remove_labels,
+        ..SetAttributesRequest::default()
+    })
 }
 
 pub(in crate::console) async fn mute(visit: &Visit) -> Outcome {
     let id = describe(visit).await?.cluster.unwrap_or_default().id;
-    Form::new(visit, &format!("Mute {id}"), muster("fleet set --mute --for 1d").argument(&id), &cluster_url(&id))
-        .effect("Problems of a muted cluster open no incident, so no receiver hears of its loss. Its events are still recorded.")
-        .field(Field::new("seconds", "Duration", "86400").options(&MUTE_DURATIONS))
-        .field(Field::new("reason", "Reason", "").hint("For other operators."))
-        .run("Mute", async {
-            let chosen = MUTE_DURATIONS.into_iter().find(|it| it.0 == visit.get("seconds"));
-            let (seconds, _) = chosen.ok_or_else(|| Status::invalid_argument("choose a duration"))?;
-            let until = seconds.parse().ok().map(|it| visit.server.now().plus_seconds(it));
-            let request = SetAttributesRequest {
-                muted: Some(true),
-                muted_until: until.and_then(muster_state::LogTime::to_proto),
-                mute_reason: visit.get("reason").trim().to_owned(),
-                ..SetAttributesRequest::default()
-            };
-            change(visit, request).await.map(|()| format!("{id} is muted."))
+    let chosen = if visit.is_post() { visit.get("seconds") } else { "86400" };
+    let request = if MUTE_DURATIONS.iter().any(|(seconds, _)| *seconds == chosen) {
+        let until = chosen.parse().ok().map(|seconds| visit.server.now().plus_seconds(seconds));
+        Ok(SetAttributesRequest {
+            muted: Some(true),
+            muted_until: until.and_then(muster_state::LogTime::to_proto),
+            mute_reason: visit.get("reason").trim().to_owned(),
+            ..SetAttributesRequest::default()
         })
-        .await
+    } else {
+        Err(Status::invalid_argument("choose a duration"))
+    };
+    let command = muster("fleet set --mute --for 1d").argument(&id);
+    let form = Form::new(visit, &format!("Mute {id}"), command, &cluster_url(&id))
+        .effect(MUTE_EFFECT)
+        .field(Field::new("seconds", "Duration", chosen).options(&MUTE_DURATIONS))
+        .field(Field::new("reason", "Reason", "").hint("For other operators."));
+    change(visit, form, "Mute", of_cluster(&id, request), &format!("{id} is muted.")).await
 }
 
 pub(in crate::console) async fn unmute(visit: &Visit) -> Outcome {
     let id = describe(visit).await?.cluster.unwrap_or_default().id;
-    Form::new(
-        visit,
-        &format!("Unmute {id}"),
-        muster("fleet set --unmute").argument(&id),
-        &cluster_url(&id),
-    )
-    .effect("Problems of the cluster open incidents again, including one that it has now.")
-    .run("Unmute", async {
-        let request = SetAttributesRequest { muted: Some(false), ..Default::default() };
-        change(visit, request).await.map(|()| format!("{id} is no longer muted."))
-    })
-    .await
+    let command = muster("fleet set --unmute").argument(&id);
+    let form = Form::new(visit, &format!("Unmute {id}"), command, &cluster_url(&id))
+        .effect("Problems of the cluster open incidents again, including one that it has now.");
+    let request = Ok(SetAttributesRequest { muted: Some(false), ..Default::default() });
+    change(visit, form, "Unmute", of_cluster(&id, request), &format!("{id} is no longer muted."))
+        .await
 }
 
 pub(in crate::console) async fn delete(visit: &Visit) -> Outcome {
@@ -125,7 +128,8 @@ pub(in crate::console) async fn delete(visit: &Visit) -> Outcome {
             "If the cluster still runs, it disables its enterprise features at its next heartbeat, and \
              locks out all users except its administrators, until it is registered again. {last}"
         ))
-        .effect("Its attributes and its availability are deleted. Its OIDC client and its data remain.")
+        .effect("Its incidents end, and its availability is deleted. Policies and locks no longer reach it.")
+.effect("Its OIDC client, its data and the roles that are bound in it remain.")
         .confirm_name(id)
         .run_then("Delete the cluster", "/console/clusters", async {
             let request = DeleteClusterRequest { id: id.clone() };
@@ -135,11 +139,29 @@ pub(in crate::console) async fn delete(visit: &Visit) -> Outcome {
         .await
 }
 
-async fn change(visit: &Visit, request: SetAttributesRequest) -> Result<(), Status> {
-    let filter =
-        ClusterFilter { ids: vec![visit.get("id").to_owned()], ..ClusterFilter::default() };
-    let request = SetAttributesRequest { filter: Some(filter), ..request };
-    visit.fleet().set_attributes(request).await.map(drop)
+/// The request, or what is wrong with the form's input.
+type Entered = Result<SetAttributesRequest, Status>;
+
+pub(super) fn of_cluster(id: &str, request: Entered) -> Entered {
+    let filter = ClusterFilter { ids: vec![id.to_owned()], ..ClusterFilter::default() };
+    Ok(SetAttributesRequest { filter: Some(filter), ..request? })
+}
+
+pub(super) async fn change(
+    visit: &Visit,
+    form: Form<'_>,
+    button: &'static str,
+    request: Entered,
+    notice: &str,
+) -> Outcome {
+    let form = form.planned(request.clone().map(Step::SetAttributes));
+    let save = async {
+        match visit.fleet().set_attributes(request?).await?.into_inner().changed {
+            0 => Err(Status::not_found("nothing was changed: the cluster is not registered")),
+            _ => Ok(notice.to_owned()),
+        }
+    };
+    Box::pin(form.run(button, save)).await
 }
 
 pub(super) fn parse_labels(text: &str) -> Result<BTreeMap<String, String>, Status> {

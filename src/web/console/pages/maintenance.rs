@@ -1,13 +1,15 @@
 //! Running and planned maintenance, with its start and its end.
 
 use askama::Template;
+use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
-    ClusterFilter, EndMaintenanceRequest, MaintenanceWindow, SetAttributesRequest,
-    StartMaintenanceRequest, SummaryRequest,
+    EndMaintenanceRequest, MaintenanceWindow, SetAttributesRequest, StartMaintenanceRequest,
+    SummaryRequest,
 };
 use prost_types::Timestamp;
 use tonic::Status;
 
+use super::cluster_actions::{change, of_cluster};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::{Field, Form};
@@ -31,7 +33,7 @@ const DURATIONS: [(&str, &str); 6] = [
 const SCOPES: [(&str, &str); 2] =
     [("selector", "Those that match the selector"), ("all", "All clusters")];
 const START_EFFECT: &str =
-    "States still change, but receivers only hear of problems that remain after the end.";
+    "Open incidents end. Receivers only hear of problems that remain after the end.";
 const END_EFFECT: &str = "Receivers hear of problems again, including those that exist now.";
 
 #[derive(Template)]
@@ -145,30 +147,37 @@ pub(in crate::console) async fn start(visit: &Visit) -> Outcome {
         Form::new(visit, &title, command.argument(cluster), &cluster_url(cluster))
             .field(name_field.hint("Such as upgrade."))
     };
-    form.effect(START_EFFECT)
-        .field(Field::new("seconds", "Duration", "3600").options(&DURATIONS).required())
-        .field(Field::new("reason", "Reason", "").hint("For other operators; optional."))
+    let seconds = if visit.is_post() { visit.get("seconds") } else { "3600" };
+    let form = form
+        .effect(START_EFFECT)
+        .field(Field::new("seconds", "Duration", seconds).options(&DURATIONS).required())
+        .field(Field::new("reason", "Reason", "").hint("For other operators; optional."));
+    let seconds = seconds.parse().ok().filter(|seconds| *seconds > 0);
+    let end = seconds.and_then(|seconds| visit.server.now().plus_seconds(seconds).to_proto());
+    let notice = |clusters: u64| {
+        let (clusters, until) = (count(clusters, "cluster"), Time::exact(end));
+        format!("The maintenance {name} covers {clusters} until {}.", until.text())
+    };
+    let end = end.ok_or_else(|| Status::invalid_argument("choose a duration"));
+    if !cluster.is_empty() {
+        let request = end.map(|end| SetAttributesRequest {
+            maintenance_until: Some(end),
+            maintenance_name: name.to_owned(),
+            maintenance_reason: reason.to_owned(),
+            ..SetAttributesRequest::default()
+        });
+        return change(visit, form, "Start maintenance", of_cluster(cluster, request), &notice(1))
+            .await;
+    }
+    let request = end.and_then(|end| entered_window(visit, end));
+    form.planned(request.clone().map(Step::StartMaintenance))
         .run("Start maintenance", async {
-            let seconds = visit.get("seconds").parse().ok().filter(|it| *it > 0);
-            let end = seconds.and_then(|it| visit.server.now().plus_seconds(it).to_proto());
-            let end = end.ok_or_else(|| Status::invalid_argument("choose a duration"))?;
-            let clusters = if cluster.is_empty() {
-                start_window(visit, end).await?
-            } else {
-                set_cluster(visit, end, name, reason).await.map(|()| 1)?
-            };
-            let until = Time::exact(Some(end));
-            Ok(format!(
-                "The maintenance {name} covers {} until {}.",
-                count(clusters, "cluster"),
-                until.text()
-            ))
+            Ok(notice(visit.fleet().start_maintenance(request?).await?.into_inner().clusters))
         })
         .await
 }
 
-/// Returns the number of clusters that match.
-async fn start_window(visit: &Visit, end: Timestamp) -> Result<u64, Status> {
+fn entered_window(visit: &Visit, end: Timestamp) -> Result<StartMaintenanceRequest, Status> {
     let selector = visit.get("selector").trim();
     let is_empty = selector.split(',').all(|term| term.trim().is_empty());
     if is_empty != (visit.get("scope") == "all") {
@@ -181,45 +190,25 @@ async fn start_window(visit: &Visit, end: Timestamp) -> Result<u64, Status> {
         reason: visit.get("reason").trim().to_owned(),
         ..MaintenanceWindow::default()
     };
-    let request = StartMaintenanceRequest { window: Some(window), dry_run: false, start_at: None };
-    Ok(visit.fleet().start_maintenance(request).await?.into_inner().clusters)
-}
-
-/// Sets the maintenance of the cluster in the query. The default time ends it.
-async fn set_cluster(
-    visit: &Visit,
-    until: Timestamp,
-    name: &str,
-    reason: &str,
-) -> Result<(), Status> {
-    let filter =
-        ClusterFilter { ids: vec![visit.get("cluster").to_owned()], ..ClusterFilter::default() };
-    let request = SetAttributesRequest {
-        filter: Some(filter),
-        maintenance_until: Some(until),
-        maintenance_name: name.to_owned(),
-        maintenance_reason: reason.to_owned(),
-        ..SetAttributesRequest::default()
-    };
-    match visit.fleet().set_attributes(request).await?.into_inner().changed {
-        0 => Err(Status::not_found("nothing was changed: check the cluster and its maintenance")),
-        _ => Ok(()),
-    }
+    Ok(StartMaintenanceRequest { window: Some(window), dry_run: false, start_at: None })
 }
 
 pub(in crate::console) async fn end(visit: &Visit) -> Outcome {
     let (name, cluster) = (visit.get("name"), visit.get("cluster"));
     if !cluster.is_empty() {
         let command = muster("fleet maintenance end").flag("--cluster", cluster);
-        return Form::new(visit, &format!("End the maintenance of {cluster}"), command, PATH)
-            .effect(END_EFFECT)
-            .run("End maintenance", async {
-                let ended = set_cluster(visit, Timestamp::default(), "", "").await;
-                ended.map(|()| format!("The maintenance of {cluster} has ended."))
-            })
+        let form = Form::new(visit, &format!("End the maintenance of {cluster}"), command, PATH)
+            .effect(END_EFFECT);
+        let request = SetAttributesRequest {
+            maintenance_until: Some(Timestamp::default()),
+            ..SetAttributesRequest::default()
+        };
+        let notice = format!("The maintenance of {cluster} has ended.");
+        return change(visit, form, "End maintenance", of_cluster(cluster, Ok(request)), &notice)
             .await;
     }
     let delete_schedule = !visit.get("delete").is_empty();
+    let request = EndMaintenanceRequest { name: name.to_owned(), delete_schedule };
     let (words, schedule) = if delete_schedule {
         ("fleet maintenance end --delete", "Its schedule is deleted, so it does not start again.")
     } else {
@@ -228,8 +217,8 @@ pub(in crate::console) async fn end(visit: &Visit) -> Outcome {
     Form::new(visit, &format!("End the maintenance {name}"), muster(words).argument(name), PATH)
         .effect(END_EFFECT)
         .effect(schedule)
+        .planned(Ok(Step::EndMaintenance(request.clone())))
         .run("End maintenance", async {
-            let request = EndMaintenanceRequest { name: name.to_owned(), delete_schedule };
             let recurs = visit.fleet().end_maintenance(request).await?.into_inner().recurs;
             Ok(format!(
                 "The maintenance {name} has ended{}.",

@@ -17,6 +17,7 @@ use muster_server::local_api::LocalChannel;
 use super::section::{Cell, Filter, Row, Section};
 use super::verdict::Verdict;
 use crate::console::frame::Frame;
+use crate::console::plan::Plan;
 use crate::console::text::{Badge, cluster_url, count, number, or_dash};
 use crate::console::visit::Visit;
 
@@ -63,8 +64,7 @@ struct Instructions {
 /// A form that sends hidden fields to the page's own address.
 struct Confirmation {
     fields: Vec<(&'static str, String)>,
-    /// What the plan depends on. The button sends it as `confirmed`.
-    version: String,
+    plan: Plan,
     button: &'static str,
     /// As in [`Button`].
     class: &'static str,

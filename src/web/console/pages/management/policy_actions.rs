@@ -6,16 +6,15 @@ use muster_proto::v1::{
 };
 use muster_views::management::policy_fields;
 use prost::Message;
-use sha2::{Digest, Sha256};
 use tonic::Status;
 
 use super::policies::{EDIT_PATH, PATH, find, policy_url};
-use super::{Confirmation, NOT_MANAGED, Page, api, cluster_row, facts, listed, sample_text, total};
+use super::{Confirmation, Page, api, facts, total};
 use crate::console::Outcome;
 use crate::console::command::{Command, muster};
 use crate::console::form::{Field, Form};
-use crate::console::pages::section::{Cell, Section, column};
-use crate::console::text::{Badge, count, or_dash};
+use crate::console::plan::Plan;
+use crate::console::text::{count, or_dash};
 use crate::console::visit::{Visit, url};
 
 /// The fields of the form, which the plan sends again.
@@ -43,7 +42,7 @@ pub(in crate::console) async fn edit(visit: &Visit) -> Outcome {
         Ok(plan) => plan,
         Err(status) => return form.run("Show the plan", async { Err(status) }).await,
     };
-    if is_confirmed(visit, &plan) {
+    if effects(&plan).is_confirmed(visit) {
         let next = policy_url(visit.get("name").trim());
         return form.run_then("Show the plan", &next, save(visit)).await;
     }
@@ -58,7 +57,7 @@ pub(in crate::console) async fn edit(visit: &Visit) -> Outcome {
     let links = vec![("Edit again", url(EDIT_PATH, &query)), ("Cancel", back(visit))];
     page.confirmation = Some(Confirmation {
         fields,
-        version: version(&plan),
+        plan: effects(&plan),
         button: "Save the policy",
         class: "primary",
         links,
@@ -161,7 +160,7 @@ pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
     let name = visit.get("name");
     let request = |dry_run| RemovePolicyRequest { name: name.to_owned(), dry_run };
     let plan = api(visit).remove_policy(request(true)).await?.into_inner();
-    if is_confirmed(visit, &plan) {
+    if effects(&plan).is_confirmed(visit) {
         api(visit).remove_policy(request(false)).await?;
         return Ok(visit.done(PATH, &format!("The policy {name} is removed.")));
     }
@@ -169,7 +168,7 @@ pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
     let mut page = plan_page(visit, &format!("Remove the policy {name}"), command, &plan);
     page.confirmation = Some(Confirmation {
         fields: Vec::new(),
-        version: version(&plan),
+        plan: effects(&plan),
         button: "Remove the policy",
         class: "danger",
         links: vec![("Cancel", policy_url(name))],
@@ -177,54 +176,18 @@ pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
     Ok(visit.show(&page))
 }
 
-/// Identifies the stored policy that a plan starts from.
-fn version(plan: &PolicyPlan) -> String {
+/// It is no longer confirmed if someone changes the policy.
+fn effects(plan: &PolicyPlan) -> Plan {
     let stored = plan.previous.as_ref().map(Message::encode_to_vec).unwrap_or_default();
-    hex::encode(Sha256::digest(stored))
-}
-
-/// Whether the visitor has confirmed a plan, and no one has changed the policy since.
-fn is_confirmed(visit: &Visit, plan: &PolicyPlan) -> bool {
-    visit.is_post() && visit.get("confirmed") == version(plan)
+    Plan::of(plan.effects.as_ref(), &stored)
 }
 
 fn plan_page<'a>(visit: &'a Visit, title: &str, command: Command, plan: &PolicyPlan) -> Page<'a> {
     let mut page = Page::new(visit.frame(title, command).without_updates());
     if !visit.get("confirmed").is_empty() {
-        let text = "Someone else has changed the policy meanwhile. Check this new plan.";
+        let text = "The policy or its clusters have changed meanwhile. Check this new plan.";
         page.banners.push(("warn", text.to_owned()));
     }
-    let changes = [
-        ("Roles are granted", "The roles are granted in", plan.added.as_ref()),
-        ("Roles change", "The roles change in", plan.updated.as_ref()),
-        ("Roles end", "The roles end in", plan.removed.as_ref()),
-    ];
-    let mut effects = vec!["Nothing has changed yet.".to_owned()];
-    for (title, effect, sample) in changes.into_iter().filter(|it| total(it.2) > 0) {
-        effects.push(format!("{effect} {}.", sample_text(sample)));
-        let rows = sample.into_iter().flat_map(|it| &it.clusters).map(|it| {
-            let state = if it.managed {
-                Cell::State(Badge::new("good", "Managed"), String::new())
-            } else {
-                Cell::State(NOT_MANAGED, "No effect until it has an agent.".to_owned())
-            };
-            cluster_row(&it.id, state)
-        });
-        let rows: Vec<_> = rows.collect();
-        page.sections.push(Section {
-            title,
-            columns: vec![column("Cluster"), column("State"), column("Action")],
-            summary: listed(rows.len(), total(sample)),
-            rows,
-            ..Section::default()
-        });
-    }
-    if page.sections.is_empty() {
-        effects.push("No cluster is affected.".to_owned());
-    } else if plan.previous.is_some() {
-        effects.push("Agents remove only roles that they have bound.".to_owned());
-    }
-    page.banners.push(("info", effects.join(" ")));
     let [previous, current] =
         [&plan.previous, &plan.current].map(|it| it.as_ref().map(policy_fields));
     page.facts = match (previous, current) {

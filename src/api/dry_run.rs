@@ -1,0 +1,63 @@
+//! Runs the real commands of a request on a copy of the state, with the caller's permissions. Every plan
+//! comes from here, and so do the checks before a change that takes several log entries.
+
+use muster_log::Caller;
+use muster_proto::v1::Effects;
+use muster_replica::{Call, CallError, Command};
+use muster_state::{LogTime, State, rpcs};
+use tonic::Status;
+
+use crate::effects::Comparison;
+use crate::middleware::admission::RequestAdmission;
+use crate::search::Search;
+
+pub(crate) struct DryRun<'a> {
+    pub(crate) search: &'a Search,
+    pub(crate) now: LogTime,
+    pub(crate) before: &'a State,
+    /// With the commands so far.
+    pub(crate) after: State,
+    caller: Caller,
+}
+
+impl RequestAdmission {
+    pub(crate) async fn dry_run<T: Send + 'static>(
+        &self,
+        call: &Call,
+        state: &State,
+        work: impl FnOnce(&mut DryRun<'_>) -> Result<T, Status> + Send + 'static,
+    ) -> Result<T, Status> {
+        let (before, caller) = (state.for_rehearsal(self.server.now()), call.caller.clone());
+        let run = move |search: &Search| {
+            work(&mut DryRun {
+                search,
+                now: before.time(),
+                after: before.clone(),
+                before: &before,
+                caller,
+            })
+        };
+        Box::pin(self.search(call, run)).await?
+    }
+}
+
+impl DryRun<'_> {
+    pub(crate) fn execute(&mut self, command: impl Command) -> Result<(), Status> {
+        Ok(self.after.rehearse(&self.caller, command.into_kind()).map_err(CallError::Rejected)?)
+    }
+
+    pub(crate) fn effects(&self) -> Effects {
+        self.effects_on(self.before.fleet().iter().map(|(id, _)| id))
+    }
+
+    pub(crate) fn effects_on<'a>(&self, ids: impl Iterator<Item = &'a str>) -> Effects {
+        let shows_receivers = rpcs::find("/muster.v1.Notification/List").is_some_and(|rpc| {
+            self.before.check_access(Some(&self.caller), rpc.access, self.now).is_ok()
+        });
+        let mut comparison = Comparison::new(self.before, &self.after, shows_receivers);
+        for id in self.search.scan(ids) {
+            comparison.add_cluster(id);
+        }
+        comparison.into_effects()
+    }
+}

@@ -1,0 +1,174 @@
+//! Compares the states before and after a dry run: roles, maintenance, routing and incidents of each cluster.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+
+use muster_log::{IncidentKind, Severity};
+use muster_proto::v1::{Effect, EffectKind, Effects};
+use muster_state::State;
+use muster_state::fleet::Cluster;
+use muster_state::incidents::{CLUSTER_KINDS, IncidentExt as _};
+use muster_state::management::policies::Policy;
+use muster_state::monitoring::events::severity_name;
+use muster_state::notifications::{Route, name_of};
+use muster_views::effects::EffectSum;
+
+pub(crate) struct Comparison<'a> {
+    before: Side<'a>,
+    after: Side<'a>,
+    /// The names in both states, and those of them whose windows differ.
+    windows: BTreeSet<&'a str>,
+    changed_windows: BTreeSet<&'a str>,
+    /// The earlier and the later versions.
+    changed_policies: Vec<&'a Policy>,
+    routes: Vec<(&'a str, Route<'a>)>,
+    sum: EffectSum,
+}
+
+struct Side<'a> {
+    state: &'a State,
+    /// With the incidents that the leader's next evaluation opens and ends.
+    evaluated: State,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Coverage {
+    None,
+    Planned,
+    Running,
+}
+
+impl<'a> Comparison<'a> {
+    pub(crate) fn new(before: &'a State, after: &'a State, shows_receivers: bool) -> Self {
+        let (mut windows, mut changed_windows) = (BTreeSet::new(), BTreeSet::new());
+        let mut changed_policies = Vec::new();
+        for (one, other) in [(before, after), (after, before)] {
+            for window in one.fleet().monitoring().maintenance().iter().map(|parsed| &parsed.window)
+            {
+                let twin = other.fleet().monitoring().maintenance().get(&window.name);
+                windows.insert(window.name.as_str());
+                if twin.is_none_or(|twin| twin.window != *window) {
+                    changed_windows.insert(window.name.as_str());
+                }
+            }
+            changed_policies.extend(one.management().policies().iter().filter(|policy| {
+                let twin = other.management().policies().get(&policy.definition.name);
+                twin.is_none_or(|twin| twin.definition != policy.definition)
+            }));
+        }
+        let receivers = after.receivers().iter().filter(|_| shows_receivers);
+        Comparison {
+            before: Side { state: before, evaluated: before.clone() },
+            after: Side { state: after, evaluated: after.clone() },
+            windows,
+            changed_windows,
+            changed_policies,
+            routes: receivers
+                .filter_map(|receiver| Some((name_of(receiver), Route::of(receiver)?)))
+                .collect(),
+            sum: EffectSum::default(),
+        }
+    }
+
+    pub(crate) fn into_effects(self) -> Effects {
+        self.sum.into_effects()
+    }
+
+    pub(crate) fn add_cluster(&mut self, id: &str) {
+        let (before, after) = (self.before.state, self.after.state);
+        let Some((old, new)) = before.fleet().get(id).zip(after.fleet().get(id)) else { return };
+        let is_changed = old.attributes != new.attributes;
+        let mut effects = Vec::new();
+        if is_changed || self.changed_policies.iter().any(|policy| policy.selects(new)) {
+            let (had, has) =
+                (before.management().policies().of(old), after.management().policies().of(new));
+            let unmanaged = u64::from(after.management().clusters().report(id).is_none());
+            let begun = roles_only_in(EffectKind::RolesBegin, &has, &had).into_iter();
+            let roles = begun.chain(roles_only_in(EffectKind::RolesEnd, &had, &has));
+            effects.extend(roles.map(|effect| Effect { unmanaged, ..effect }));
+        }
+        for name in if is_changed { &self.windows } else { &self.changed_windows } {
+            match self.before.coverage(name, id, old).cmp(&self.after.coverage(name, id, new)) {
+                Ordering::Less => effects.push(named(EffectKind::MaintenanceBegins, name)),
+                Ordering::Greater => effects.push(named(EffectKind::MaintenanceEnds, name)),
+                Ordering::Equal => (),
+            }
+        }
+        for (name, route) in self.routes.iter().take_while(|_| is_changed) {
+            match (route.selects(old), route.selects(new)) {
+                (false, true) => effects.push(named(EffectKind::RoutingBegins, name)),
+                (true, false) => effects.push(named(EffectKind::RoutingEnds, name)),
+                _ => (),
+            }
+        }
+        if is_changed || !effects.is_empty() {
+            effects.extend(self.incidents(id));
+        }
+        for effect in effects {
+            self.sum.add(Effect { clusters: 1, ids: vec![id.to_owned()], ..effect });
+        }
+    }
+
+    fn incidents(&mut self, id: &str) -> Vec<Effect> {
+        self.before.evaluated.rehearse_evaluation(id);
+        self.after.evaluated.rehearse_evaluation(id);
+        let mut changes = BTreeSet::new();
+        for kind in CLUSTER_KINDS {
+            let (old, new) = (self.before.severity(kind, id), self.after.severity(kind, id));
+            changes.extend(new.filter(|_| new != old).map(|new| (EffectKind::IncidentsBegin, new)));
+            changes.extend(old.filter(|_| new < old).map(|old| (EffectKind::IncidentsEnd, old)));
+        }
+        changes.into_iter().map(|(kind, severity)| named(kind, severity_name(severity))).collect()
+    }
+}
+
+impl Side<'_> {
+    fn coverage(&self, window: &str, id: &str, cluster: &Cluster) -> Coverage {
+        let window = self.state.fleet().monitoring().maintenance().get(window);
+        match window.filter(|window| window.selects(id, cluster)) {
+            None => Coverage::None,
+            Some(parsed) if parsed.window.is_waiting => Coverage::Planned,
+            Some(_) => Coverage::Running,
+        }
+    }
+
+    /// None without an open incident.
+    fn severity(&self, kind: IncidentKind, id: &str) -> Option<Severity> {
+        self.evaluated.incidents().find_open(kind, id).map(|incident| incident.severity())
+    }
+}
+
+fn named(kind: EffectKind, name: &str) -> Effect {
+    Effect { kind: kind.into(), name: name.to_owned(), ..Effect::default() }
+}
+
+/// What `policies` grant, and `others` do not.
+fn roles_only_in(kind: EffectKind, policies: &[&Policy], others: &[&Policy]) -> Vec<Effect> {
+    let mut effects = Vec::new();
+    let is_shared = |policy: &Policy| others.iter().any(|other| std::ptr::eq(*other, policy));
+    for policy in
+        policies.iter().filter(|policy| !is_shared(policy)).map(|policy| &policy.definition)
+    {
+        let mut by_roles = BTreeMap::<Vec<String>, Vec<String>>::new();
+        for principal in &policy.principals {
+            let mut roles = policy.roles.clone();
+            for other in others.iter().map(|other| &other.definition) {
+                if other.project == policy.project
+                    && other.principals.binary_search(principal).is_ok()
+                {
+                    roles.retain(|role| !other.roles.contains(role));
+                }
+            }
+            if !roles.is_empty() {
+                by_roles.entry(roles).or_default().push(principal.clone());
+            }
+        }
+        effects.extend(by_roles.into_iter().map(|(roles, principals)| Effect {
+            principals,
+            roles,
+            project: policy.project.clone(),
+            ..named(kind, &policy.name)
+        }));
+    }
+    effects
+}

@@ -1,0 +1,50 @@
+//! One dry run of several requests.
+
+use muster_log::RemoveAccessPolicy;
+use muster_proto::v1::plan_step::Request as Step;
+use muster_proto::v1::{PlanFailure, PlanRequest, PlanResponse, PlanStep};
+use muster_replica::Call;
+use muster_replica::status::required;
+use muster_state::State;
+use tonic::{Code, Status};
+
+use super::{ManagementService, policies};
+use crate::dry_run::DryRun;
+use crate::services::fleet::{attributes, maintenance};
+
+pub(super) async fn plan(
+    service: &ManagementService,
+    call: Call,
+    state: State,
+    request: PlanRequest,
+) -> Result<PlanResponse, Status> {
+    let PlanRequest { steps, after_id, last_id } = request;
+    let plan = move |run: &mut DryRun<'_>| {
+        let mut failures = Vec::new();
+        for (step, request) in run.search.scan((0..).zip(steps)) {
+            let Err(status) = rehearse(run, request) else { continue };
+            if status.code() == Code::PermissionDenied {
+                return Err(status);
+            }
+            failures.push(PlanFailure {
+                step,
+                code: status.code().into(),
+                message: status.message().to_owned(),
+            });
+        }
+        let ids = run.before.fleet().iter_after(&after_id, "").map(|(id, _)| id);
+        let ids = ids.take_while(|id| last_id.is_empty() || *id <= last_id.as_str());
+        Ok(PlanResponse { effects: Some(run.effects_on(ids)), failures })
+    };
+    service.admission.dry_run(&call, &state, plan).await
+}
+
+fn rehearse(run: &mut DryRun<'_>, step: PlanStep) -> Result<(), Status> {
+    match step.request.ok_or_else(|| required("PlanStep", "request"))? {
+        Step::SetAttributes(request) => attributes::rehearse(run, &request).map(drop),
+        Step::StartMaintenance(request) => maintenance::rehearse_start(run, request).map(drop),
+        Step::EndMaintenance(request) => maintenance::End::new(run, request).rehearse(run),
+        Step::SetPolicy(request) => run.execute(policies::command(request.policy)?),
+        Step::RemovePolicy(request) => run.execute(RemoveAccessPolicy { name: request.name }),
+    }
+}

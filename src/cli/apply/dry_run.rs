@@ -1,0 +1,120 @@
+//! Lets the server try the requests of a plan together, which finds denials and the effects.
+
+use muster_proto::v1::plan_step::Request as Step;
+use muster_proto::v1::{ClusterFilter, EffectKind, Effects, PlanRequest, PlanStep};
+use muster_views::effects::EffectSum;
+use prost::Message as _;
+use tonic::{Code, Status};
+
+use super::document::{Document, Section};
+use super::kinds::{Kind, Receiver};
+use super::plan::{Change, Plan};
+use super::problem::{Place, Problems};
+use super::request::{Request, attributes};
+use crate::client::connect::Server;
+use crate::client::remote::request_failure;
+use crate::fleet::effects::is_unsupported;
+use crate::output::{self, Failure};
+
+/// The changes of clusters in one request. With the other steps, it must fit the limit without auth.
+const CLUSTERS_BYTES_TARGET: usize = 24 << 10;
+
+/// Each request has the changes of a range of clusters, and all other steps.
+pub(super) async fn effects(
+    server: &Server,
+    document: &Document,
+    plan: &Plan,
+    problems: &mut Problems,
+) -> Result<Effects, Failure> {
+    let is_cluster = |change: &&Change| attributes(change).is_some();
+    let mut clusters = plan.changes.iter().filter(is_cluster).filter_map(step).peekable();
+    let others: Vec<_> =
+        plan.changes.iter().filter(|change| !is_cluster(change)).filter_map(step).collect();
+    let (mut sum, mut after_id) = (EffectSum::default(), String::new());
+    let mut has_more = clusters.peek().is_some() || !others.is_empty();
+    while has_more {
+        let (mut part, mut bytes): (Vec<_>, _) =
+            (plan.preparation.iter().filter_map(step).collect(), 0);
+        while let Some((change, step)) = clusters.next_if(|_| bytes < CLUSTERS_BYTES_TARGET) {
+            bytes += step.encoded_len();
+            part.push((change, step));
+        }
+        has_more = clusters.peek().is_some();
+        let last_id = part
+            .last()
+            .filter(|_| has_more)
+            .map(|(change, _)| change.name.clone())
+            .unwrap_or_default();
+        let (changes, steps): (Vec<_>, _) = part.into_iter().chain(others.iter().cloned()).unzip();
+        let request = PlanRequest {
+            steps,
+            after_id: std::mem::replace(&mut after_id, last_id.clone()),
+            last_id,
+        };
+        let response = match server.call(server.management().plan(request)).await {
+            Ok(response) => response,
+            Err(status) if is_unsupported(&status) || is_too_large(&status) => {
+                output::write_stderr_line(
+                    "warning: the server cannot try these changes together, so no effects are shown",
+                );
+                return Ok(Effects::default());
+            }
+            Err(status) => {
+                return Err(request_failure(server, "cannot check the changes at", &status));
+            }
+        };
+        for failure in response.failures {
+            let change = usize::try_from(failure.step).ok().and_then(|step| changes.get(step));
+            let status = Status::new(failure.code.into(), failure.message);
+            let Some((change, place)) =
+                change.and_then(|change| Some((change, place(document, change)?)))
+            else {
+                return Err(request_failure(server, "cannot check the changes at", &status));
+            };
+            problems.add_at(place, &format!("{} {}", change.kind, change.name), &status.into());
+        }
+        sum.add_all(response.effects.unwrap_or_default());
+    }
+    Ok(without_changed_receivers(sum.into_effects(), plan))
+}
+
+fn is_too_large(status: &Status) -> bool {
+    status.code() == Code::ResourceExhausted && status.message().contains("is larger than")
+}
+
+/// The server has used their previous conditions.
+fn without_changed_receivers(mut effects: Effects, plan: &Plan) -> Effects {
+    for change in plan.changes.iter().filter(|change| change.kind == Receiver::NOUN) {
+        let routing = [EffectKind::RoutingBegins, EffectKind::RoutingEnds];
+        effects
+            .effects
+            .retain(|effect| effect.name != change.name || !routing.contains(&effect.kind()));
+    }
+    effects
+}
+
+fn step(change: &Change) -> Option<(&Change, PlanStep)> {
+    let request = match change.requests.first().cloned() {
+        Some(Request::SetAttributes(mut request)) => {
+            request.filter =
+                Some(ClusterFilter { ids: vec![change.name.clone()], ..ClusterFilter::default() });
+            Step::SetAttributes(request)
+        }
+        Some(Request::SetPolicy(request)) => Step::SetPolicy(request),
+        Some(Request::RemovePolicy(request)) => Step::RemovePolicy(request),
+        Some(Request::StartMaintenance(request)) => Step::StartMaintenance(request),
+        Some(Request::EndMaintenance(request)) => Step::EndMaintenance(request),
+        _ => return None,
+    };
+    Some((change, PlanStep { request: Some(request) }))
+}
+
+fn place<'a>(document: &'a Document, change: &Change) -> Option<&'a Place> {
+    fn find<'a, K: Kind>(section: Option<&'a Section<K>>, change: &Change) -> Option<&'a Place> {
+        let Section(entries) = section.filter(|_| change.kind == K::NOUN)?;
+        entries.get(&change.name).map(|(_, place)| place)
+    }
+    find(document.clusters.as_ref(), change)
+        .or_else(|| find(document.policies.as_ref(), change))
+        .or_else(|| find(document.maintenance.as_ref(), change))
+}

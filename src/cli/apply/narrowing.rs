@@ -1,0 +1,114 @@
+//! Keeps `apply` from granting roles between its steps.
+//!
+//! Clusters change before policies. So the only combination that exists neither before nor after the
+//! command is that of new labels with an earlier policy. A policy that would gain a cluster in this way
+//! is first narrowed to what both of its versions grant.
+
+use std::collections::BTreeMap;
+
+use muster_proto::v1::{
+    AccessPolicy, FleetCluster, RemovePolicyRequest, SetAttributesRequest, SetPolicyRequest,
+};
+use muster_state::limits;
+use muster_state::monitoring::selector::{REGION, Selector, TIER};
+use prost::Message as _;
+
+use super::plan::Change;
+use super::request::{Request, attributes};
+
+/// Returns the changes that must precede all others. A deletion moves there.
+pub(super) fn prepare(
+    changes: &mut [Change],
+    clusters: &BTreeMap<String, FleetCluster>,
+    policies: &BTreeMap<String, AccessPolicy>,
+) -> Vec<Change> {
+    let (of_clusters, others): (Vec<_>, Vec<_>) =
+        changes.iter_mut().partition(|change| attributes(change).is_some());
+    let gains_cluster = |policy: &AccessPolicy| {
+        let Ok(selector) = Selector::parse(&policy.selector) else { return true };
+        let mut changed = of_clusters
+            .iter()
+            .filter_map(|change| clusters.get(&change.name).zip(attributes(change)));
+        changed.any(|(cluster, request)| {
+            !selector.matches(|key| label(cluster, key))
+                && selector.matches(|key| new_label(cluster, request, key))
+        })
+    };
+    let mut preparation = Vec::new();
+    for change in others {
+        let new = match change.requests.as_slice() {
+            [Request::SetPolicy(request)] => request.policy.clone(),
+            [Request::RemovePolicy(_)] => None,
+            _ => continue,
+        };
+        let Some(old) = policies.get(&change.name).filter(|old| gains_cluster(old)) else {
+            continue;
+        };
+        if new.is_none() {
+            change.requests.clear();
+        }
+        let request = match new.and_then(|new| intersection(old, &new)) {
+            Some(policy) if policy == *old => continue,
+            None => Request::RemovePolicy(RemovePolicyRequest {
+                name: old.name.clone(),
+                dry_run: false,
+            }),
+            policy => Request::SetPolicy(SetPolicyRequest { policy, dry_run: false }),
+        };
+        preparation.push(Change {
+            kind: change.kind,
+            name: old.name.clone(),
+            ..Change::new(request)
+        });
+    }
+    preparation
+}
+
+/// None if the versions share no role, or if no policy can express it.
+fn intersection(old: &AccessPolicy, new: &AccessPolicy) -> Option<AccessPolicy> {
+    let mut both = old.clone();
+    both.principals.retain(|principal| new.principals.contains(principal));
+    both.roles.retain(|role| new.roles.contains(role));
+    if !new.selector.is_empty()
+        && !old.selector.ends_with(&format!(",{}", new.selector))
+        && new.selector != old.selector
+    {
+        both.selector = format!("{},{}", old.selector, new.selector);
+    }
+    let shares_roles =
+        old.project == new.project && !both.principals.is_empty() && !both.roles.is_empty();
+    let is_valid =
+        Selector::parse(&both.selector).is_ok() && both.encoded_len() <= limits::POLICY_BYTES_MAX;
+    (shares_roles && is_valid).then_some(both)
+}
+
+/// As policies see it: without what the agent reports.
+fn label<'a>(cluster: &'a FleetCluster, key: &str) -> Option<&'a str> {
+    let value = match key {
+        REGION => {
+            Some(&cluster.region).filter(|region| !region.is_empty() && !cluster.region_reported)
+        }
+        TIER => Some(&cluster.tier).filter(|tier| !tier.is_empty()),
+        _ if cluster.reported_labels.iter().any(|reported| reported == key) => None,
+        _ => cluster.labels.get(key),
+    };
+    value.map(String::as_str)
+}
+
+fn new_label<'a>(
+    cluster: &'a FleetCluster,
+    request: &'a SetAttributesRequest,
+    key: &str,
+) -> Option<&'a str> {
+    match (key, request.region.as_deref(), request.tier.as_deref()) {
+        (REGION, Some(value), _) | (TIER, _, Some(value)) => {
+            Some(value).filter(|value| !value.is_empty())
+        }
+        _ if request.remove_labels.iter().any(|removed| removed == key) => None,
+        _ => request.set_labels.get(key).map(String::as_str).or_else(|| label(cluster, key)),
+    }
+}
+
+#[cfg(test)]
+#[path = "narrowing_tests.rs"]
+mod tests;

@@ -1,0 +1,210 @@
+//! Parses YAML in one pass into a tree that has the line of each key, and scalars as they are written.
+//! No error quotes the text, which may contain a secret.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use serde_saphyr::granit_parser::{ErrorKind, Event, Parser, ScalarStyle, Span, StrInput};
+
+/// Keeps the recursion far from the end of the stack.
+const DEPTH_MAX: usize = 64;
+/// The memory that anchors and aliases may copy, beyond [`COPIED_PER_BYTE`] for each byte of the file.
+const COPIED_BYTES_MAX: usize = 64 << 20;
+const COPIED_PER_BYTE: usize = 32;
+
+#[derive(Clone, Debug)]
+pub(super) enum Node<'a> {
+    Null,
+    /// Without quotes, so it may be a number or a boolean.
+    Plain(Cow<'a, str>),
+    Text(Cow<'a, str>),
+    List(Vec<Node<'a>>),
+    /// Ordered by key.
+    Map(Vec<Entry<'a>>),
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Entry<'a> {
+    pub(super) key: Cow<'a, str>,
+    pub(super) line: u64,
+    pub(super) value: Node<'a>,
+}
+
+pub(super) struct Mistake {
+    pub(super) line: u64,
+    pub(super) text: String,
+}
+
+pub(super) struct Documents<'a> {
+    text: &'a str,
+    parser: Parser<'a, StrInput<'a>>,
+    /// Of the last event.
+    span: Span,
+    anchors: BTreeMap<usize, Node<'a>>,
+    /// Bytes that may still be copied.
+    budget: usize,
+}
+
+impl<'a> Documents<'a> {
+    pub(super) fn new(text: &'a str) -> Self {
+        Documents {
+            text,
+            parser: Parser::new_from_str(text),
+            span: Span::default(),
+            anchors: BTreeMap::new(),
+            budget: text.len().saturating_mul(COPIED_PER_BYTE).saturating_add(COPIED_BYTES_MAX),
+        }
+    }
+
+    /// The next document, with its first line.
+    pub(super) fn read(&mut self) -> Result<Option<(u64, Node<'a>)>, Mistake> {
+        self.anchors.clear();
+        let Some(event) = self.next_node()? else { return Ok(None) };
+        Ok(Some((self.line(), self.node(event, 0)?)))
+    }
+
+    fn line(&self) -> u64 {
+        u64::try_from(self.span.start.line()).unwrap_or(u64::MAX)
+    }
+
+    fn mistake(&self, text: &str) -> Mistake {
+        Mistake { line: self.line(), text: text.to_owned() }
+    }
+
+    /// The event that starts a node; none at the end of a list, a map or the text.
+    fn next_node(&mut self) -> Result<Option<Event<'a>>, Mistake> {
+        while let Some(parsed) = self.parser.next() {
+            let (event, span) = parsed.map_err(|error| {
+                self.span.start = *error.marker();
+                if matches!(error.kind(), ErrorKind::UnknownAnchor) {
+                    self.mistake("a value that starts with an asterisk must be in quotes")
+                } else {
+                    self.mistake(&error.info())
+                }
+            })?;
+            self.span = span;
+            if event.is_node() {
+                return Ok(Some(event));
+            } else if matches!(event, Event::SequenceEnd | Event::MappingEnd) {
+                break;
+            }
+        }
+        Ok(None)
+    }
+
+    fn node(&mut self, event: Event<'a>, depth: usize) -> Result<Node<'a>, Mistake> {
+        if depth > DEPTH_MAX {
+            return Err(self.mistake("the document is nested too deeply"));
+        }
+        let anchor = event.anchor_id();
+        let is_text = match event.tag().map(|tag| tag.core_suffix()) {
+            None => None,
+            Some(Some(name)) => Some(name == "str"),
+            Some(None) => {
+                return Err(
+                    self.mistake("a value that starts with an exclamation mark must be in quotes")
+                );
+            }
+        };
+        let node = if let Some(alias) = event.alias_id() {
+            self.copy(alias, depth)?
+        } else if let Event::Scalar(text, style, ..) = event {
+            match text.as_ref() {
+                _ if is_text.unwrap_or(style != ScalarStyle::Plain) => Node::Text(text),
+                "" | "~" | "null" | "Null" | "NULL" => Node::Null,
+                _ => Node::Plain(text),
+            }
+        } else if matches!(event, Event::MappingStart(..)) {
+            self.map(depth + 1)?
+        } else {
+            let mut items = Vec::new();
+            while let Some(event) = self.next_node()? {
+                items.push(self.node(event, depth + 1)?);
+            }
+            Node::List(items)
+        };
+        let Some(anchor) = anchor else { return Ok(node) };
+        self.anchors.insert(anchor, node);
+        self.copy(anchor, depth)
+    }
+
+    fn copy(&mut self, anchor: usize, depth: usize) -> Result<Node<'a>, Mistake> {
+        let node =
+            self.anchors.get(&anchor).ok_or_else(|| self.mistake("an alias refers to itself"))?;
+        let left = node.bytes(depth).and_then(|bytes| self.budget.checked_sub(bytes));
+        self.budget =
+            left.ok_or_else(|| self.mistake("the aliases make the document too large"))?;
+        Ok(node.clone())
+    }
+
+    fn map(&mut self, depth: usize) -> Result<Node<'a>, Mistake> {
+        let (mut entries, mut merged) = (Vec::new(), Vec::new());
+        while let Some(event) = self.next_node()? {
+            let (line, is_merge) =
+                (self.line(), event.scalar() == Some(("<<", ScalarStyle::Plain)));
+            let key = self.key(event, depth)?;
+            let value =
+                self.next_node()?.map_or(Ok(Node::Null), |event| self.node(event, depth))?;
+            if is_merge {
+                value
+                    .merge_into(&mut merged)
+                    .ok_or_else(|| self.mistake("only maps can be merged"))?;
+            } else {
+                entries.push(Entry { key, line, value });
+            }
+        }
+        entries.sort_by(|one, other| one.key.cmp(&other.key));
+        if let Some([_, second]) = entries.array_windows().find(|[one, next]| one.key == next.key) {
+            return Err(Mistake { line: second.line, text: "duplicate key".to_owned() });
+        }
+        // The first of equal keys stays.
+        entries.extend(merged);
+        entries.sort_by(|one, other| one.key.cmp(&other.key));
+        entries.dedup_by(|later, first| later.key == first.key);
+        Ok(Node::Map(entries))
+    }
+
+    fn key(&mut self, event: Event<'a>, depth: usize) -> Result<Cow<'a, str>, Mistake> {
+        let key = match self.node(event, depth)? {
+            Node::Plain(key) | Node::Text(key) => key,
+            Node::Null | Node::List(_) | Node::Map(_) => {
+                return Err(self.mistake("a key must be a text: put it in quotes"));
+            }
+        };
+        // YAML reads `b` in `{a: x,b}` as a key with the value `null`.
+        let rest = self.span.end.byte_offset().and_then(|end| self.text.get(end..));
+        if rest.is_some_and(|rest| !rest.trim_start().starts_with(':')) {
+            return Err(self.mistake(
+                "a key has no value: write key: value, and put a text with a comma in quotes",
+            ));
+        }
+        Ok(key)
+    }
+}
+
+impl<'a> Node<'a> {
+    /// The memory of a copy; none if it would be nested too deeply.
+    fn bytes(&self, depth: usize) -> Option<usize> {
+        let content: Option<usize> = match self {
+            _ if depth > DEPTH_MAX => None,
+            Node::Null => Some(0),
+            Node::Plain(text) | Node::Text(text) => Some(text.len()),
+            Node::List(items) => items.iter().map(|item| item.bytes(depth + 1)).sum(),
+            Node::Map(entries) => entries
+                .iter()
+                .map(|entry| Some(entry.key.len() + entry.value.bytes(depth + 1)?))
+                .sum(),
+        };
+        Some(size_of::<Entry<'_>>() + content?)
+    }
+
+    fn merge_into(self, merged: &mut Vec<Entry<'a>>) -> Option<()> {
+        match self {
+            Node::Null => (),
+            Node::Plain(_) | Node::Text(_) => return None,
+            Node::List(items) => items.into_iter().try_for_each(|item| item.merge_into(merged))?,
+            Node::Map(entries) => merged.extend(entries),
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,32 @@
+//! Dry runs: changes of a copy of the state, which is never stored.
+
+use muster_log::command::Kind;
+use muster_log::{Caller, Command, Rejection};
+
+use crate::level::Feature;
+use crate::{LogTime, State};
+
+impl State {
+    /// A copy on which commands are tried at `now`.
+    #[must_use]
+    pub fn for_rehearsal(&self, now: LogTime) -> State {
+        let mut copy = self.clone();
+        (copy.index, copy.time) = (self.index.saturating_add(1), self.time.max(now));
+        copy.fleet.start_entry(copy.index, copy.time);
+        copy
+    }
+
+    /// Authorizes and executes a command as [`State::apply`] does, without an audit record.
+    pub fn rehearse(&mut self, caller: &Caller, kind: Kind) -> Result<(), Rejection> {
+        let command =
+            Command { caller: Some(caller.clone()), kind: Some(kind), ..Command::default() };
+        self.handle(&command).map(drop)
+    }
+
+    /// Updates the health and the incidents of a cluster, as the leader does soon after a change.
+    pub fn rehearse_evaluation(&mut self, id: &str) {
+        if self.has(Feature::Incidents) {
+            self.fleet.evaluate(id, self.time);
+        }
+    }
+}

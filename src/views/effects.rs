@@ -1,0 +1,98 @@
+//! The effects of a change: their sum over clusters, and their text in every plan.
+
+use std::collections::BTreeMap;
+
+use muster_proto::v1::{Effect, EffectKind, Effects};
+
+/// IDs in an effect.
+const IDS_MAX: usize = 10;
+/// Of all texts. gRPC clients accept 4 MiB by default.
+const BYTES_MAX: usize = 2 << 20;
+
+/// Joins effects that differ only in their clusters.
+#[derive(Debug, Default)]
+pub struct EffectSum {
+    /// By kind and texts.
+    effects: BTreeMap<(i32, Vec<String>), Effect>,
+    bytes: usize,
+    is_incomplete: bool,
+}
+
+impl EffectSum {
+    pub fn add(&mut self, effect: Effect) {
+        let texts = [&effect.name, &effect.project]
+            .into_iter()
+            .chain(&effect.roles)
+            .chain(&effect.principals);
+        let key = (effect.kind, texts.clone().cloned().collect());
+        let has_room = self.bytes < BYTES_MAX;
+        if let Some(sum) = self.effects.get_mut(&key) {
+            sum.clusters += effect.clusters;
+            sum.unmanaged += effect.unmanaged;
+            for id in effect
+                .ids
+                .into_iter()
+                .take(IDS_MAX.saturating_sub(sum.ids.len()))
+                .filter(|_| has_room)
+            {
+                self.bytes += id.len();
+                sum.ids.push(id);
+            }
+        } else if has_room {
+            self.bytes += texts.chain(&effect.ids).map(String::len).sum::<usize>();
+            self.effects.insert(key, effect);
+        } else {
+            self.is_incomplete = true;
+        }
+    }
+
+    pub fn add_all(&mut self, effects: Effects) {
+        self.is_incomplete |= effects.incomplete;
+        effects.effects.into_iter().for_each(|effect| self.add(effect));
+    }
+
+    pub fn into_effects(self) -> Effects {
+        Effects { effects: self.effects.into_values().collect(), incomplete: self.is_incomplete }
+    }
+}
+
+/// One line for each effect.
+pub fn lines(effects: &Effects) -> Vec<String> {
+    let more = effects
+        .incomplete
+        .then(|| "There are further effects: make a smaller change to see all".to_owned());
+    effects.effects.iter().map(line).chain(more).collect()
+}
+
+fn line(effect: &Effect) -> String {
+    let Effect { name, project, .. } = effect;
+    let on = if project.is_empty() { String::new() } else { format!(" on project {project}") };
+    let (roles, principals) = (effect.roles.join(", "), effect.principals.join(", "));
+    let what = match effect.kind() {
+        EffectKind::RolesBegin => format!("Policy {name} grants {roles}{on} to {principals} in"),
+        EffectKind::RolesEnd => format!("Policy {name} withdraws {roles}{on} from {principals} in"),
+        EffectKind::MaintenanceBegins => format!("Maintenance {name} covers"),
+        EffectKind::MaintenanceEnds => format!("Maintenance {name} no longer covers"),
+        EffectKind::RoutingBegins => format!("Receiver {name} gets the incidents of"),
+        EffectKind::RoutingEnds => format!("Receiver {name} gets no new incidents of"),
+        EffectKind::IncidentsBegin => format!("New {name} incidents open for"),
+        EffectKind::IncidentsEnd => format!("Open {name} incidents end without a recovery for"),
+        EffectKind::Unspecified => format!("{name} affects"),
+    };
+    format!("{what} {}", clusters_text(effect.clusters, &effect.ids, effect.unmanaged))
+}
+
+/// Such as `12 clusters: a, b, … and 2 more (1 not managed)`.
+pub fn clusters_text(total: u64, ids: &[String], unmanaged: u64) -> String {
+    let shown = ids.get(..IDS_MAX).unwrap_or(ids);
+    let names = match total.saturating_sub(u64::try_from(shown.len()).unwrap_or(u64::MAX)) {
+        _ if shown.is_empty() => String::new(),
+        0 => format!(": {}", shown.join(", ")),
+        more => format!(": {} and {more} more", shown.join(", ")),
+    };
+    let noun = if total == 1 { "cluster" } else { "clusters" };
+    match unmanaged {
+        0 => format!("{total} {noun}{names}"),
+        _ => format!("{total} {noun}{names} ({unmanaged} not managed)"),
+    }
+}

@@ -1,0 +1,144 @@
+//! A change does what its plan says.
+
+use std::collections::BTreeSet;
+
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use serde_json::{Value, json};
+
+use super::administrator::Administrator;
+
+const IDS: [&str; 3] = ["a", "b", "c"];
+const GROUPS: [&str; 2] = ["group:x", "group:y"];
+
+async fn with_clusters(flags: &[&str]) -> Administrator {
+    let admin = Administrator::with_flags(flags).await;
+    for id in IDS {
+        admin.ok(&format!("license add-cluster --id {id} --address grpc://{id}.example:30650"));
+    }
+    admin
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().unwrap().iter()
+}
+
+fn grants(policy: &Value, ids: &Value) -> Vec<String> {
+    let pairs = items(&policy["principals"])
+        .flat_map(|who| items(&policy["roles"]).map(move |role| (who, role)));
+    pairs
+        .flat_map(|(who, role)| {
+            items(ids).map(move |id| format!("{id} {who} {role} {}", policy["project"]))
+        })
+        .collect()
+}
+
+fn random_configuration(rng: &mut StdRng) -> Value {
+    let mut pick = |all: Value| all.as_array().unwrap().choose(rng).unwrap().clone();
+    let mut file = json!({"policies": {}});
+    for name in IDS {
+        file["clusters"][name] = json!({"tier": pick(json!(["", "test"])), "labels": {"team": pick(json!([null, "hr", "lab"]))}});
+        let selector = pick(json!([null, "", "!team", "team=hr", "team,tier!=test"]));
+        if !selector.is_null() {
+            file["policies"][name] = json!({
+                "selector": selector,
+                "principals": pick(json!([["group:x"], ["group:y"], GROUPS])),
+                "roles": pick(json!([["repoReader"], ["repoReader", "repoWriter"]])),
+                "project": pick(json!(["", "", "p"])),
+            });
+        }
+    }
+    file
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_plan_of_a_random_configuration_equals_the_change_that_follows() {
+    let (admin, mut before) = (with_clusters(&[]).await, BTreeSet::new());
+    for seed in 0..20 {
+        admin
+            .write("all.json", &random_configuration(&mut StdRng::seed_from_u64(seed)).to_string());
+        let plan = admin.json("apply --prune --yes -f all.json");
+        let planned = |kind: &str| -> BTreeSet<String> {
+            let effects = items(&plan["effects"]).filter(|effect| effect["kind"] == kind);
+            effects.flat_map(|effect| grants(effect, &effect["ids"])).collect()
+        };
+        let listed = admin.json("fleet policy list");
+        let after: BTreeSet<_> = items(&listed["policies"])
+            .flat_map(|it| grants(&it["policy"], &it["clusters"]["ids"]))
+            .collect();
+        assert_eq!(
+            (planned("roles_begin"), planned("roles_end")),
+            (&after - &before, &before - &after),
+            "seed {seed}"
+        );
+        admin.ok("diff --prune -f all.json");
+        before = after;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_denial_comes_before_the_first_change() {
+    let admin = with_clusters(&[]).await;
+    admin.ok("fleet set c --tier test");
+    admin.ok("fleet policy set hr -l team=hr,tier=test --principal group:hr --role repoReader");
+    admin.write("all.csv", "id,label:team,region\na,,eu\nb,hr,\nc,hr,\n");
+    admin.with_roles("licenseAdmin", || {
+        for command in
+            ["apply -f all.csv", "apply -f all.csv --dry-run", "fleet label c team=hr --dry-run"]
+        {
+            admin.fails(command, 1, "not authorized");
+        }
+    });
+    assert!(admin.listed("--region eu").is_empty() && admin.listed("-l team").is_empty());
+    let effect = "* Policy hr grants repoReader to group:hr in 1 cluster: c (1 not managed)\n";
+    assert!(admin.ok("fleet label c team=hr --dry-run").ends_with(effect));
+    admin.fails("fleet label c team=hr", 0, effect);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plans_name_the_incidents_that_end_and_begin() {
+    let admin = with_clusters(&["--heartbeat-grace=1s"]).await;
+    admin.ok("fleet set a --tier production --interval 1s");
+    admin.wait_json("incident list", "/incidents/0/severity", "critical");
+    let ends = "Open critical incidents end without a recovery for 1 cluster: a\n";
+    assert!(admin.ok("fleet set a b --mute --dry-run").ends_with(ends));
+    admin.fails("fleet maintenance start all -l env!=prod --for 1h --yes", 0, ends);
+    admin.wait_json("incident list", "/incidents", json!([]));
+    for command in ["fleet maintenance end all", "fleet label a env=prod"] {
+        let plan = admin.ok(&format!("{command} --dry-run"));
+        assert!(plan.contains("Maintenance all no longer covers"), "{plan}");
+        assert!(plan.ends_with("New critical incidents open for 1 cluster: a\n"), "{plan}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_in_several_requests_counts_each_cluster_once() {
+    let admin = with_clusters(&[]).await;
+    let long = "x".repeat(60);
+    let labels: Value = (10..42)
+        .map(|n| (format!("{long}.{long}.{long}.example/{n}{long}"), long.clone()))
+        .collect();
+    for id in ["d", "e", "f"] {
+        admin.ok(&format!("license add-cluster --id {id} --address grpc://{id}.example:30650"));
+    }
+    let clusters: Value =
+        ["a", "b", "c", "e"].into_iter().map(|id| (id, json!({"labels": labels}))).collect();
+    let policy = json!({"selector": "", "principals": GROUPS, "roles": ["repoReader"]});
+    admin.write("all.json", &json!({"clusters": clusters, "policies": {"p": policy}}).to_string());
+    assert_eq!(
+        admin.json("diff -f all.json")["effects"][0]["ids"],
+        json!(["a", "b", "c", "d", "e", "f"])
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_removed_secret_of_a_client_does_not_come_back() {
+    let admin = Administrator::start().await;
+    admin.write("secret", "first-secret");
+    for field in ["secret: {file: secret}", "public: true", ""] {
+        admin.write("app.yaml", &format!("clients: {{app: {{name: App, {field}}}}}"));
+        admin.ok("apply -f app.yaml");
+    }
+    assert!(!admin.ok("idp get-client app").contains("first-secret"));
+}
