@@ -122,6 +122,7 @@ impl ClockReset {
                     self.adjust_past(&mut cluster.last_heartbeat_us);
                     self.adjust_expiry(&mut cluster.previous_until_us);
                     if let Some(attributes) = &mut cluster.attributes {
+                        self.adjust_past(&mut attributes.maintenance_since_us);
                         self.adjust_expiry(&mut attributes.maintenance_until_us);
                         self.adjust_expiry(&mut attributes.muted_until_us);
                     }
@@ -163,6 +164,8 @@ impl ClockReset {
                     self.adjust_expiry(&mut receiver.previous_until_us);
                     self.adjust_past(&mut receiver.failing_since_us);
                     self.adjust_past(&mut receiver.repeated_us);
+                    self.adjust_past(&mut receiver.skipped_us);
+                    receiver.recipients.clear();
                     receiver.paused_until_us = 0;
                     // They are due now; 0 stays.
                     receiver.failed.iter_mut().for_each(|it| self.adjust_past(&mut it.next_us));

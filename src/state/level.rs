@@ -56,6 +56,11 @@ pub enum Feature {
     Conditions,
     /// A repeated request for a token replaces the token of the first one.
     RepeatedTokenRequests,
+    /// Each recipient has its own deliveries, a permanent rejection is skipped, and no incident joins
+    /// a page that was sent.
+    SeparateDeliveries,
+    /// Maintenance and outages excuse exactly the heartbeats that were due in them.
+    ExactDowntimes,
 }
 
 impl Feature {
@@ -77,7 +82,11 @@ impl Feature {
             | Self::CentralManagement
             | Self::FleetViewer
             | Self::SignInRecords => 3,
-            Self::Accounts | Self::Conditions | Self::RepeatedTokenRequests => 4,
+            Self::Accounts
+            | Self::Conditions
+            | Self::RepeatedTokenRequests
+            | Self::SeparateDeliveries
+            | Self::ExactDowntimes => 4,
         }
     }
 }
@@ -110,7 +119,7 @@ impl State {
         }
         self.level = self.level.max(level);
         if self.has(Feature::FleetMonitoring) {
-            self.fleet.monitoring.enable(self.has(Feature::Incidents));
+            self.fleet.monitoring.enable(self.level);
         }
         self.fleet.has_agent_secrets = self.has(Feature::AgentBesidePachd);
     }

@@ -8,12 +8,13 @@ use muster_fleet::schedule::EvaluationSchedule;
 use muster_log::caller::Who;
 use muster_log::command::Kind;
 use muster_log::{
-    ActivateLicense, AddCluster, Beat, Caller, Command, EvaluateFleet, GroupMemberState, Internal,
-    Label, License, MaintenanceWindow, ReceiverKind, ReceiverSettings, RecordHeartbeats,
-    SetClusterAttributes, SetReceiver, StartMaintenance, reply,
+    AcknowledgeIncidents, ActivateLicense, AddCluster, Beat, Caller, Command, EvaluateFleet,
+    GroupMemberState, Internal, Label, License, MaintenanceWindow, ReceiverKind, ReceiverSettings,
+    RecordHeartbeats, SetClusterAttributes, SetReceiver, StartMaintenance, reply,
 };
+use muster_state::incidents::IncidentExt as _;
 use muster_state::secret::cluster_secret_digest;
-use muster_state::{LogTime, State, level};
+use muster_state::{LogTime, State, level, limits};
 use prost_types::Timestamp;
 
 use super::scenario::{Cluster, MINUTE, REGIONS, Receiver, Scenario, Silence};
@@ -34,6 +35,8 @@ pub(super) struct Group<'a> {
     scenario: &'a Scenario,
     state: State,
     leader: Leader,
+    /// The last states of the former leaders, which were only suspended.
+    suspended: Vec<State>,
     /// The first command that was rejected.
     pub(super) rejection: Option<String>,
 }
@@ -65,7 +68,13 @@ impl<'a> Group<'a> {
     pub(super) fn new(scenario: &'a Scenario) -> Group<'a> {
         let mut state = State::default();
         state.raise_level(level::NEWEST);
-        let mut group = Group { scenario, state, leader: Leader::default(), rejection: None };
+        let mut group = Group {
+            scenario,
+            state,
+            leader: Leader::default(),
+            suspended: Vec::new(),
+            rejection: None,
+        };
         let license = License {
             activation_code: "code".to_owned(),
             expires: Some(Timestamp { seconds: 1 << 40, nanos: 0 }),
@@ -132,6 +141,7 @@ impl<'a> Group<'a> {
     }
 
     pub(super) fn elect(&mut self, now: u64) {
+        self.suspended.push(self.state.clone());
         self.leader = Leader { term: self.leader.term + 1, since: now, ..Leader::default() };
     }
 
@@ -175,6 +185,36 @@ impl<'a> Group<'a> {
             }),
         };
         self.apply(kind, now);
+    }
+
+    pub(super) fn acknowledge_all(&mut self, now: u64) {
+        let open =
+            self.state.incidents().open().filter(|incident| incident.acknowledgement().is_none());
+        let ids: Vec<u64> =
+            open.map(|incident| incident.id).take(limits::INCIDENTS_PER_COMMAND_MAX).collect();
+        if !ids.is_empty() {
+            self.apply(
+                Kind::AcknowledgeIncidents(AcknowledgeIncidents { ids, note: String::new() }),
+                now,
+            );
+        }
+    }
+
+    /// What the suspended leaders send to a receiver when they resume.
+    pub(super) fn resume_leaders(&self, name: &str, now: u64) -> Vec<Message> {
+        let mut messages = Vec::new();
+        for state in &self.suspended {
+            let (Some(receiver), mut dispatcher) =
+                (state.receivers().get(name), Dispatcher::default())
+            else {
+                continue;
+            };
+            let mut deliveries = dispatcher.plan(state, receiver, log_time(now)).deliveries;
+            deliveries
+                .retain(|delivery| dispatcher.may_send((state, receiver), &self.state, delivery));
+            messages.extend(deliveries.into_iter().flat_map(|delivery| delivery.messages));
+        }
+        messages
     }
 
     pub(super) fn evaluate(&mut self, now: u64) {
@@ -226,6 +266,9 @@ impl<'a> Group<'a> {
             let Plan { deliveries, record } = dispatcher.plan(&self.state, &receiver, time);
             let mut records = Vec::from_iter(record);
             for delivery in &deliveries {
+                if !dispatcher.may_send((&self.state, &receiver), &self.state, delivery) {
+                    break;
+                }
                 let result = delivery.messages.iter().try_for_each(&mut send);
                 if loses_record {
                     return;

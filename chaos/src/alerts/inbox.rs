@@ -21,6 +21,8 @@ struct Alert {
     clusters: BTreeSet<String>,
     /// The ID of its end. All ends of a page have its key as their ID, which is 0 here.
     end: Option<u64>,
+    is_acknowledged: bool,
+    incidents: BTreeSet<u64>,
 }
 
 /// The notices that a message shows.
@@ -33,12 +35,8 @@ pub(super) fn notices_of(message: &Message) -> Vec<Notice> {
         }
     };
     match message {
-        Message::Events(notices)
-        | Message::Digest(notices)
-        | Message::Reminder { notices, .. }
-        | Message::Page { notices, .. } => notices.clone(),
         Message::Alerts(incidents) => incidents.iter().map(current).collect(),
-        _ => Vec::new(),
+        _ => message.notices().to_vec(),
     }
 }
 
@@ -50,7 +48,27 @@ impl Inbox {
         }
         // Digests and alerts show an incident that has started and ended meanwhile only once.
         let needs_start = matches!(message, Message::Events(_));
-        notices.iter().try_for_each(|notice| self.accept_notice(notice, needs_start))
+        let results: Vec<_> =
+            notices.iter().map(|notice| self.accept_notice(notice, needs_start)).collect();
+        results.into_iter().collect()
+    }
+
+    /// An incident that needs a person, and that the message adds to an acknowledged page.
+    pub(super) fn unheard(&self, message: &Message) -> Option<u64> {
+        let Message::Page { action: PageAction::Trigger, key, notices } = message else {
+            return None;
+        };
+        let alert =
+            self.alerts.get(key).filter(|alert| alert.is_acknowledged && alert.end.is_none())?;
+        let mut new = notices
+            .iter()
+            .filter_map(Notice::incident)
+            .filter(|incident| !alert.incidents.contains(&incident.id));
+        let was_acknowledged = |incident: &Incident| {
+            incident.updates.iter().any(|update| update.change() == IncidentChange::Acknowledged)
+        };
+        new.find(|incident| incident.is_open() && !was_acknowledged(incident))
+            .map(|incident| incident.id)
     }
 
     fn accept_page(
@@ -71,6 +89,8 @@ impl Inbox {
         } else if action == PageAction::Resolve {
             let alert = self.alerts.get_mut(key);
             alert.ok_or_else(|| format!("page {key} ends without a start"))?.end = Some(0);
+        } else if let Some(alert) = self.alerts.get_mut(key) {
+            alert.is_acknowledged = true;
         }
         Ok(())
     }
@@ -117,6 +137,7 @@ impl Inbox {
 
 impl Alert {
     fn start(&mut self, notice: &Notice) {
+        self.incidents.insert(notice.event().incident);
         self.starts.insert(notice.event().sequence);
         let unheard = notice.incident().filter(|it| it.kind() == IncidentKind::ClusterUnheard);
         self.clusters.extend(unheard.map(|it| it.subject.clone()));

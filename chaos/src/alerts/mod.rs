@@ -15,10 +15,14 @@ use crate::history::TestResult;
 use crate::report;
 
 /// The invariant that must detect each mutant.
-const MUTANTS: [(Mutant, Invariant); 3] = [
+const MUTANTS: [(Mutant, Invariant); 7] = [
     (Mutant::DigestTruncated, Invariant::Named),
     (Mutant::OutageUnexcused, Invariant::NoFalseAlarm),
     (Mutant::EndUnsent, Invariant::OneEnd),
+    (Mutant::FormerLeaderSends, Invariant::OneEnd),
+    (Mutant::PageJoined, Invariant::Paged),
+    (Mutant::RejectionUnsplit, Invariant::Named),
+    (Mutant::MaintenanceEndAlerts, Invariant::NoFalseAlarm),
 ];
 /// A mutant that this many seeds do not detect is missed.
 const MUTANT_SEEDS: u64 = 10;
@@ -58,6 +62,8 @@ enum Invariant {
     NoFalseAlarm,
     /// Each start has exactly one end.
     OneEnd,
+    /// No incident reaches a pager only as the trigger of an acknowledged alert, which notifies nobody.
+    Paged,
     /// The state rejects no command of the simulation.
     Accepted,
 }

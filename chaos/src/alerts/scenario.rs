@@ -23,6 +23,8 @@ pub(super) struct Scenario {
     pub(super) receivers: Vec<Receiver>,
     /// What operators do, ordered by start.
     pub(super) silences: Vec<(Range<u64>, Silence)>,
+    /// When operators acknowledge all incidents within seconds.
+    pub(super) acknowledging: Range<u64>,
     /// Of the whole group.
     pub(super) outages: Vec<Range<u64>>,
     /// Ordered, without overlaps.
@@ -48,6 +50,8 @@ pub(super) struct Receiver {
     pub(super) region: Option<&'static str>,
     pub(super) team: Option<&'static str>,
     failures: Vec<(Range<u64>, Failure)>,
+    /// Its filter refuses each message about this cluster, until the end of the faults.
+    pub(super) filtered: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -65,6 +69,7 @@ pub(super) enum Failure {
 pub(super) enum Silence {
     Muted(usize),
     Maintenance(usize),
+    /// Work on the network: the clusters keep running, but do not reach Muster.
     RegionMaintenance(&'static str),
 }
 
@@ -99,9 +104,16 @@ impl Scenario {
             ("pagerduty", ReceiverKind::Pagerduty),
             ("alertmanager", ReceiverKind::Alertmanager),
         ];
+        let lost =
+            clusters.iter().find(|cluster| cluster.is_production && cluster.stops.contains(&loss));
+        let receivers = kinds.map(|(name, kind)| Receiver {
+            filtered: lost.filter(|_| rng.coin()).map(|cluster| cluster.id.clone()),
+            ..Receiver::new(rng, name, kind)
+        });
         Scenario {
             clusters,
-            receivers: kinds.map(|(name, kind)| Receiver::new(rng, name, kind)).into(),
+            receivers: receivers.into(),
+            acknowledging: period(rng, 20 * MINUTE, 50 * MINUTE),
             silences,
             outages: vec![period(rng, 10, 90), period(rng, MINUTE, 12 * MINUTE)],
             elections: elections(rng),
@@ -181,6 +193,7 @@ impl Receiver {
             region: maybe(rng, &REGIONS).filter(|_| is_limited),
             team: maybe(rng, &TEAMS).filter(|_| is_limited),
             failures,
+            filtered: None,
         }
     }
 
@@ -192,6 +205,7 @@ impl Receiver {
     pub(super) fn matches(&self, cluster: &Cluster) -> bool {
         (cluster.is_production || self.min_severity < Severity::Critical)
             && self.region.is_none_or(|it| it == cluster.region)
+            && self.filtered.as_ref() != Some(&cluster.id)
             && self.team.is_none_or(|it| it == cluster.team)
     }
 }

@@ -5,7 +5,7 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use muster_fleet::notifications::message::{Message, Notice, SendError};
+use muster_fleet::notifications::message::{Message, Notice, PageAction, SendError};
 use muster_log::FleetEventKind;
 
 use super::group::{Group, INTERVAL, second_of};
@@ -68,6 +68,11 @@ struct Sender<'a> {
     stopped_for: u64,
     /// The last time at which no receiver had to know of it.
     excused_until: u64,
+    /// The end of its last maintenance, after which it has time for a heartbeat.
+    maintained_until: u64,
+    last_recorded: u64,
+    /// Its heartbeats are lost until this time; none once it has tried again.
+    unplugged_until: Option<u64>,
 }
 
 struct Simulation<'a> {
@@ -92,6 +97,9 @@ pub(super) fn run(scenario: &Scenario, args: &AlertsArgs, seed: u64) -> Outcome 
         absences: Vec::new(),
         stopped_for: 0,
         excused_until: 0,
+        maintained_until: 0,
+        last_recorded: 0,
+        unplugged_until: None,
     });
     let senders = senders.collect();
     let mut simulation = Simulation {
@@ -123,6 +131,9 @@ impl Simulation<'_> {
         if has_leader {
             self.start_silences(now);
             self.group.evaluate(now);
+            if now.is_multiple_of(LONG_STEP) && self.scenario.acknowledging.contains(&now) {
+                self.group.acknowledge_all(now);
+            }
             self.deliver(now);
         }
         for (receiver, _, failed) in &mut self.inboxes {
@@ -144,6 +155,19 @@ impl Simulation<'_> {
                 continue;
             }
             sender.next_heartbeat += if is_new { INTERVAL } else { 0 };
+            if sender.unplugged_until.is_some_and(|end| now < end)
+                && !sender.cluster.is_stopped(now)
+            {
+                continue;
+            }
+            // After a maintenance, one failed attempt is a reason for an incident.
+            let is_first = sender.unplugged_until.take_if(|end| now >= *end).is_some();
+            if is_first
+                && (!has_leader || cut_off.is_some())
+                && sender.absences.last().is_none_or(|last| last.end != u64::MAX)
+            {
+                sender.absences.push(now..u64::MAX);
+            }
             let absence = sender.absences.last_mut().filter(|it| it.end == u64::MAX);
             let is_lost = is_new && !has_leader && self.rng.below(FAILED_IN_ELECTION) == 0;
             if sender.cluster.is_stopped(now) {
@@ -159,6 +183,7 @@ impl Simulation<'_> {
                     absence.end = now;
                 }
                 recorded.push(sender.cluster);
+                sender.last_recorded = now;
             } else {
                 sender.is_delayed = true;
             }
@@ -182,6 +207,15 @@ impl Simulation<'_> {
                 };
                 if is_covered {
                     sender.excused_until = sender.excused_until.max(time.end);
+                    if !matches!(silence, Silence::Muted(_)) && sender.stopped_for <= DETECTION_TIME
+                    {
+                        sender.maintained_until = sender.maintained_until.max(time.end);
+                    }
+                    if matches!(silence, Silence::RegionMaintenance(_))
+                        && now < sender.last_recorded + INTERVAL
+                    {
+                        sender.unplugged_until = Some(time.end);
+                    }
                 }
             }
         }
@@ -193,10 +227,14 @@ impl Simulation<'_> {
         for (receiver, inbox, _) in inboxes {
             let (name, failure) = (receiver.name, receiver.failure(now));
             group.deliver(name, now, is_last_step && rng.coin(), |message: &Message| {
-                if failure.is_none_or(|it| it == Failure::Unanswered) {
-                    outcome.messages += 1;
-                    let notices = notices_of(message);
-                    if let Err(text) = inbox.accept(message, &notices) {
+                let notices = notices_of(message);
+let is_filtered = notices.iter().any(|notice| receiver.filtered.as_ref() == Some(&notice.event().subject));
+let has_content = !matches!(message, Message::Page { action, .. } if *action != PageAction::Trigger);
+let failure = if is_filtered && has_content && now < FAULTS_END { Some(Failure::Rejecting) } else { failure };
+if failure.is_none_or(|it| it == Failure::Unanswered) { outcome.messages += 1;
+if let Some(id) = inbox.unheard(message) { outcome.violate(Invariant::Paged, now, format_args!("{name}: incident {id}")); }
+// The start of a filtered incident may have been skipped.
+if let Err(text) = inbox.accept(message, &notices) && !is_filtered {
                         outcome.violate(Invariant::OneEnd, now, format_args!("{name}: {text}"));
                     }
                     for notice in &notices {
@@ -219,6 +257,7 @@ impl Simulation<'_> {
         let worked = if self.scenario.is_down(now) { 0 } else { LONG_STEP };
         for sender in &mut self.senders {
             let is_stopped = sender.cluster.is_stopped(now)
+                && now >= sender.maintained_until
                 && sender.absences.last().is_some_and(|it| it.end == u64::MAX);
             sender.stopped_for = if is_stopped { sender.stopped_for + worked } else { 0 };
             if sender.stopped_for <= DETECTION_TIME {
@@ -241,7 +280,12 @@ impl Simulation<'_> {
     }
 
     fn finish(mut self) -> Outcome {
-        for (receiver, inbox, _) in &self.inboxes {
+        for (receiver, inbox, _) in &mut self.inboxes {
+            for message in self.group.resume_leaders(receiver.name, END) {
+                if let Err(text) = inbox.accept(&message, &notices_of(&message)) {
+                    self.outcome.violate(Invariant::OneEnd, END, text);
+                }
+            }
             self.outcome.alerts += inbox.alerts();
             if let Some(text) = inbox.unended() {
                 let text = format!("{}: {text}", receiver.name);
@@ -270,6 +314,6 @@ fn error_of(failure: Failure) -> SendError {
         Failure::Throttled => {
             SendError::Unavailable("HTTP status 429".to_owned(), Some(Duration::from_secs(20)))
         }
-        Failure::Rejecting => SendError::Rejected("HTTP status 400".to_owned()),
+        Failure::Rejecting => SendError::Refused("HTTP status 400".to_owned()),
     }
 }

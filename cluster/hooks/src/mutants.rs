@@ -152,6 +152,14 @@ mutants! {
     OutageUnexcused,
     /// The end of an incident is sent to no receiver.
     EndUnsent,
+    /// A former leader sends notifications from its old state.
+    FormerLeaderSends,
+    /// Incidents join a page that was already sent.
+    PageJoined,
+    /// A rejected message is repeated as a whole.
+    RejectionUnsplit,
+    /// The end of a maintenance opens incidents before the next heartbeat is due.
+    MaintenanceEndAlerts,
     ;
     // Managed clusters.
     /// The report of an agent never expires.

@@ -296,6 +296,8 @@ mod tests {
                       "next_state_at": "2021-05-21T20:34:00Z",
                       "reason": "1 heartbeat is missing",
                       "region": "eu",
+                      "region_reported": false,
+                      "reported_labels": [],
                       "restarting": false,
                       "secret_rejected": false,
                       "state": "LATE",
@@ -346,6 +348,8 @@ mod tests {
                   next_state_at: "2021-05-21T20:34:00Z"
                   reason: 1 heartbeat is missing
                   region: eu
+                  region_reported: false
+                  reported_labels: []
                   restarting: false
                   secret_rejected: false
                   state: LATE

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use muster_log::{ReceiverRecord, Severity};
 use muster_state::State;
-use muster_state::incidents::IncidentExt as _;
-use muster_state::notifications::{bit_of, plain_events};
+use muster_state::incidents::{IncidentExt as _, Recipient};
+use muster_state::notifications::plain_events;
 
 use super::message::Notice;
 
@@ -64,10 +64,9 @@ impl Cursor {
 }
 
 /// The `events` and all updates of incidents that wait for a receiver.
-pub(super) fn chains(state: &State, receiver: &ReceiverRecord, events: Vec<Notice>) -> Vec<Chain> {
-    let bit = bit_of(receiver);
-    let updates = state.incidents().undelivered(bit).flat_map(|incident| {
-        let pending = incident.updates.iter().enumerate().filter(|(_, it)| it.pending & bit != 0);
+pub(super) fn chains(state: &State, to: Recipient, events: Vec<Notice>) -> Vec<Chain> {
+    let updates = state.incidents().undelivered(to.receiver).flat_map(|incident| {
+        let pending = incident.updates.iter().enumerate().filter(|(_, it)| to.waits_for(it));
         pending.map(|(at, _)| Notice::Update(Arc::clone(incident), at))
     });
     let mut by_subject = BTreeMap::<String, Vec<Notice>>::new();

@@ -3,42 +3,26 @@
 //! What must be delivered is in the replicated state. A dispatcher only knows the failures and the
 //! pace of one leader. A message is recorded after it was sent, so a new leader may repeat it.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use muster_hooks::mutant;
 use muster_log::{
     DeliveredUpdate, FailedDelivery, Incident, ReceiverKind, ReceiverRecord, ReceiverSettings,
     RecordDeliveries, Severity,
 };
-use muster_state::incidents::IncidentExt as _;
+use muster_state::incidents::{IncidentExt as _, Recipient};
 use muster_state::level::Feature;
-use muster_state::notifications::{Route, bit_of, name_of};
+use muster_state::notifications::{Route, name_of};
 use muster_state::{LogTime, State, limits};
 
 use super::backlog::{self, Chain, Cursor};
-use super::message::{Message, Notice, SendError};
-use super::packing;
+use super::message::{Message, SendError};
+use super::pace::{CardLimit, Clock, FULL_INTERVAL, Pace, SECOND, SINGLE_EVENTS_MAX};
 pub use super::packing::Delivery;
+use super::retries::Retries;
+use super::{packing, pages};
 
-// Times in seconds. A grace period below a minute shortens them in proportion.
-
-/// Delays after failures; the last one repeats.
-const RETRY_DELAYS: [u64; 3] = [5, 30, 60];
-/// Between two messages that combine incidents, and until the first one for people that is not critical.
-const GATHER_TIME: u64 = 5;
-/// Between two messages for people, unless the second one is critical.
-const DIGEST_INTERVAL: u64 = 30;
-/// Between two messages if the first one was full. Slack allows one per second.
-const FULL_INTERVAL: u64 = 1;
-/// The time in which a webhook gets at most [`SINGLE_EVENTS_MAX`] single events.
-const EVENT_WINDOW: u64 = 60;
-
-const SINGLE_EVENTS_MAX: usize = 100;
-/// Attempts while the receiver is unavailable, after which the message may be the cause.
-const UNAVAILABLE_ATTEMPTS: u32 = 5;
-
-const SECOND: u64 = 1_000_000;
 /// The longest `Retry-After` that is observed.
 const PAUSE_MAX: u64 = 3600 * SECOND;
 /// Between two requests to Alertmanager with all alerts, as it forgets them when it restarts.
@@ -50,14 +34,17 @@ const REPORT_AGE_MAX: u64 = 15 * SECOND;
 /// A position without deliveries is recorded after this many events.
 const POSITION_EVENTS: u64 = 1000;
 
-/// The deliveries to one receiver.
+const OVERTAKEN: &str = "the receiver has refused it, and accepted a later one";
+
+/// The deliveries to one receiver, or to one of its recipients.
 #[derive(Debug, Default)]
 pub struct Dispatcher {
     /// Of the receiver: an operator who changes it ends all delays.
     revision: u64,
     cursor: Cursor,
-    /// By subject.
-    retries: BTreeMap<String, Retry>,
+    recipient: Option<u32>,
+    retries: Retries,
+    cards: CardLimit,
     /// Failures of the receiver in a row.
     failures: u32,
     paused_until: LogTime,
@@ -66,54 +53,8 @@ pub struct Dispatcher {
     pace: Pace,
     /// The last repetition of this leader.
     repeated: LogTime,
-}
-
-/// Messages about a subject have failed.
-#[derive(Clone, Copy, Debug, Default)]
-struct Retry {
-    attempts: u32,
-    /// The message may be the cause, so it waits by itself, and shares no message with new notices.
-    is_suspect: bool,
-    last: LogTime,
-    next: LogTime,
-}
-
-#[derive(Clone, Copy, Debug, Default)]
-struct Pace {
-    /// The last message that may combine incidents, and the last critical one.
-    combined: LogTime,
-    critical: LogTime,
-    /// Notices were left for the next messages.
-    has_more: bool,
-    /// The start of the window, and the single events in it.
-    single_events: (LogTime, usize),
-}
-
-/// The time of the group, and the scale of delays.
-#[derive(Clone, Copy)]
-struct Clock {
-    now: LogTime,
-    minute: u64,
-}
-
-impl Clock {
-    fn of(state: &State, now: LogTime) -> Clock {
-        Clock { now, minute: state.fleet().monitoring().grace().min(60 * SECOND) }
-    }
-
-    fn after(self, start: LogTime, seconds: u64) -> LogTime {
-        LogTime(start.0.saturating_add(self.minute * seconds / 60))
-    }
-
-    fn has_passed(self, start: LogTime, seconds: u64) -> bool {
-        self.now >= self.after(start, seconds)
-    }
-
-    fn retry_at(self, failures: u32) -> LogTime {
-        let delays =
-            RETRY_DELAYS.into_iter().zip(1..).take_while(|(_, number)| *number <= failures);
-        self.after(self.now, delays.last().map_or(0, |(delay, _)| delay))
-    }
+    rejected_repetitions: u32,
+    next_repetition: LogTime,
 }
 
 /// What to do now.
@@ -126,24 +67,38 @@ pub struct Plan {
 }
 
 impl Dispatcher {
+    /// All methods expect the receiver's view for this recipient.
+    pub fn new(recipient: Option<u32>) -> Dispatcher {
+        Dispatcher { recipient, ..Dispatcher::default() }
+    }
+
     /// `state` must contain all records that this dispatcher has returned.
     pub fn plan(&mut self, state: &State, receiver: &ReceiverRecord, now: LogTime) -> Plan {
         let (clock, last_event) =
             (Clock::of(state, now), state.fleet().monitoring().events().last());
         if self.revision != receiver.revision {
             let cursor = std::mem::take(&mut self.cursor);
-            *self = Dispatcher { revision: receiver.revision, cursor, ..Dispatcher::default() };
+            *self = Dispatcher {
+                revision: receiver.revision,
+                cursor,
+                cards: self.cards,
+                ..Dispatcher::new(self.recipient)
+            };
         }
         let is_idle = self.idle.0 == last_event && !clock.has_passed(self.idle.1, FULL_INTERVAL);
-        if receiver.disabled || self.is_paused(receiver, now) || is_idle {
+        let is_limited =
+            kind_of(receiver) == ReceiverKind::Teams && !self.cards.allows(receiver, now);
+        if receiver.disabled || self.is_paused(receiver, now) || is_idle || is_limited {
             return Plan::default();
         }
-        let chains = backlog::chains(state, receiver, self.cursor.waiting(state, receiver));
-        self.retries
-            .retain(|subject, _| chains.binary_search_by(|it| it.subject.cmp(subject)).is_ok());
+        let chains = backlog::chains(
+            state,
+            Recipient::new(receiver, self.recipient),
+            self.cursor.waiting(state, receiver),
+        );
         let has_backlog = !chains.is_empty();
         let mut deliveries = self.pack(state, receiver, chains, clock);
-        if deliveries.is_empty() {
+        if deliveries.is_empty() && now >= self.next_repetition {
             deliveries.extend(self.repetition(state, receiver, clock));
         }
         if !deliveries.is_empty() {
@@ -151,7 +106,7 @@ impl Dispatcher {
         }
         self.idle = (last_event, now);
         let mut record = self.record(receiver);
-        if !has_backlog {
+        if !has_backlog && now >= self.next_repetition {
             self.failures = 0;
             record.is_failing = (receiver.failing_since_us != 0).then_some(false);
             let retried = receiver.failed.iter().filter(|it| it.next_us > 0);
@@ -168,26 +123,37 @@ impl Dispatcher {
         now < self.paused_until.max(LogTime(receiver.paused_until_us))
     }
 
+    /// Whether a delivery of a plan may still be sent. `confirmed` is the state of a linearizable read
+    /// just before: a leader that was suspended has planned from a state that is long past.
+    pub fn may_send(
+        &self,
+        (state, receiver): (&State, &ReceiverRecord),
+        confirmed: &State,
+        delivery: &Delivery,
+    ) -> bool {
+        let term = |state: &State| state.fleet().monitoring().outages().term();
+        let current = confirmed.receivers().get(name_of(receiver));
+        (term(state) == term(confirmed) || mutant!(FormerLeaderSends))
+            && current.is_some_and(|current| current.revision == receiver.revision)
+            && delivery.overtakes.iter().all(|(subject, _)| self.retries.is_refused(subject))
+    }
+
     fn pack(
         &mut self,
         state: &State,
         receiver: &ReceiverRecord,
-        chains: Vec<Chain>,
+        mut new: Vec<Chain>,
         clock: Clock,
     ) -> Vec<Delivery> {
-        let suspect = |chain: &Chain| self.retries.get(&chain.subject).filter(|it| it.is_suspect);
-        let (mut suspects, mut new): (Vec<_>, Vec<_>) =
-            chains.into_iter().partition(|it| suspect(it).is_some());
-        suspects.retain(|chain| suspect(chain).is_some_and(|it| it.next <= clock.now));
-        suspects.sort_by_key(|it| {
-            (suspect(it).map(|it| it.attempts), Reverse(it.severity), it.first_sequence())
-        });
+        let (kind, to) = (kind_of(receiver), Recipient::new(receiver, self.recipient));
+        let mut suspects = self.retries.take_suspects(&mut new, clock.now);
+        if kind == ReceiverKind::Pagerduty {
+            new.retain(|chain| !pages::is_gathering(chain, state.incidents(), to, clock.now));
+        }
         new.sort_by_cached_key(Chain::rank);
-
-        let kind = receiver.settings.as_ref().map(ReceiverSettings::kind).unwrap_or_default();
         let pack = |chains: &[Chain], combines: bool| match kind {
             ReceiverKind::Webhook => packing::events(chains, combines),
-            ReceiverKind::Pagerduty => packing::pages(chains, state.incidents(), bit_of(receiver)),
+            ReceiverKind::Pagerduty => pages::pack(chains, state.incidents(), to),
             ReceiverKind::Alertmanager => Vec::from_iter(packing::alerts(chains)),
             ReceiverKind::Slack | ReceiverKind::Teams | ReceiverKind::Email => {
                 Vec::from_iter(packing::digest(chains))
@@ -195,7 +161,16 @@ impl Dispatcher {
             ReceiverKind::Watchdog | ReceiverKind::Unspecified => Vec::new(),
         };
         let mut deliveries = self.pace.admit(kind, &new, clock, pack);
-        deliveries.extend(pack(&suspects, suspects.len() > SINGLE_EVENTS_MAX));
+        if deliveries.is_empty()
+            && state.has(Feature::SeparateDeliveries)
+            && let Some(chain) = self.retries.take_blocked(&mut suspects, clock)
+        {
+            return packing::overtaking(&chain, |rest| pack(&[rest], false));
+        }
+        let parts = if kind == ReceiverKind::Webhook { SINGLE_EVENTS_MAX } else { 1 };
+        for part in suspects.chunks(self.retries.part_size()).take(parts) {
+            deliveries.extend(pack(part, part.len() > SINGLE_EVENTS_MAX));
+        }
         deliveries
     }
 
@@ -206,7 +181,8 @@ impl Dispatcher {
         receiver: &ReceiverRecord,
         clock: Clock,
     ) -> Option<Delivery> {
-        let (settings, bit, now) = (receiver.settings.as_ref()?, bit_of(receiver), clock.now);
+        let (settings, to, now) =
+            (receiver.settings.as_ref()?, Recipient::new(receiver, self.recipient), clock.now);
         let is_over = |start: u64, time: u64| now.0 >= start.saturating_add(time);
         if settings.kind() == ReceiverKind::Alertmanager {
             let alerts = is_over(self.repeated.0, ALERT_INTERVAL)
@@ -228,7 +204,7 @@ impl Dispatcher {
         }
         let ignored = state.incidents().open().filter(|it| {
             it.severity() == Severity::Critical
-                && it.told() & bit != 0
+                && it.updates.last().is_some_and(|last| to.has_accepted(last))
                 && it.acknowledgement().is_none()
         });
         let mut ignored: Vec<_> = ignored.collect();
@@ -248,7 +224,19 @@ impl Dispatcher {
     ) -> RecordDeliveries {
         let clock = Clock::of(state, now);
         let record = match result {
-            Ok(()) => self.succeed(state, receiver, delivery, clock),
+            Ok(()) => {
+                if !delivery.messages.is_empty() {
+                    self.retries.note_success(clock);
+                    self.cards.count(now);
+                }
+                self.settle((state, receiver), delivery, None, now)
+            }
+            Err(error)
+                if state.has(Feature::SeparateDeliveries)
+                    && self.is_permanent(receiver, delivery, error) =>
+            {
+                self.settle((state, receiver), delivery, Some(error), now)
+            }
             Err(error) => self.fail(receiver, delivery, error, clock),
         };
         if state.has(Feature::Incidents) {
@@ -258,42 +246,74 @@ impl Dispatcher {
         RecordDeliveries { name, id, position, settled, disable, ..RecordDeliveries::default() }
     }
 
-    fn succeed(
-        &mut self,
-        state: &State,
+    /// Whether a repetition cannot succeed. SMTP says so itself.
+    fn is_permanent(
+        &self,
         receiver: &ReceiverRecord,
         delivery: &Delivery,
-        clock: Clock,
-    ) -> RecordDeliveries {
-        let (mut delivered, mut settled) = (BTreeMap::new(), Vec::new());
-        for (subject, notice) in &delivery.covers {
-            self.retries.remove(subject);
-            let sequence = notice.event().sequence;
-            match notice {
-                Notice::Update(incident, _) => drop(delivered.insert(incident.id, sequence)),
-                Notice::Event(_) => self.cursor.mark_delivered(sequence),
+        error: &SendError,
+    ) -> bool {
+        match (error, delivery.subjects().as_slice()) {
+            (SendError::Undeliverable(_), _) => true,
+            (SendError::Refused(_), [subject]) => {
+                kind_of(receiver) == ReceiverKind::Email || self.retries.is_last_attempt(subject)
             }
-            settled.push(sequence);
+            _ => false,
+        }
+    }
+
+    /// Records that the notices of a delivery wait no longer. With a `refusal`, they are skipped.
+    fn settle(
+        &mut self,
+        (state, receiver): (&State, &ReceiverRecord),
+        delivery: &Delivery,
+        refusal: Option<&SendError>,
+        now: LogTime,
+    ) -> RecordDeliveries {
+        let overtaken = delivery.overtakes.iter().map(|cover| (cover, Some(OVERTAKEN)));
+        let covered = delivery.covers.iter().map(|cover| (cover, refusal.map(SendError::text)));
+        let (mut updates, mut settled, mut failed) = (BTreeMap::new(), Vec::new(), Vec::new());
+        for ((subject, notice), error) in overtaken.chain(covered) {
+            let (event, is_skipped) = (notice.event().sequence, error.is_some());
+            if let Some(incident) = notice.incident().map(|incident| incident.id) {
+                // What was skipped precedes what was accepted.
+                updates.insert(
+                    (incident, !is_skipped),
+                    DeliveredUpdate { incident, event, is_skipped },
+                );
+            } else {
+                self.cursor.mark_delivered(event);
+            }
+            let earlier = receiver.failed.iter().find(|failed| failed.event == event);
+            settled.extend(earlier.map(|failed| failed.event));
+            if let Some(error) = error.filter(|_| failed.len() < limits::FAILED_DELIVERIES_MAX) {
+                let error = earlier
+                    .filter(|_| refusal.is_none())
+                    .map_or(error, |earlier| &earlier.error)
+                    .to_owned();
+                failed.push(FailedDelivery {
+                    event,
+                    attempts: self.retries.get(subject).attempts + 1,
+                    next_us: 0,
+                    error,
+                });
+            }
+            self.retries.remove(subject);
         }
         if delivery.covers.iter().any(|(_, notice)| notice.incident().is_none()) {
             self.cursor.waiting(state, receiver);
         }
-        // The receiver works, so what has failed need not wait for long.
         self.failures = 0;
-        for retry in self.retries.values_mut() {
-            retry.next = retry.next.min(clock.after(retry.last, GATHER_TIME));
-        }
         if delivery.covers.is_empty() {
-            self.repeated = clock.now;
+            (self.repeated, self.rejected_repetitions) = (now, 0);
         }
-        settled.retain(|event| receiver.failed.iter().any(|failed| failed.event == *event));
         let has_failed = !self.retries.is_empty()
             || receiver.failed.iter().any(|it| it.next_us > 0 && !settled.contains(&it.event));
-        let delivered =
-            delivered.into_iter().map(|(incident, event)| DeliveredUpdate { incident, event });
+        failed.sort_by_key(|failed| failed.event);
         RecordDeliveries {
-            delivered: delivered.collect(),
+            delivered: updates.into_values().collect(),
             settled,
+            failed,
             is_failing: (!has_failed).then_some(false),
             has_repeated: delivery.covers.is_empty(),
             ..self.record(receiver)
@@ -308,10 +328,9 @@ impl Dispatcher {
         clock: Clock,
     ) -> RecordDeliveries {
         let mut record = RecordDeliveries { is_failing: Some(true), ..self.record(receiver) };
-        let is_rejected = matches!(error, SendError::Rejected(_));
         record.disable = *error == SendError::Gone;
-        // After the rejection of one subject, the others are still tried.
-        if !is_rejected || delivery.covers.is_empty() {
+        // After the rejection of one message, the others are still tried.
+        if !error.is_rejection() {
             self.failures = self.failures.saturating_add(1);
             self.paused_until = clock.retry_at(self.failures);
             if let SendError::Unavailable(_, Some(wait)) = error {
@@ -319,26 +338,28 @@ impl Dispatcher {
                 self.paused_until = LogTime(clock.now.0.saturating_add(wait.max(SECOND)));
             }
             record.paused_until_us = Some(self.paused_until.0);
+        } else if delivery.covers.is_empty() {
+            self.rejected_repetitions = self.rejected_repetitions.saturating_add(1);
+            self.next_repetition = clock.retry_at(self.rejected_repetitions);
         }
         // A receiver that limits its rate does not object to the message.
-        if matches!(error, SendError::Gone | SendError::Unavailable(_, Some(_))) {
+        if delivery.covers.is_empty()
+            || matches!(error, SendError::Gone | SendError::Unavailable(_, Some(_)))
+        {
             return record;
         }
-        for chain in delivery.covers.chunk_by(|a, b| a.0 == b.0) {
-            let Some((subject, first)) = chain.first() else { continue };
-            let retry = self.retries.entry(subject.clone()).or_default();
-            retry.attempts = retry.attempts.saturating_add(1);
-            retry.is_suspect |= is_rejected || retry.attempts >= UNAVAILABLE_ATTEMPTS;
-            (retry.last, retry.next) = (clock.now, clock.retry_at(retry.attempts));
-            if retry.is_suspect && record.failed.len() < limits::FAILED_DELIVERIES_MAX {
-                record.failed.push(FailedDelivery {
-                    event: first.event().sequence,
-                    attempts: retry.attempts,
-                    next_us: retry.next.0,
-                    error: error.text().to_owned(),
-                });
-            }
-        }
+        self.retries.note_failure(&delivery.subjects(), error, clock);
+        let firsts = delivery.covers.chunk_by(|one, next| one.0 == next.0).filter_map(<[_]>::first);
+        let failed = firsts.filter_map(|(subject, first)| {
+            let retry = self.retries.get(subject);
+            retry.is_suspect.then(|| FailedDelivery {
+                event: first.event().sequence,
+                attempts: retry.attempts,
+                next_us: retry.next.0,
+                error: error.text().to_owned(),
+            })
+        });
+        record.failed = failed.take(limits::FAILED_DELIVERIES_MAX).collect();
         record.failed.sort_by_key(|failed| failed.event);
         record
     }
@@ -348,66 +369,14 @@ impl Dispatcher {
             name: name_of(receiver).to_owned(),
             id: receiver.id,
             position: self.cursor.position,
+            recipient: self.recipient,
             ..RecordDeliveries::default()
         }
     }
 }
 
-impl Pace {
-    /// The deliveries for new `chains`, the most severe first, unless they must wait for more.
-    fn admit(
-        &mut self,
-        kind: ReceiverKind,
-        chains: &[Chain],
-        clock: Clock,
-        pack: impl Fn(&[Chain], bool) -> Vec<Delivery>,
-    ) -> Vec<Delivery> {
-        let Some(first) = chains.first() else { return Vec::new() };
-        let is_critical = first.severity == Severity::Critical;
-        if clock.has_passed(self.single_events.0, EVENT_WINDOW) {
-            self.single_events = (clock.now, 0);
-        }
-        let combines = self.single_events.1 + chains.len() > SINGLE_EVENTS_MAX;
-        let is_for_people =
-            [ReceiverKind::Slack, ReceiverKind::Teams, ReceiverKind::Email].contains(&kind);
-        let has_gathered = |chain: &Chain| {
-            let first = chain.notices.first().map_or(0, |it| it.event().time_us);
-            clock.has_passed(LogTime(first), GATHER_TIME)
-        };
-        let is_due = clock.has_passed(self.combined, FULL_INTERVAL)
-            && if self.has_more {
-                true
-            } else if !is_for_people {
-                clock.has_passed(self.combined, GATHER_TIME)
-            } else if is_critical {
-                clock.has_passed(self.critical, GATHER_TIME)
-            } else {
-                clock.has_passed(self.combined, DIGEST_INTERVAL) && chains.iter().any(has_gathered)
-            };
-        if !is_due {
-            return Vec::new();
-        }
-
-        let deliveries = pack(chains, combines);
-        let covered: usize = deliveries.iter().map(|it| it.covers.len()).sum();
-        self.has_more = covered < chains.iter().map(|it| it.notices.len()).sum::<usize>();
-        let is_shared = |it: &Delivery| it.covers.len() > 1;
-        let is_combined = match kind {
-            ReceiverKind::Webhook => combines,
-            ReceiverKind::Pagerduty => deliveries.iter().any(is_shared),
-            ReceiverKind::Slack | ReceiverKind::Teams | ReceiverKind::Email => true,
-            ReceiverKind::Alertmanager | ReceiverKind::Watchdog | ReceiverKind::Unspecified => {
-                false
-            }
-        };
-        if is_combined {
-            self.combined = clock.now;
-            self.critical = if is_critical { clock.now } else { self.critical };
-        } else {
-            self.single_events.1 += covered;
-        }
-        deliveries
-    }
+fn kind_of(receiver: &ReceiverRecord) -> ReceiverKind {
+    receiver.settings.as_ref().map(ReceiverSettings::kind).unwrap_or_default()
 }
 
 /// The open incidents of an Alertmanager, and those that have just ended and not started again.
@@ -418,13 +387,14 @@ fn all_alerts(state: &State, receiver: &ReceiverRecord, now: LogTime) -> Vec<Arc
             |it: &Arc<Incident>| route.as_ref().is_some_and(|route| route.matches(it, None));
         return state.open_incidents().filter(matches).collect();
     }
-    let (incidents, bit) = (state.incidents(), bit_of(receiver));
+    let (incidents, to) = (state.incidents(), Recipient::new(receiver, None));
     let current = incidents.iter().filter(|incident| {
         let is_last = || {
             let mut all = incidents.of_subject(incident.kind(), &incident.subject);
             all.next_back().is_some_and(|last| last.id == incident.id)
         };
-        incident.audience() & bit != 0
+        // One that was rejected would make the whole request fail.
+        incident.updates.last().is_some_and(|last| to.has_accepted(last))
             && incident
                 .resolution()
                 .is_none_or(|end| end.time_us + RESOLVED_ALERT_TIME > now.0 && is_last())

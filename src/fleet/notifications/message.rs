@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_log::{FleetEvent, Incident, IncidentChange, IncidentUpdate, Severity};
-use muster_state::LogTime;
-use muster_state::incidents::{IncidentExt as _, UpdateExt};
+use muster_state::incidents::{IncidentExt as _, UpdateExt, describe_cluster};
+use muster_state::{LogTime, State};
 
 /// Notices in one message.
 pub const NOTICES_MAX: usize = 1000;
@@ -92,6 +92,38 @@ pub enum Message {
     Test(String),
 }
 
+impl Message {
+    pub fn notices(&self) -> &[Notice] {
+        match self {
+            Message::Events(notices)
+            | Message::Digest(notices)
+            | Message::Reminder { notices, .. }
+            | Message::Page { notices, .. } => notices,
+            Message::Alerts(_) | Message::SignOfLife | Message::Test(_) => &[],
+        }
+    }
+
+    /// With the labels and addresses that its clusters have now. Those of an alert identify it, and stay.
+    pub(super) fn with_current_clusters(mut self, state: &State) -> Message {
+        let (Message::Events(notices)
+        | Message::Digest(notices)
+        | Message::Reminder { notices, .. }
+        | Message::Page { notices, .. }) = &mut self
+        else {
+            return self;
+        };
+        for notice in notices.iter_mut().take(NOTICES_MAX) {
+            if let Notice::Update(incident, _) = notice
+                && incident.is_about_cluster()
+                && let Some(cluster) = state.fleet().get(&incident.subject)
+            {
+                describe_cluster(Arc::make_mut(incident), cluster);
+            }
+        }
+        self
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PageAction {
     Trigger,
@@ -108,6 +140,10 @@ pub enum SendError {
     Unavailable(String, Option<Duration>),
     /// The receiver does not accept this request.
     Rejected(String),
+    /// The same, and it blames the request: 4xx in HTTP, 5xx in SMTP.
+    Refused(String),
+    /// The mail server accepts no message for this recipient.
+    Undeliverable(String),
 }
 
 impl SendError {
@@ -115,10 +151,17 @@ impl SendError {
         SendError::Unavailable(reason.to_string(), None)
     }
 
+    pub fn is_rejection(&self) -> bool {
+        !matches!(self, SendError::Gone | SendError::Unavailable(..))
+    }
+
     pub fn text(&self) -> &str {
         match self {
             SendError::Gone => "HTTP status 410: the receiver wants no further events",
-            SendError::Unavailable(text, _) | SendError::Rejected(text) => text,
+            SendError::Unavailable(text, _)
+            | SendError::Rejected(text)
+            | SendError::Refused(text)
+            | SendError::Undeliverable(text) => text,
         }
     }
 }

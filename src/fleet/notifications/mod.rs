@@ -14,9 +14,12 @@ pub mod dispatcher;
 mod email;
 mod links;
 pub mod message;
+mod pace;
 mod packing;
 mod pagerduty;
+mod pages;
 pub mod problem;
+mod retries;
 #[cfg(test)]
 mod samples;
 pub mod sender;

@@ -1,16 +1,15 @@
 //! Puts waiting notices into messages. Many notices share a message; none is dropped.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use muster_hooks::mutant;
 use muster_log::{Incident, IncidentChange};
 use muster_state::LogTime;
-use muster_state::incidents::{IncidentExt as _, Incidents, UpdateExt as _};
 use muster_state::monitoring::events::cluster_of;
 
 use super::backlog::Chain;
-use super::message::{Message, NOTICES_MAX, Notice, PageAction, SUBJECTS_BYTES_MAX, subject_bytes};
+use super::message::{Message, NOTICES_MAX, Notice, SUBJECTS_BYTES_MAX, subject_bytes};
 
 /// Incidents in one request to Alertmanager.
 const ALERTS_MAX: usize = 500;
@@ -21,16 +20,29 @@ pub struct Delivery {
     pub messages: Vec<Message>,
     /// The notices, with the subjects of their chains. Empty for a repetition.
     pub(super) covers: Vec<(String, Notice)>,
+    /// Earlier notices that are skipped if it succeeds.
+    pub(super) overtakes: Vec<(String, Notice)>,
 }
 
 impl Delivery {
     pub(super) fn repetition(messages: Vec<Message>) -> Delivery {
-        Delivery { messages, covers: Vec::new() }
+        Delivery::new(messages, Vec::new())
+    }
+
+    pub(super) fn new(messages: Vec<Message>, covers: Vec<(String, Notice)>) -> Delivery {
+        Delivery { messages, covers, overtakes: Vec::new() }
+    }
+
+    pub(super) fn subjects(&self) -> Vec<&str> {
+        let mut subjects: Vec<&str> =
+            self.covers.iter().map(|(subject, _)| subject.as_str()).collect();
+        subjects.dedup();
+        subjects
     }
 
     fn of(covers: Vec<(String, Notice)>, message: impl Fn(Vec<Notice>) -> Message) -> Delivery {
         let notices = covers.iter().map(|(_, notice)| notice.clone()).collect();
-        Delivery { messages: vec![message(notices)], covers }
+        Delivery::new(vec![message(notices)], covers)
     }
 }
 
@@ -45,56 +57,24 @@ pub(super) fn events(chains: &[Chain], combines: bool) -> Vec<Delivery> {
     groups.into_iter().map(|(_, covers)| Delivery::of(covers, Message::Events)).collect()
 }
 
-/// The first notice of each chain for a pager with this `bit`. A page that incidents share is
-/// acknowledged and resolved with the last of them.
-pub(super) fn pages(chains: &[Chain], incidents: &Incidents, bit: u64) -> Vec<Delivery> {
-    let groups = group_first_notices(chains, |notice| {
-        let Notice::Update(incident, at) = notice else { return (PageAction::Resolve, Vec::new()) };
-        let mut keys: Vec<String> = keys(incident, bit, *at).map(str::to_owned).collect();
-        keys.dedup();
-        match notice.change() {
-            IncidentChange::Acknowledged => (PageAction::Acknowledge, keys),
-            IncidentChange::Resolved | IncidentChange::Unspecified => (PageAction::Resolve, keys),
-            IncidentChange::Opened | IncidentChange::Escalated => {
-                (PageAction::Trigger, Vec::from_iter(keys.pop()))
-            }
-        }
-    });
-    // What must not be sent: first because of other incidents, then also because it was sent.
-    let mut skipped = BTreeSet::new();
-    if groups.iter().any(|((action, _), _)| *action != PageAction::Trigger) {
-        for incident in incidents.open() {
-            for key in keys(incident, bit, usize::MAX) {
-                skipped.insert((PageAction::Resolve, key));
-                if incident.acknowledgement().is_none() {
-                    skipped.insert((PageAction::Acknowledge, key));
-                }
-            }
-        }
-    }
-    let mut deliveries = Vec::new();
-    for ((action, keys), covers) in &groups {
-        let notices: Vec<Notice> = covers.iter().map(|(_, notice)| notice.clone()).collect();
-        let is_trigger = *action == PageAction::Trigger;
-        let keys = keys.iter().filter(|key| is_trigger || skipped.insert((*action, key.as_str())));
-        let page = |key: &String| Message::Page {
-            action: *action,
-            key: key.clone(),
-            notices: notices.clone(),
-        };
-        deliveries.push(Delivery { messages: keys.map(page).collect(), covers: covers.clone() });
+/// Attempts for a chain whose first notice is refused: as usual, and then without more and more of its
+/// first notices, until one is accepted.
+pub(super) fn overtaking(chain: &Chain, pack: impl Fn(Chain) -> Vec<Delivery>) -> Vec<Delivery> {
+    let (mut rest, mut overtakes, mut deliveries) = (chain.clone(), Vec::new(), Vec::new());
+    while !rest.notices.is_empty() {
+        // Without a request, the receiver has accepted nothing.
+        let attempts = pack(rest.clone())
+            .into_iter()
+            .filter(|attempt| !attempt.messages.is_empty() || overtakes.is_empty());
+        deliveries
+            .extend(attempts.map(|attempt| Delivery { overtakes: overtakes.clone(), ..attempt }));
+        overtakes.push((chain.subject.clone(), rest.notices.remove(0)));
     }
     deliveries
 }
 
-/// The keys of the pages that a receiver gets for an incident, up to the update `last`.
-fn keys(incident: &Incident, bit: u64, last: usize) -> impl Iterator<Item = &str> {
-    let updates = incident.updates.iter().take(last.saturating_add(1));
-    updates.filter(move |it| it.is_start() && it.addressed & bit != 0).map(|it| it.page.as_str())
-}
-
 /// The first notice of each chain, in groups with the same key that fit into a message.
-fn group_first_notices<K: Ord + Clone>(
+pub(super) fn group_first_notices<K: Ord + Clone>(
     chains: &[Chain],
     key: impl Fn(&Notice) -> K,
 ) -> Vec<(K, Vec<(String, Notice)>)> {
@@ -126,7 +106,7 @@ pub(super) fn digest(chains: &[Chain]) -> Option<Delivery> {
     let covers = covers(fitting);
     let shown = if mutant!(DigestTruncated) { 3 } else { usize::MAX };
     let notices = last_updates(&covers).take(shown).collect();
-    (!covers.is_empty()).then(|| Delivery { messages: vec![Message::Digest(notices)], covers })
+    (!covers.is_empty()).then(|| Delivery::new(vec![Message::Digest(notices)], covers))
 }
 
 pub(super) fn reminder(incidents: &[&Arc<Incident>], now: LogTime) -> Delivery {
@@ -145,7 +125,7 @@ pub(super) fn alerts(chains: &[Chain]) -> Option<Delivery> {
         notices <= ALERTS_MAX
     }));
     let incidents = last_updates(&covers).filter_map(|it| it.incident().cloned()).collect();
-    (!covers.is_empty()).then(|| Delivery { messages: vec![Message::Alerts(incidents)], covers })
+    (!covers.is_empty()).then(|| Delivery::new(vec![Message::Alerts(incidents)], covers))
 }
 
 pub(super) fn repeated_alerts(incidents: &[Arc<Incident>]) -> Delivery {

@@ -12,6 +12,8 @@ use super::text::{self, DETAILS_MAX, TEST_SENTENCE};
 
 const SUMMARY_BYTES_MAX: usize = 1024;
 const SOURCE_BYTES_MAX: usize = 255;
+/// Lines with names, which must fit into an event of 512 KB.
+const LISTS_MAX: usize = 100;
 
 /// The requests for a message, in order. `group` is the ID of the group of replicas.
 pub(super) fn events(
@@ -68,6 +70,8 @@ fn payload(notices: &[Notice], muster: &str) -> Option<Value> {
     let severity = notices.iter().map(|it| it.event().severity()).fold(Severity::Info, Ord::max);
     let details: Vec<_> =
         notices.iter().take(DETAILS_MAX).map(|it| text::lines(it, None)).collect();
+    let mut lists = text::lists(notices);
+    lists.truncate(LISTS_MAX);
     Some(json!({
         "summary": text::clip(&summary, SUMMARY_BYTES_MAX),
         "source": text::clip(source, SOURCE_BYTES_MAX),
@@ -75,7 +79,7 @@ fn payload(notices: &[Notice], muster: &str) -> Option<Value> {
         "timestamp": clock::rfc3339(event.time_us),
         "group": muster,
         "class": Problem::of(event.kind()).alert,
-        "custom_details": {"count": notices.len(), "details": details, "all": text::lists(notices)},
+        "custom_details": {"count": notices.len(), "details": details, "all": lists},
     }))
 }
 

@@ -42,6 +42,7 @@ const UNAVAILABLE: [StatusCode; 5] = [
 const REASON_BYTES_MAX: usize = 4096;
 /// For an HTTP request with its response. Standard Webhooks recommends 15 to 30 seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+const TEST_MAIL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Sends messages to receivers. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -99,7 +100,8 @@ impl NotificationSender {
         message: &Message,
     ) -> Result<(), SendError> {
         let target = self.target(state, receiver, url).map_err(storable)?;
-        Box::pin(self.send_to(&target, message, state)).await.map_err(storable)
+        let message = message.clone().with_current_clusters(state);
+        Box::pin(self.send_to(&target, &message, state)).await.map_err(storable)
     }
 
     /// Sends a sample to all URLs of a receiver.
@@ -221,7 +223,7 @@ impl NotificationSender {
         url.set_path(&format!("{}{ALERTS_PATH}", url.path().trim_end_matches('/')));
         let mut response = self.post(url, headers, alerts.to_string()).await?;
         let sent = check_response(target.kind, &response);
-        if matches!(sent, Err(SendError::Rejected(_))) {
+        if sent.as_ref().is_err_and(SendError::is_rejection) {
             let reason = read_body(&mut response, REASON_BYTES_MAX).await.unwrap_or_default();
             let reason = String::from_utf8_lossy(&reason);
             tracing::warn!(
@@ -238,10 +240,13 @@ impl NotificationSender {
         let text = Text::of(message, DETAILS_MAX, &target.links).ok_or_else(no_format)?;
         let settings = target.receiver.settings.as_ref().ok_or_else(no_format)?;
         let email = email::compose(&text, settings)?;
-        // A deleted mailbox must not silence the others, but a test must show it.
-        let is_test = matches!(message, Message::Test(_));
-        let required = if is_test { Recipients::All } else { Recipients::Any };
-        self.smtp.send(&target.url, &target.credentials, &email, required).await
+        let send = |required| self.smtp.send(&target.url, &target.credentials, &email, required);
+        if !matches!(message, Message::Test(_)) {
+            return send(Recipients::Any).await;
+        }
+        // A person waits for the result, which must show each refused recipient.
+        let sent = tokio::time::timeout(TEST_MAIL_TIMEOUT, send(Recipients::All)).await;
+        sent.map_err(|_| SendError::unavailable(HttpError::Timeout))?
     }
 
     async fn post(
@@ -328,6 +333,9 @@ async fn check_with_body(kind: ReceiverKind, mut response: Response) -> Result<(
         (Err(SendError::Rejected(text)), Some(reason)) => {
             Err(SendError::Rejected(format!("{text}: {reason}")))
         }
+        (Err(SendError::Refused(text)), Some(reason)) => {
+            Err(SendError::Refused(format!("{text}: {reason}")))
+        }
         (result, _) => result,
     }
 }
@@ -350,6 +358,8 @@ fn check_status(
         Err(SendError::Gone)
     } else if UNAVAILABLE.contains(&status) {
         Err(SendError::Unavailable(text, wait))
+    } else if status.is_client_error() {
+        Err(SendError::Refused(text))
     } else if status.is_redirection() {
         Err(SendError::Rejected(format!("{text}: redirects are not followed")))
     } else {
@@ -383,6 +393,8 @@ fn storable(error: SendError) -> SendError {
         SendError::Gone => SendError::Gone,
         SendError::Unavailable(text, wait) => SendError::Unavailable(clip(&text), wait),
         SendError::Rejected(text) => SendError::Rejected(clip(&text)),
+        SendError::Refused(text) => SendError::Refused(clip(&text)),
+        SendError::Undeliverable(text) => SendError::Undeliverable(clip(&text)),
     }
 }
 
@@ -457,12 +469,15 @@ mod tests {
             let expected = SendError::Unavailable(format!("HTTP status {status}"), wait);
             assert_eq!(check(status), Err(expected));
         }
-        for status in [302, 400, 404, 500] {
+        for status in [400, 404] {
+            assert!(matches!(check(status), Err(SendError::Refused(_))), "{status}");
+        }
+        for status in [302, 500] {
             assert!(matches!(check(status), Err(SendError::Rejected(_))), "{status}");
         }
         for kind in [ReceiverKind::Alertmanager, ReceiverKind::Watchdog] {
             let result = check_status(kind, StatusCode::GONE, None);
-            assert!(matches!(result, Err(SendError::Rejected(_))), "{kind:?}");
+            assert!(matches!(result, Err(SendError::Refused(_))), "{kind:?}");
         }
     }
 

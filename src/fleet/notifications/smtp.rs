@@ -28,15 +28,18 @@ use tokio_rustls::client::TlsStream;
 use super::credentials::Credentials;
 use super::message::SendError;
 
-/// For the whole session, which has many round trips.
-const SESSION_TIMEOUT: Duration = Duration::from_secs(20);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
+/// The limits of RFC 5321 for the greeting and commands, and for the reply to a message. A server that is
+/// still checking the message would deliver each further attempt, too.
+const COMMANDS_TIMEOUT: Duration = Duration::from_mins(5);
+const MESSAGE_TIMEOUT: Duration = Duration::from_mins(10);
 const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The recipients that the server must accept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Recipients {
     All,
-    /// Those that it refuses are skipped, as a full mailbox can stay so for days.
+    /// Those that it refuses are skipped. From feature level 4, each has its own message instead.
     Any,
 }
 
@@ -73,30 +76,40 @@ impl SmtpClient {
         required: Recipients,
     ) -> Result<(), SendError> {
         let session = Box::pin(async {
-            let mut connection = self.connect(url).await?;
+            let mut connection = self.connect(url, credentials.username.is_empty()).await?;
             log_in(&mut connection, credentials).await?;
-            transfer(&mut connection, email, required).await?;
+            announce(&mut connection, email, required).await?;
             Ok::<_, SendError>(connection)
         });
-        let ended = tokio::time::timeout(SESSION_TIMEOUT, session).await;
-        let mut connection = ended.map_err(|_| SendError::unavailable(HttpError::Timeout))??;
+        let mut connection = within(COMMANDS_TIMEOUT, session).await??;
+        let sent = within(MESSAGE_TIMEOUT, connection.message(&email.formatted())).await?;
+        sent.map_err(|error| classify("message", &error, SendError::Refused))?;
         // The server has accepted the message, whatever happens now.
         drop(tokio::time::timeout(QUIT_TIMEOUT, connection.quit()).await);
         Ok(())
     }
 
-    /// Only a server on loopback may lack TLS.
-    async fn connect(&self, url: &Url) -> Result<AsyncSmtpConnection, SendError> {
+    /// Only a server on loopback may lack TLS. Without a login, its certificate need not be valid either.
+    async fn connect(
+        &self,
+        url: &Url,
+        is_anonymous: bool,
+    ) -> Result<AsyncSmtpConnection, SendError> {
         let starts_with_tls = url.scheme() == "smtps";
         let port = url.port().unwrap_or(if starts_with_tls { 465 } else { 587 });
         let addresses = self.dns.resolve(host(url)).await.map_err(|it| not_connected(&it))?;
-        let tcp = outbound::connect(&addresses, port).await.map_err(|it| not_connected(&it))?;
+        let open = async || {
+            within(CONNECT_TIMEOUT, outbound::connect(&addresses, port))
+                .await?
+                .map_err(|error| not_connected(&error))
+        };
+        let tcp = open().await?;
         let own = tcp.local_addr().map_err(|it| not_connected(&it))?;
         let name = match own {
             SocketAddr::V4(own) => ClientId::Ipv4(*own.ip()),
             SocketAddr::V6(own) => ClientId::Ipv6(*own.ip()),
         };
-        let is_loopback = tcp.peer_addr().is_ok_and(|it| it.ip().to_canonical().is_loopback());
+        let is_loopback = has_loopback_peer(&tcp);
         let (tcp, greeting) = if starts_with_tls {
             (tcp, "")
         } else {
@@ -112,9 +125,25 @@ impl SmtpClient {
         };
         let server = ServerName::try_from(host(url).to_owned()).map_err(SendError::unavailable)?;
         let stream = TlsConnector::from(Arc::clone(&self.tls)).connect(server, tcp).await;
+        if stream.is_err()
+            && is_loopback
+            && is_anonymous
+            && !starts_with_tls
+            && let Some(tcp) = Some(open().await?).filter(has_loopback_peer)
+        {
+            return greet(Box::new(tcp), &name).await;
+        }
         let stream = stream.map_err(|it| not_connected(&it))?;
         greet(Box::new(Encrypted { greeting: greeting.as_bytes(), stream }), &name).await
     }
+}
+
+async fn within<T>(limit: Duration, step: impl Future<Output = T>) -> Result<T, SendError> {
+    tokio::time::timeout(limit, step).await.map_err(|_| SendError::unavailable(HttpError::Timeout))
+}
+
+fn has_loopback_peer(tcp: &TcpStream) -> bool {
+    tcp.peer_addr().is_ok_and(|peer| peer.ip().to_canonical().is_loopback())
 }
 
 fn duplicate(tcp: TcpStream) -> io::Result<(TcpStream, TcpStream)> {
@@ -142,15 +171,16 @@ async fn log_in(
     let result = connection.auth(&[Mechanism::Plain, Mechanism::Login], &login).await;
     result.map(drop).map_err(|error| match error.status() {
         // The text of the reply may repeat the password.
-        Some(code) => classify(&error, format!("SMTP login failed with status {code}")),
-        None if error.is_client() => SendError::Rejected(
-            "SMTP login failed: the server supports neither PLAIN nor LOGIN".to_owned(),
-        ),
+        Some(code) => SendError::unavailable(format!("SMTP login failed with status {code}")),
+        None if error.is_client() => {
+            SendError::unavailable("SMTP login failed: the server supports neither PLAIN nor LOGIN")
+        }
         None => SendError::unavailable("SMTP login failed: the server sent no valid reply"),
     })
 }
 
-async fn transfer(
+/// Sends the envelope.
+async fn announce(
     connection: &mut AsyncSmtpConnection,
     email: &lettre::Message,
     required: Recipients,
@@ -164,21 +194,20 @@ async fn transfer(
             continue;
         };
         if required == Recipients::All || error.status().is_none() {
-            return Err(failed(&format!("recipient {to}"), &error));
+            return Err(classify(&format!("recipient {to}"), &error, SendError::Undeliverable));
         }
         refused.push((to, error));
     }
     if refused.len() == envelope.to().len()
         && let Some((to, error)) = refused.iter().min_by_key(|(_, error)| error.is_permanent())
     {
-        return Err(failed(&format!("recipient {to}"), error));
+        return Err(classify(&format!("recipient {to}"), error, SendError::Undeliverable));
     }
     for (to, error) in refused {
         let status = error.status().map(u16::from);
         tracing::warn!(recipient = %to, status, "e-mail refused: check the mailbox or the receiver");
     }
-    connection.command(Data).await.map_err(|it| failed("message", &it))?;
-    connection.message(&email.formatted()).await.map(drop).map_err(|it| failed("message", &it))
+    connection.command(Data).await.map(drop).map_err(|it| failed("message", &it))
 }
 
 fn not_connected(error: &io::Error) -> SendError {
@@ -194,15 +223,16 @@ fn not_connected(error: &io::Error) -> SendError {
     }
 }
 
+/// For a step that does not depend on the message, so that all messages must wait.
 fn failed(step: &str, error: &SmtpError) -> SendError {
-    classify(error, format!("SMTP {step}: {error}"))
+    SendError::unavailable(format!("SMTP {step}: {error}"))
 }
 
-fn classify(error: &SmtpError, text: String) -> SendError {
+fn classify(step: &str, error: &SmtpError, permanent: fn(String) -> SendError) -> SendError {
     if error.is_permanent() {
-        SendError::Rejected(text)
+        permanent(format!("SMTP {step}: {error}"))
     } else {
-        SendError::Unavailable(text, None)
+        failed(step, error)
     }
 }
 
@@ -309,8 +339,8 @@ mod tests {
         use Recipients::{All, Any};
         assert_eq!(send("", &["ops"], All).await, Ok(()));
         assert_eq!(send("", &["gone", "ops"], Any).await, Ok(()));
-        assert!(matches!(send("", &["gone", "ops"], All).await, Err(SendError::Rejected(_))));
-        assert!(matches!(send("", &["gone"], Any).await, Err(SendError::Rejected(_))));
+        assert!(matches!(send("", &["gone", "ops"], All).await, Err(SendError::Undeliverable(_))));
+        assert!(matches!(send("", &["gone"], Any).await, Err(SendError::Undeliverable(_))));
         assert!(matches!(send("", &["full"], Any).await, Err(SendError::Unavailable(_, None))));
         assert_eq!(send("", &["ops", "full"], Any).await, Ok(()));
         for (to, required) in [(["ops", "full"], All), (["full", "gone"], Any)] {
@@ -318,7 +348,7 @@ mod tests {
         }
         let error = send_with("smtps", "", &["ops"], Any).await.unwrap_err();
         assert!(error.text().contains("use smtp://"), "{error:?}");
-        let refused = SendError::Rejected("SMTP login failed with status 535".to_owned());
+        let refused = SendError::unavailable("SMTP login failed with status 535");
         assert_eq!(send("user", &["ops"], Any).await, Err(refused));
     }
 }

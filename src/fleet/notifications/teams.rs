@@ -38,6 +38,7 @@ fn card(text: &Text) -> Value {
     }));
     json!({
         "type": "message",
+        "summary": escape(&text.title),
         "attachments": [{
             "contentType": "application/vnd.microsoft.card.adaptive",
             "contentUrl": null,

@@ -91,20 +91,21 @@ pub(super) fn fit(message: &Message, links: &Links, format: fn(&Text) -> Value) 
     bodies.find(|it| it.to_string().len() <= BODY_BYTES_MAX).or_else(|| with(0))
 }
 
-/// One line of any length, whose start says the most: problems come before ends, and all counts before
-/// the names, as in `[critical] lost (1); [resolved] lost (2): c, a, b`.
+/// One line of any length, whose start says the most: problems come before ends, as in
+/// `[critical] lost: c; [resolved] lost (2): a, b`. Only the last problem has all its names.
 pub(super) fn overview(notices: &[Notice]) -> String {
     let mut sorted: Vec<&Notice> = notices.iter().collect();
     sorted.sort_by_key(|it| (!it.is_start(), Reverse(it.severity()), !it.is_general()));
     let groups = groups(sorted);
-    let headings = groups.iter().map(|(heading, names)| match names.len() {
-        1 if groups.len() == 1 => heading.clone(),
-        0 => heading.clone(),
-        count => format!("{heading} ({count})"),
+    let parts = groups.iter().zip(1..).map(|((heading, names), number)| match names.as_slice() {
+        [] => heading.clone(),
+        [name] => format!("{heading}: {name}"),
+        [first, second, _, ..] if number < groups.len() => {
+            format!("{heading} ({}): {first}, {second}, …", names.len())
+        }
+        _ => format!("{heading} ({}): {}", names.len(), names.join(", ")),
     });
-    let headings = headings.collect::<Vec<_>>().join("; ");
-    let names: Vec<String> = groups.into_iter().flat_map(|(_, names)| names).collect();
-    if names.is_empty() { headings } else { format!("{headings}: {}", names.join(", ")) }
+    parts.collect::<Vec<_>>().join("; ")
 }
 
 /// Everything about one notice. With `now`, a silence is counted until then.
@@ -326,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_title_starts_with_the_worst_and_counts_before_it_names() {
+    fn a_title_starts_with_the_worst_and_names_the_subjects_of_each_problem() {
         use FleetEventKind as Event;
         let license = general(IncidentKind::License, Event::LicenseExpiring, Severity::Warning, "");
         assert_eq!(overview(std::slice::from_ref(&license)), "[warning] license expiring");
@@ -345,8 +346,8 @@ mod tests {
         ];
         assert_eq!(
             overview(&notices),
-            "[critical] region disrupted (1); [critical] lost (1); [warning] license expiring; \
-             [resolved] lost (2): eu, db, a, b"
+            "[critical] region disrupted: eu; [critical] lost: db; [warning] license expiring; \
+             [resolved] lost (2): a, b"
         );
     }
 

@@ -144,7 +144,8 @@ impl Monitoring {
             update.page = match previous.filter(|it| it.event().severity == event.severity) {
                 Some(previous) => previous.page.clone(),
                 None if incident.is_about_cluster() => {
-                    self.incidents.cluster_page(&event, self.grace())
+                    let closes = self.has(Feature::SeparateDeliveries) && !mutant!(PageJoined);
+                    self.incidents.cluster_page(&event, self.grace(), closes)
                 }
                 None => event_id(&event),
             };
@@ -171,18 +172,25 @@ pub(crate) fn new_incident(
     event: &FleetEvent,
     cluster: Option<&Cluster>,
 ) -> Incident {
-    let labels = cluster.map(Cluster::labels).unwrap_or_default().into_iter();
-    let address = cluster
-        .map(|it| if it.user_address().is_empty() { it.address() } else { it.user_address() });
-    Incident {
+    let mut incident = Incident {
         kind: kind.into(),
         subject: subject.to_owned(),
-        region: event.region.clone(),
-        address: address.unwrap_or_default().to_owned(),
-        labels: labels.map(|(key, value)| Label { key, value }).collect(),
         last_seen_us: cluster.map_or(0, |it| it.last_seen().0),
         ..Incident::default()
+    };
+    if let Some(cluster) = cluster {
+        describe_cluster(&mut incident, cluster);
     }
+    Incident { region: event.region.clone(), ..incident }
+}
+
+/// Copies the region, the address and the labels.
+pub fn describe_cluster(incident: &mut Incident, cluster: &Cluster) {
+    let address = Some(cluster.user_address()).filter(|address| !address.is_empty());
+    address.unwrap_or(cluster.address()).clone_into(&mut incident.address);
+    cluster.region().clone_into(&mut incident.region);
+    incident.labels =
+        cluster.labels().into_iter().map(|(key, value)| Label { key, value }).collect();
 }
 
 /// The end of an incident for which there is no other type of event.

@@ -8,6 +8,7 @@ mod changes;
 mod incident;
 mod limit;
 mod pages;
+mod progress;
 
 use std::sync::Arc;
 
@@ -18,8 +19,10 @@ use muster_log::{
     IncidentRecords, IncidentUpdate, Severity,
 };
 
+pub use self::changes::describe_cluster;
 pub(crate) use self::changes::{closure, new_incident, resolution};
 pub use self::incident::{IncidentExt, UpdateExt};
+pub use self::progress::Recipient;
 use crate::limits;
 use crate::snapshot::{RecordChunks, StateLoadError};
 use crate::time::LogTime;
@@ -156,11 +159,13 @@ impl Incidents {
     }
 
     /// Addresses the current problem of an open incident, and all later updates, to more receivers.
-    pub(crate) fn address(&mut self, id: u64, receivers: u64) {
+    /// Returns those that are new.
+    pub(crate) fn address(&mut self, id: u64, receivers: u64) -> u64 {
         let new = self.get(id).map_or(0, |it| receivers & !it.audience());
         if new != 0 {
             self.queue_problem(id, new);
         }
+        new
     }
 
     /// The new destination of a receiver needs the start of each incident whose end it will get.
@@ -178,16 +183,12 @@ impl Incidents {
             for update in incident.updates.iter_mut().skip(current) {
                 update.addressed |= receivers;
                 update.pending |= receivers;
+                for progress in
+                    update.progress.iter_mut().filter(|progress| progress.receiver & receivers != 0)
+                {
+                    (progress.accepted, progress.skipped) = (0, 0);
+                }
             }
-        });
-    }
-
-    /// A receiver has got the updates of an incident up to an event.
-    pub(crate) fn deliver(&mut self, id: u64, sequence: u64, bit: u64) {
-        self.change(id, |incident| {
-            let delivered =
-                incident.updates.iter_mut().filter(|it| it.event().sequence <= sequence);
-            delivered.for_each(|update| update.pending &= !bit);
         });
     }
 
@@ -199,6 +200,7 @@ impl Incidents {
                 for update in &mut incident.updates {
                     update.addressed &= !bit;
                     update.pending &= !bit;
+                    update.progress.retain(|progress| progress.receiver != bit);
                 }
             });
         }
@@ -262,8 +264,7 @@ impl Incidents {
             set(&mut self.finished, (LogTime(end.time_us), incident.id), adds);
         }
         for update in &incident.updates {
-            let bits = (0..u64::BITS).map(|slot| 1 << slot).filter(|bit| update.pending & bit != 0);
-            for bit in bits {
+            for bit in bits(update.pending) {
                 let count = self.waiting.entry(bit).or_default();
                 *count = if adds { *count + 1 } else { count.saturating_sub(1) };
             }
@@ -306,4 +307,8 @@ impl Incidents {
                 && incident.pending() & !incident.audience() == 0
         })
     }
+}
+
+fn bits(set: u64) -> impl Iterator<Item = u64> {
+    (0..u64::BITS).map(|slot| 1 << slot).filter(move |bit| set & bit != 0)
 }

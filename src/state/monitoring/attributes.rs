@@ -31,6 +31,7 @@ pub struct Attributes {
     pub labels: BTreeMap<String, String>,
     /// The expected time between two heartbeats in milliseconds; 0 = learned from the heartbeats.
     pub interval_ms: u64,
+    pub maintenance_since: LogTime,
     pub maintenance_until: LogTime,
     pub maintenance_name: String,
     pub maintenance_reason: String,
@@ -67,6 +68,7 @@ impl Attributes {
             tier: Arc::from(record.tier.as_str()),
             labels: load_labels(&record.labels),
             interval_ms: record.interval_ms,
+            maintenance_since: LogTime(record.maintenance_since_us),
             maintenance_until: LogTime(record.maintenance_until_us),
             maintenance_name: record.maintenance_name.clone(),
             maintenance_reason: record.maintenance_reason.clone(),
@@ -83,6 +85,7 @@ impl Attributes {
             tier: self.tier.as_ref().to_owned(),
             labels: label_records(&self.labels),
             interval_ms: self.interval_ms,
+            maintenance_since_us: self.maintenance_since.0,
             maintenance_until_us: self.maintenance_until.0,
             maintenance_name: self.maintenance_name.clone(),
             maintenance_reason: self.maintenance_reason.clone(),
@@ -130,6 +133,13 @@ impl AttributeChange<'_> {
         }
         new.interval_ms = change.interval_ms.unwrap_or(new.interval_ms);
         if let Some(until) = change.maintenance_until_us {
+            let now = fleet.monitoring.now();
+            if until <= now.0 {
+                new.maintenance_since = LogTime::NEVER;
+            } else if new.maintenance_until <= now && fleet.monitoring.has(Feature::ExactDowntimes)
+            {
+                new.maintenance_since = now;
+            }
             new.maintenance_until = LogTime(until);
             new.maintenance_name.clone_from(&change.maintenance_name);
             new.maintenance_reason.clone_from(&change.maintenance_reason);

@@ -24,7 +24,7 @@ impl Fleet {
         }
         let unmuted = cluster.attributes.as_deref().filter(|_| new.ends_muting);
         let unmuted = unmuted.cloned().map(Attributes::unmuted);
-        let due = self.monitoring.silence(cluster).expected_at(1);
+        let due = self.monitoring.down_since(cluster);
         let planned_since = self.monitoring.maintenance.start_for(cluster, now);
         self.modify(id, |cluster| {
             cluster.health.apply(new, now);

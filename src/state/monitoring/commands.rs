@@ -158,6 +158,9 @@ impl ReplicatedCommand for DeclareOutage {
 
         outages.insert(&declared.region, Outage { start, end });
         state.fleet.monitoring.outages = outages;
+        if state.has(Feature::ExactDowntimes) {
+            state.fleet.excuse_downtimes(&declared.region, Outage { start, end });
+        }
         state.fleet.monitoring.record_event(FleetEvent {
             kind: FleetEventKind::ServerUnavailable.into(),
             subject: declared.region.clone(),

@@ -4,8 +4,10 @@
 use muster_log as log;
 use muster_log::Downtime;
 
+use crate::fleet::Fleet;
 use crate::limits;
 use crate::monitoring::health::ClusterHealth;
+use crate::monitoring::outages::Outage;
 use crate::monitoring::status::Status;
 use crate::time::LogTime;
 
@@ -63,5 +65,38 @@ impl ClusterHealth {
             start_us = planned_since.0;
         }
         downtimes.push(Downtime { start_us, end_us: 0, is_planned });
+    }
+}
+
+impl Fleet {
+    /// A downtime that began in a declared outage begins with the first heartbeat that was due after it.
+    pub(super) fn excuse_downtimes(&mut self, region: &str, outage: Outage) {
+        let is_excused =
+            |period: &Downtime| (outage.start.0..outage.end.0).contains(&period.start_us);
+        let affected = self.iter().filter(|(_, cluster)| {
+            cluster.health.downtimes().is_some_and(|all| all.periods.iter().any(is_excused))
+                && (region.is_empty() || cluster.region() == region)
+        });
+        let affected: Vec<_> = affected
+            .map(|(id, cluster)| (id.to_owned(), self.monitoring.interval(cluster).max(1)))
+            .collect();
+        let now = self.monitoring.now();
+        for (id, interval) in affected {
+            let excuse = |period: &mut Downtime| {
+                if !is_excused(period) {
+                    return true;
+                }
+                let due =
+                    period.start_us + (outage.end.0 - period.start_us).next_multiple_of(interval);
+                period.start_us = due.min(now.0);
+                // With a single missing heartbeat, it would only have been LATE.
+                period.end_us == 0 || period.end_us > due + interval
+            };
+            self.modify(&id, |cluster| {
+                cluster
+                    .health
+                    .change_irregular(|stored| stored.downtimes.periods.retain_mut(excuse));
+            });
+        }
     }
 }

@@ -1,10 +1,13 @@
 //! Evaluates the health of one cluster at a time.
 
+use muster_hooks::mutant;
 use muster_log::{ConditionKind, FleetEventKind, Severity};
 
 use crate::fleet::Cluster;
+use crate::level::Feature;
 use crate::monitoring::Monitoring;
 use crate::monitoring::health::{GAPS, INTERVAL_DEFAULT_MS, IntervalSource};
+use crate::monitoring::outages::Outage;
 use crate::monitoring::silence::Silence;
 use crate::monitoring::status::Status;
 use crate::time::LogTime;
@@ -25,6 +28,8 @@ const RESTART_FACTOR: u64 = 6;
 pub struct Evaluation {
     pub status: Status,
     pub in_maintenance: bool,
+    /// If it fell silent during a maintenance: when that ended; [`LogTime::NEVER`] while it runs.
+    pub maintenance_ended: Option<LogTime>,
     pub flapping: bool,
     pub alerted: bool,
     pub overdue: bool,
@@ -69,6 +74,14 @@ impl Monitoring {
         next.add(flapping_end);
         let in_maintenance = status >= Status::Late && maintenance_end.is_some();
         let mut new = Evaluation { status, in_maintenance, flapping, ..Evaluation::default() };
+        if in_maintenance && self.has(Feature::ExactDowntimes) && !mutant!(MaintenanceEndAlerts) {
+            let was_healthy = health.status < Status::Late;
+            new.maintenance_ended = if was_healthy {
+                Some(LogTime::NEVER)
+            } else {
+                self.maintenance_ended(cluster, now)
+            };
+        }
         let mut has_problem = false;
         if self.has_incidents {
             new.is_down = status >= Status::Missing;
@@ -111,7 +124,11 @@ impl Monitoring {
             let lost = silence.next_status(Status::Missing, LogTime::NEVER);
             return lost.map_or(LogTime::NEVER, |(_, at)| at);
         }
-        let (last_seen, (intervals, periods)) = (cluster.last_seen(), UNOBSERVED_AFTER);
+        self.unobserved_at(cluster, cluster.last_seen())
+    }
+
+    fn unobserved_at(&self, cluster: &Cluster, last_seen: LogTime) -> LogTime {
+        let (intervals, periods) = UNOBSERVED_AFTER;
         let silence = Silence::new(last_seen, self.interval(cluster), (self.grace(), true), vec![]);
         let missing = silence.expected_at(intervals).0.saturating_add(silence.slack() + 1);
         let mut at = missing.max(last_seen.0.saturating_add(self.grace().saturating_mul(periods)));
@@ -178,11 +195,35 @@ impl Monitoring {
         maintenance.or(cluster.is_muted().then_some("muted"))
     }
 
-    /// The end of the maintenance of a cluster, if it is in maintenance at `now`.
+    /// The end of the maintenance of a cluster, if it is in maintenance at `now`. For a cluster that
+    /// fell silent during it, a maintenance lasts until the next heartbeat is missing.
     pub fn maintenance_end(&self, cluster: &Cluster, now: LogTime) -> Option<LogTime> {
-        let own = cluster.attributes.as_ref().map(|it| it.maintenance_until);
-        let window = self.maintenance.end_for(cluster);
-        own.max(window).filter(|end| *end > now)
+        self.planned_end(cluster, now).or_else(|| {
+            let ended = self.maintenance_ended(cluster, now)?;
+            let (seen, interval) = (cluster.last_seen(), self.interval(cluster).max(1));
+            let last_due = LogTime(ended.0 - ended.0.saturating_sub(seen.0) % interval);
+            let (_, late) = self
+                .silence_since(cluster, last_due)
+                .next_status(Status::Healthy, LogTime::NEVER)?;
+            // An agent that retries has lost its rhythm.
+            let earliest = LogTime(ended.0.saturating_add(self.grace()));
+            Some(late.min(self.unobserved_at(cluster, last_due)).max(earliest))
+                .filter(|end| *end > now)
+        })
+    }
+
+    fn planned_end(&self, cluster: &Cluster, now: LogTime) -> Option<LogTime> {
+        self.maintenance.end_for(cluster).filter(|end| *end > now)
+    }
+
+    /// The stored [`Evaluation::maintenance_ended`], with an end that is noticed at `now`.
+    fn maintenance_ended(&self, cluster: &Cluster, now: LogTime) -> Option<LogTime> {
+        let stored = cluster.health.maintenance_ended()?;
+        Some(if stored == LogTime::NEVER && self.planned_end(cluster, now).is_none() {
+            now
+        } else {
+            stored
+        })
     }
 
     /// The time since the last heartbeat of a cluster that is available.
@@ -190,14 +231,35 @@ impl Monitoring {
         self.silence_since(cluster, cluster.last_seen())
     }
 
+    /// When the first missing heartbeat was expected. An outage after it was missed does not excuse it.
+    pub(super) fn down_since(&self, cluster: &Cluster) -> LogTime {
+        if !self.has(Feature::ExactDowntimes) {
+            return self.silence(cluster).expected_at(1);
+        }
+        let health = &cluster.health;
+        let mut outages = self.excusing_outages(cluster, cluster.last_seen());
+        outages.retain(|outage| health.status < Status::Late || outage.start < health.since);
+        Silence::new(cluster.last_seen(), self.interval(cluster), (self.grace(), true), outages)
+            .unexcused_at(1)
+    }
+
     pub(super) fn silence_since(&self, cluster: &Cluster, last_heartbeat: LogTime) -> Silence {
+        let outages = self.excusing_outages(cluster, last_heartbeat);
+        Silence::new(
+            last_heartbeat,
+            self.interval(cluster),
+            (self.grace(), self.has_incidents),
+            outages,
+        )
+    }
+
+    fn excusing_outages(&self, cluster: &Cluster, last_heartbeat: LogTime) -> Vec<Outage> {
         let mut outages = self.outages.since(cluster.region(), last_heartbeat);
         if self.has_incidents && !cluster.problem().is_empty() {
             // The agent has reported after them that the cluster is down.
             outages.retain(|outage| outage.end > cluster.last_heartbeat);
         }
-        let grace = (self.grace(), self.has_incidents);
-        Silence::new(last_heartbeat, self.interval(cluster), grace, outages)
+        outages
     }
 
     /// The time in which flapping clusters change their state often, in microseconds.

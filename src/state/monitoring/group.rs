@@ -14,7 +14,6 @@ use crate::level::Feature;
 use crate::license::effective_expiry;
 use crate::monitoring::Monitoring;
 use crate::monitoring::disconnection::{disconnected, region_event};
-use crate::notifications::name_of;
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
 
@@ -34,9 +33,6 @@ const SERVER_EVENTS: [(FleetEventKind, Severity); 4] = [
     (FleetEventKind::CertificateExpiring, Severity::Warning),
     (FleetEventKind::AuditSinkFailed, Severity::Critical),
 ];
-
-/// Grace periods for which a receiver must fail before that is an incident.
-const RECEIVER_FAILURE_PERIODS: u64 = 2;
 
 impl ReplicatedCommand for RecordServerEvent {
     const ACCESS: AccessRule = AccessRule::Internal;
@@ -132,35 +128,6 @@ impl State {
         });
         self.evaluate_receivers();
         self.fleet.monitoring.incidents.remove_expired(self.time);
-    }
-
-    pub(crate) fn evaluate_receivers(&mut self) {
-        let failing = self.failing_receivers();
-        self.fleet.monitoring.update_all(IncidentKind::Receiver, failing, |incident| {
-            match self.receivers.get(&incident.subject) {
-                Some(_) => resolution(incident, "the receiver works again"),
-                None => closure(incident, "deleted", "the receiver was removed"),
-            }
-        });
-    }
-
-    fn failing_receivers(&self) -> Vec<FleetEvent> {
-        let delay = self.fleet.monitoring.grace().saturating_mul(RECEIVER_FAILURE_PERIODS);
-        let failing = self.receivers.iter().filter(|it| {
-            let is_failing = (1..=self.time.0.saturating_sub(delay)).contains(&it.failing_since_us);
-            it.disabled || is_failing
-        });
-        failing
-            .map(|receiver| {
-                let errors = receiver.results.iter().map(|it| &it.error);
-                let mut errors = errors.chain(receiver.failed.iter().map(|it| &it.error));
-                FleetEvent {
-                    subject: name_of(receiver).to_owned(),
-                    reason: errors.find(|it| !it.is_empty()).cloned().unwrap_or_default(),
-                    ..plain_event(FleetEventKind::ReceiverFailing, Severity::Warning)
-                }
-            })
-            .collect()
     }
 }
 

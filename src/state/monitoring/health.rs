@@ -74,6 +74,8 @@ pub(super) struct Irregularities {
     pub(super) locked_out: LogTime,
     /// The last heartbeat of the agent, if pachd has sent a later one.
     pub(super) agent_seen: LogTime,
+    /// As in [`Evaluation`].
+    pub(super) maintenance_ended: Option<LogTime>,
     pub(super) downtimes: Downtimes,
     pub(super) protection: Option<Box<log::Protection>>,
 }
@@ -149,12 +151,14 @@ impl ClusterHealth {
             unprotected: self.unprotected(),
             is_down: self.current_downtime().is_some(),
             ends_muting: false,
+            maintenance_ended: self.maintenance_ended(),
         }
     }
 
     pub(super) fn apply(&mut self, evaluation: Evaluation, now: LogTime) {
         self.set_status(evaluation.status, now);
         self.in_maintenance = evaluation.in_maintenance;
+        self.change_irregular(|stored| stored.maintenance_ended = evaluation.maintenance_ended);
         self.set_unprotected(evaluation.unprotected);
         self.flapping = evaluation.flapping;
         self.alerted = evaluation.alerted;
@@ -171,7 +175,9 @@ impl ClusterHealth {
         let has_changed = is_problem(self.status) != is_problem(status);
         (self.status, self.since) = (status, now);
         if has_changed {
-            let changes = &mut self.irregular.get_or_insert_default().changes;
+            let Irregularities { changes, maintenance_ended, .. } =
+                &mut **self.irregular.get_or_insert_default();
+            *maintenance_ended = None;
             if changes.len() >= CHANGES_MAX {
                 changes.remove(0);
             }
@@ -208,6 +214,10 @@ impl ClusterHealth {
         self.irregular.take_if(|it| **it == Irregularities::default());
     }
 
+    pub(super) fn maintenance_ended(&self) -> Option<LogTime> {
+        self.irregular.as_ref()?.maintenance_ended
+    }
+
     pub(super) fn forget_gaps(&mut self) {
         (self.gaps, self.regular_gaps) = ([ShortGap::default(); GAPS], 0);
     }
@@ -237,6 +247,7 @@ impl ClusterHealth {
             locked_out: LogTime(record.locked_out_us),
             agent_seen: LogTime(record.agent_seen_us),
             downtimes: Downtimes::load(record),
+            maintenance_ended: record.maintenance_ended_us.map(LogTime),
             protection: record.protection.clone().map(Box::new),
         };
         ClusterHealth {
@@ -280,6 +291,7 @@ impl ClusterHealth {
             rejected: self.rejected,
             has_incidents: self.has_incidents,
             downtimes: irregular.downtimes.periods,
+            maintenance_ended_us: irregular.maintenance_ended.map(|end| end.0),
             downtimes_known_since_us: irregular.downtimes.known_since.0,
             protection: irregular.protection.map(|protection| *protection),
         };

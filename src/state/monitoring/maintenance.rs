@@ -89,17 +89,19 @@ impl MaintenanceWindows {
         names.filter_map(|name| self.get(name)).map(|it| &it.window)
     }
 
-    /// The starts and ends of the running windows that have the cluster, by selector or by ID.
+    /// The starts and ends of all maintenance of the cluster that is not waiting.
     fn periods_of(&self, cluster: &Cluster) -> impl Iterator<Item = (LogTime, LogTime)> {
         let by_id = self.naming(cluster).filter(|it| !it.is_waiting);
         let by_id = by_id.map(|it| (LogTime(it.start_us), LogTime(it.end_us)));
-        self.index.matching(cluster.selectable_labels()).chain(by_id)
+        let own =
+            cluster.attributes.as_ref().map(|own| (own.maintenance_since, own.maintenance_until));
+        self.index.matching(cluster.selectable_labels()).chain(by_id).chain(own)
     }
 
-    /// The latest end of a running window that has the cluster.
+    /// The latest of these ends.
     pub(super) fn end_for(&self, cluster: &Cluster) -> Option<LogTime> {
         if self.windows.is_empty() {
-            return None;
+            return cluster.attributes.as_ref().map(|own| own.maintenance_until);
         }
         self.periods_of(cluster).map(|(_, end)| end).max()
     }
@@ -107,9 +109,6 @@ impl MaintenanceWindows {
     /// The earliest start of the maintenance in which the cluster is at `now`; [`LogTime::NEVER`] if
     /// it is not known.
     pub(super) fn start_for(&self, cluster: &Cluster, now: LogTime) -> LogTime {
-        if cluster.attributes.as_ref().is_some_and(|it| it.maintenance_until > now) {
-            return LogTime::NEVER;
-        }
         let running = self.periods_of(cluster).filter(|(_, end)| *end > now);
         running.map(|(start, _)| start).min().unwrap_or(LogTime::NEVER)
     }

@@ -51,6 +51,7 @@ use self::outages::Outages;
 use self::silence::GRACE_DEFAULT;
 use crate::fleet::{Cluster, Fleet};
 use crate::incidents::Incidents;
+use crate::level::Feature;
 use crate::snapshot::{RecordChunks, StateLoadError};
 use crate::time::LogTime;
 
@@ -62,6 +63,7 @@ pub struct Monitoring {
     is_enabled: bool,
     /// The group's feature level includes them.
     has_incidents: bool,
+    level: u32,
     /// In microseconds; 0 = the default.
     grace: u64,
     outages: Outages,
@@ -85,11 +87,16 @@ pub struct Monitoring {
 }
 
 impl Monitoring {
-    pub(crate) fn enable(&mut self, has_incidents: bool) {
-        (self.is_enabled, self.has_incidents) = (true, has_incidents);
-        if has_incidents {
+    pub(crate) fn enable(&mut self, level: u32) {
+        self.level = level;
+        (self.is_enabled, self.has_incidents) = (true, self.has(Feature::Incidents));
+        if self.has_incidents {
             (self.disruptions, self.event_windows) = Default::default();
         }
+    }
+
+    pub(crate) fn has(&self, feature: Feature) -> bool {
+        self.level >= feature.level()
     }
 
     /// The time of the current entry.
@@ -169,6 +176,7 @@ impl Monitoring {
         *self = Monitoring {
             is_enabled: self.is_enabled,
             has_incidents: self.has_incidents,
+            level: self.level,
             incidents: Incidents::default(),
             grace: record.grace_ms.saturating_mul(1000),
             outages: Outages::load(&record),

@@ -151,7 +151,8 @@ impl Outages {
         self.available_until
     }
 
-    pub(super) fn term(&self) -> u64 {
+    /// Of the leader that has reported last.
+    pub fn term(&self) -> u64 {
         self.term
     }
 

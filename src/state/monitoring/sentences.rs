@@ -73,7 +73,7 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         }
         Kind::ClusterAuthChanged => format!("{clusters} turned auth {current}"),
         Kind::ClusterSecretRejected => {
-            format!("{clusters} sent a wrong secret, and has disabled its enterprise features")
+            format!("a heartbeat for {clusters} had a wrong secret")
         }
         Kind::ClusterUnprotected => format!("{clusters} is unprotected{because}"),
         Kind::ClusterUpdated => format!("{clusters} updated{because}"),
@@ -160,7 +160,7 @@ pub fn event_sentence(event: &FleetEvent) -> String {
             format!("{current} of replica {subject} expires soon or has expired: renew it")
         }
         Kind::AuditSinkFailed => format!("replica {subject} cannot write its audit file"),
-        Kind::ReceiverFailing => format!("receiver {subject} gets no notifications{because}"),
+        Kind::ReceiverFailing => format!("receiver {subject} misses notifications{because}"),
         Kind::IncidentAcknowledged => {
             let by = if principal.is_empty() { String::new() } else { format!(" by {principal}") };
             format!("incident {incident} ({}) was acknowledged{by}{because}", topic(event))

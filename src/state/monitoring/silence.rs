@@ -81,6 +81,18 @@ impl Silence {
         LogTime(self.last_seen.0.saturating_add(self.interval().saturating_mul(number)))
     }
 
+    /// When the heartbeat is expected that is the `missed`-th one without an excuse.
+    pub(super) fn unexcused_at(&self, missed: u64) -> LogTime {
+        let mut number = missed;
+        for (first, last) in self.excused_ranges() {
+            if first > number {
+                break;
+            }
+            number = number.saturating_add(last - first + 1);
+        }
+        self.expected_at(number)
+    }
+
     pub fn is_excused(&self, number: u64) -> bool {
         self.excused_ranges().iter().any(|(first, last)| (*first..=*last).contains(&number))
     }
@@ -98,13 +110,6 @@ impl Silence {
     /// When `missed` heartbeats are missing and the cluster was silent for `periods` grace periods,
     /// not counting outages.
     fn deadline(&self, missed: u64, periods: u64) -> LogTime {
-        let mut number = missed;
-        for (first, last) in self.excused_ranges() {
-            if first > number {
-                break;
-            }
-            number = number.saturating_add(last - first + 1);
-        }
         let mut silent = self.last_seen.0.saturating_add(self.grace.saturating_mul(periods));
         for outage in self.outages.iter().filter(|it| it.end > self.last_seen) {
             if outage.start.0 > silent {
@@ -113,7 +118,7 @@ impl Silence {
             let start = outage.start.max(self.last_seen).0;
             silent = silent.saturating_add(outage.end.0.saturating_sub(start));
         }
-        let missing = self.expected_at(number).0.saturating_add(self.slack());
+        let missing = self.unexcused_at(missed).0.saturating_add(self.slack());
         LogTime(missing.max(silent).saturating_add(1))
     }
 

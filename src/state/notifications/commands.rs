@@ -5,9 +5,11 @@ use muster_log::{
 };
 use muster_pachyderm::auth_v2::Permission;
 
+use super::recipients::{addresses_of, recipient_view, recipients_of, with_view};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::incidents::{IncidentExt as _, Recipient};
 use crate::level::Feature;
 use crate::monitoring::attributes::invalid;
 use crate::monitoring::events::severity_name;
@@ -98,7 +100,16 @@ impl ReplicatedCommand for SetReceiver {
             receiver.previous_secret_sealed =
                 std::mem::replace(&mut receiver.secret_sealed, self.secret_sealed.clone());
         }
-        if state.has(Feature::Incidents) && has_new_destination(self, &receiver) {
+        let (is_moved, previous) =
+            (has_new_destination(self, &receiver), addresses_of(&receiver).to_vec());
+        receiver.settings = Some(settings.clone());
+        if previous != settings.email_to && state.has(Feature::SeparateDeliveries) {
+            // Records name a recipient by its position.
+            (receiver.id, receiver.failing_since_us) = (state.index, 0);
+            (receiver.recipients, receiver.failed, receiver.results) = Default::default();
+            state.fleet.monitoring.incidents.move_recipients(&previous, &receiver);
+        }
+        if state.has(Feature::Incidents) && is_moved {
             // With a new ID, a message that is on its way to the previous one is not recorded.
             receiver.id = state.index;
             state.fleet.monitoring.incidents.send_again(bit_of(&receiver));
@@ -107,13 +118,22 @@ impl ReplicatedCommand for SetReceiver {
             receiver.credentials_sealed = sealed.clone();
         }
         receiver.results.retain(|result| settings.urls.contains(&result.url));
-        receiver.settings = Some(settings.clone());
-        receiver.revision = state.index;
-        (receiver.disabled, receiver.paused_until_us) = (false, 0);
-        state.receivers.insert(receiver);
+        for own in &mut receiver.recipients {
+            own.results.retain(|result| settings.urls.contains(&result.url));
+        }
+        resume(state, receiver);
         state.fleet.monitoring.incidents.route_all_again();
         Ok(DONE)
     }
+}
+
+/// Stores a receiver that an operator has changed, and ends all its delays.
+fn resume(state: &mut State, mut receiver: ReceiverRecord) {
+    receiver.revision = state.index;
+    (receiver.disabled, receiver.paused_until_us) = (false, 0);
+    receiver.recipients.iter_mut().for_each(|own| own.paused_until_us = 0);
+    state.repeat_skipped(&mut receiver);
+    state.receivers.insert(receiver);
 }
 
 /// Whether messages may reach a user who did not get the earlier ones. Credentials count, because a
@@ -153,12 +173,11 @@ impl ReplicatedCommand for RetryDeliveries {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let mut receiver = state.receivers.require(&self.name)?.as_ref().clone();
 
-        for failed in &mut receiver.failed {
+        let of_recipients = receiver.recipients.iter_mut().flat_map(|own| &mut own.failed);
+        for failed in receiver.failed.iter_mut().chain(of_recipients) {
             failed.next_us = state.time.0.max(1);
         }
-        receiver.revision = state.index;
-        (receiver.disabled, receiver.paused_until_us) = (false, 0);
-        state.receivers.insert(receiver);
+        resume(state, receiver);
         Ok(DONE)
     }
 }
@@ -174,8 +193,10 @@ impl ReplicatedCommand for RecordDeliveries {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let unknown = || rejection::with_subject(RejectionKind::ReceiverUnknown, &self.name);
         let receiver = state.receivers.require(&self.name)?;
-        let mut receiver =
-            Some(receiver).filter(|it| it.id == self.id).ok_or_else(unknown)?.as_ref().clone();
+        let is_known =
+            receiver.id == self.id && recipients_of(receiver, state).contains(&self.recipient);
+        let whole = Some(receiver).filter(|_| is_known).cloned().ok_or_else(unknown)?;
+        let mut receiver = recipient_view(&whole, self.recipient);
         let position = receiver.position.max(self.position);
         let last = state.fleet.monitoring().events().last();
         let last_failed = if state.has(Feature::Incidents) { last } else { position };
@@ -204,8 +225,19 @@ impl ReplicatedCommand for RecordDeliveries {
             record_result(&mut receiver, result, state.time);
         }
         receiver.disabled |= self.disable;
-        for it in &self.delivered {
-            state.fleet.monitoring.incidents.deliver(it.incident, it.event, bit_of(&receiver));
+        let can_skip = state.has(Feature::SeparateDeliveries);
+        for update in self.delivered.iter().filter(|update| can_skip || !update.is_skipped) {
+            let incidents = &mut state.fleet.monitoring.incidents;
+            incidents.deliver(update, Recipient::new(&whole, self.recipient));
+            if let Some(incident) = incidents.get(update.incident).filter(|_| update.is_skipped) {
+                receiver.set_skipped_severity(receiver.skipped_severity().max(incident.severity()));
+            }
+        }
+        if can_skip
+            && receiver.skipped_us == 0
+            && self.failed.iter().any(|failed| failed.next_us == 0)
+        {
+            receiver.skipped_us = state.time.0;
         }
         match self.is_failing {
             Some(true) if receiver.failing_since_us == 0 => {
@@ -218,7 +250,7 @@ impl ReplicatedCommand for RecordDeliveries {
         if self.has_repeated {
             receiver.repeated_us = state.time.0;
         }
-        state.receivers.insert(receiver);
+        state.receivers.insert(with_view(&whole, self.recipient, receiver));
         // So that no reader sees a disabled receiver without its incident.
         if self.disable && state.has(Feature::Incidents) {
             state.evaluate_receivers();
@@ -304,7 +336,8 @@ fn with_reencrypted_urls(
     }
     check(&settings, true)?;
 
-    for result in &mut receiver.results {
+    let of_recipients = receiver.recipients.iter_mut().flat_map(|own| &mut own.results);
+    for result in receiver.results.iter_mut().chain(of_recipients) {
         if let Some((_, url)) = previous.iter().zip(&settings.urls).find(|it| *it.0 == result.url) {
             result.url.clone_from(url);
         }

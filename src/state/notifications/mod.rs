@@ -2,6 +2,8 @@
 //! notifications, see `actors::notifier`.
 
 mod commands;
+mod failures;
+mod recipients;
 mod routing;
 
 use std::sync::Arc;
@@ -14,6 +16,7 @@ use muster_log::{
 };
 
 pub use self::commands::{has_new_destination, resource as audited_resource};
+pub use self::recipients::{addresses_of, recipient_view, recipients_of};
 pub use self::routing::{Route, bit_of, plain_events, queue_len};
 use crate::monitoring::attributes::invalid;
 use crate::monitoring::events::EventLog;
@@ -106,6 +109,8 @@ pub(super) fn clear_deliveries(receiver: &mut ReceiverRecord) {
     (receiver.paused_until_us, receiver.repeated_us) = (0, 0);
     receiver.failed.clear();
     receiver.results.clear();
+    receiver.recipients.clear();
+    (receiver.skipped_us, receiver.skipped_severity) = (0, 0);
 }
 
 /// Checks the settings, except for what only a URL parser can check.

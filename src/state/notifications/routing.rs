@@ -11,6 +11,7 @@ use super::Receivers;
 use crate::State;
 use crate::fleet::Cluster;
 use crate::incidents::IncidentExt as _;
+use crate::level::Feature;
 use crate::monitoring::events::is_about_cluster;
 use crate::monitoring::selector::Selector;
 
@@ -94,7 +95,7 @@ pub fn queue_len(receiver: &ReceiverRecord, state: &State) -> u64 {
         let stored = state.fleet.monitoring.events().get(event);
         event > receiver.position || stored.is_none_or(|it| it.incident != 0)
     };
-    let failed = receiver.failed.iter().filter(|it| is_counted(it.event)).count();
+    let failed = receiver.failed.iter().filter(|it| it.next_us > 0 && is_counted(it.event)).count();
     (state.incidents().waiting(bit_of(receiver)) + count(events)).saturating_sub(count(failed))
 }
 
@@ -122,6 +123,9 @@ impl State {
         self.receivers.assign_slots();
         let routes = self.receivers.iter().filter_map(|it| Some((bit_of(it), Route::of(it)?)));
         let routes: Vec<_> = routes.collect();
+        let pagers =
+            routes.iter().filter(|(_, route)| route.settings.kind() == ReceiverKind::Pagerduty);
+        let pagers = pagers.fold(0, |bits, (bit, _)| bits | bit);
         while let Some(id) = next {
             let incident = self.incidents().get(id).filter(|it| it.is_open());
             let receivers = incident.map_or(0, |incident| {
@@ -130,7 +134,10 @@ impl State {
                 let matching = routes.iter().filter(|(_, route)| route.matches(incident, cluster));
                 matching.fold(0, |bits, (bit, _)| bits | bit)
             });
-            self.fleet.monitoring.incidents.address(id, receivers);
+            let new = self.fleet.monitoring.incidents.address(id, receivers);
+            if new & pagers != 0 && self.has(Feature::SeparateDeliveries) {
+                self.fleet.monitoring.incidents.separate_page(id, new & pagers, self.index);
+            }
             next = self.fleet.monitoring.incidents.take_unrouted();
         }
     }

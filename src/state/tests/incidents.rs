@@ -297,8 +297,8 @@ fn a_cluster_is_in_maintenance_while_any_window_has_its_id() {
         format!("1 attributes a maintenance=20000\n{window}\n3 attributes a maintenance=0"),
         "1 attributes a maintenance=15000\n2 maintenance n a end=20000\n3 maintenance-end n".into(),
     ] {
-        let replica = monitored(&format!("{PAYROLL}{lines}"), 251);
-        assert_eq!(timelines(&replica), ["a Critical: 250 ClusterLost"], "{lines}");
+        let replica = monitored(&format!("{PAYROLL}{lines}"), 320);
+        assert_eq!(timelines(&replica), ["a Critical: 316 ClusterLost"], "{lines}");
     }
 }
 

@@ -6,6 +6,7 @@ mod audit;
 mod auth;
 mod auth_commands;
 mod clock_reset;
+mod downtimes;
 mod enterprise;
 mod fleet;
 mod grants;

@@ -205,7 +205,7 @@ fn a_silent_cluster_is_lost_and_recovers() {
 }
 
 #[test]
-fn problems_in_maintenance_are_notified_at_its_end() {
+fn problems_in_maintenance_are_notified_after_its_end() {
     let replica = monitored(
         "1 add a x secret=s
          1 add b x secret=s
@@ -216,7 +216,7 @@ fn problems_in_maintenance_are_notified_at_its_end() {
          10 maintenance upgrade selector=region:eu end=15000
          10 maintenance unused selector=region:us end=15000
          20 maintenance-end unused",
-        310,
+        320,
     );
     check_events(
         &replica,
@@ -237,11 +237,11 @@ fn problems_in_maintenance_are_notified_at_its_end() {
             137  ClusterMissing: cluster b is MISSING: two heartbeats are missing [maintenance]
             197  ClusterLost: cluster a is LOST: three heartbeats are missing [maintenance]
             197  ClusterLost: cluster b is LOST: three heartbeats are missing [maintenance]
-            250  MaintenanceOverrun: cluster b had a problem at the end of the maintenance
-            250  ClusterLost: cluster b is LOST: three heartbeats are missing [warning]
             250  MaintenanceEnded: maintenance upgrade of region=eu ended
-            300  MaintenanceOverrun: cluster a had a problem at the end of the maintenance
-            300  ClusterLost: cluster a is LOST: 4 heartbeats are missing [warning]
+            317  MaintenanceOverrun: cluster a had a problem at the end of the maintenance
+            317  ClusterLost: cluster a is LOST: 5 heartbeats are missing [warning]
+            317  MaintenanceOverrun: cluster b had a problem at the end of the maintenance
+            317  ClusterLost: cluster b is LOST: 5 heartbeats are missing [warning]
         "#]],
     );
 }
@@ -625,13 +625,13 @@ fn a_cluster_whose_own_secret_is_rejected_has_a_problem_until_it_is_repaired() {
             1    ClusterRegistered: cluster a registered
             1    ClusterFirstHeartbeat: cluster a sent the first heartbeat
             2    ClusterUpdated: cluster a updated: sets secret
-            5    ClusterSecretRejected: cluster a sent a wrong secret, and has disabled its enterprise features
+            5    ClusterSecretRejected: a heartbeat for cluster a had a wrong secret
             5    ClusterMissing: cluster a is MISSING: its secret was replaced and is rejected: register it again [warning]
             15   ClusterLost: cluster a is LOST: its secret was replaced and is rejected: register it again [warning]
             20   ClusterUpdated: cluster a updated: sets secret
             20   ClusterUpdated: cluster a updated: sets secret
             21   ClusterRecovered: cluster a is back after 16m00s: RECOVERING, was LOST [info]
-            30   ClusterSecretRejected: cluster a sent a wrong secret, and has disabled its enterprise features [warning]
+            30   ClusterSecretRejected: a heartbeat for cluster a had a wrong secret [warning]
         "#]],
     );
 }

@@ -438,7 +438,7 @@ fn an_acknowledgement_outlasts_a_maintenance_unless_the_cluster_was_heard() {
         open.acknowledgement().map(|it| it.reason.clone())
     };
     assert_eq!(note("", 501).as_deref(), Some("mine"));
-    assert_eq!(note("\n220 heartbeat a/s every=3600", 501), None);
+    assert_eq!(note("\n220 heartbeat a/s every=3600", 540), None);
 }
 
 #[test]

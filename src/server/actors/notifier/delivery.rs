@@ -4,17 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use muster_base::runtime::supervisor;
+use muster_cluster::group::RaftRole;
 use muster_fleet::notifications::dispatcher::{Delivery, Dispatcher, Plan};
 use muster_fleet::notifications::message::{Message, SendError};
 use muster_log::command::Kind;
 use muster_log::{DeliveryResult, Internal, ReceiverRecord, ReceiverSettings, RecordDeliveries};
 use muster_replica::CallError;
 use muster_state::State;
-use muster_state::notifications::{name_of, urls_of};
+use muster_state::notifications::{name_of, recipient_view, urls_of};
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::actors::own_call;
+use crate::actors::{ENTRY_TIMEOUT, own_call};
 use crate::context::ServerContext;
 
 const TICK: Duration = Duration::from_millis(250);
@@ -28,7 +30,20 @@ const SLOW_REQUESTS_MAX: usize = 32;
 /// The number of the message, the URL in its stored form, and the result.
 type Attempt = (u64, String, Result<(), SendError>);
 
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Target {
+    /// Of the receiver.
+    pub(super) name: String,
+    pub(super) id: u64,
+    pub(super) recipient: Option<u32>,
+    /// In which this replica leads.
+    pub(super) term: u64,
+}
+
 pub(super) struct DeliveryTask {
+    target: Target,
+    /// Shared by the recipients of a receiver.
+    connections: Arc<Semaphore>,
     server: &'static ServerContext,
     dispatcher: Dispatcher,
     /// Log index of the last record.
@@ -42,10 +57,16 @@ pub(super) struct DeliveryTask {
 }
 
 impl DeliveryTask {
-    pub(super) fn new(server: &'static ServerContext) -> DeliveryTask {
+    pub(super) fn new(
+        server: &'static ServerContext,
+        target: Target,
+        connections: Arc<Semaphore>,
+    ) -> DeliveryTask {
         DeliveryTask {
             server,
-            dispatcher: Dispatcher::default(),
+            dispatcher: Dispatcher::new(target.recipient),
+            target,
+            connections,
             recorded_index: 0,
             messages: 0,
             requests: JoinSet::new(),
@@ -54,12 +75,14 @@ impl DeliveryTask {
         }
     }
 
-    /// Returns when the receiver with this name and ID was removed.
-    pub(super) async fn run(mut self, name: &str, id: u64) {
+    /// Returns when the receiver was removed.
+    pub(super) async fn run(mut self) {
         loop {
             let state = self.server.reader.local();
-            let receiver = state.receivers().get(name).filter(|it| it.id == id);
-            let Some(receiver) = receiver.cloned() else { return };
+            let receiver =
+                state.receivers().get(&self.target.name).filter(|it| it.id == self.target.id);
+            let Some(receiver) = receiver else { return };
+            let receiver = Arc::new(recipient_view(receiver, self.target.recipient));
             if state.index() < self.recorded_index || !self.deliver(state, receiver).await {
                 tokio::time::sleep(TICK).await;
             }
@@ -84,7 +107,9 @@ impl DeliveryTask {
         }
         let (started, state) = (Instant::now(), Arc::new(state));
         for delivery in &deliveries {
-            let result = self.send_all(&state, &receiver, delivery).await;
+            let Some(result) = self.send_all(&state, &receiver, delivery).await else {
+                return false;
+            };
             let now = self.server.now();
             let record = self.dispatcher.finish((&state, &receiver), delivery, &result, now);
             self.record(&receiver, Some(record)).await;
@@ -95,16 +120,32 @@ impl DeliveryTask {
         !deliveries.is_empty()
     }
 
+    /// None if the plan is out of date.
     async fn send_all(
         &mut self,
         state: &Arc<State>,
         receiver: &Arc<ReceiverRecord>,
         delivery: &Delivery,
-    ) -> Result<(), SendError> {
+    ) -> Option<Result<(), SendError>> {
+        let _permit = Arc::clone(&self.connections).acquire_owned().await;
         for message in &delivery.messages {
-            self.send(state, receiver, message).await?;
+            let confirmed = self.confirm_leadership().await?;
+            if !self.dispatcher.may_send((state, receiver), &confirmed, delivery) {
+                return None;
+            }
+            if let Err(error) = self.send(state, receiver, message).await {
+                return Some(Err(error));
+            }
         }
-        Ok(())
+        Some(Ok(()))
+    }
+
+    /// The current state, if a majority confirms that this replica still leads in its term.
+    async fn confirm_leadership(&self) -> Option<State> {
+        let state =
+            self.server.reader.read_linearizable(Instant::now() + ENTRY_TIMEOUT).await.ok()?;
+        let status = self.server.replica.group().status();
+        (status.role == RaftRole::Leader && status.term == self.target.term).then_some(state)
     }
 
     /// Sends a message to all URLs. Returns when the first one has accepted it, or all have failed.
@@ -173,6 +214,7 @@ impl DeliveryTask {
                 name: name_of(receiver).to_owned(),
                 id: receiver.id,
                 result: self.results.pop(),
+                recipient: self.target.recipient,
                 ..record.take().unwrap_or_default()
             };
             self.recorded_index = propose(self.server, command).await;

@@ -1,8 +1,8 @@
 //! The notifier actor owns the receivers of notifications, and the deliveries to them.
 //!
 //! Messages: the commands `SetReceiver`, `RemoveReceiver` and `RetryDeliveries`.
-//! Timers: on the leader, it keeps one task running for each receiver, so that a slow one delays no
-//! other.
+//! Timers: on the leader, it keeps one task running for each receiver and recipient, so that a slow one
+//! delays no other.
 
 mod delivery;
 
@@ -18,17 +18,21 @@ use muster_log::{Internal, ReceiverRecord};
 use muster_replica::receiver_url;
 use muster_replica::secret_counts::is_key_of_group;
 use muster_state::level::Feature;
-use muster_state::notifications::{ENCRYPTED_URL_PREFIX, name_of, urls_of};
+use muster_state::notifications::{ENCRYPTED_URL_PREFIX, name_of, recipients_of, urls_of};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
-use self::delivery::DeliveryTask;
+use self::delivery::{DeliveryTask, Target};
 use super::{ENTRY_TIMEOUT, own_call};
 use crate::context::ServerContext;
 use crate::context::mailbox::{On, ReplicaActor};
 
 /// Between two searches for new receivers.
 const TICK: Duration = Duration::from_millis(500);
+
+/// To the mail server of one receiver. Microsoft 365 allows no more.
+const CONNECTIONS_MAX: usize = 3;
 
 pub struct NotifierActor {
     server: &'static ServerContext,
@@ -42,9 +46,6 @@ accept_commands!(NotifierActor: SetReceiver, RemoveReceiver, RetryDeliveries);
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
 struct UpdateDeliveries;
-
-/// The name and ID of a receiver.
-type Target = (String, u64);
 
 impl Actor for NotifierActor {
     type Context = Context<NotifierActor>;
@@ -79,8 +80,8 @@ impl Handler<UpdateDeliveries> for NotifierActor {
         };
         Box::pin(prepare.into_actor(self).map(|term, this, _| {
             this.term = term;
-            if term.is_some() {
-                this.start_deliveries();
+            if let Some(term) = term {
+                this.start_deliveries(term);
             }
         }))
     }
@@ -92,27 +93,41 @@ impl NotifierActor {
     }
 
     /// Starts the tasks of new receivers, and stops those of removed ones.
-    fn start_deliveries(&mut self) {
-        let server = self.server;
-        let targets: Vec<Target> = server.reader.with_local(|state| {
-            state.receivers().iter().map(|it| (name_of(it).to_owned(), it.id)).collect()
-        });
-        self.deliveries.retain(|target, task| targets.contains(target) && !task.is_finished());
-        for target in targets {
-            self.deliveries.entry(target.clone()).or_insert_with(|| {
-                let start = move |delay| deliver(server, target.clone(), delay);
-                let task = server.supervisor.supervise("delivery", Policy::Restartable, start);
-                AbortOnDropHandle::new(tokio::spawn(task))
-            });
+    fn start_deliveries(&mut self, term: u64) {
+        let (server, state) = (self.server, self.server.reader.local());
+        let mut running = std::mem::take(&mut self.deliveries);
+        for receiver in state.receivers().iter() {
+            let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+            for recipient in recipients_of(receiver, &state) {
+                let target =
+                    Target { name: name_of(receiver).to_owned(), id: receiver.id, recipient, term };
+                let task = running
+                    .remove(&target)
+                    .filter(|task| !task.is_finished())
+                    .unwrap_or_else(|| {
+                        let (target, connections) = (target.clone(), Arc::clone(&connections));
+                        let start = move |delay| {
+                            deliver(
+                                server,
+                                DeliveryTask::new(server, target.clone(), Arc::clone(&connections)),
+                                delay,
+                            )
+                        };
+                        let task =
+                            server.supervisor.supervise("delivery", Policy::Restartable, start);
+                        AbortOnDropHandle::new(tokio::spawn(task))
+                    });
+                self.deliveries.insert(target, task);
+            }
         }
     }
 }
 
 /// Returns when the receiver was removed, or the shutdown begins.
-async fn deliver(server: &'static ServerContext, (name, id): Target, delay: Duration) {
+async fn deliver(server: &'static ServerContext, task: DeliveryTask, delay: Duration) {
     let run = async {
         tokio::time::sleep(delay).await;
-        Box::pin(DeliveryTask::new(server).run(&name, id)).await;
+        Box::pin(task.run()).await;
     };
     server.stopping.run_until_cancelled(run).await;
 }

@@ -34,7 +34,7 @@ async fn an_error_of_a_service_is_shown_and_loses_no_message() {
     for (at, (api, response, _)) in cases.iter().enumerate() {
         let service = Service::start(*api);
         service.fail_with(Some(response.clone()));
-        group.connect(*api, &service, &format!("r{at}"), "--min-severity critical");
+        group.connect(*api, &service, &format!("r{at}"), "--min-severity critical -l team");
         services.push(service);
     }
 

@@ -3,6 +3,7 @@
 mod errors;
 mod mass_loss;
 mod pagerduty;
+mod rejections;
 mod service;
 mod slack;
 mod teams;

@@ -29,7 +29,10 @@ fn check(request: &ReceivedRequest) -> Result<Response, Response> {
         return Err(hidden_failure(413));
     }
     let body = json_object(request).unwrap_or_default();
-    if body["type"] == "message" && is_list(&body["attachments"], is_card) {
+    if body["type"] == "message"
+        && body["summary"].is_string()
+        && is_list(&body["attachments"], is_card)
+    {
         Ok(Response::new(200, "1"))
     } else {
         Err(Response::new(400, "Bad payload received by generic incoming webhook."))

@@ -1,0 +1,88 @@
+//! The incident about a receiver that misses notifications.
+
+use muster_log::{FleetEvent, FleetEventKind, IncidentKind, ReceiverRecord, Severity};
+
+use super::{bit_of, name_of};
+use crate::State;
+use crate::incidents::{IncidentExt as _, Recipient, closure, resolution};
+use crate::level::Feature;
+
+/// Grace periods for which a receiver must fail before that is an incident.
+const RECEIVER_FAILURE_PERIODS: u64 = 2;
+/// Grace periods for which a skipped update is a problem. Then it is repeated, if its incident is open.
+const SKIPPED_PERIODS: u64 = 60;
+
+impl State {
+    pub(crate) fn evaluate_receivers(&mut self) {
+        let delay = self.fleet.monitoring.grace().saturating_mul(SKIPPED_PERIODS);
+        let due = self.receivers.iter().filter(|receiver| {
+            (1..=self.time.0.saturating_sub(delay)).contains(&receiver.skipped_us)
+        });
+        for mut receiver in due.map(|receiver| ReceiverRecord::clone(receiver)).collect::<Vec<_>>()
+        {
+            self.repeat_skipped(&mut receiver);
+            self.receivers.insert(receiver);
+        }
+        let failing = self.failing_receivers();
+        self.fleet.monitoring.update_all(IncidentKind::Receiver, failing, |incident| {
+            match self.receivers.get(&incident.subject) {
+                Some(_) => resolution(incident, "the receiver works again"),
+                None => closure(incident, "deleted", "the receiver was removed"),
+            }
+        });
+    }
+
+    fn failing_receivers(&self) -> Vec<FleetEvent> {
+        let delay = self.fleet.monitoring.grace().saturating_mul(RECEIVER_FAILURE_PERIODS);
+        let failing = self.receivers.iter().filter(|it| {
+            let is_failing = (1..=self.time.0.saturating_sub(delay)).contains(&it.failing_since_us);
+            it.disabled || is_failing || it.skipped_us > 0
+        });
+        failing
+            .map(|receiver| {
+                let errors = receiver.results.iter().map(|it| &it.error);
+                let mut errors = errors.chain(receiver.failed.iter().map(|it| &it.error));
+                FleetEvent {
+                    subject: name_of(receiver).to_owned(),
+                    reason: errors.find(|it| !it.is_empty()).cloned().unwrap_or_default(),
+                    kind: FleetEventKind::ReceiverFailing.into(),
+                    severity: self.missed_severity(receiver).into(),
+                    ..FleetEvent::default()
+                }
+            })
+            .collect()
+    }
+
+    /// The highest severity that the receiver has missed since it began to fail, and at least a warning.
+    fn missed_severity(&self, receiver: &ReceiverRecord) -> Severity {
+        let waiting = self.incidents().undelivered(bit_of(receiver));
+        let mut missed = self
+            .incidents()
+            .find_open(IncidentKind::Receiver, name_of(receiver))
+            .into_iter()
+            .chain(waiting);
+        let is_critical = self.has(Feature::SeparateDeliveries)
+            && (receiver.skipped_severity() == Severity::Critical
+                || missed.any(|incident| incident.severity() == Severity::Critical));
+        if is_critical { Severity::Critical } else { Severity::Warning }
+    }
+
+    /// If anything is repeated, the receiver counts as failing until it has accepted that.
+    pub(super) fn repeat_skipped(&mut self, receiver: &mut ReceiverRecord) {
+        if receiver.skipped_us == 0 {
+            return;
+        }
+        let is_repeated =
+            self.fleet.monitoring.incidents.repeat_skipped(Recipient::new(receiver, None));
+        let parts =
+            receiver.recipients.iter_mut().map(|own| (&mut own.failed, &mut own.failing_since_us));
+        for (failed, since) in parts.chain([(&mut receiver.failed, &mut receiver.failing_since_us)])
+        {
+            failed.retain(|failed| failed.next_us > 0);
+            if is_repeated {
+                *since = receiver.skipped_us;
+            }
+        }
+        (receiver.skipped_us, receiver.skipped_severity) = (0, 0);
+    }
+}

@@ -1,0 +1,57 @@
+//! What maintenance and outages excuse. Times are minutes, and a heartbeat is due at 1, 61, 121 and so on.
+
+use muster_state::incidents::IncidentExt as _;
+
+use super::ScriptReplica;
+use super::monitoring::{evaluate, monitored};
+
+const MINUTE: u64 = 60_000_000;
+/// Both kinds of maintenance, until minute 210.
+const MAINTENANCE: [&str; 2] = ["attributes a maintenance=12600", "maintenance m end=12600"];
+
+fn run(script: &str, end: u64) -> ScriptReplica {
+    monitored(&format!("1 add a x secret=s\n1 heartbeat a/s\n{script}"), end)
+}
+
+fn openings(script: &str) -> Vec<u64> {
+    run(script, 300).state.incidents().iter().map(|it| it.opened().0 / MINUTE).collect()
+}
+
+fn downtimes(replica: &ScriptReplica) -> Vec<(u64, bool)> {
+    let all = replica.state.fleet().get("a").unwrap().health.downtimes().into_iter();
+    all.flat_map(|it| &it.periods).map(|it| (it.start_us / MINUTE, it.is_planned)).collect()
+}
+
+#[test]
+fn a_cluster_that_was_healthy_has_until_its_next_heartbeat_after_a_maintenance() {
+    for maintenance in MAINTENANCE {
+        assert!(openings(&format!("2 {maintenance}\n241 heartbeat a/s")).is_empty());
+        assert_eq!(openings(&format!("2 {maintenance}")), [256]);
+        assert_eq!(openings(&format!("100 {maintenance}")), [210], "it was LATE before");
+        assert_eq!(openings(&format!("2 {maintenance}\n220 maintenance next end=16200")), [270]);
+    }
+    assert_eq!(openings("2 attributes a maintenance=99000\n210 attributes a maintenance=0"), [256]);
+}
+
+#[test]
+fn a_maintenance_does_not_change_earlier_downtime() {
+    for maintenance in MAINTENANCE {
+        assert_eq!(downtimes(&run(&format!("100 {maintenance}"), 200)), [(61, false), (100, true)]);
+    }
+}
+
+#[test]
+fn an_outage_excuses_only_the_heartbeats_that_were_due_in_it() {
+    let mut replica = run("", 100);
+    for now in (340 * 60..500 * 60).step_by(15) {
+        replica.now = now;
+        evaluate(&mut replica, 2);
+    }
+    assert_eq!(downtimes(&replica), [(61, false)]);
+
+    let declared =
+        |outage: &str| downtimes(&run(&format!("301 heartbeat a/s\n302 outage {outage}"), 303));
+    assert_eq!(declared("start=3000 end=8000"), [(181, false)]);
+    assert_eq!(declared("start=3000 end=17000"), []);
+    assert_eq!(declared("start=3000 end=17000 region=other"), [(61, false)]);
+}
