@@ -3,7 +3,7 @@
 //! What must be delivered is in the replicated state. A dispatcher only knows the failures and the
 //! pace of one leader. A message is recorded after it was sent, so a new leader may repeat it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use muster_hooks::mutant;
@@ -55,6 +55,8 @@ pub struct Dispatcher {
     repeated: LogTime,
     rejected_repetitions: u32,
     next_repetition: LogTime,
+    /// The incidents in each part of a rejected reminder. The last part is sent next.
+    reminder_parts: Vec<BTreeSet<u64>>,
 }
 
 /// What to do now.
@@ -194,7 +196,9 @@ impl Dispatcher {
             return Some(packing::repeated_alerts(&alerts));
         }
         let interval = settings.repeat_ms.saturating_mul(1000);
-        if interval == 0 || !is_over(receiver.repeated_us, interval) {
+        if interval == 0
+            || (self.reminder_parts.is_empty() && !is_over(receiver.repeated_us, interval))
+        {
             return None;
         }
         if settings.kind() == ReceiverKind::Watchdog {
@@ -209,6 +213,11 @@ impl Dispatcher {
         });
         let mut ignored: Vec<_> = ignored.collect();
         ignored.sort_by_key(|it| it.is_about_cluster());
+        if let Some(part) = self.reminder_parts.last() {
+            ignored.retain(|incident| part.contains(&incident.id));
+            let is_obsolete = self.reminder_parts.pop_if(|_| ignored.is_empty()).is_some();
+            return (!is_obsolete).then(|| packing::reminder(&ignored, now));
+        }
         let is_due = ignored.iter().any(|it| is_over(it.problem().time_us, interval));
         is_due.then(|| packing::reminder(&ignored, now))
     }
@@ -223,6 +232,7 @@ impl Dispatcher {
         now: LogTime,
     ) -> RecordDeliveries {
         let clock = Clock::of(state, now);
+        self.split_reminder(delivery, result.as_ref().err());
         let record = match result {
             Ok(()) => {
                 if !delivery.messages.is_empty() {
@@ -244,6 +254,23 @@ impl Dispatcher {
         }
         let RecordDeliveries { name, id, position, settled, disable, .. } = record;
         RecordDeliveries { name, id, position, settled, disable, ..RecordDeliveries::default() }
+    }
+
+    /// Halves a rejected reminder. An incident that is rejected alone waits for the next one.
+    fn split_reminder(&mut self, delivery: &Delivery, error: Option<&SendError>) {
+        let [Message::Reminder { notices, .. }] = delivery.messages.as_slice() else { return };
+        if error.is_none_or(SendError::is_rejection) {
+            self.reminder_parts.pop();
+        }
+        let is_content = error.is_some_and(|error| {
+            error.is_rejection() && !matches!(error, SendError::Undeliverable(_))
+        });
+        if is_content && notices.len() > 1 {
+            for half in notices.chunks(notices.len().div_ceil(2)).rev() {
+                self.reminder_parts
+                    .push(half.iter().filter_map(|notice| Some(notice.incident()?.id)).collect());
+            }
+        }
     }
 
     /// Whether a repetition cannot succeed. SMTP says so itself.

@@ -80,7 +80,11 @@ fn members<'a>(
     let mut pages = BTreeMap::<&str, Members>::new();
     for incident in incidents.open() {
         for (at, update) in incident.updates.iter().enumerate() {
-            let Some(key) = to.page(update).filter(|key| keys.contains(key)) else { continue };
+            let Some(key) =
+                to.page(update).filter(|key| keys.contains(key) && !to.has_skipped(update))
+            else {
+                continue;
+            };
             let members = pages.entry(key).or_default();
             members.has_unacknowledged |= incident.acknowledgement().is_none();
             if to.has_accepted(update) {

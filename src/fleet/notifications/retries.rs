@@ -18,6 +18,8 @@ use super::pace::{Clock, FULL_INTERVAL, GATHER_TIME};
 const UNAVAILABLE_ATTEMPTS: u32 = 5;
 /// Of a subject alone, before its message may be skipped.
 const REFUSALS_MIN: u32 = 3;
+/// The same for errors of the receiver, such as HTTP 500. Only a later notice of the subject skips it.
+const ERRORS_MIN: u32 = 10;
 /// Seconds between two parts of a rejected message, after many rejections in a row.
 const PART_INTERVAL_MAX: u64 = 30;
 
@@ -144,6 +146,8 @@ impl Retries {
                 retry.attempts_alone = retry.attempts_alone.saturating_add(1);
                 retry.refusals = if matches!(error, SendError::Refused(_)) {
                     REFUSALS_MIN.min(retry.refusals + 1)
+                } else if is_rejected && retry.attempts_alone >= ERRORS_MIN {
+                    REFUSALS_MIN
                 } else {
                     0
                 };

@@ -92,16 +92,18 @@ impl NotificationSender {
         self.data_key.as_ref()
     }
 
-    /// Sends a message to one URL of a receiver, which is in its stored form.
+    /// Sends a message to one URL of a receiver, which is in its stored form. Mail waits for
+    /// `is_current` just before it is handed over, which can be minutes after the start of its session.
     pub async fn send(
         &self,
         (state, receiver): (&State, &ReceiverRecord),
         url: &str,
         message: &Message,
+        is_current: impl Future<Output = bool>,
     ) -> Result<(), SendError> {
         let target = self.target(state, receiver, url).map_err(storable)?;
         let message = message.clone().with_current_clusters(state);
-        Box::pin(self.send_to(&target, &message, state)).await.map_err(storable)
+        Box::pin(self.send_to(&target, &message, state, is_current)).await.map_err(storable)
     }
 
     /// Sends a sample to all URLs of a receiver.
@@ -110,7 +112,8 @@ impl NotificationSender {
         let id = format!("test-{}", entropy::uuid());
         let masked = receiver_url::masked(receiver, self.data_key());
         let results = settings.urls.iter().map(async |url| {
-            let sent = self.send((state, receiver), url, &Message::Test(id.clone())).await;
+            let sent =
+                self.send((state, receiver), url, &Message::Test(id.clone()), async { true }).await;
             sent.err().map(|error| error.text().to_owned()).unwrap_or_default()
         });
         let errors = futures::future::join_all(results).await;
@@ -140,12 +143,13 @@ impl NotificationSender {
         target: &Target<'_>,
         message: &Message,
         state: &State,
+        is_current: impl Future<Output = bool>,
     ) -> Result<(), SendError> {
         let (group, links) = (state.server().cluster_id.as_str(), &target.links);
         let bodies = match target.kind {
             ReceiverKind::Webhook => return self.send_event(target, message, state).await,
             ReceiverKind::Alertmanager => return self.send_alerts(target, message, state).await,
-            ReceiverKind::Email => return self.send_email(target, message).await,
+            ReceiverKind::Email => return self.send_email(target, message, is_current).await,
             ReceiverKind::Slack => Vec::from_iter(slack::body(message, links)),
             ReceiverKind::Teams => Vec::from_iter(teams::body(message, links)),
             ReceiverKind::Pagerduty => {
@@ -236,11 +240,18 @@ impl NotificationSender {
         sent
     }
 
-    async fn send_email(&self, target: &Target<'_>, message: &Message) -> Result<(), SendError> {
+    async fn send_email(
+        &self,
+        target: &Target<'_>,
+        message: &Message,
+        is_current: impl Future<Output = bool>,
+    ) -> Result<(), SendError> {
         let text = Text::of(message, DETAILS_MAX, &target.links).ok_or_else(no_format)?;
         let settings = target.receiver.settings.as_ref().ok_or_else(no_format)?;
         let email = email::compose(&text, settings)?;
-        let send = |required| self.smtp.send(&target.url, &target.credentials, &email, required);
+        let send = |required| {
+            self.smtp.send(&target.url, &target.credentials, &email, required, is_current)
+        };
         if !matches!(message, Message::Test(_)) {
             return send(Recipients::Any).await;
         }

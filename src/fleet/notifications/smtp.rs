@@ -74,6 +74,7 @@ impl SmtpClient {
         credentials: &Credentials,
         email: &lettre::Message,
         required: Recipients,
+        is_current: impl Future<Output = bool>,
     ) -> Result<(), SendError> {
         let session = Box::pin(async {
             let mut connection = self.connect(url, credentials.username.is_empty()).await?;
@@ -82,6 +83,9 @@ impl SmtpClient {
             Ok::<_, SendError>(connection)
         });
         let mut connection = within(COMMANDS_TIMEOUT, session).await??;
+        if !is_current.await {
+            return Err(SendError::unavailable("the replica could not confirm its leadership"));
+        }
         let sent = within(MESSAGE_TIMEOUT, connection.message(&email.formatted())).await?;
         sent.map_err(|error| classify("message", &error, SendError::Refused))?;
         // The server has accepted the message, whatever happens now.
@@ -331,7 +335,11 @@ mod tests {
         let credentials = Credentials { username: username.to_owned(), ..Credentials::default() };
         let tls = ClientTlsOptions::with_roots(&TrustedRoots::from_pem(b"").unwrap());
         let client = SmtpClient::new(&tls).unwrap();
-        client.send(&url, &credentials, &email.body("a".to_owned()).unwrap(), required).await
+        client
+            .send(&url, &credentials, &email.body("a".to_owned()).unwrap(), required, async {
+                to != ["outdated"]
+            })
+            .await
     }
 
     #[tokio::test]
@@ -346,6 +354,7 @@ mod tests {
         for (to, required) in [(["ops", "full"], All), (["full", "gone"], Any)] {
             assert!(matches!(send("", &to, required).await, Err(SendError::Unavailable(_, None))));
         }
+        assert!(send("", &["outdated"], Any).await.unwrap_err().text().contains("leadership"));
         let error = send_with("smtps", "", &["ops"], Any).await.unwrap_err();
         assert!(error.text().contains("use smtp://"), "{error:?}");
         let refused = SendError::unavailable("SMTP login failed with status 535");

@@ -1,7 +1,11 @@
 //! Which recipients have got an update. It waits for a receiver until each of its recipients has accepted
 //! it, or has rejected it permanently.
 
-use muster_log::{DeliveredUpdate, IncidentUpdate, ReceiverRecord, UpdateProgress};
+use std::collections::BTreeSet;
+
+use muster_log::{
+    DeliveredUpdate, Incident, IncidentUpdate, ReceiverKind, ReceiverRecord, UpdateProgress,
+};
 
 use super::{IncidentExt as _, Incidents, UpdateExt};
 use crate::notifications::{addresses_of, bit_of};
@@ -33,7 +37,34 @@ impl Recipient {
     }
 
     pub fn has_skipped(self, update: &IncidentUpdate) -> bool {
-        self.progress(update).is_some_and(|progress| progress.skipped & self.own != 0)
+        self.skipped_by(update) & self.own != 0
+    }
+
+    fn skipped_by(self, update: &IncidentUpdate) -> u64 {
+        self.progress(update).map_or(0, |progress| progress.skipped)
+    }
+
+    fn accepted_by(self, update: &IncidentUpdate) -> u64 {
+        let is_done = update.addressed & !update.pending & self.receiver != 0;
+        self.progress(update)
+            .map_or(if is_done { self.all } else { 0 }, |progress| progress.accepted)
+    }
+
+    /// The position of the first update that still matters, and the recipients that lack any from there.
+    fn missing(self, incident: &Incident) -> Option<(usize, u64)> {
+        let updates = &incident.updates;
+        let (first, concerned) = if incident.is_open() {
+            (updates.iter().rposition(UpdateExt::is_start)?, self.all)
+        } else {
+            let starts = updates.iter().filter(|update| update.is_start());
+            (
+                updates.len().checked_sub(1)?,
+                starts.fold(0, |told, start| told | self.accepted_by(start)),
+            )
+        };
+        let skipped =
+            updates.iter().skip(first).fold(0, |all, update| all | self.skipped_by(update));
+        (skipped & concerned != 0).then_some((first, skipped & concerned))
     }
 
     pub fn has_accepted(self, update: &IncidentUpdate) -> bool {
@@ -90,27 +121,55 @@ impl Incidents {
         });
     }
 
-    /// Queues what was skipped of the problems that persist. Returns whether there are any.
-    pub(crate) fn repeat_skipped(&mut self, to: Recipient) -> bool {
-        let skipped = self
+    /// Queues what was skipped and is still true: the problems that persist, and the ends of those that a
+    /// recipient knows. Returns whether there are any. `index` is that of the current log entry.
+    pub(crate) fn repeat_skipped(&mut self, receiver: &ReceiverRecord, index: u64) -> bool {
+        let to = Recipient::new(receiver, None);
+        let is_pager = receiver
+            .settings
+            .as_ref()
+            .is_some_and(|settings| settings.kind() == ReceiverKind::Pagerduty);
+        let accepted = self
             .open()
-            .filter(|incident| incident.updates.iter().any(|update| to.has_skipped(update)));
-        let mut is_repeated = false;
-        for id in skipped.map(|incident| incident.id).collect::<Vec<_>>() {
-            self.change(id, |incident| {
-                let current = incident.updates.iter().rposition(UpdateExt::is_start).unwrap_or(0);
+            .flat_map(|incident| &incident.updates)
+            .filter(|update| is_pager && to.has_accepted(update));
+        let sent_pages: BTreeSet<String> =
+            accepted.filter_map(|update| to.page(update)).map(str::to_owned).collect();
+        // Without pages, a late end would look like that of the current problem.
+        let current = self.iter().filter(|incident| {
+            is_pager
+                || incident.is_open()
+                || self.find_open(incident.kind(), &incident.subject).is_none()
+        });
+        let due: Vec<_> =
+            current.filter_map(|incident| Some((incident.id, to.missing(incident)?))).collect();
+        for (id, (first, recipients)) in &due {
+            self.change(*id, |incident| {
+                // An acknowledgement must follow its start again.
+                let mut again = 0;
                 for update in incident
                     .updates
                     .iter_mut()
-                    .skip(current)
-                    .filter(|update| to.has_skipped(update))
+                    .skip(*first)
+                    .filter(|update| update.addressed & to.receiver != 0)
                 {
-                    to.change(update, |progress| progress.skipped = 0);
-                    is_repeated = true;
+                    again |= to.skipped_by(update) & recipients;
+                    let accepted = to.accepted_by(update) & !again;
+                    // A page never gains members.
+                    let is_late =
+                        again != 0 && to.page(update).is_some_and(|page| sent_pages.contains(page));
+                    let page = format!("{}-{index}", update.page);
+                    to.change(update, |progress| {
+                        (progress.accepted, progress.skipped) =
+                            (accepted, progress.skipped & !again);
+                        if is_late {
+                            progress.page = page;
+                        }
+                    });
                 }
             });
         }
-        is_repeated
+        !due.is_empty()
     }
 
     /// Keeps the progress of each address when the recipients of a receiver change.
@@ -125,15 +184,22 @@ impl Incidents {
                 .fold(0, |bits, address| bits << 1 | u64::from(is_in_set(address)))
         };
         let to = Recipient::new(receiver, None);
-        let ended = self.undelivered(to.receiver).filter(|incident| !incident.is_open());
-        for id in self.open().chain(ended).map(|incident| incident.id).collect::<Vec<_>>() {
+        let begun = self
+            .iter()
+            .filter(|incident| incident.updates.iter().any(|update| to.progress(update).is_some()));
+        for id in begun.map(|incident| incident.id).collect::<Vec<_>>() {
             self.change(id, |incident| {
+                let is_past = !incident.is_open() && incident.pending() & to.receiver == 0;
                 for update in
                     incident.updates.iter_mut().filter(|update| to.progress(update).is_some())
                 {
                     to.change(update, |progress| {
-                        (progress.accepted, progress.skipped) =
-                            (moved(progress.accepted), moved(progress.skipped));
+                        progress.skipped = moved(progress.skipped);
+                        progress.accepted = if is_past {
+                            to.all & !progress.skipped
+                        } else {
+                            moved(progress.accepted)
+                        };
                     });
                 }
             });

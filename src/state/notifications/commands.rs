@@ -1,5 +1,5 @@
 use muster_log::{
-    DeliveryResult, FailedDelivery, ReceiverKind, ReceiverRecord, RecordDeliveries,
+    DeliveryResult, FailedDelivery, IncidentChange, ReceiverKind, ReceiverRecord, RecordDeliveries,
     ReencryptReceiver, Rejection, RejectionKind, RemoveReceiver, RetryDeliveries, SetReceiver,
     reply,
 };
@@ -228,8 +228,13 @@ impl ReplicatedCommand for RecordDeliveries {
         let can_skip = state.has(Feature::SeparateDeliveries);
         for update in self.delivered.iter().filter(|update| can_skip || !update.is_skipped) {
             let incidents = &mut state.fleet.monitoring.incidents;
-            incidents.deliver(update, Recipient::new(&whole, self.recipient));
-            if let Some(incident) = incidents.get(update.incident).filter(|_| update.is_skipped) {
+            let to = Recipient::new(&whole, self.recipient);
+            incidents.deliver(update, to);
+            if let Some(incident) = incidents.get(update.incident).filter(|_| update.is_skipped)
+                && incident.updates.iter().any(|missed| {
+                    to.has_skipped(missed) && missed.change() != IncidentChange::Acknowledged
+                })
+            {
                 receiver.set_skipped_severity(receiver.skipped_severity().max(incident.severity()));
             }
         }

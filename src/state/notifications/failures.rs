@@ -4,12 +4,12 @@ use muster_log::{FleetEvent, FleetEventKind, IncidentKind, ReceiverRecord, Sever
 
 use super::{bit_of, name_of};
 use crate::State;
-use crate::incidents::{IncidentExt as _, Recipient, closure, resolution};
+use crate::incidents::{IncidentExt as _, closure, resolution};
 use crate::level::Feature;
 
 /// Grace periods for which a receiver must fail before that is an incident.
 const RECEIVER_FAILURE_PERIODS: u64 = 2;
-/// Grace periods for which a skipped update is a problem. Then it is repeated, if its incident is open.
+/// Grace periods for which a skipped update is a problem. Then it is repeated, if it is still true.
 const SKIPPED_PERIODS: u64 = 60;
 
 impl State {
@@ -23,9 +23,12 @@ impl State {
             self.repeat_skipped(&mut receiver);
             self.receivers.insert(receiver);
         }
-        let failing = self.failing_receivers();
+        let (failing, can_skip) = (self.failing_receivers(), self.has(Feature::SeparateDeliveries));
         self.fleet.monitoring.update_all(IncidentKind::Receiver, failing, |incident| {
             match self.receivers.get(&incident.subject) {
+                Some(receiver) if can_skip && has_failed_last(receiver) => {
+                    resolution(incident, "nothing is overdue now, but the last attempt has failed")
+                }
                 Some(_) => resolution(incident, "the receiver works again"),
                 None => closure(incident, "deleted", "the receiver was removed"),
             }
@@ -72,8 +75,7 @@ impl State {
         if receiver.skipped_us == 0 {
             return;
         }
-        let is_repeated =
-            self.fleet.monitoring.incidents.repeat_skipped(Recipient::new(receiver, None));
+        let is_repeated = self.fleet.monitoring.incidents.repeat_skipped(receiver, self.index);
         let parts =
             receiver.recipients.iter_mut().map(|own| (&mut own.failed, &mut own.failing_since_us));
         for (failed, since) in parts.chain([(&mut receiver.failed, &mut receiver.failing_since_us)])
@@ -85,4 +87,10 @@ impl State {
         }
         (receiver.skipped_us, receiver.skipped_severity) = (0, 0);
     }
+}
+
+/// Whether the last attempt for the receiver, or for one of its recipients, has failed at all URLs.
+fn has_failed_last(receiver: &ReceiverRecord) -> bool {
+    let mut all = receiver.recipients.iter().map(|own| &own.results).chain([&receiver.results]);
+    all.any(|results| !results.is_empty() && results.iter().all(|result| !result.error.is_empty()))
 }

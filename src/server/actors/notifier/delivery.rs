@@ -129,7 +129,7 @@ impl DeliveryTask {
     ) -> Option<Result<(), SendError>> {
         let _permit = Arc::clone(&self.connections).acquire_owned().await;
         for message in &delivery.messages {
-            let confirmed = self.confirm_leadership().await?;
+            let confirmed = confirm_leadership(self.server, self.target.term).await?;
             if !self.dispatcher.may_send((state, receiver), &confirmed, delivery) {
                 return None;
             }
@@ -138,14 +138,6 @@ impl DeliveryTask {
             }
         }
         Some(Ok(()))
-    }
-
-    /// The current state, if a majority confirms that this replica still leads in its term.
-    async fn confirm_leadership(&self) -> Option<State> {
-        let state =
-            self.server.reader.read_linearizable(Instant::now() + ENTRY_TIMEOUT).await.ok()?;
-        let status = self.server.replica.group().status();
-        (status.role == RaftRole::Leader && status.term == self.target.term).then_some(state)
     }
 
     /// Sends a message to all URLs. Returns when the first one has accepted it, or all have failed.
@@ -163,11 +155,14 @@ impl DeliveryTask {
             }
             let (state, receiver, message) =
                 (Arc::clone(state), Arc::clone(receiver), message.clone());
-            let url = url.clone();
+            let (url, term) = (url.clone(), self.target.term);
             self.requested.push(url.clone());
             running += 1;
             self.requests.spawn(async move {
-                let sent = server.notifications.send((&state, &receiver), &url, &message).await;
+                let is_leader =
+                    Box::pin(async { confirm_leadership(server, term).await.is_some() });
+                let sent =
+                    server.notifications.send((&state, &receiver), &url, &message, is_leader).await;
                 (number, url, sent)
             });
         }
@@ -238,4 +233,11 @@ async fn propose(server: &ServerContext, record: RecordDeliveries) -> u64 {
             }
         }
     }
+}
+
+/// The current state, if a majority confirms that this replica still leads in its term.
+async fn confirm_leadership(server: &ServerContext, term: u64) -> Option<State> {
+    let state = server.reader.read_linearizable(Instant::now() + ENTRY_TIMEOUT).await.ok()?;
+    let status = server.replica.group().status();
+    (status.role == RaftRole::Leader && status.term == term).then_some(state)
 }

@@ -98,7 +98,7 @@ async fn each_recipient_gets_each_loss_once_whatever_the_others_do() {
         if group.listed("office")["failed"].to_string().contains("554") {
             group.ok("notification retry office");
         }
-        chat.containing("works again").pop()
+        chat.containing("works again").pop().or_else(|| chat.containing("nothing is overdue").pop())
     });
     for to in ["ops@", "full@"] {
         for id in ["blocked", "payroll"] {
@@ -136,4 +136,42 @@ async fn later_events_of_a_cluster_overtake_a_refused_one() {
     group.ok("fleet set payroll --mute");
     let end = wait::until("the end", || hook.requests(Some(200)).into_iter().nth(1)).json();
     assert_eq!(end["data"]["incident"]["labels"]["team"], "web");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_skipped_end_is_sent_after_the_repair() {
+    let (group, (mail, url)) = (Group::start().await, MailServer::start().await);
+    mail.is_repaired.store(true, Ordering::SeqCst);
+    group.lose("payroll", "data").await;
+    group.ok(&format!(
+        "notification add email office {url} --from m@x --to gone@x -l team --min-severity critical"
+    ));
+    mail.wait_once("gone@", "payroll");
+    mail.is_repaired.store(false, Ordering::SeqCst);
+    group.ok("fleet set payroll --mute");
+    wait::until("the refusal", || {
+        group.listed("office")["failed"].to_string().contains("550").then_some(())
+    });
+    mail.is_repaired.store(true, Ordering::SeqCst);
+    group.ok("notification retry office");
+    mail.wait_once("[muted]", "payroll");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rejected_reminder_is_split() {
+    let group = Group::start().await;
+    for id in ["blocked", "payroll"] {
+        group.lose(id, "data").await;
+    }
+    let hook = WebhookServer::start_with(Box::new(|request| {
+        let is_refused = request.text.contains("Reminder") && request.text.contains("blocked");
+        Some(Response::new(if is_refused { 400 } else { 200 }, ""))
+    }));
+    group.ok(&format!("notification add webhook hook {} -l team --remind 1s", hook.url));
+    wait::until("two reminders", || {
+        hook.requests(Some(200))
+            .into_iter()
+            .filter(|request| request.text.contains("Reminder") && request.text.contains("payroll"))
+            .nth(1)
+    });
 }
