@@ -91,10 +91,15 @@ const DEPTH_MAX: usize = 100;
 /// The messages of the API with the limits of their fields.
 #[derive(Debug, Default)]
 pub(crate) struct FieldLimits {
-    /// The name of the request message by the path of the method.
-    requests: BTreeMap<String, String>,
-    /// The fields by the name of the message and their number.
-    messages: BTreeMap<String, BTreeMap<u32, Field>>,
+    /// The position of the request in `messages` by the path of the method.
+    requests: BTreeMap<String, usize>,
+    messages: Vec<MessageFields>,
+}
+
+#[derive(Debug)]
+struct MessageFields {
+    name: String,
+    by_number: BTreeMap<u32, Field>,
 }
 
 #[derive(Debug)]
@@ -109,8 +114,11 @@ struct Field {
 #[derive(Debug)]
 enum Content {
     Number,
-    Text { bytes_max: usize },
-    Message(String),
+    Text {
+        bytes_max: usize,
+    },
+    /// Its position among all messages.
+    Message(usize),
 }
 
 /// What a whole request has: the decoder merges the lists of a message that occurs several times.
@@ -128,46 +136,49 @@ impl FieldLimits {
     }
 
     fn new(descriptors: &[u8]) -> FieldLimits {
+        let files = FileDescriptorSet::decode(descriptors).unwrap_or_default().file;
+        let mut all = Vec::new();
+        for file in &files {
+            add_messages(&format!(".{}", file.package()), &file.message_type, &mut all);
+        }
+        let positions: BTreeMap<&str, usize> =
+            all.iter().map(|(name, _)| name.as_str()).zip(0..).collect();
         let mut limits = FieldLimits::default();
-        for file in FileDescriptorSet::decode(descriptors).unwrap_or_default().file {
-            for message in &file.message_type {
-                limits.add_message(&format!(".{}", file.package()), message);
-            }
+        for (name, message) in &all {
+            let fields = message
+                .field
+                .iter()
+                .map(|field| (field.number().unsigned_abs(), Field::new(name, field, &positions)));
+            limits.messages.push(MessageFields { name: name.clone(), by_number: fields.collect() });
+        }
+        for file in &files {
             for service in &file.service {
                 for method in &service.method {
                     let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
-                    limits.requests.insert(path, method.input_type().to_owned());
+                    limits
+                        .requests
+                        .extend(positions.get(method.input_type()).map(|at| (path, *at)));
                 }
             }
         }
         limits
     }
 
-    fn add_message(&mut self, scope: &str, message: &DescriptorProto) {
-        let name = format!("{scope}.{}", message.name());
-        for nested in &message.nested_type {
-            self.add_message(&name, nested);
-        }
-        let fields = message.field.iter();
-        let fields = fields.map(|it| (it.number().unsigned_abs(), Field::new(&name, it))).collect();
-        self.messages.insert(name, fields);
-    }
-
     /// Checks the encoded request of the method `path`. Malformed messages pass: the decoder rejects
     /// them at the same position.
     pub(crate) fn check(&self, path: &str, message: &[u8]) -> Result<(), Status> {
-        let Some(name) = self.requests.get(path) else { return Ok(()) };
-        self.check_message(name, message, 0, &mut ItemCounts { lists: [0; LISTS.len()], fields: 0 })
+        let Some(at) = self.requests.get(path) else { return Ok(()) };
+        self.check_message(*at, message, 0, &mut ItemCounts { lists: [0; LISTS.len()], fields: 0 })
     }
 
     fn check_message(
         &self,
-        name: &str,
+        at: usize,
         mut message: &[u8],
         depth: usize,
         counts: &mut ItemCounts,
     ) -> Result<(), Status> {
-        let Some(fields) = self.messages.get(name).filter(|_| depth <= DEPTH_MAX) else {
+        let Some(fields) = self.messages.get(at).filter(|_| depth <= DEPTH_MAX) else {
             return Ok(());
         };
         while let Some((number, bytes)) = next_field(&mut message) {
@@ -175,18 +186,18 @@ impl FieldLimits {
             if counts.fields > FIELDS_MAX {
                 return Err(CallError::Rejected(rejection::too_many("fields", FIELDS_MAX)).into());
             }
-            let Some(field) = fields.get(&number) else { continue };
+            let Some(field) = fields.by_number.get(&number) else { continue };
             field.count_items(bytes, counts)?;
             match (&field.content, bytes) {
                 (Content::Text { bytes_max }, Some(text)) if text.len() > *bytes_max => {
                     let text = format!("{} is longer than {bytes_max} bytes", field.name);
                     return Err(Status::invalid_argument(text));
                 }
-                (Content::Message(name), Some(inner)) => {
+                (Content::Message(at), Some(inner)) => {
                     let outer = counts.lists;
-                    self.check_message(name, inner, depth + 1, counts)?;
+                    self.check_message(*at, inner, depth + 1, counts)?;
                     // Each item has lists of its own, except in a configuration, which can be nested.
-                    if field.is_repeated && !name.starts_with(".google.") {
+                    if field.is_repeated && !fields.name.starts_with(".google.") {
                         counts.lists = outer;
                     }
                 }
@@ -197,11 +208,28 @@ impl FieldLimits {
     }
 }
 
+/// Adds `messages` and those nested in them, with their full names.
+fn add_messages<'a>(
+    scope: &str,
+    messages: &'a [DescriptorProto],
+    all: &mut Vec<(String, &'a DescriptorProto)>,
+) {
+    for message in messages {
+        let name = format!("{scope}.{}", message.name());
+        add_messages(&name, &message.nested_type, all);
+        all.push((name, message));
+    }
+}
+
 impl Field {
-    fn new(message: &str, field: &FieldDescriptorProto) -> Field {
+    fn new(
+        message: &str,
+        field: &FieldDescriptorProto,
+        positions: &BTreeMap<&str, usize>,
+    ) -> Field {
         let path = format!("{message}.{}", field.name());
-        let content = if field.r#type() == Type::Message {
-            Content::Message(field.type_name().to_owned())
+        let content = if let Some(at) = positions.get(field.type_name()) {
+            Content::Message(*at)
         } else if matches!(field.r#type(), Type::String | Type::Bytes) {
             let row = TEXTS.iter().find(|(known, _)| *known == path);
             Content::Text { bytes_max: row.map_or(TEXT_BYTES_MAX, |(_, bytes_max)| *bytes_max) }
@@ -267,12 +295,13 @@ mod tests {
     /// Each field that a request can contain, by its full name.
     fn request_fields() -> BTreeMap<String, &'static Field> {
         let api = FieldLimits::of_api();
-        let (mut open, mut seen): (Vec<&String>, _) =
+        let (mut open, mut seen): (Vec<&usize>, _) =
             (api.requests.values().collect(), BTreeSet::new());
         let mut fields = BTreeMap::new();
         while let Some(message) = open.pop() {
-            for field in api.messages[message].values() {
-                fields.insert(format!("{message}.{}", field.name), field);
+            let message = &api.messages[*message];
+            for field in message.by_number.values() {
+                fields.insert(format!("{}.{}", message.name, field.name), field);
                 if let Content::Message(inner) = &field.content
                     && seen.insert(inner)
                 {

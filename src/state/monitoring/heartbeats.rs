@@ -56,6 +56,9 @@ impl Monitoring {
                     it.locked_out = LogTime::NEVER;
                 }
             });
+            if report.problem.is_empty() && heartbeat.client_id == cluster.client_id() {
+                return Cow::Borrowed(heartbeat);
+            }
             let mut merged =
                 Beat { client_id: cluster.client_id().to_owned(), ..heartbeat.clone() };
             if !report.problem.is_empty() && cluster.last_heartbeat != LogTime::NEVER {
