@@ -116,7 +116,7 @@ impl Pachd {
             let mut admin = AdminClient::new(channel.clone());
             let info = admin.inspect_cluster(InspectClusterRequest::default()).await;
             Some(PachdIdentity {
-                deployment_id: info.map(|it| it.into_inner().deployment_id).unwrap_or_default(),
+                deployment_id: info.map(|info| info.into_inner().deployment_id).unwrap_or_default(),
                 may_be_registered: enterprise_state(channel).await != Some(State::None),
             })
         };
@@ -223,7 +223,7 @@ fn reason(status: &Status) -> &str {
 /// Replaces control characters, and cuts the text, so that enterprise servers accept it.
 pub(super) fn limit_text(text: &str, bytes_max: usize) -> String {
     let mut limited = String::new();
-    for character in text.chars().map(|it| if it.is_control() { ' ' } else { it }) {
+    for character in text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }) {
         if limited.len() + character.len_utf8() > bytes_max {
             break;
         }

@@ -369,7 +369,7 @@ fn region(text: &str) -> Result<String, String> {
 }
 
 fn label(text: &str) -> Result<(String, String), String> {
-    let (key, value) = muster_cli::arguments::label::parse(text)?;
+    let (key, value) = muster_views::label::parse(text)?;
     let label = log::Label { key: key.clone(), value: value.clone() };
     check_attributes(&log::AgentReport { labels: vec![label], ..log::AgentReport::default() })?;
     Ok((key, value))

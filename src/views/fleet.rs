@@ -5,8 +5,6 @@ use muster_proto::v1::{
 };
 use muster_text::{csv, format_duration};
 use prost_types::Timestamp;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::management::is_unprotected;
 
@@ -209,7 +207,6 @@ pub fn event_csv_line(event: &FleetEvent) -> String {
 
 /// In UTC; empty if there is no time.
 pub fn rfc3339(time: Option<Timestamp>) -> String {
-    let nanoseconds = time.map(|it| i128::from(it.seconds) * 1_000_000_000 + i128::from(it.nanos));
-    let time = nanoseconds.and_then(|it| OffsetDateTime::from_unix_timestamp_nanos(it).ok());
-    time.and_then(|time| time.format(&Rfc3339).ok()).unwrap_or_default()
+    time.and_then(|time| muster_text::format_time(time.seconds, time.nanos.into()))
+        .unwrap_or_default()
 }

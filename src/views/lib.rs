@@ -3,4 +3,6 @@
 pub mod effects;
 pub mod fleet;
 pub mod group_health;
+pub mod label;
 pub mod management;
+pub mod shell;

@@ -1,4 +1,5 @@
-//! Keeps other websites from using the console and the JSON API through a visitor's browser.
+//! Keeps other websites from using the console and the JSON API through a visitor's browser:
+//! the defence against CSRF and DNS rebinding. Forms also have a token, see `console/visit.rs`.
 
 use actix_web::HttpRequest;
 use actix_web::http::Method;

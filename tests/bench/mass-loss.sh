@@ -4,7 +4,8 @@
 # latency of heartbeats before and during the loss, and the memory. Fails if a lost cluster is not named.
 #
 # Usage: tests/bench/mass-loss.sh [CLUSTERS [CRITICAL [GRACE_SECONDS]]]
-# A cluster is LOST after 10 grace periods. With the 60 seconds of a real group, a run takes 22 minutes.
+# A cluster is LOST after 10 grace periods. With the default of 60 seconds, a run takes 14 minutes. A shorter
+# period also shortens the times of notifications.
 # Needs curl and python3; builds the profile `dist` (or uses MUSTER=path).
 set -euo pipefail
 # shellcheck source=tests/bench/common.sh
@@ -12,7 +13,7 @@ source "$(dirname "$0")/common.sh"
 
 clusters=${1:-100000}
 critical=${2:-$((clusters / 100))}
-grace=${3:-4}
+grace=${3:-60}
 stopped=$((clusters / 10))
 # Until LOST, and for the first messages about it.
 window=$((10 * grace + 20))
@@ -40,7 +41,7 @@ register() {
 # Prints the latencies of heartbeats and the memory. With more clusters, their heartbeats could be so far apart that
 # they look like restarts.
 measure() {
-  "$muster" bench heartbeat --clients 4 --clusters 20 --seconds "$window" --target "${targets[@]}" | tail -n 2
+  "$muster" bench heartbeat --clients 4 --clusters 20 --seconds "$1" --target "${targets[@]}" | tail -n 2
   for n in 0 1 2; do
     awk -v n="$n" '/VmHWM/ {peak = $2} /VmRSS/ {printf "replica %d: %d MB resident, at most %d MB\n", n, $2 / 1024, peak / 1024}' \
       "/proc/${pids[m$n]}/status"
@@ -61,8 +62,8 @@ activate_license
 
 # They stay HEALTHY, as their next heartbeat is due in an hour.
 register $((clusters - stopped))
-printf 'heartbeats in %d s without a loss\n' "$window"
-measure
+echo 'heartbeats in 60 s without a loss'
+measure 60
 "$muster" fleet set --text bench- --tier test --yes >/dev/null
 
 # With this interval, they become LATE only after the attributes are set.
@@ -72,7 +73,7 @@ first=$("$muster" fleet list --region stopping --limit 1 -o name)
 seq -f "${first%-*}-%.0f" 0 $((stopped / critical)) $((stopped - 1)) |
   xargs "$muster" fleet set --tier production --yes >/dev/null
 printf '\nheartbeats in %d s in which %d of %d clusters become LATE, MISSING and LOST\n' "$window" "$stopped" "$clusters"
-measure
+measure "$window"
 wait_for receiver is_delivered
 
 echo

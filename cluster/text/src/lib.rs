@@ -13,10 +13,12 @@ mod name;
 pub mod parse_error;
 pub mod pem;
 mod read;
+mod rfc3339;
 mod short_duration;
 pub mod yaml;
 
 pub use decode::{BinaryFormat, TextError, decode};
 pub use name::{file_name, is_content};
 pub use read::{TEXT_BYTES_MAX, read, read_from, read_line};
+pub use rfc3339::format_time;
 pub use short_duration::format_duration;

@@ -36,10 +36,10 @@ impl Manager {
                 break;
             }
         }
-        self.change(|it| {
-            it.locks.revoked(&due.only(&done), started);
+        self.change(|stored| {
+            stored.locks.revoked(&due.only(&done), started);
             if done.len() == revocations.len() {
-                it.applied.locks = record.received.locks;
+                stored.applied.locks = record.received.locks;
             }
         })
         .await?;
@@ -132,7 +132,7 @@ impl Manager {
             }
         }
         self.shared.send_modify(|shared| shared.has_sent_heartbeat = shared.wants_heartbeat);
-        self.change(|it| it.applied.license = record.received.license).await
+        self.change(|stored| stored.applied.license = record.received.license).await
     }
 
     /// pachd returns no error if its license server rejects it.
@@ -160,7 +160,7 @@ impl Manager {
         if record.applied.rotation == rotation {
             return Ok(());
         }
-        let stored = record.new_secrets.clone().filter(|it| it.rotation == rotation);
+        let stored = record.new_secrets.clone().filter(|secrets| secrets.rotation == rotation);
         let mut secrets = match stored {
             Some(secrets) => secrets,
             None => self.generate_secrets(rotation, clients).await?,
@@ -170,13 +170,14 @@ impl Manager {
             if !secrets.cluster_secret.is_empty() {
                 self.send_heartbeat().await?;
             }
-            self.change(|it| (it.applied.rotation, it.new_secrets) = (rotation, None)).await?;
+            self.change(|stored| (stored.applied.rotation, stored.new_secrets) = (rotation, None))
+                .await?;
             info!("secrets rotated");
             return Ok(());
         }
         self.deliver(secrets.clone()).await?;
         secrets.is_delivered = true;
-        self.change(|it| it.new_secrets = Some(secrets)).await
+        self.change(|stored| stored.new_secrets = Some(secrets)).await
     }
 
     async fn generate_secrets(
@@ -192,7 +193,7 @@ impl Manager {
         if clients.contains(&client_id) {
             (secrets.client_id, secrets.client_secret) = (client_id, entropy::client_secret());
         }
-        self.change(|it| it.new_secrets = Some(secrets.clone())).await?;
+        self.change(|stored| stored.new_secrets = Some(secrets.clone())).await?;
         Ok(secrets)
     }
 

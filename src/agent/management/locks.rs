@@ -187,7 +187,8 @@ pub(super) struct Sweep {
     last: String,
     last_member: String,
     /// The last user who had a token, and for how many further rounds that is reported.
-    intruder: (String, u32),
+    intruder: String,
+    suspect_rounds: u32,
 }
 
 impl Sweep {
@@ -197,7 +198,7 @@ impl Sweep {
         locks: &Locks,
         users_of_cluster: &[String],
     ) -> Vec<String> {
-        let rounds = &mut self.intruder.1;
+        let rounds = &mut self.suspect_rounds;
         let count = if *rounds == SUSPECT_ROUNDS { usize::MAX } else { SWEPT_PER_ROUND };
         *rounds = rounds.saturating_sub(1);
         let older = locks
@@ -229,14 +230,13 @@ impl Sweep {
 
     pub(super) fn revoked(&mut self, name: String, had_token: bool) {
         if had_token {
-            self.intruder = (name.clone(), SUSPECT_ROUNDS);
+            (self.intruder, self.suspect_rounds) = (name.clone(), SUSPECT_ROUNDS);
         }
         self.last = name;
     }
 
     pub(super) fn intruder(&self) -> Option<&str> {
-        let (user, rounds) = &self.intruder;
-        (*rounds > 0).then_some(user)
+        (self.suspect_rounds > 0).then_some(&self.intruder)
     }
 }
 

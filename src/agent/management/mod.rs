@@ -178,7 +178,7 @@ impl Manager {
             response = self.server.sync(request) => response,
             _ = changed, if is_known => return Ok(None),
         };
-        self.shared.send_modify(|it| it.acknowledged = response.is_ok().then_some(report));
+        self.shared.send_modify(|shared| shared.acknowledged = response.is_ok().then_some(report));
         let response = response?;
         self.shared.send_modify(|shared| {
             shared.wants_heartbeat = response.wants_heartbeat;
@@ -186,7 +186,7 @@ impl Manager {
         });
         let (has_newer_state, now) = (response.has_newer_state, self.clock.now());
         let users: Vec<_> =
-            response.locks.iter().map(|it| (it.user.clone(), it.unlocked)).collect();
+            response.locks.iter().map(|lock| (lock.user.clone(), lock.unlocked)).collect();
         let stored = self.change(|record| record.receive(response, now)).await;
         self.note(Task::Store, &stored);
         stored?;

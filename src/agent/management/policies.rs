@@ -199,7 +199,10 @@ impl Policies {
 
     /// The most serious first.
     pub(super) fn drift(&self) -> Vec<PolicyDrift> {
-        let drifted = self.0.iter().filter_map(|(grant, it)| Some((grant, it, it.drift.as_ref()?)));
+        let drifted = self
+            .0
+            .iter()
+            .filter_map(|(grant, tracked)| Some((grant, tracked, tracked.drift.as_ref()?)));
         let mut drifted: Vec<_> = drifted.collect();
         let lesser =
             [DriftKind::LeftBehind, DriftKind::MissingProject, DriftKind::Repaired].map(i32::from);

@@ -31,15 +31,15 @@ impl Revisions {
 }
 
 impl From<SyncRevisions> for Revisions {
-    fn from(it: SyncRevisions) -> Revisions {
-        let SyncRevisions { policies, policies_time, locks, groups, license, rotation } = it;
+    fn from(revisions: SyncRevisions) -> Revisions {
+        let SyncRevisions { policies, policies_time, locks, groups, license, rotation } = revisions;
         Revisions { policies, policies_time, locks, groups, license, rotation }
     }
 }
 
 impl From<Revisions> for SyncRevisions {
-    fn from(it: Revisions) -> SyncRevisions {
-        let Revisions { policies, policies_time, locks, groups, license, rotation } = it;
+    fn from(revisions: Revisions) -> SyncRevisions {
+        let Revisions { policies, policies_time, locks, groups, license, rotation } = revisions;
         SyncRevisions { policies, policies_time, locks, groups, license, rotation }
     }
 }

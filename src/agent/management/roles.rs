@@ -54,13 +54,14 @@ impl Manager {
                 }
             }
         }
-        self.change(|it| it.policies.update(settled)).await?;
+        self.change(|stored| stored.policies.update(settled)).await?;
 
         let mut result = Ok(());
         while !missing.is_empty() || !unwanted.is_empty() {
             // Additions first, so that nobody is without a role while one policy replaces another.
             let mut batch: Vec<_> = missing.drain(..BATCH.min(missing.len())).collect();
-            self.change(|it| it.policies.claim(batch.iter().map(|(grant, _)| grant))).await?;
+            self.change(|stored| stored.policies.claim(batch.iter().map(|(grant, _)| grant)))
+                .await?;
             batch.extend(unwanted.drain(..BATCH.min(unwanted.len())));
             let mut failure = None;
             for (grant, tracked) in &mut batch {
@@ -75,14 +76,14 @@ impl Manager {
                 }
             }
             // Also gives up the claims that were not used.
-            self.change(|it| it.policies.update(batch)).await?;
+            self.change(|stored| stored.policies.update(batch)).await?;
             failure.map_or(Ok(()), Err)?;
             if self.record().received.settings() != record.received.settings() {
                 return result;
             }
         }
         result?;
-        self.change(|it| it.applied.policies = record.received.policies).await
+        self.change(|stored| stored.applied.policies = record.received.policies).await
     }
 
     /// pachd can only replace all roles of a principal, so they are read again just before.

@@ -60,7 +60,8 @@ impl Manager {
             } else {
                 delays.next_delay().min(interval)
             };
-            let changed = async { changes.wait_for(|it| input(it) != applied).await.is_ok() };
+            let changed =
+                async { changes.wait_for(|shared| input(shared) != applied).await.is_ok() };
             tokio::select! {
                 () = sleep(pause) => {}
                 _ = changed => {}
@@ -70,7 +71,8 @@ impl Manager {
 
     async fn keep_syncing(&self) -> ! {
         let mut delays = RETRY_DELAYS;
-        let (mut failure, mut had_newer_state) = (Some(Code::Ok), false);
+        // Each new outcome is logged once.
+        let (mut last_outcome, mut had_newer_state) = (None, false);
         loop {
             let (started, received) = (Instant::now(), self.record().received);
             let was_waiting = {
@@ -81,7 +83,7 @@ impl Manager {
                 Ok(None) => {}
                 Ok(Some(has_newer_state)) => {
                     delays = RETRY_DELAYS;
-                    if failure.take().is_some() {
+                    if last_outcome.replace(Code::Ok) != Some(Code::Ok) {
                         info!(id = self.credentials.id, "the cluster is managed by Muster");
                     }
                     if has_newer_state && !had_newer_state {
@@ -96,7 +98,7 @@ impl Manager {
                     }
                 }
                 Err(status) => {
-                    if failure.replace(status.code()) != Some(status.code()) {
+                    if last_outcome.replace(status.code()) != Some(status.code()) {
                         warn!(
                             reason = status.message(),
                             "cannot sync with Muster, keeping the last known policies and locks"

@@ -109,11 +109,21 @@ fn matches_filters(record: &log::AuditRecord, request: &ListAuditRequest) -> boo
         AuditOutcome::Ok => record.refusal.is_empty(),
         AuditOutcome::Refused => !record.refusal.is_empty(),
     };
+    let has = |text: &str, part: &str| {
+        if request.match_parts {
+            text.to_lowercase().contains(&part.to_lowercase())
+        } else {
+            text.contains(part)
+        }
+    };
     is_outcome
-        && (request.principal.is_empty() || record.principal == request.principal)
+        && has(&record.principal, &request.principal)
+        && (request.match_parts
+            || request.principal.is_empty()
+            || record.principal == request.principal)
         && (request.request_id.is_empty() || record.request_id == request.request_id)
-        && record.rpc.contains(&request.rpc)
-        && record.resource.contains(&request.resource)
+        && has(&record.rpc, &request.rpc)
+        && has(&record.resource, &request.resource)
         && !request.until.as_ref().is_some_and(|until| LogTime(record.time_us).is_after(until))
 }
 
@@ -206,6 +216,11 @@ mod tests {
         assert_eq!(list(|it| it.rpc = "DeleteCluster".into()), [6, 4, 2]);
         assert_eq!(list(|it| it.resource = "c4".into()), [4]);
         assert_eq!(list(|it| it.set_outcome(AuditOutcome::Refused)), [8]);
+        assert_eq!(
+            list(|it| (it.principal, it.rpc, it.match_parts) =
+                ("Anon".into(), "delete".into(), true)),
+            [6, 4, 2]
+        );
         assert!(list(|it| it.principal = "root".into()).is_empty());
         assert_eq!(list(|it| it.principal = "anonymous".into()).len(), 8);
         assert_eq!(

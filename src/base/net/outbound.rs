@@ -1,6 +1,6 @@
 //! DNS lookups and connections to hosts that administrators configure. Link-local addresses and the
 //! IPv6 metadata addresses of EC2 and Compute Engine are blocked, to protect the machine's cloud
-//! credentials from server-side request forgery.
+//! credentials from server-side request forgery (SSRF).
 
 use std::collections::BTreeMap;
 use std::error::Error;

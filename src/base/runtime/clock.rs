@@ -5,8 +5,6 @@ use std::fmt;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use muster_cluster::types::Timestamp;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 pub trait Clock: fmt::Debug + Send + Sync + 'static {
     /// Microseconds since the Unix epoch. May jump in either direction.
@@ -39,10 +37,7 @@ pub fn from_message(time: &prost_types::Timestamp) -> Option<Timestamp> {
 
 /// A time in microseconds since the Unix epoch as RFC 3339 in UTC.
 pub fn rfc3339(micros: u64) -> String {
-    OffsetDateTime::from_unix_timestamp_nanos(i128::from(micros) * 1000)
-        .ok()
-        .and_then(|time| time.format(&Rfc3339).ok())
-        .unwrap_or_default()
+    muster_text::format_time(0, i128::from(micros) * 1000).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use csv::ReaderBuilder;
 use muster_views::fleet::CSV_COLUMNS;
+use muster_views::label;
 
 use super::document::Document;
 use super::duration::Duration;
@@ -36,7 +37,7 @@ enum Column {
 impl Column {
     fn parse(title: &str) -> Column {
         let label = title.split_once([':', '.']).filter(|(prefix, _)| {
-            ["label", "labels"].iter().any(|it| prefix.trim().eq_ignore_ascii_case(it))
+            ["label", "labels"].iter().any(|word| prefix.trim().eq_ignore_ascii_case(word))
         });
         if let Some((_, key)) = label {
             // Selectors are case-sensitive, but titles are capitalized for looks.
@@ -62,7 +63,7 @@ impl Column {
     }
 
     fn read(&self, cell: &str, into: &mut Cluster) -> Result<(), Problem> {
-        let value = Some(cell.to_owned()).filter(|it| it != NONE);
+        let value = Some(cell.to_owned()).filter(|text| text != NONE);
         match self {
             Column::Id | Column::Unused | Column::Unknown(_) => {}
             Column::Region => into.region = Some(value.unwrap_or_default()),
@@ -84,12 +85,10 @@ impl Column {
             }
             Column::Labels => {
                 let labels = into.labels.get_or_insert_default();
-                let pairs = cell.split([',', ';', '\n']).map(str::trim);
-                for pair in pairs.filter(|it| !["", NONE].contains(it)) {
-                    let (key, value) = pair.split_once('=').ok_or_else(|| {
-                        Problem::new("labels", format!("{pair:?} must be like team=data"))
-                    })?;
-                    labels.insert(key.trim().to_owned(), Some(value.trim().to_owned()));
+                for pair in label::split(cell).filter(|pair| *pair != NONE) {
+                    let (key, value) = label::parse(pair)
+                        .map_err(|rule| Problem::new("labels", format!("{pair:?} {rule}")))?;
+                    labels.insert(key, Some(value));
                 }
             }
         }
@@ -109,8 +108,9 @@ fn rows(text: &str, delimiter: u8) -> Vec<(u64, Vec<String>)> {
     };
     // Reading cannot fail: the text is UTF-8, and rows may have any length.
     let records = builder.from_reader(text.as_bytes()).into_records().flatten();
-    let rows = records.map(|it| (it.position().map_or(1, line), it.iter().map(cell).collect()));
-    rows.filter(|(_, cells): &(u64, Vec<String>)| cells.iter().any(|it| !it.is_empty())).collect()
+    let rows = records.map(|row| (row.position().map_or(1, line), row.iter().map(cell).collect()));
+    rows.filter(|(_, cells): &(u64, Vec<String>)| cells.iter().any(|cell| !cell.is_empty()))
+        .collect()
 }
 
 /// The line of a quote that swallows later rows: it ends with the file, or in the middle of a cell on
@@ -140,7 +140,7 @@ fn unclosed_quote(text: &str, delimiter: u8) -> Option<u64> {
 fn cell(text: &str) -> String {
     let text = text.trim();
     let quoted = text.strip_prefix("=\"").or_else(|| text.strip_prefix('"'));
-    let quoted = quoted.and_then(|it| it.strip_suffix('"'));
+    let quoted = quoted.and_then(|rest| rest.strip_suffix('"'));
     quoted.or_else(|| text.strip_prefix('\'')).unwrap_or(text).to_owned()
 }
 
@@ -193,7 +193,9 @@ pub(super) fn read(source: &Rc<Source>, text: &str, into: &mut Document, problem
                  is like label:team",
                 source.name
             ));
-        } else if *column != Column::Unused && columns.iter().take(at).any(|it| it == column) {
+        } else if *column != Column::Unused
+            && columns.iter().take(at).any(|earlier| earlier == column)
+        {
             let text = format!("column {} has the same meaning as an earlier one", at + 1);
             return problems.add(source, header_line, &text);
         }
@@ -214,7 +216,7 @@ pub(super) fn read(source: &Rc<Source>, text: &str, into: &mut Document, problem
 }
 
 fn cluster(columns: &[Column], cells: &[String]) -> Result<Cluster, Problem> {
-    if cells.iter().skip(columns.len()).any(|it| !it.is_empty()) {
+    if cells.iter().skip(columns.len()).any(|cell| !cell.is_empty()) {
         let text = "the row has more cells than the header: put cells with the delimiter in quotes";
         return Err(Problem::new("", text));
     }

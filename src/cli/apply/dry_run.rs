@@ -8,13 +8,13 @@ use tonic::{Code, Status};
 
 use super::document::{Document, Section};
 use super::kinds::{Kind, Receiver};
-use super::plan::{Change, Plan};
+use super::plan::{Change, Plan, is_about_the_entry};
 use super::problem::{Place, Problems};
-use super::request::{Request, attributes};
+use super::request::{Request, attributes, batches};
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
-use crate::fleet::effects::is_unsupported;
-use crate::output::{self, Failure};
+use crate::fleet::effects::{is_unsupported, warn_about_unknown_effects};
+use crate::output::Failure;
 
 /// The changes of clusters in one request. With the other steps, it must fit the limit without auth.
 const CLUSTERS_BYTES_TARGET: usize = 24 << 10;
@@ -54,9 +54,8 @@ pub(super) async fn effects(
         let response = match server.call(server.management().plan(request)).await {
             Ok(response) => response,
             Err(status) if is_unsupported(&status) || is_too_large(&status) => {
-                output::write_stderr_line(
-                    "warning: the server cannot try these changes together, so no effects are shown",
-                );
+                warn_about_unknown_effects();
+                check_clusters(server, document, plan, problems).await?;
                 return Ok(Effects::default());
             }
             Err(status) => {
@@ -76,6 +75,28 @@ pub(super) async fn effects(
         sum.add_all(response.effects.unwrap_or_default());
     }
     Ok(without_changed_receivers(sum.into_effects(), plan))
+}
+
+/// Tries each distinct change of clusters alone.
+async fn check_clusters(
+    server: &Server,
+    document: &Document,
+    plan: &Plan,
+    problems: &mut Problems,
+) -> Result<(), Failure> {
+    for (change, step) in batches(&plan.changes).iter().filter_map(|batch| step(batch.first()?)) {
+        let Some(Step::SetAttributes(mut request)) = step.request else { continue };
+        request.dry_run = true;
+        let Err(status) = Box::pin(server.call(server.fleet().set_attributes(request))).await
+        else {
+            continue;
+        };
+        let Some(place) = place(document, change).filter(|_| is_about_the_entry(&status)) else {
+            return Err(request_failure(server, "cannot check the changes at", &status));
+        };
+        problems.add_at(place, &format!("{} {}", change.kind, change.name), &status.into());
+    }
+    Ok(())
 }
 
 fn is_too_large(status: &Status) -> bool {

@@ -52,7 +52,7 @@ pub(crate) async fn export(command: ExportArgs, invocation: &Invocation) -> Resu
 
 impl ExportArgs {
     async fn section<K: Kind>(&self, server: &Server) -> Result<String, Failure> {
-        let is_named = self.sections.iter().any(|it| it == K::SECTION);
+        let is_named = self.sections.iter().any(|section| section == K::SECTION);
         if !is_named && !self.sections.is_empty() {
             return Ok(String::new());
         }
@@ -68,13 +68,13 @@ impl ExportArgs {
             }
             Err(status) => return Err(read_failure::<K>(server, &status)),
         };
-        let entries = all.iter().map(|(name, it)| (name, K::exported(it)));
-        let entries: Vec<(&String, K)> = entries.filter(|(_, it)| !it.is_blank()).collect();
+        let entries = all.iter().map(|(name, stored)| (name, K::exported(stored)));
+        let entries: Vec<(&String, K)> = entries.filter(|(_, entry)| !entry.is_blank()).collect();
         if entries.is_empty() {
             return Ok(format!("{}: {{}}\n", K::SECTION));
         }
         let documents = entries.chunks(ENTRIES_PER_DOCUMENT).map(|chunk| {
-            let entries: BTreeMap<_, _> = chunk.iter().map(|(name, it)| (name, it)).collect();
+            let entries: BTreeMap<_, _> = chunk.iter().map(|(name, entry)| (name, entry)).collect();
             let options = serde_saphyr::ser_options! {
                 compact_list_indent: false,
                 // Long lines are not folded.

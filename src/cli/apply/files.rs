@@ -75,8 +75,9 @@ fn read_stream(stream: impl Read) -> Result<String, TextError> {
 
 /// For `--prune` without `--recursive`, which would delete what these files define.
 pub(super) fn warn_about_subdirectories(paths: &[PathBuf]) {
-    for path in paths.iter().filter(|it| it.is_dir()) {
-        let [own, all] = [false, true].map(|it| files_in(path, it).unwrap_or_default().len());
+    for path in paths.iter().filter(|path| path.is_dir()) {
+        let [own, all] = [false, true]
+            .map(|is_recursive| files_in(path, is_recursive).unwrap_or_default().len());
         if all > own {
             output::write_stderr_line(&format!(
                 "warning: the files in the subdirectories of {} are not read: add -R",
@@ -119,6 +120,11 @@ fn files_in(directory: &Path, is_recursive: bool) -> io::Result<Vec<PathBuf>> {
                 || has_extension(&path, &CSV_EXTENSIONS)
             {
                 files.push(path);
+            } else if is_recursive && !path.exists() {
+                output::write_stderr_line(&format!(
+                    "warning: the link {} is not read, because its target is missing",
+                    file_name(&path)
+                ));
             }
         }
     }
@@ -127,7 +133,8 @@ fn files_in(directory: &Path, is_recursive: bool) -> io::Result<Vec<PathBuf>> {
 }
 
 fn has_extension(path: &Path, extensions: &[&str]) -> bool {
-    path.extension().is_some_and(|own| extensions.iter().any(|it| own.eq_ignore_ascii_case(it)))
+    path.extension()
+        .is_some_and(|own| extensions.iter().any(|known| own.eq_ignore_ascii_case(known)))
 }
 
 fn unreadable(name: &str) -> Failure {

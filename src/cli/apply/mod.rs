@@ -26,8 +26,10 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use self::document::Document;
 pub(crate) use self::export::{ExportArgs, export};
 use self::plan::{Action, Plan};
+use self::problem::Problems;
 use crate::arguments::confirm;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
@@ -76,14 +78,14 @@ struct Input {
 }
 
 impl Input {
-    async fn plan(&self, invocation: &Invocation) -> Result<(Server, Plan), Failure> {
+    async fn plan(&self, invocation: &Invocation) -> Result<(Server, Document, Plan), Failure> {
         let document = files::read(&self.file, self.recursive)?;
         if self.prune && !self.recursive {
             files::warn_about_subdirectories(&self.file);
         }
         let server = self.remote.connect(invocation).await?;
         let plan = Box::pin(Plan::new(&server, &document, self.prune)).await?;
-        Ok((server, plan))
+        Ok((server, document, plan))
     }
 
     fn print(&self, plan: &Plan) -> Result<(), Failure> {
@@ -95,16 +97,20 @@ impl Input {
 }
 
 pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result<(), Failure> {
-    let (server, plan) = command.input.plan(invocation).await?;
+    let (server, document, plan) = command.input.plan(invocation).await?;
     command.input.print(&plan)?;
     if command.dry_run || plan.changes.is_empty() {
         return Ok(());
     }
-    let has_deletions = plan.changes.iter().any(|it| it.action == Action::Delete || it.prunes);
-    if has_deletions && !command.yes {
-        confirm::require_yes("--prune deletes what the files do not list, as shown", "--yes")?;
-    } else if !command.yes && !plan.effects.effects.is_empty() {
-        confirm::ask_person("This changes access or alerts, as shown")?;
+    if let Some(question) = question(&plan).filter(|_| !command.yes) {
+        confirm::require_yes(question, "--yes")?;
+        let current = dry_run::effects(&server, &document, &plan, &mut Problems::default()).await?;
+        if current != plan.effects {
+            return Err(Failure::new(
+                "nothing was changed, because the effects are no longer those shown",
+            )
+            .hint("repeat the command"));
+        }
     }
     Box::pin(request::send_all(&server, &plan)).await?;
     match command.input.remote.output {
@@ -113,10 +119,21 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
     }
 }
 
+fn question(plan: &Plan) -> Option<&'static str> {
+    if plan.changes.iter().any(|change| change.action == Action::Delete || change.prunes) {
+        return Some("--prune deletes what the files do not list, as shown");
+    }
+    let is_harmless = plan.effects.effects.is_empty()
+        && plan.changes.iter().all(|change| {
+            request::attributes(change).is_some_and(|request| request.muted.is_none())
+        });
+    (!is_harmless && confirm::is_interactive()).then_some("This changes access or alerts, as shown")
+}
+
 pub(crate) async fn diff(command: DiffArgs, invocation: &Invocation) -> Result<(), Failure> {
     // As in diff(1) and kubectl, the exit code 1 is no error.
     let error = |failure: Failure| failure.exit(Exit::Usage);
-    let (_, plan) = command.input.plan(invocation).await.map_err(error)?;
+    let (_, _, plan) = command.input.plan(invocation).await.map_err(error)?;
     command.input.print(&plan).map_err(error)?;
     if plan.changes.is_empty() {
         Ok(())

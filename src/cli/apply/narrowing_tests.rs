@@ -103,7 +103,7 @@ impl Configuration {
                 (cluster.tier, cluster.labels) = (request.tier.unwrap(), request.set_labels);
             }
             Some(Request::SetPolicy(request)) => {
-                drop(self.policies.insert(change.name.clone(), request.policy.unwrap()))
+                self.policies.insert(change.name.clone(), request.policy.unwrap());
             }
             Some(_) => drop(self.policies.remove(&change.name).unwrap()),
             None => (),

@@ -86,14 +86,15 @@ impl Change {
 
     /// Adds the fields that differ. Neither value may contain a secret.
     pub(super) fn compare<T: Serialize>(mut self, old: Option<&T>, new: &T) -> Change {
-        let [mut old, mut new] = [old, Some(new)].map(|it| {
+        let [mut old, mut new] = [old, Some(new)].map(|entry| {
             let mut fields = BTreeMap::new();
-            flatten("", serde_json::to_value(it).unwrap_or_default(), &mut fields);
+            flatten("", serde_json::to_value(entry).unwrap_or_default(), &mut fields);
             fields
         });
         let names: BTreeSet<String> = old.keys().chain(new.keys()).cloned().collect();
         for field in names {
-            let [from, to] = [&mut old, &mut new].map(|it| it.remove(&field).unwrap_or_default());
+            let [from, to] =
+                [&mut old, &mut new].map(|fields| fields.remove(&field).unwrap_or_default());
             if from != to {
                 self.fields.push(FieldChange { field, from, to });
             }
@@ -103,8 +104,10 @@ impl Change {
 
     /// Replaces the values of the fields that `is_secret` selects.
     pub(super) fn hide(&mut self, is_secret: impl Fn(&FieldChange) -> bool) {
-        for change in self.fields.iter_mut().filter(|it| is_secret(it)) {
-            for value in [&mut change.from, &mut change.to].into_iter().filter(|it| !it.is_null()) {
+        for change in self.fields.iter_mut().filter(|change| is_secret(change)) {
+            for value in
+                [&mut change.from, &mut change.to].into_iter().filter(|value| !value.is_null())
+            {
                 *value = HIDDEN.into();
             }
         }
@@ -112,7 +115,7 @@ impl Change {
 
     /// Adds a secret that is replaced, unless the change of this field is already visible.
     pub(super) fn replace_secret(&mut self, field: &str) {
-        if self.fields.iter().all(|it| it.field != field) {
+        if self.fields.iter().all(|change| change.field != field) {
             let (from, to) = (HIDDEN.into(), HIDDEN.into());
             self.fields.push(FieldChange { field: field.to_owned(), from, to });
         }
@@ -147,7 +150,7 @@ impl Plan {
         planner.section(document.clients.as_ref()).await?;
         let Planner { mut plan, mut problems, .. } = planner;
         // A replacement exists before its predecessor is deleted.
-        plan.changes.sort_by_key(|it| (it.is_last, it.action == Action::Delete));
+        plan.changes.sort_by_key(|change| (change.is_last, change.action == Action::Delete));
         plan.preparation = narrowing::prepare(&mut plan.changes, &clusters, &policies);
         let effects = dry_run::effects(server, document, &plan, &mut problems).await;
         problems.into_result()?;
@@ -158,7 +161,7 @@ impl Plan {
         let (kind, name) = (K::NOUN, name.to_owned());
         match outcome {
             Outcome::Skip(reason) => self.skipped.push(Skipped { kind, name, reason }),
-            Outcome::Change(it) if it.fields.is_empty() && action != Action::Delete => {
+            Outcome::Change(change) if change.fields.is_empty() && action != Action::Delete => {
                 self.unchanged += 1;
             }
             Outcome::Change(change) => self.changes.push(Change { kind, name, action, ..change }),
@@ -187,7 +190,7 @@ impl Planner<'_> {
         let outcomes = stream::iter(entries).map(|(name, (entry, place))| {
             let stored = all.get(name);
             async move {
-                let outcome = if stored.is_some_and(|it| K::exported(it) == *entry) {
+                let outcome = if stored.is_some_and(|stored| K::exported(stored) == *entry) {
                     Ok(Outcome::Change(Change::default()))
                 } else {
                     let target = Target { name, directory: place.directory(), stored };
@@ -217,7 +220,8 @@ impl Planner<'_> {
             let text = format!("{section} would have {count} entries, but the limit is {limit}");
             self.problems.add_at(place, &K::title(name), &Problem::new("", text));
         }
-        for (name, stored) in all.iter().filter(|it| context.prunes && !entries.contains_key(it.0))
+        for (name, stored) in
+            all.iter().filter(|(name, _)| context.prunes && !entries.contains_key(*name))
         {
             let outcome = Box::pin(K::prune(context, name, stored)).await;
             if let Some(outcome) = outcome.map_err(|status| failure(&status))? {
@@ -229,7 +233,7 @@ impl Planner<'_> {
     }
 }
 
-fn is_about_the_entry(status: &Status) -> bool {
+pub(super) fn is_about_the_entry(status: &Status) -> bool {
     let of_the_caller = [
         Code::Unavailable,
         Code::DeadlineExceeded,

@@ -25,7 +25,7 @@ pub(super) fn text(plan: &Plan) -> String {
     lines
         .extend(muster_views::effects::lines(&plan.effects).iter().map(|line| format!("* {line}")));
     let [create, update, delete] = [Action::Create, Action::Update, Action::Delete]
-        .map(|action| plan.changes.iter().filter(|it| it.action == action).count());
+        .map(|action| plan.changes.iter().filter(|change| change.action == action).count());
     let unchanged = plan.unchanged;
     lines.push(if plan.changes.is_empty() {
         format!("No changes: {unchanged} unchanged.")
@@ -49,7 +49,7 @@ fn shown(value: &Value) -> String {
     if let Some(items) = value.as_array() {
         return format!("[{}]", items.iter().map(shown).collect::<Vec<_>>().join(", "));
     }
-    let plain = value.as_str().filter(|it| !it.is_empty() && it.trim() == *it);
+    let plain = value.as_str().filter(|text| !text.is_empty() && text.trim() == *text);
     plain.map_or_else(|| value.to_string(), str::to_owned)
 }
 

@@ -68,18 +68,22 @@ pub(super) async fn send_all<'a>(server: &'a Server, plan: &'a Plan) -> Result<(
     // Only the changes of clusters are independent of each other, and can be many.
     let of_clusters = stream::iter(batches(changes)).map(send_batch);
     of_clusters.buffer_unordered(PARALLEL_REQUESTS).try_collect::<()>().await?;
-    for change in changes.iter().filter(|it| attributes(it).is_none()) {
+    for change in changes.iter().filter(|change| attributes(change).is_none()) {
         send_batch(vec![change]).await?;
     }
     Ok(())
 }
 
 pub(super) fn attributes(change: &Change) -> Option<&SetAttributesRequest> {
-    if let [Request::SetAttributes(it)] = change.requests.as_slice() { Some(it) } else { None }
+    if let [Request::SetAttributes(request)] = change.requests.as_slice() {
+        Some(request)
+    } else {
+        None
+    }
 }
 
 /// The changes of clusters. Equal ones share a request.
-fn batches(changes: &[Change]) -> Vec<Vec<&Change>> {
+pub(super) fn batches(changes: &[Change]) -> Vec<Vec<&Change>> {
     let mut equal: BTreeMap<Vec<u8>, Vec<&Change>> = BTreeMap::new();
     for change in changes {
         if let Some(request) = attributes(change) {
@@ -87,7 +91,7 @@ fn batches(changes: &[Change]) -> Vec<Vec<&Change>> {
         }
     }
     let batches = equal.values().flat_map(|all| {
-        let longest = all.iter().map(|it| it.name.len()).max().unwrap_or_default().max(1);
+        let longest = all.iter().map(|change| change.name.len()).max().unwrap_or_default().max(1);
         all.chunks((IDS_BYTES_MAX / longest).clamp(1, limits::CLUSTERS_PER_COMMAND_MAX))
     });
     batches.map(<[_]>::to_vec).collect()
@@ -100,23 +104,23 @@ async fn send(server: &Server, request: Request, batch: &[&Change]) -> Result<()
         };
     }
     match request {
-        Request::SetAttributes(mut it) => {
+        Request::SetAttributes(mut request) => {
             let ids = batch.iter().map(|change| change.name.clone()).collect();
-            it.filter = Some(ClusterFilter { ids, ..ClusterFilter::default() });
-            call!(fleet.set_attributes(it))
+            request.filter = Some(ClusterFilter { ids, ..ClusterFilter::default() });
+            call!(fleet.set_attributes(request))
         }
-        Request::SetPolicy(it) => call!(management.set_policy(it)),
-        Request::RemovePolicy(it) => call!(management.remove_policy(it)),
-        Request::SetReceiver(it) => call!(notification.set(it)),
-        Request::RemoveReceiver(it) => call!(notification.remove(it)),
-        Request::StartMaintenance(it) => call!(fleet.start_maintenance(it)),
-        Request::EndMaintenance(it) => call!(fleet.end_maintenance(it)),
-        Request::SetRoles(it) => call!(auth.modify_role_binding(it)),
-        Request::CreateConnector(it) => call!(identity.create_idp_connector(it)),
-        Request::UpdateConnector(it) => call!(identity.update_idp_connector(it)),
-        Request::DeleteConnector(it) => call!(identity.delete_idp_connector(it)),
-        Request::CreateClient(it) => call!(provider.create_client(it)),
-        Request::ConfigureClient(it) => call!(provider.configure_client(it)),
+        Request::SetPolicy(request) => call!(management.set_policy(request)),
+        Request::RemovePolicy(request) => call!(management.remove_policy(request)),
+        Request::SetReceiver(request) => call!(notification.set(request)),
+        Request::RemoveReceiver(request) => call!(notification.remove(request)),
+        Request::StartMaintenance(request) => call!(fleet.start_maintenance(request)),
+        Request::EndMaintenance(request) => call!(fleet.end_maintenance(request)),
+        Request::SetRoles(request) => call!(auth.modify_role_binding(request)),
+        Request::CreateConnector(request) => call!(identity.create_idp_connector(request)),
+        Request::UpdateConnector(request) => call!(identity.update_idp_connector(request)),
+        Request::DeleteConnector(request) => call!(identity.delete_idp_connector(request)),
+        Request::CreateClient(request) => call!(provider.create_client(request)),
+        Request::ConfigureClient(request) => call!(provider.configure_client(request)),
         Request::UpdateClient(client) => {
             let fields = if client.secret.is_empty() {
                 "name,redirect_uris,trusted_peers"
@@ -124,10 +128,10 @@ async fn send(server: &Server, request: Request, batch: &[&Change]) -> Result<()
                 "name,redirect_uris,trusted_peers,secret"
             };
             let message = identity_v2::UpdateOidcClientRequest { client: Some(client) };
-            let mut it = tonic::Request::new(message);
-            it.metadata_mut().insert(FIELDS_KEY, MetadataValue::from_static(fields));
-            call!(identity.update_oidc_client(it))
+            let mut request = tonic::Request::new(message);
+            request.metadata_mut().insert(FIELDS_KEY, MetadataValue::from_static(fields));
+            call!(identity.update_oidc_client(request))
         }
-        Request::DeleteClient(it) => call!(identity.delete_oidc_client(it)),
+        Request::DeleteClient(request) => call!(identity.delete_oidc_client(request)),
     }
 }

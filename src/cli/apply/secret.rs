@@ -32,7 +32,7 @@ impl Secret {
         if value == "stored" {
             return Some(Secret::Stored);
         }
-        let (key, text) = value.as_object().filter(|it| it.len() == 1)?.iter().next()?;
+        let (key, text) = value.as_object().filter(|fields| fields.len() == 1)?.iter().next()?;
         match (key.as_str(), text.as_str()?) {
             ("file", path) => Some(Secret::File(path.into())),
             ("env", name) => Some(Secret::Env(name.to_owned())),
@@ -46,11 +46,12 @@ impl Secret {
             Secret::Stored => return Ok(None),
             Secret::File(path) => {
                 let text = muster_text::read(&directory.join(path));
-                (format!("the file {}", file_name(path)), text.map_err(|it| it.to_string()))
+                (format!("the file {}", file_name(path)), text.map_err(|error| error.to_string()))
             }
             Secret::Env(name) => {
                 let text = env::var_os(name).ok_or("it is not set");
-                let text = text.and_then(|it| it.into_string().map_err(|_| "it is not UTF-8"));
+                let text =
+                    text.and_then(|value| value.into_string().map_err(|_| "it is not UTF-8"));
                 let is_secret = is_content(name) && name.contains(char::is_lowercase);
                 let name = if is_secret { HIDDEN } else { name };
                 (format!("the variable {name}"), text.map_err(str::to_owned))

@@ -4,6 +4,8 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde_saphyr::granit_parser::{ErrorKind, Event, Parser, ScalarStyle, Span, StrInput};
 
 /// Keeps the recursion far from the end of the stack.
@@ -97,20 +99,20 @@ impl<'a> Documents<'a> {
             return Err(self.mistake("the document is nested too deeply"));
         }
         let anchor = event.anchor_id();
-        let is_text = match event.tag().map(|tag| tag.core_suffix()) {
-            None => None,
-            Some(Some(name)) => Some(name == "str"),
-            Some(None) => {
-                return Err(
-                    self.mistake("a value that starts with an exclamation mark must be in quotes")
-                );
-            }
-        };
+        let tag = self.standard_tag(&event)?;
         let node = if let Some(alias) = event.alias_id() {
             self.copy(alias, depth)?
         } else if let Event::Scalar(text, style, ..) = event {
             match text.as_ref() {
-                _ if is_text.unwrap_or(style != ScalarStyle::Plain) => Node::Text(text),
+                _ if tag == Some("null") => Node::Null,
+                _ if tag == Some("binary") => Node::Text(
+                    decode_binary(&text)
+                        .ok_or_else(|| self.mistake("it is not a text in Base64"))?
+                        .into(),
+                ),
+                _ if tag.map_or(style != ScalarStyle::Plain, |tag| tag == "str") => {
+                    Node::Text(text)
+                }
                 "" | "~" | "null" | "Null" | "NULL" => Node::Null,
                 _ => Node::Plain(text),
             }
@@ -126,6 +128,21 @@ impl<'a> Documents<'a> {
         let Some(anchor) = anchor else { return Ok(node) };
         self.anchors.insert(anchor, node);
         self.copy(anchor, depth)
+    }
+
+    /// The name of a tag such as `!!str`. Any other tag, or one that does not fit its node, is a mistake.
+    fn standard_tag(&self, event: &Event<'a>) -> Result<Option<&'static str>, Mistake> {
+        let Some(tag) = event.tag() else { return Ok(None) };
+        let known: &[&str] = if event.scalar().is_some() {
+            &["binary", "bool", "float", "int", "merge", "null", "str", "timestamp"]
+        } else {
+            &["map", "seq"]
+        };
+        let name = tag.suffix_in_namespace("tag:yaml.org,2002:");
+        let found = known.iter().copied().find(|known| name.as_deref() == Some(known));
+        found.map(Some).ok_or_else(|| {
+            self.mistake("a value that starts with an exclamation mark must be in quotes")
+        })
     }
 
     fn copy(&mut self, anchor: usize, depth: usize) -> Result<Node<'a>, Mistake> {
@@ -180,6 +197,10 @@ impl<'a> Documents<'a> {
         }
         Ok(key)
     }
+}
+
+fn decode_binary(text: &str) -> Option<String> {
+    String::from_utf8(STANDARD.decode(text.split_whitespace().collect::<String>()).ok()?).ok()
 }
 
 impl<'a> Node<'a> {

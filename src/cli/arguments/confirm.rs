@@ -45,9 +45,11 @@ pub(crate) fn ask(question: &str) -> Result<bool, Failure> {
 
 /// Asks before a change that scripts may make without a flag: only if the command runs at a terminal.
 pub(crate) fn ask_person(question: &str) -> Result<(), Failure> {
-    let is_interactive =
-        io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal();
-    if is_interactive { require_yes(question, "--yes") } else { Ok(()) }
+    if is_interactive() { require_yes(question, "--yes") } else { Ok(()) }
+}
+
+pub(crate) fn is_interactive() -> bool {
+    io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal()
 }
 
 /// Succeeds only if the user types exactly `wanted`. Without a terminal it fails, and `flag` names

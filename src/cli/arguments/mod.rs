@@ -1,5 +1,4 @@
 //! Kinds of arguments that several commands have, and errors in their use.
 
 pub mod confirm;
-pub mod label;
 pub(crate) mod past_time;

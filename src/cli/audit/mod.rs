@@ -39,6 +39,9 @@ pub(crate) struct List {
     /// Only resources whose name contains this text, such as `cluster:payroll`.
     #[arg(long, default_value = "", hide_default_value = true)]
     resource: String,
+    /// Let `--principal` match a part, too, and ignore the case in it, `--rpc` and `--resource`.
+    #[arg(long)]
+    match_parts: bool,
     /// Only the request with this ID.
     #[arg(long, default_value = "", hide_default_value = true)]
     request_id: String,
@@ -119,6 +122,7 @@ impl List {
         ListAuditRequest {
             principal: self.principal.clone(),
             rpc: self.rpc.clone(),
+            match_parts: self.match_parts,
             resource: self.resource.clone(),
             request_id: self.request_id.clone(),
             outcome: outcome.into(),

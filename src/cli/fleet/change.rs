@@ -154,13 +154,14 @@ async fn interruption() -> Option<u8> {
 }
 
 async fn send(server: &Server, request: SetAttributesRequest) -> Result<Plan, Failure> {
+    let is_dry_run = request.dry_run;
     let response = server.call(server.fleet().set_attributes(request)).await;
     let response =
         response.map_err(|status| fleet_failure(server, "cannot change clusters of", &status))?;
     Ok(Plan {
         clusters: response.changed,
         ids: response.ids,
-        effects: response.effects.unwrap_or_default(),
+        effects: effects::of_response(response.effects, is_dry_run),
     })
 }
 

@@ -33,3 +33,17 @@ pub(crate) fn json(effects: &Effects) -> Value {
 pub(crate) fn is_unsupported(status: &Status) -> bool {
     [Code::Unimplemented, Code::FailedPrecondition].contains(&status.code())
 }
+
+pub(crate) fn warn_about_unknown_effects() {
+    output::write_stderr_line(
+        "warning: the server cannot compute the effects on access and alerts, so none are shown",
+    );
+}
+
+/// An earlier release returns none for a dry run.
+pub(super) fn of_response(effects: Option<Effects>, is_dry_run: bool) -> Effects {
+    if is_dry_run && effects.is_none() {
+        warn_about_unknown_effects();
+    }
+    effects.unwrap_or_default()
+}

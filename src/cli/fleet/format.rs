@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn json_and_yaml_have_the_same_fields() {
+    fn json_has_all_fields() {
         check(
             FleetFormat::Json,
             expect![[r#"
@@ -315,6 +315,10 @@ mod tests {
                 }
             "#]],
         );
+    }
+
+    #[test]
+    fn yaml_has_all_fields() {
         check(
             FleetFormat::Yaml,
             expect![[r#"

@@ -37,8 +37,8 @@ fn split_words(words: &[String]) -> Result<(Vec<String>, SetAttributesRequest), 
     let (ids, changes) = words.split_at(first_change);
     let mut request = SetAttributesRequest::default();
     for word in changes {
-        if let Some((key, value)) = word.split_once('=') {
-            request.set_labels.insert(key.to_owned(), value.to_owned());
+        if let Ok((key, value)) = muster_views::label::parse(word) {
+            request.set_labels.insert(key, value);
         } else if let Some(key) = word.strip_suffix('-') {
             request.remove_labels.push(key.to_owned());
         } else {

@@ -151,7 +151,7 @@ impl Start {
             let plan = Plan {
                 clusters: response.clusters,
                 ids: first.ids.clone(),
-                effects: response.effects.unwrap_or_default(),
+                effects: effects::of_response(response.effects, dry_run),
             };
             Ok::<_, Failure>((plan, response.window, response.next_starts_local))
         };
@@ -287,7 +287,10 @@ async fn plan_end(server: &Server, request: EndMaintenanceRequest) -> Result<Pla
         Ok(response) => {
             Ok(Plan { effects: response.effects.unwrap_or_default(), ..Plan::default() })
         }
-        Err(status) if effects::is_unsupported(&status) => Ok(Plan::default()),
+        Err(status) if effects::is_unsupported(&status) => {
+            effects::warn_about_unknown_effects();
+            Ok(Plan::default())
+        }
         Err(status) => Err(fleet_failure(server, "cannot end a maintenance at", &status)),
     }
 }

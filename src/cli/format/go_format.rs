@@ -5,7 +5,6 @@ use std::io::{self, ErrorKind};
 use base64::DecodeError;
 use prost_types::Timestamp;
 use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 use tonic::{Code, Status};
 
 /// Go's message for a file that cannot be read.
@@ -48,7 +47,10 @@ pub(crate) fn time_text(time: Option<&Timestamp>) -> String {
 pub fn rfc3339_or_nil(time: Option<&Timestamp>) -> String {
     time.map_or_else(
         || "<nil>".to_owned(),
-        |time| to_utc(*time).format(&Rfc3339).unwrap_or_else(|_| time_text(Some(time))),
+        |time| {
+            muster_text::format_time(time.seconds, time.nanos.into())
+                .unwrap_or_else(|| time_text(Some(time)))
+        },
     )
 }
 

@@ -1,4 +1,4 @@
-//! The count of wrong passwords that all replicas share.
+//! The count of wrong passwords that all replicas share, for the lockout against brute force.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! The group's count of wrong passwords for each login name. Each one adds an interval to the time
-//! at which all are forgotten, as in a token bucket.
+//! at which all are forgotten, as in a token bucket. Too many cause a lockout.
 
 use muster_log::{CountWrongPassword, Rejection, UnlockPassword, WrongPasswords, reply};
 use muster_pachyderm::auth_v2::Permission;

@@ -8,15 +8,20 @@ use muster_base::runtime::clock::{Clock, SystemClock};
 use muster_cli::output::Failure;
 use muster_pachyderm::license_v2::api_client::ApiClient;
 use muster_pachyderm::license_v2::{AddClusterRequest, HeartbeatRequest};
-use muster_proto::v1::{ClusterFilter, SetAttributesRequest};
+use muster_proto::v1::management_client::ManagementClient;
+use muster_proto::v1::{
+    AccessPolicy, ClusterFilter, NotificationReceiver, NotificationReceiverKind,
+    SetAttributesRequest, SetPolicyRequest, SetReceiverRequest,
+};
 use prost_types::Timestamp;
 use tokio::time::sleep;
 
+use super::inbox::Inbox;
 use super::replicas::{REGIONS, Replicas, RootChannel};
 use super::setup::retry_on_replicas;
 use super::simulated_clusters::ID_NOT_UNIQUE;
 
-/// The demo's receivers ignore clusters with this label.
+/// The receivers of the demo's incident ignore clusters with this label.
 pub(super) const TEAM: &str = "team";
 const MAINTENANCE_SECONDS: i64 = 4 * 60 * 60;
 
@@ -38,10 +43,8 @@ pub(super) const CLUSTERS: usize = WORKLOADS.len() * REGIONS.len();
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Behavior {
     Healthy,
-    /// Is LATE before each heartbeat.
-    Late,
     /// Is MISSING before each heartbeat.
-    Missing,
+    Flapping,
     /// Stops after its first heartbeat.
     Lost,
     InMaintenance,
@@ -62,6 +65,8 @@ struct Cluster {
 pub(super) struct ExampleFleet {
     secret: String,
     apis: Vec<ApiClient<RootChannel>>,
+    /// Stands for the chat of the operators.
+    _inbox: Inbox,
 }
 
 impl ExampleFleet {
@@ -69,7 +74,12 @@ impl ExampleFleet {
     pub(super) async fn register(replicas: &Replicas, secret: &str) -> Result<Self, Failure> {
         let clusters = clusters();
         try_join_all(clusters.iter().map(|cluster| cluster.register(replicas, secret))).await?;
-        Ok(ExampleFleet { secret: secret.to_owned(), apis: replicas.licenses() })
+        add_policy(replicas).await?;
+        Ok(ExampleFleet {
+            _inbox: add_receiver(replicas).await?,
+            secret: secret.to_owned(),
+            apis: replicas.licenses(),
+        })
     }
 
     /// Sends heartbeats until the future is dropped.
@@ -79,6 +89,41 @@ impl ExampleFleet {
     }
 }
 
+async fn add_policy(replicas: &Replicas) -> Result<(), Failure> {
+    let policy = AccessPolicy {
+        name: "finance-readers".to_owned(),
+        selector: format!("{TEAM}=finance"),
+        principals: vec!["group:finance".to_owned()],
+        roles: vec!["repoReader".to_owned()],
+        ..AccessPolicy::default()
+    };
+    let request = SetPolicyRequest { policy: Some(policy), dry_run: false };
+    let apis: Vec<_> = replicas.channels().map(ManagementClient::new).collect();
+    retry_on_replicas("add a policy", None, apis, async |mut api| {
+        api.set_policy(request.clone()).await.map(drop)
+    })
+    .await
+}
+
+async fn add_receiver(replicas: &Replicas) -> Result<Inbox, Failure> {
+    let inbox = Inbox::start()
+        .await
+        .map_err(|error| Failure::new("cannot listen for notifications").caused_by(&error))?;
+    let receiver = Some(NotificationReceiver {
+        name: "operations".to_owned(),
+        kind: NotificationReceiverKind::Slack.into(),
+        urls: vec![inbox.url.clone()],
+        selector: TEAM.to_owned(),
+        ..NotificationReceiver::default()
+    });
+    let request = SetReceiverRequest { receiver, replace: true, ..Default::default() };
+    retry_on_replicas("add a receiver", None, replicas.notifications(), async |mut api| {
+        api.set(request.clone()).await.map(drop)
+    })
+    .await?;
+    Ok(inbox)
+}
+
 fn clusters() -> Vec<Cluster> {
     let mut clusters = Vec::new();
     for [name, team, tier, version] in WORKLOADS {
@@ -86,10 +131,7 @@ fn clusters() -> Vec<Cluster> {
             let id = format!("{name}-{region}");
             let (behavior, seconds) = match id.as_str() {
                 "payroll-eu" | "imaging-ap" => (Behavior::Lost, 3),
-                "ingest-ap" => (Behavior::Missing, 12),
-                "forecast-us" => (Behavior::Missing, 14),
-                "search-us" => (Behavior::Late, 20),
-                "ranking-eu" => (Behavior::Late, 24),
+                "ingest-ap" => (Behavior::Flapping, 12),
                 "warehouse-eu" => (Behavior::InMaintenance, 10),
                 "sandbox-ap" => (Behavior::Pending, 3600),
                 _ => (Behavior::Healthy, 10),
@@ -136,8 +178,7 @@ impl Cluster {
     async fn send_heartbeats(&self, fleet: &ExampleFleet) {
         let pause = match self.behavior {
             Behavior::Healthy | Behavior::InMaintenance => Some(self.interval),
-            Behavior::Late => Some(self.interval.mul_f64(2.1)),
-            Behavior::Missing => Some(self.interval.mul_f64(3.1)),
+            Behavior::Flapping => Some(self.interval.mul_f64(3.1)),
             Behavior::Lost => None,
             Behavior::Pending => return,
         };

@@ -15,6 +15,7 @@ use muster_base::secrets::entropy;
 use muster_cli::output;
 use muster_cli::output::{Exit, Failure};
 use muster_proto::v1::CreateConsoleLinkRequest;
+use muster_views::shell;
 use serde_json::json;
 use time::format_description::well_known::Iso8601;
 use time::{Duration as Days, OffsetDateTime};
@@ -192,7 +193,7 @@ impl Demo {
             examples = example_fleet::CLUSTERS,
             interval = INTERVAL.as_secs(),
             apis = apis.map(replica).collect::<String>(),
-            config = shell_word(&config.to_string_lossy()),
+            config = shell::quote(&config.to_string_lossy()),
             folder = folder.display(),
             kept = if self.data.is_some() { "" } else { " and are deleted when the demo stops" },
         );
@@ -237,12 +238,6 @@ fn print_step(started: Instant, lines: &[&str]) {
     let (seconds, text) = (started.elapsed().as_secs_f64(), lines.join("\n         | "));
     // The demo continues without a reader.
     drop(output::data(&format!("{seconds:>5.1} s  {text}\n")));
-}
-
-/// Quotes a text for a POSIX shell, if necessary.
-fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|it| it.is_ascii_alphanumeric() || "/._-".contains(it));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
 }
 
 /// Tests a failover, then shows an incident, an enrollment and a lock.

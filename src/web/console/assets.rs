@@ -26,7 +26,9 @@ static ASSETS: LazyLock<[(&str, &str, String); 4]> = LazyLock::new(|| {
 /// The query of the assets' URLs, which changes with their content.
 pub(super) fn version() -> &'static str {
     static VERSION: LazyLock<String> = LazyLock::new(|| {
-        let digest = ASSETS.iter().fold(Sha256::new(), |digest, it| digest.chain_update(&it.2));
+        let digest = ASSETS
+            .iter()
+            .fold(Sha256::new(), |digest, (_, _, content)| digest.chain_update(content));
         hex::encode(digest.finalize()).chars().take(12).collect()
     });
     &VERSION
@@ -34,7 +36,7 @@ pub(super) fn version() -> &'static str {
 
 pub(super) async fn serve(request: HttpRequest) -> HttpResponse {
     let name = request.match_info().query("name");
-    let Some((_, kind, content)) = ASSETS.iter().find(|it| it.0 == name) else {
+    let Some((_, kind, content)) = ASSETS.iter().find(|(own, ..)| *own == name) else {
         return HttpResponse::NotFound().finish();
     };
     let mut response = HttpResponse::Ok();

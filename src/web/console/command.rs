@@ -1,5 +1,7 @@
 //! The `muster` command that does the same as a page.
 
+use muster_views::shell::quote;
+
 use std::fmt;
 
 /// A command line for a POSIX shell.
@@ -37,19 +39,11 @@ impl Command {
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.words.join(" "))?;
-        if self.arguments.iter().any(|it| it.starts_with('-')) {
+        if self.arguments.iter().any(|argument| argument.starts_with('-')) {
             f.write_str(" --")?;
         }
-        self.arguments.iter().try_for_each(|it| write!(f, " {}", quote(it)))
+        self.arguments.iter().try_for_each(|argument| write!(f, " {}", quote(argument)))
     }
-}
-
-fn quote(text: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:/@=".contains(c);
-    if !text.is_empty() && !text.starts_with('=') && text.chars().all(is_plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]

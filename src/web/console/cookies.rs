@@ -63,12 +63,12 @@ impl Cookies<'_> {
         }
         let connection = self.request.connection_info();
         let has_host = |url: &str| {
-            url.strip_prefix("https://").and_then(|it| it.split('/').next())
+            url.strip_prefix("https://").and_then(|rest| rest.split('/').next())
                 == Some(connection.host())
         };
         self.server.config.console_url.as_deref().is_some_and(has_host)
             || self.server.reader.with_local(|state| {
-                state.auth().configuration().is_some_and(|it| has_host(&it.redirect_uri))
+                state.auth().configuration().is_some_and(|config| has_host(&config.redirect_uri))
             })
     }
 }

@@ -22,8 +22,9 @@ pub(super) fn compressed(
     response: &mut HttpResponseBuilder,
     text: String,
 ) -> HttpResponse {
-    let accepted = request.headers().get(ACCEPT_ENCODING).and_then(|it| it.to_str().ok());
-    let is_accepted = accepted.is_some_and(|list| list.split(',').any(|it| it.trim() == "gzip"));
+    let accepted = request.headers().get(ACCEPT_ENCODING).and_then(|header| header.to_str().ok());
+    let is_accepted =
+        accepted.is_some_and(|list| list.split(',').any(|encoding| encoding.trim() == "gzip"));
     response.insert_header((VARY, "Accept-Encoding"));
     match is_accepted.then(|| gzip(&text)) {
         Some(Ok(body)) => response.insert_header((CONTENT_ENCODING, "gzip")).body(body),

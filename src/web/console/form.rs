@@ -39,9 +39,18 @@ pub(super) struct Field {
     value: String,
     /// Values and texts of a selection.
     options: Vec<(String, String)>,
-    is_hidden: bool,
-    is_multiline: bool,
+    control: Control,
     is_required: bool,
+}
+
+#[derive(Default)]
+enum Control {
+    #[default]
+    Line,
+    Lines,
+    Hidden,
+    Selection,
+    Checkboxes,
 }
 
 impl Field {
@@ -59,21 +68,27 @@ impl Field {
     }
 
     pub(super) fn hidden(name: &'static str, value: &str) -> Field {
-        Field { is_hidden: true, ..Field::new(name, "", value) }
+        Field { control: Control::Hidden, ..Field::new(name, "", value) }
     }
 
     pub(super) fn multiline(self) -> Field {
-        Field { is_multiline: true, ..self }
+        Field { control: Control::Lines, ..self }
     }
 
     /// A selection of these values, each with its text.
     pub(super) fn options(self, options: &[(&str, &str)]) -> Field {
-        let options = options.iter().map(|it| (it.0.to_owned(), it.1.to_owned())).collect();
-        Field { options, ..self }
+        let options =
+            options.iter().map(|&(value, text)| (value.to_owned(), text.to_owned())).collect();
+        Field { options, control: Control::Selection, ..self }
+    }
+
+    /// The value lists the checked ones, separated by commas.
+    pub(super) fn checkboxes(self, options: &[(&str, &str)]) -> Field {
+        Field { control: Control::Checkboxes, ..self.options(options) }
     }
 
     fn is(&self, value: &str) -> bool {
-        self.value == value
+        self.value.split(',').any(|own| own == value)
     }
 }
 
@@ -107,6 +122,10 @@ impl<'a> Form<'a> {
     /// The request of the action, whose effects must be confirmed.
     pub(super) fn planned(self, step: Result<Step, Status>) -> Form<'a> {
         Form { step: Some(step), ..self }
+    }
+
+    pub(super) fn with_plan(self, plan: Plan) -> Form<'a> {
+        Form { plan, ..self }
     }
 
     pub(super) fn destructive(self) -> Form<'a> {
@@ -160,7 +179,8 @@ impl<'a> Form<'a> {
             }
             return Ok(visit.show(&self));
         }
-        let is_missing = |it: &&Field| it.is_required && visit.get(it.name).trim().is_empty();
+        let is_missing =
+            |field: &&Field| field.is_required && visit.get(field.name).trim().is_empty();
         let (status, error) = if let Some(field) = self.fields.iter().find(is_missing) {
             (StatusCode::BAD_REQUEST, format!("Fill in the field “{}”.", field.label))
         } else if self.name.as_ref().is_some_and(|name| name != visit.get("confirmation").trim()) {
@@ -177,7 +197,11 @@ impl<'a> Form<'a> {
         };
         self.error = error;
         for field in &mut self.fields {
-            visit.get(field.name).clone_into(&mut field.value);
+            field.value = if matches!(field.control, Control::Checkboxes) {
+                visit.all(field.name).join(",")
+            } else {
+                visit.get(field.name).to_owned()
+            };
         }
         Ok(visit.respond(status, self.render()))
     }

@@ -50,6 +50,8 @@ pub(super) struct Frame<'a> {
     /// Whether the page loads itself again after changes.
     pub(super) is_live: bool,
     pub(super) notice: String,
+    /// Open critical incidents, for the title of the tab.
+    pub(super) critical: u64,
 }
 
 impl Visit {
@@ -60,6 +62,7 @@ impl Visit {
             title: title.to_owned(),
             command,
             is_live: true,
+            critical: 0,
             notice: self.take_notice(),
         }
     }
@@ -76,13 +79,13 @@ impl Frame<'_> {
         let path = self.visit.request.path().trim_end_matches('/');
         let name = path.split(['/', '.']).nth(2).unwrap_or_default();
         let name = if name == "cluster" { "clusters" } else { name };
-        let mut entries = NAVIGATION.iter().flat_map(|group| group.1);
+        let mut entries = NAVIGATION.iter().flat_map(|(_, entries)| *entries);
         entries.find(|entry| entry.path.split('/').nth(2).unwrap_or_default() == name)
     }
 
     /// The section, unless this is its first page.
     pub(super) fn parent(&self) -> Option<&'static Entry> {
-        self.section().filter(|it| it.path != self.visit.request.path().trim_end_matches('/'))
+        self.section().filter(|entry| entry.path != self.visit.request.path().trim_end_matches('/'))
     }
 
     pub(super) fn is_in(&self, entry: &Entry) -> bool {
@@ -92,7 +95,7 @@ impl Frame<'_> {
     /// `light`, `dark`, or `system` for the setting of the browser.
     pub(super) fn theme(&self) -> &'static str {
         let chosen = self.visit.cookies().get(Cookie::Theme);
-        ["light", "dark"].into_iter().find(|it| *it == chosen).unwrap_or("system")
+        ["light", "dark"].into_iter().find(|theme| *theme == chosen).unwrap_or("system")
     }
 
     /// How old the data is at most, if there is no quorum.

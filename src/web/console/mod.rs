@@ -1,7 +1,7 @@
 //! The web console. A page is a route in [`ROUTES`], a handler in `pages/` and a template in
 //! `templates/console/`. Handlers call the API as the visitor, so they check no permission themselves.
 //!
-//! Pages need no JavaScript. With it, a page loads itself again whenever `live` reports a change.
+//! Pages need no JavaScript. With it, a visible page loads itself again every few seconds.
 
 mod assets;
 mod command;
@@ -16,6 +16,7 @@ mod problem;
 mod sign_in;
 mod text;
 mod visit;
+mod wording;
 
 use actix_web::http::{Method, StatusCode, header};
 use actix_web::middleware::DefaultHeaders;
@@ -48,8 +49,8 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; c
 /// Fits an activation code.
 const FORM_BYTES_MAX: usize = 64 << 10;
 
-/// Requests that are handled at once; further ones wait. All open pages load themselves after a
-/// change, and must not use up the API's limit for operators.
+/// Requests that are handled at once; further ones wait. All open pages load themselves
+/// again, and must not use up the API's limit for operators.
 static HANDLED: Semaphore = Semaphore::const_new(10);
 
 /// An error becomes a page that says what to do.

@@ -37,6 +37,11 @@ impl Plan {
         Ok(plan)
     }
 
+    /// For a request that `Plan` does not know.
+    pub(super) fn of_lines(lines: Vec<String>) -> Plan {
+        Plan { version: hex::encode(Sha256::digest(lines.join("\n"))), lines }
+    }
+
     /// `base` is what else must not change before the confirmation.
     pub(super) fn of(effects: Option<&Effects>, base: &[u8]) -> Plan {
         let mut digest = Sha256::new_with_prefix(base);

@@ -51,24 +51,34 @@ pub(super) fn explain(visit: &Visit, status: &Status) -> String {
         );
     }
     match rejection(status) {
-        Some(it) if it.kind() == RejectionKind::NotAuthorized => {
-            let needed = it.permissions.iter().filter_map(|it| Permission::try_from(*it).ok());
-            let roles = ROLES.into_iter().filter(|role| needed.clone().all(|it| role.permits(it)));
-            let role =
-                roles.min_by_key(|it| it.permissions().len()).map_or("clusterAdmin", |it| it.name);
-            let is_view = |rpc: &Rpc| matches!(rpc.access, AccessRule::View(p) if it.permissions == [i32::from(p)]);
+        Some(denial) if denial.kind() == RejectionKind::NotAuthorized => {
+            let needed =
+                denial.permissions.iter().filter_map(|number| Permission::try_from(*number).ok());
+            let roles = ROLES
+                .into_iter()
+                .filter(|role| needed.clone().all(|permission| role.permits(permission)));
+            let role = roles
+                .min_by_key(|role| role.permissions().len())
+                .map_or("clusterAdmin", |role| role.name);
+            let is_view = |rpc: &Rpc| matches!(rpc.access, AccessRule::View(p) if denial.permissions == [i32::from(p)]);
             let role = if RPCS.iter().any(is_view) { "fleetViewer" } else { role };
             format!(
-                "You need the role {role}. An administrator can add it on the page Roles and tokens."
+                "You need the role {role}. An administrator can add it on the page Roles and \
+                 tokens."
             )
         }
-        Some(it) if it.kind() == RejectionKind::GateClosed => {
+        Some(denial) if denial.kind() == RejectionKind::GateClosed => {
             "Muster has no active license. Until it has one, only root and users who have the role \
              clusterAdmin themselves can use it."
                 .to_owned()
         }
         _ => sentence(status.message()),
     }
+}
+
+/// A part of a response that the API always has.
+pub(super) fn present<T>(part: Option<T>) -> Result<T, Status> {
+    part.ok_or_else(|| Status::internal("the response of the API is incomplete"))
 }
 
 pub(super) async fn not_found(_: &Visit) -> Outcome {

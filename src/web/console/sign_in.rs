@@ -47,8 +47,15 @@ pub(super) fn demand(visit: &Visit) -> HttpResponse {
     if visit.is_update() || visit.request.path() == "/console/live" {
         return HttpResponse::Unauthorized().finish();
     }
-    let next = Some(visit.url()).filter(|it| *it != "/console").unwrap_or_default();
-    redirect(&url("/console/sign-in", &[("next", next)]))
+    let next = Some(visit.url()).filter(|url| *url != "/console").unwrap_or_default();
+    let location = url("/console/sign-in", &[("next", next)]);
+    if visit.is_post() {
+        return visit.done(
+            &location,
+            "Nothing was changed: your session had ended. Sign in, and send the form again.",
+        );
+    }
+    redirect(&location)
 }
 
 pub(super) async fn page(visit: &Visit) -> Outcome {
@@ -126,7 +133,7 @@ fn own_call(visit: &Visit) -> Call {
 pub(super) async fn with_link(visit: &Visit) -> Outcome {
     let code = visit.get("code");
     let link = ConsoleSessions(visit.server).find(&visit.state, code);
-    let link = link.filter(|it| it.record.is_link && visit.has_quorum);
+    let link = link.filter(|session| session.record.is_link && visit.has_quorum);
     // Link checkers send HEAD.
     let secret = match link.filter(|_| visit.request.method() != "HEAD") {
         Some(link) => start(visit, &link.token, SessionKind::FromLink(code)).await,
@@ -135,8 +142,9 @@ pub(super) async fn with_link(visit: &Visit) -> Outcome {
         None => Err(Status::unauthenticated(LINK_INVALID)),
     };
     let is_invalid = |status: &Status| http_status::of(status) == StatusCode::UNAUTHORIZED;
-    let secret = secret
-        .map_err(|it| if is_invalid(&it) { Status::unauthenticated(LINK_INVALID) } else { it });
+    let secret = secret.map_err(|status| {
+        if is_invalid(&status) { Status::unauthenticated(LINK_INVALID) } else { status }
+    });
     Ok(continue_with(visit, "/console", secret))
 }
 
@@ -202,7 +210,8 @@ pub(super) async fn sign_out(visit: &Visit) -> Outcome {
     let mut notice = "You are signed out of the console.";
     if let Some(session) = &visit.session {
         if ConsoleSessions(visit.server).end(own_call(visit), session).await.is_err() {
-            notice = "This browser has forgotten your session. Muster could not end it without a quorum.";
+            notice = "This browser has forgotten your session. Muster could not end it without a \
+                      quorum.";
         } else if session.record.owns_token {
             let request = RevokeAuthTokenRequest { token: session.token.clone() };
             // Nothing else has the token, so it is useless even if this fails.

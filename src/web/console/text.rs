@@ -37,6 +37,13 @@ impl Time {
         Time { text: readable(&exact), exact }
     }
 
+    /// Such as `2030-01-31 14:05 UTC`.
+    pub(super) fn minute(time: Option<Timestamp>) -> Time {
+        let Time { exact, text } = Time::exact(time);
+        let text = text.rsplit_once(':').map_or(String::new(), |(start, _)| format!("{start} UTC"));
+        Time { exact, text }
+    }
+
     /// Without the element.
     pub(super) fn text(&self) -> &str {
         &self.text
@@ -65,12 +72,13 @@ fn readable(rfc3339: &str) -> String {
     rfc3339.replace('T', " ").replace('Z', " UTC")
 }
 
-/// Such as `5s`, `12m` or `3h12m`.
+/// Such as `5s`, `12m`, `3h12m` or `2 days`.
 pub(super) fn span(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds}s"),
         60..3600 => format!("{}m", seconds / 60),
-        _ => format_duration(seconds.saturating_mul(1000)),
+        3600..86_400 => format_duration(seconds * 1000).replace("h00m", "h"),
+        _ => count(seconds / 86_400, "day"),
     }
 }
 
@@ -85,6 +93,11 @@ pub(super) fn number(value: u64) -> String {
 /// Such as `1 cluster` or `2,000 clusters`.
 pub(super) fn count(value: u64, noun: &str) -> String {
     format!("{} {noun}{}", number(value), if value == 1 { "" } else { "s" })
+}
+
+/// The same for the length of a list.
+pub(super) fn count_of<T>(items: &[T], noun: &str) -> String {
+    count(u64::try_from(items.len()).unwrap_or(u64::MAX), noun)
 }
 
 /// A message of the API as a sentence. A user at its start keeps the prefix `user:` as it is.
@@ -104,11 +117,27 @@ pub(super) fn cluster_url(id: &str) -> String {
     url("/console/cluster", &[("id", id)])
 }
 
+/// A colour with its symbol. It is displayed as its class in the style sheet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Tone {
+    Good,
+    Info,
+    Idle,
+    Late,
+    Warn,
+    Bad,
+}
+
+impl fmt::Display for Tone {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
+    }
+}
+
 /// A state as a word with a colour and a symbol.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Badge {
-    /// The class for colour and symbol: `good`, `info`, `idle`, `late`, `warn` or `bad`.
-    pub(super) tone: &'static str,
+    pub(super) tone: Tone,
     pub(super) text: &'static str,
 }
 
@@ -121,27 +150,27 @@ impl fmt::Display for Badge {
 }
 
 impl Badge {
-    pub(super) const fn new(tone: &'static str, text: &'static str) -> Badge {
+    pub(super) const fn new(tone: Tone, text: &'static str) -> Badge {
         Badge { tone, text }
     }
 
     pub(super) fn of_state(state: ClusterState) -> Badge {
         match state {
-            ClusterState::Lost => Badge::new("bad", "Lost"),
-            ClusterState::Missing => Badge::new("warn", "Missing"),
-            ClusterState::Late => Badge::new("late", "Late"),
-            ClusterState::Recovering => Badge::new("info", "Recovering"),
-            ClusterState::Pending => Badge::new("idle", "Pending"),
-            ClusterState::Healthy => Badge::new("good", "Healthy"),
-            ClusterState::Unspecified => Badge::new("idle", "Unknown"),
+            ClusterState::Lost => Badge::new(Tone::Bad, "Lost"),
+            ClusterState::Missing => Badge::new(Tone::Warn, "Missing"),
+            ClusterState::Late => Badge::new(Tone::Late, "Late"),
+            ClusterState::Recovering => Badge::new(Tone::Info, "Recovering"),
+            ClusterState::Pending => Badge::new(Tone::Idle, "Pending"),
+            ClusterState::Healthy => Badge::new(Tone::Good, "Healthy"),
+            ClusterState::Unspecified => Badge::new(Tone::Idle, "Unknown"),
         }
     }
 
     pub(super) fn of_severity(severity: &str) -> Badge {
         match severity {
-            "critical" => Badge::new("bad", "Critical"),
-            "warning" => Badge::new("warn", "Warning"),
-            _ => Badge::new("idle", "Info"),
+            "critical" => Badge::new(Tone::Bad, "Critical"),
+            "warning" => Badge::new(Tone::Warn, "Warning"),
+            _ => Badge::new(Tone::Idle, "Info"),
         }
     }
 }

@@ -59,7 +59,8 @@ impl Visit {
         let has_quorum = current.is_some();
         let state = current.unwrap_or_else(|| server.reader.local());
         let secret = Cookies { server, request: &request }.get(Cookie::Session);
-        let session = ConsoleSessions(server).find(&state, &secret).filter(|it| !it.record.is_link);
+        let session =
+            ConsoleSessions(server).find(&state, &secret).filter(|session| !session.record.is_link);
         let principal = session.as_ref().and_then(|session| {
             match state.authenticate(Some(&caller(&session.token)), server.now()) {
                 Ok(token) => Some(token.subject.to_string()),
@@ -102,25 +103,29 @@ impl Visit {
 
     /// A parameter of the form or the query; empty if there is none.
     pub(super) fn get(&self, name: &str) -> &str {
-        self.parameters.iter().find(|it| it.0 == name).map_or("", |it| it.1.as_str())
+        self.parameters.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value)
     }
 
     /// All values of a parameter that are not empty.
     pub(super) fn all(&self, name: &str) -> Vec<String> {
-        let pairs = self.parameters.iter().filter(|it| it.0 == name && !it.1.is_empty());
-        pairs.map(|it| it.1.clone()).collect()
+        let pairs = self.parameters.iter().filter(|(key, value)| key == name && !value.is_empty());
+        pairs.map(|(_, value)| value.clone()).collect()
     }
 
     /// Path and query of the request.
     pub(super) fn url(&self) -> &str {
-        self.request.uri().path_and_query().map_or("/console", |it| it.as_str())
+        self.request.uri().path_and_query().map_or("/console", |target| target.as_str())
     }
 
     /// `path` with the query of this request, in which these parameters are replaced, or removed by
     /// an empty value.
     pub(super) fn url_with(&self, path: &str, changes: &[(&str, &str)]) -> String {
-        let kept = self.parameters.iter().filter(|it| changes.iter().all(|new| new.0 != it.0));
-        let mut pairs: Vec<(&str, &str)> = kept.map(|it| (it.0.as_str(), it.1.as_str())).collect();
+        let kept = self
+            .parameters
+            .iter()
+            .filter(|(key, _)| changes.iter().all(|(changed, _)| changed != key));
+        let mut pairs: Vec<(&str, &str)> =
+            kept.map(|(key, value)| (key.as_str(), value.as_str())).collect();
         pairs.extend(changes);
         url(path, &pairs)
     }
@@ -129,6 +134,7 @@ impl Visit {
     /// what would fail, which would also be a denial in the audit log.
     pub(super) fn may(&self, rpc: &str) -> bool {
         let caller = self.session.as_ref().map(|session| caller(&session.token));
+        debug_assert!(rpcs::find(rpc).is_some(), "there is no RPC {rpc}");
         rpcs::find(rpc).is_some_and(|rpc| {
             self.state.check_access(caller.as_ref(), rpc.access, self.server.now()).is_ok()
         })
@@ -168,7 +174,7 @@ impl Visit {
         Cookies { server: self.server, request: &self.request }
     }
 
-    /// Every form contains it. Other websites cannot know it.
+    /// Against CSRF: every form contains it, and other websites cannot know it.
     pub(super) fn form_token(&self) -> String {
         hex::encode(secret::token_digest(format!("form {}", self.secret)))
     }
@@ -224,11 +230,6 @@ impl Visit {
     }
 }
 
-/// Whether a quorum has confirmed the local state recently.
-pub(super) fn is_confirmed(server: &ServerContext) -> bool {
-    server.reader.max_age().is_some_and(|age| age <= QUORUM_TIMEOUT)
-}
-
 async fn current_state(server: &ServerContext) -> Option<State> {
     // A replica that has just started has no confirmation yet.
     let age = server.reader.max_age().unwrap_or_default();
@@ -246,15 +247,16 @@ pub(super) fn redirect(location: &str) -> HttpResponse {
 
 /// A path with those parameters that are not empty.
 pub(super) fn url(path: &str, parameters: &[(&str, &str)]) -> String {
-    let pairs = parameters.iter().filter(|it| !it.1.is_empty());
+    let pairs = parameters.iter().filter(|(_, value)| !value.is_empty());
     let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish();
     if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }
 }
 
 /// `text` if it is a page of the console, else the overview: a link must not lead elsewhere.
 pub(super) fn own_page(text: &str) -> &str {
-    let rest =
-        text.strip_prefix("/console").filter(|it| it.is_empty() || it.starts_with(['/', '?']));
+    let rest = text
+        .strip_prefix("/console")
+        .filter(|rest| rest.is_empty() || rest.starts_with(['/', '?']));
     let is_own = rest.is_some() && text.bytes().all(|byte| byte.is_ascii_graphic());
     if is_own { text } else { "/console" }
 }

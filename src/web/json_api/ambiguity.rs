@@ -40,9 +40,7 @@ impl Shape {
                     "muster.v1.ClusterFilter.ids" => {
                         message.set_field(&field, Value::List(vec![Value::String(String::new())]));
                     }
-                    "muster.v1.MaintenanceWindow.clusters"
-                        if !message.has_field_by_name("selector") =>
-                    {
+                    "muster.v1.MaintenanceWindow.clusters" if !has_selector(message) => {
                         return Err(
                             "the empty list selects no cluster, so no maintenance was started"
                                 .to_owned(),
@@ -75,6 +73,11 @@ impl Shape {
             }
         }
     }
+}
+
+fn has_selector(window: &DynamicMessage) -> bool {
+    let selector = window.get_field_by_name("selector");
+    selector.as_deref().and_then(Value::as_str).is_some_and(|text| !text.trim().is_empty())
 }
 
 impl<'de> Deserialize<'de> for Shape {

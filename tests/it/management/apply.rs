@@ -432,6 +432,7 @@ fn what_could_be_misread_is_an_error() {
         ("connectors: {a: {config: {orgs: [{bindPW: a,hush}]}}}", ":1: a key has no value"),
         ("clusters:\n  a:\n    teir:\n", ":3: cluster a: teir: unknown field"),
         ("receivers:\n  a:\n    selector: !legacy\n    kind: slack", "must be in quotes"),
+        ("clusters: {a: {tier: !!map x}}", "must be in quotes"),
         ("id,region,notes\na,us,\"19 inch\nb,us,x\n", ":2: a cell starts with a quote"),
         ("id,region,notes\na,us,\"19 inch\nb,us,\"x\"\n", ":2: a cell starts with a quote"),
     ] {
@@ -446,12 +447,16 @@ async fn linked_directories_large_files_and_aliases_are_read() {
     replicas.client(0).wait_newest_level().await;
     let cli = Cli::connected(&replicas.pachd_address(0));
     add_clusters(&cli);
-    let entries = "clusters:\n  'a' : &all {\"tier\": linked, region: }\n  b: {<<: *all}\n";
+    let entries = "clusters:\n  'a' : &all {\"tier\": linked, region: }\n  b: {!!merge <<: *all, region: !!binary bm9ydGg=}\n";
     write(&cli, "config/..data/teams/hr.yaml", entries);
-    for (target, link) in [("..data/teams", "config/teams"), (".", "config/loop")] {
+    for (target, link) in
+        [("..data/teams", "config/teams"), (".", "config/loop"), ("gone", "config/old")]
+    {
         std::os::unix::fs::symlink(target, cli.home().join(link)).unwrap();
     }
-    assert_eq!(run(&cli, "diff -R -f config", "", 1).out.matches("linked").count(), 2);
+    let diff = run(&cli, "diff -R -f config", "", 1);
+    assert_eq!(["linked", "north"].map(|text| diff.out.matches(text).count()), [2, 1]);
+    assert!(diff.err.contains("config/old is not read"), "{}", diff.err);
     write(&cli, "large.csv", format!("id,tier,\na,large,{}\n", "x".repeat(17 << 20)));
     assert!(run(&cli, "diff -f large.csv", "", 1).out.contains("large"));
 }

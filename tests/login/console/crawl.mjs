@@ -5,6 +5,7 @@ import assert from 'node:assert/strict';
 import axe from 'axe-core';
 
 import { findings } from '../flows/accessibility.mjs';
+import { checkCommand } from './commands.mjs';
 import { MARKUP, button, enterToken } from './site.mjs';
 
 const LAPTOP = { width: 1280, height: 720 };
@@ -36,6 +37,9 @@ export async function check(page, name, pictures) {
   const picture = (variant) => pictures
     && page.screenshot({ path: `${pictures}/${`console${name} ${variant}`.replace(/\W+/g, '-')}.png`, fullPage: true, caret: 'initial' });
   await page.waitForLoadState();
+  for (const command of await page.locator('code').allTextContents()) found.push(...checkCommand(command));
+  const constant = (await page.locator('body').innerText()).match(/\b(\d+ms|\d+h00m|LOST|MISSING|Cluster[A-Z]\w+|[A-Z]+_(UNKNOWN|AUTHORIZED))\b/);
+  if (constant) found.push(`${name}: shows ${constant[0]}`);
   await page.evaluate(axe.source);
   for (const colorScheme of ['dark', 'light']) {
     await page.emulateMedia({ colorScheme });

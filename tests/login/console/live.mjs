@@ -34,6 +34,16 @@ export function liveScenarios(site) {
       await group.restart(leader);
     }),
 
+    'console: ten windows are updated': () => site.visit({ token: site.root }, async (page) => {
+      const windows = [page];
+      while (windows.length < 10) {
+        windows.push(await page.context().newPage());
+        await windows.at(-1).goto(`${site.url}/clusters?text=in-all`);
+      }
+      await site.addCluster('in-all-windows');
+      for (const other of windows.slice(1)) await link(other, 'in-all-windows').waitFor();
+    }),
+
     'console: without a quorum it shows the age, and a token signs in': () => site.visit({ token: site.root }, async (page) => {
       await site.addCluster('remembered');
       const [survivor, ...others] = group.members;

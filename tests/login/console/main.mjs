@@ -6,6 +6,7 @@ import { chromium } from 'playwright-core';
 
 import { Group, freePorts } from '../replicas.mjs';
 import { runScenarios } from '../scenarios.mjs';
+import { commandScenarios } from './commands.mjs';
 import { crawlScenarios } from './crawl.mjs';
 import { guardScenarios } from './guards.mjs';
 import { liveScenarios } from './live.mjs';
@@ -32,6 +33,7 @@ await runScenarios({
   ...taskScenarios(site),
   ...managementScenarios(site, pictures),
   ...crawlScenarios(site, pictures),
+  ...commandScenarios,
   ...liveScenarios(site),
   // The last of them turns auth off.
   ...guardScenarios(site),

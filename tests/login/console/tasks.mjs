@@ -58,6 +58,31 @@ export function taskScenarios(site) {
       assert.ok(!await site.hasCluster('retired'));
     }),
 
+    'console: forms say what they would replace, and when nothing was changed': () => visit(false, async (page) => {
+      const send = (name) => Promise.all([page.waitForEvent('load'), button(page, name).click()]);
+      const { id } = await site.addIncident('contested');
+      await page.goto(`${site.url}/incidents/acknowledge?id=${id}`);
+      await site.call('muster.v1.Incident/Acknowledge', { ids: [id], note: 'mine' });
+      await page.getByLabel('Note').fill('later');
+      await send('Acknowledge');
+      assert.match(await page.getByLabel('Effects').innerText(), /Acknowledged by pach:root: mine/);
+      assert.equal((await site.incident('contested')).acknowledgement.note, 'mine');
+
+      await site.addRobot('typed', 'debugger');
+      await page.goto(`${site.url}/access/roles`);
+      await page.getByLabel('Principal').fill('robot:typed');
+      await page.getByLabel('licenseAdmin').check();
+      await send('Set the roles');
+      assert.match(await page.getByLabel('Effects').innerText(), /robot:typed loses the role debugger/);
+      await send('Set the roles');
+      assert.equal(await page.getByRole('status').innerText(), 'robot:typed now has fleetViewer, licenseAdmin.');
+
+      await page.goto(`${site.url}/cluster/mute?id=contested`);
+      await page.context().clearCookies();
+      await send('Mute');
+      assert.match(await page.locator('main').innerText(), /Nothing was changed: your session had ended/);
+    }),
+
     'console: a phone has a menu, and the chosen theme stays': () => visit(false, async (page) => {
       assert.ok(!await button(page, 'Menu').isVisible());
       await page.setViewportSize({ width: 320, height: 720 });

@@ -10,6 +10,7 @@ use muster_state::{LogTime, State};
 use tonic::Status;
 
 use super::events::event_message;
+use super::maintenance::window_message;
 use crate::search::Search;
 use crate::services::management::management_message;
 
@@ -98,7 +99,10 @@ pub(super) fn describe(
     let monitoring = state.fleet().monitoring();
     let heartbeats = monitoring.heartbeats(cluster, now).into_iter();
     let events = search.scan(monitoring.events().of_cluster(id).rev());
+    let windows = state.fleet().monitoring().maintenance().iter();
+    let running = windows.filter(|parsed| !parsed.window.is_waiting && parsed.selects(id, cluster));
     Ok(DescribeResponse {
+        maintenance: running.map(|parsed| window_message(&parsed.window, now)).collect(),
         cluster: Some(fleet_cluster(state, id, cluster, now)),
         heartbeats: heartbeats
             .map(|(time, result)| HeartbeatRecord {

@@ -1,6 +1,6 @@
 //! Searches for clusters.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use muster_log::IncidentKind;
 use muster_proto::v1::{
@@ -13,6 +13,7 @@ use muster_state::incidents::IncidentExt as _;
 use muster_state::monitoring::evaluation::PRODUCTION;
 use muster_state::monitoring::selector::Selector;
 use muster_state::monitoring::status::Status as Health;
+use muster_state::notifications::Route;
 use muster_state::{LogTime, State};
 use prost::Message as _;
 use tonic::Status;
@@ -293,6 +294,25 @@ fn counts(state: &State) -> Vec<ClusterCount> {
     by_status.collect()
 }
 
+fn silenced(search: &Search, state: &State, now: LogTime) -> Vec<ClusterCount> {
+    let (fleet, mut counts) = (state.fleet(), BTreeMap::<_, u64>::new());
+    let unhealthy = search.scan(fleet.counts().unhealthy_after(None));
+    for (status, id) in unhealthy.take_while(|(status, _)| *status >= Health::Late) {
+        if let Some(cluster) = fleet.get(id)
+            && fleet.monitoring().silenced_by(cluster, now).is_some()
+        {
+            *counts.entry((status, cluster.tier())).or_default() += 1;
+        }
+    }
+    let counts = counts.into_iter().map(|((status, tier), clusters)| ClusterCount {
+        state: state_message(status).into(),
+        region: String::new(),
+        tier: tier.to_owned(),
+        clusters,
+    });
+    counts.collect()
+}
+
 pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryResponse {
     let fleet = state.fleet();
     let monitoring = fleet.monitoring();
@@ -321,6 +341,12 @@ pub(super) fn summary(search: &Search, state: &State, now: LogTime) -> SummaryRe
             .map(|it| u64::from(it.report.is_some()))
             .sum(),
         in_maintenance,
+        silenced: silenced(search, state, now),
+        receivers: state
+            .receivers()
+            .iter()
+            .map(|receiver| u64::from(!receiver.disabled && Route::of(receiver).is_some()))
+            .sum(),
         suppressed: silent
             .filter_map(|(_, id)| fleet.get(id))
             .map(|it| u64::from(!it.health.alerted))

@@ -101,7 +101,7 @@ impl Kind for Client {
         let new = self.messages(&target)?;
         let old = target.stored.map(Client::exported);
         let mut change = Change::default().compare(old.as_ref(), &Client::exported(&new));
-        change.hide(|it| it.field == "secret");
+        change.hide(|change| change.field == "secret");
         let (client, settings) = new;
         let id = client.id.clone();
         let Some((old_client, old_settings)) = target.stored else {
@@ -121,7 +121,8 @@ impl Kind for Client {
                 change.notes.push(note);
             }
         }
-        let keeps_uris = old_client.redirect_uris.iter().all(|it| self.redirect_uris.contains(it));
+        let keeps_uris =
+            old_client.redirect_uris.iter().all(|uri| self.redirect_uris.contains(uri));
         // A caller who may manage only clients cannot know which one the server uses.
         if (!keeps_uris || !client.secret.is_empty())
             && let Ok(login) = context.login().await
@@ -199,7 +200,7 @@ impl Client {
             backchannel_logout_uri: self.backchannel_logout_uri.clone(),
         };
         let checked =
-            client_settings::check(settings.clone()).map_err(|it| Problem::new("", it))?;
+            client_settings::check(settings.clone()).map_err(|text| Problem::new("", text))?;
         clients::check(&log::OidcClient {
             id: client.id.clone(),
             name: client.name.clone(),

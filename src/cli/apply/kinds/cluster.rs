@@ -53,7 +53,7 @@ impl Kind for Cluster {
         let (mut all, mut request) = (BTreeMap::new(), ListRequest::default());
         loop {
             let page = server.call(server.fleet().list(request.clone())).await?;
-            all.extend(page.clusters.into_iter().map(|it| (it.id.clone(), it)));
+            all.extend(page.clusters.into_iter().map(|cluster| (cluster.id.clone(), cluster)));
             if page.next_page_token.is_empty() {
                 return Ok(all);
             }
@@ -84,7 +84,9 @@ impl Kind for Cluster {
     ) -> Result<Outcome, Problem> {
         let unknown = || Problem::new("", "it is not registered: run muster fleet enroll first");
         let stored = target.stored.ok_or_else(unknown)?;
-        if self.mute_reason.as_ref().is_some_and(|it| !it.is_empty()) && self.muted != Some(true) {
+        if self.mute_reason.as_ref().is_some_and(|reason| !reason.is_empty())
+            && self.muted != Some(true)
+        {
             return Err(Problem::new("mute_reason", "it needs muted: true"));
         }
         let mut old = Cluster::exported(stored);
@@ -92,7 +94,7 @@ impl Kind for Cluster {
             (old.muted, old.mute_reason) = (Some(true), Some(format!("(until {until})")));
         }
         let new = self.merged(&old, context.prunes);
-        if new.labels.as_ref().is_some_and(|it| it.len() > limits::LABELS_MAX) {
+        if new.labels.as_ref().is_some_and(|labels| labels.len() > limits::LABELS_MAX) {
             let text = format!("a cluster can have at most {}", limits::LABELS_MAX);
             return Err(Problem::new("labels", text));
         }
@@ -102,7 +104,17 @@ impl Kind for Cluster {
         request.set_labels.iter().try_for_each(|(key, value)| check_label(key, value))?;
         let tier = request.tier.as_deref().unwrap_or_default();
         let is_misspelled = tier != PRODUCTION && tier.eq_ignore_ascii_case(PRODUCTION);
+        let adopted = stored
+            .reported_labels
+            .iter()
+            .filter(|key| request.set_labels.get(*key) == stored.labels.get(*key));
+        let notes = adopted
+            .map(|key| {
+                format!("only the agent has reported the label {key} so far; policies will use it")
+            })
+            .collect();
         let mut change = Change::new(Request::SetAttributes(request)).compare(Some(&old), &new);
+        change.notes = notes;
         if is_misspelled {
             change.notes.push(format!("only the tier {PRODUCTION}, in lower case, is critical"));
         }
@@ -115,8 +127,10 @@ impl Kind for Cluster {
         problems: &mut Problems,
     ) {
         let others = stored.iter().filter(|(id, _)| !entries.contains_key(*id));
-        let mut groups: BTreeSet<_> = others.map(|(_, it)| (&it.region, &it.tier)).collect();
-        let existing: BTreeSet<_> = stored.values().map(|it| (&it.region, &it.tier)).collect();
+        let mut groups: BTreeSet<_> =
+            others.map(|(_, cluster)| (&cluster.region, &cluster.tier)).collect();
+        let existing: BTreeSet<_> =
+            stored.values().map(|cluster| (&cluster.region, &cluster.tier)).collect();
         let mut last_new = None;
         for (id, (entry, place)) in entries {
             let Some(old) = stored.get(id) else { continue };
@@ -166,7 +180,8 @@ impl Cluster {
 
     /// Sets only what differs from `old`.
     fn request(&self, old: &Cluster) -> SetAttributesRequest {
-        let [labels, old_labels] = [self, old].map(|it| it.labels.clone().unwrap_or_default());
+        let [labels, old_labels] =
+            [self, old].map(|cluster| cluster.labels.clone().unwrap_or_default());
         let set = labels.iter().filter(|(key, value)| old_labels.get(*key) != Some(*value));
         let removed = old_labels.keys().filter(|key| !labels.contains_key(*key));
         let mutes = (self.muted, &self.mute_reason) != (old.muted, &old.mute_reason);

@@ -48,16 +48,22 @@ impl Kind for Connector {
     async fn list(server: &Server) -> Result<BTreeMap<String, Self::Stored>, Status> {
         let request = ListIdpConnectorsRequest {};
         let all = server.call(server.identity().list_idp_connectors(request)).await?.connectors;
-        let entries = all.into_iter().map(|it| {
-            let config = config_of(&it).ok().and_then(|it| it.as_object().cloned());
+        let entries = all.into_iter().map(|connector| {
+            let config = config_of(&connector).ok().and_then(|config| config.as_object().cloned());
             let config = config.unwrap_or_default();
-            (it.id, (Connector { name: it.name, r#type: it.r#type, config }, it.config_version))
+            (
+                connector.id,
+                (
+                    Connector { name: connector.name, r#type: connector.r#type, config },
+                    connector.config_version,
+                ),
+            )
         });
         Ok(entries.collect())
     }
 
     fn exported((stored, _): &Self::Stored) -> Connector {
-        let config = stored.config.iter().map(|(key, it)| (key.clone(), masked(key, it)));
+        let config = stored.config.iter().map(|(key, value)| (key.clone(), masked(key, value)));
         Connector { config: config.collect(), ..stored.clone() }
     }
 
@@ -66,9 +72,10 @@ impl Kind for Connector {
         context: &Context<'_>,
         target: Target<'_, Self::Stored>,
     ) -> Result<Outcome, Problem> {
-        let old = target.stored.map(|(it, _)| it);
+        let old = target.stored.map(|(connector, _)| connector);
         let mut resolver = Resolver { directory: target.directory, hidden: Vec::new() };
-        let config = resolver.object("config", &self.config, old.map(|it| &it.config))?;
+        let config =
+            resolver.object("config", &self.config, old.map(|connector| &connector.config))?;
         let new = Connector { config, ..self.clone() };
         let connector = Some(IdpConnector {
             id: target.name.to_owned(),
@@ -86,17 +93,19 @@ impl Kind for Connector {
             None => Request::CreateConnector(CreateIdpConnectorRequest { connector }),
         };
         let mut change = Change::new(request).compare(old, &new);
-        change.hide(|it| {
-            resolver.hidden.contains(&it.field)
-                || [&it.from, &it.to].into_iter().any(|value| masked(&it.field, value) != *value)
+        change.hide(|change| {
+            resolver.hidden.contains(&change.field)
+                || [&change.from, &change.to]
+                    .into_iter()
+                    .any(|value| masked(&change.field, value) != *value)
         });
         if !change.fields.is_empty() {
             let server = context.server;
             let steps = server.call(server.provider().check_connector(check)).await?.steps;
-            let failed = steps.into_iter().filter(|it| !it.error.is_empty());
-            change
-                .notes
-                .extend(failed.map(|it| format!("check failed: {}: {}", it.action, it.error)));
+            let failed = steps.into_iter().filter(|step| !step.error.is_empty());
+            change.notes.extend(
+                failed.map(|step| format!("check failed: {}: {}", step.action, step.error)),
+            );
         }
         Ok(Outcome::Change(change))
     }
@@ -112,7 +121,7 @@ impl Kind for Connector {
             // Without a known session, it can be any connector.
             let response = server.call(server.provider().list_sessions(request)).await;
             let sessions = response.unwrap_or_default().sessions;
-            if sessions.is_empty() || sessions.iter().any(|it| it.connector == name) {
+            if sessions.is_empty() || sessions.iter().any(|session| session.connector == name) {
                 return Ok(Some(Outcome::Skip("you may need it to log in".to_owned())));
             }
         }
@@ -124,19 +133,20 @@ impl Kind for Connector {
 /// Also true for likely names of settings that Muster does not know. `key` may be a path.
 fn is_secret(key: &str, value: &Value) -> bool {
     let key = key.rsplit('.').next().unwrap_or(key).to_lowercase();
-    let has_secret_name = ["secret", "password", "serviceaccount"]
-        .iter()
-        .any(|it| key.contains(it))
-        || ["pw", "token", "privatekey", "clientkey", "apikey"].iter().any(|it| key.ends_with(it));
-    has_secret_name && (value.is_number() || value.as_str().is_some_and(|it| !it.is_empty()))
+    let has_secret_name =
+        ["secret", "password", "serviceaccount"].iter().any(|word| key.contains(word))
+            || ["pw", "token", "privatekey", "clientkey", "apikey"]
+                .iter()
+                .any(|word| key.ends_with(word));
+    has_secret_name && (value.is_number() || value.as_str().is_some_and(|text| !text.is_empty()))
 }
 
 /// The value with `stored` instead of its secrets.
 fn masked(key: &str, value: &Value) -> Value {
     if let Some(fields) = value.as_object() {
-        Value::Object(fields.iter().map(|(key, it)| (key.clone(), masked(key, it))).collect())
+        Value::Object(fields.iter().map(|(key, value)| (key.clone(), masked(key, value))).collect())
     } else if let Some(items) = value.as_array() {
-        items.iter().map(|it| masked(key, it)).collect()
+        items.iter().map(|item| masked(key, item)).collect()
     } else if is_secret(key, value) {
         "stored".into()
     } else {
@@ -159,7 +169,7 @@ impl Resolver<'_> {
         stored: Option<&Map<String, Value>>,
     ) -> Result<Map<String, Value>, Problem> {
         let fields = given.iter().map(|(key, value)| {
-            let stored = stored.and_then(|it| it.get(key));
+            let stored = stored.and_then(|fields| fields.get(key));
             Ok((key.clone(), self.value(&format!("{path}.{key}"), value, stored)?))
         });
         fields.collect()
@@ -187,7 +197,7 @@ impl Resolver<'_> {
         let known = self.hidden.len();
         let items = items.iter().enumerate();
         let items =
-            items.map(|(at, item)| self.value(path, item, stored.and_then(|it| it.get(at))));
+            items.map(|(at, item)| self.value(path, item, stored.and_then(|items| items.get(at))));
         let list = items.collect();
         // A plan shows a list as one value.
         if self.hidden.len() > known {

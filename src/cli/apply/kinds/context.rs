@@ -52,17 +52,20 @@ impl<'a> Context<'a> {
         let server = self.server;
         let name = server.call(server.auth().who_am_i(WhoAmIRequest {})).await?.username;
         let groups = server.call(server.auth().get_groups(GetGroupsRequest {})).await?.groups;
-        let groups = groups.into_iter().filter(|it| it.starts_with(GROUP_PREFIX));
+        let groups = groups.into_iter().filter(|group| group.starts_with(GROUP_PREFIX));
         let principals: BTreeSet<String> =
             groups.chain([name.clone(), ALL_CLUSTER_USERS.to_owned()]).collect();
         let stored = RoleBinding::list(server).await?;
         let remaining = principals.iter().filter_map(|principal| {
-            let given = self.document.role_bindings.as_ref().and_then(|it| it.0.get(principal));
-            given.map(|(it, _)| it).or_else(|| stored.get(principal).filter(|_| !self.prunes))
+            let given =
+                self.document.role_bindings.as_ref().and_then(|section| section.0.get(principal));
+            given
+                .map(|(binding, _)| binding)
+                .or_else(|| stored.get(principal).filter(|_| !self.prunes))
         });
-        let remaining_roles = remaining.flat_map(|it| it.0.clone()).collect();
+        let remaining_roles = remaining.flat_map(|binding| binding.0.clone()).collect();
         let own = principals.iter().filter_map(|principal| stored.get(principal));
-        let roles = own.flat_map(|it| it.0.clone()).collect();
+        let roles = own.flat_map(|binding| binding.0.clone()).collect();
         Ok(Caller { name, principals, roles, remaining_roles })
     }
 
@@ -71,7 +74,9 @@ impl<'a> Context<'a> {
         let fetch = || async {
             let mut auth = self.server.auth();
             let call = auth.get_configuration(GetConfigurationRequest {});
-            Box::pin(self.server.call(call)).await.map(|it| it.configuration.unwrap_or_default())
+            Box::pin(self.server.call(call))
+                .await
+                .map(|response| response.configuration.unwrap_or_default())
         };
         self.login.get_or_try_init(fetch).await
     }
@@ -82,7 +87,10 @@ impl<'a> Context<'a> {
             let clusters = Box::pin(Cluster::list(self.server)).await?;
             let pairs = clusters.into_iter().flat_map(|(id, cluster)| {
                 let linked = cluster.management.unwrap_or_default().clients;
-                linked.into_iter().chain([cluster.client_id]).map(move |it| (it, id.clone()))
+                linked
+                    .into_iter()
+                    .chain([cluster.client_id])
+                    .map(move |client| (client, id.clone()))
             });
             Ok::<_, Status>(pairs.collect::<BTreeMap<_, _>>())
         };

@@ -62,12 +62,12 @@ impl Kind for Maintenance {
 
     async fn list(server: &Server) -> Result<BTreeMap<String, MaintenanceWindow>, Status> {
         let all = server.call(server.fleet().summary(SummaryRequest {})).await?.maintenance;
-        Ok(all.into_iter().map(|it| (it.name.clone(), it)).collect())
+        Ok(all.into_iter().map(|window| (window.name.clone(), window)).collect())
     }
 
     fn exported(stored: &MaintenanceWindow) -> Maintenance {
         let time = |time: Option<Timestamp>| {
-            time.filter(|_| stored.schedule.is_empty()).map(|it| it.to_string())
+            time.filter(|_| stored.schedule.is_empty()).map(|time| time.to_string())
         };
         Maintenance {
             selector: stored.clusters.is_empty().then(|| stored.selector.clone()),
@@ -87,10 +87,10 @@ impl Kind for Maintenance {
         target: Target<'_, MaintenanceWindow>,
     ) -> Result<Outcome, Problem> {
         let request = self.request(target.name)?;
-        let end = request.window.as_ref().and_then(|it| it.end);
+        let end = request.window.as_ref().and_then(|window| window.end);
         let now = clock::to_message(SystemClock.now());
-        if self.schedule.is_empty() && end.is_some_and(|it| it.seconds <= now.seconds) {
-            return Ok(match target.stored.filter(|it| it.schedule.is_empty()) {
+        if self.schedule.is_empty() && end.is_some_and(|end| end.seconds <= now.seconds) {
+            return Ok(match target.stored.filter(|window| window.schedule.is_empty()) {
                 Some(stored) => {
                     let old = Maintenance::exported(stored);
                     let new = Maintenance { end: self.end.clone(), ..old.clone() };
@@ -141,7 +141,7 @@ impl Maintenance {
         let zone: Zone = self.time_zone.parse().map_err(|text| Problem::new("time_zone", text))?;
         let time = |field: &str, text: Option<&str>| {
             let time = text.map(Time::parse).transpose().map_err(|text| Problem::new(field, text));
-            time.map(|it| it.map(|it| it.in_zone(zone)))
+            time.map(|given| given.map(|time| time.in_zone(zone)))
         };
         let window = MaintenanceWindow {
             name: name.to_owned(),

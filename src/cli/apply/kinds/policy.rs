@@ -41,7 +41,11 @@ impl Kind for Policy {
     async fn list(server: &Server) -> Result<BTreeMap<String, AccessPolicy>, Status> {
         let request = ListPoliciesRequest { definitions_only: true, ..<_>::default() };
         let all = server.call(server.management().list_policies(request)).await?.policies;
-        Ok(all.into_iter().filter_map(|it| it.policy).map(|it| (it.name.clone(), it)).collect())
+        Ok(all
+            .into_iter()
+            .filter_map(|status| status.policy)
+            .map(|policy| (policy.name.clone(), policy))
+            .collect())
     }
 
     fn exported(stored: &AccessPolicy) -> Policy {

@@ -22,13 +22,29 @@ use crate::apply::secret::{NOT_STORED, Secret};
 use crate::client::connect::Server;
 use crate::notification::{ReceiverKind, Severity, credentials};
 
-/// The fields with credentials, each with its name at the server.
-const CREDENTIALS: [(&str, &str); 4] = [
-    ("password", "password"),
-    ("bearer_token", "token"),
-    ("routing_key", "routing-key"),
-    ("headers", "headers"),
-];
+/// A secret that the server stores with the others.
+struct Credential {
+    field: &'static str,
+    /// At the server.
+    name: &'static str,
+    of: fn(&Receiver) -> Option<&Secret>,
+}
+
+const PASSWORD: Credential =
+    Credential { field: "password", name: "password", of: |receiver| receiver.password.as_ref() };
+const BEARER_TOKEN: Credential = Credential {
+    field: "bearer_token",
+    name: "token",
+    of: |receiver| receiver.bearer_token.as_ref(),
+};
+const ROUTING_KEY: Credential = Credential {
+    field: "routing_key",
+    name: "routing-key",
+    of: |receiver| receiver.routing_key.as_ref(),
+};
+const HEADERS: Credential =
+    Credential { field: "headers", name: "headers", of: |receiver| receiver.headers.as_ref() };
+const CREDENTIALS: [Credential; 4] = [PASSWORD, BEARER_TOKEN, ROUTING_KEY, HEADERS];
 
 /// A receiver of notifications about the fleet.
 #[derive(Clone, Debug, PartialEq, Deserialize, Serialize, JsonSchema)]
@@ -94,7 +110,9 @@ impl Kind for Receiver {
         let all = server.call(server.notification().list(ListReceiversRequest {})).await?.receivers;
         let entries = all.into_iter().map(|status| {
             let message = status.receiver.unwrap_or_default();
-            let has = CREDENTIALS.map(|(_, name)| status.credentials.iter().any(|it| it == name));
+            let has = |credential: Credential| {
+                status.credentials.iter().any(|name| name == credential.name)
+            };
             Some((message.name.clone(), Receiver::from_message(message, has)?))
         });
         entries.collect::<Option<_>>().ok_or_else(unknown_kind)
@@ -112,11 +130,14 @@ impl Kind for Receiver {
         let request = self.request(&target)?;
         let server = context.server;
         let checked = server.call(server.notification().check(request.clone())).await?;
-        let has = self.credentials().map(|it| it.is_some());
+        let has = |credential: Credential| (credential.of)(self).is_some();
         let new = Receiver::from_message(checked.receiver.unwrap_or_default(), has);
         let new = new.ok_or_else(unknown_kind)?;
         let mut change = Change::new(Request::SetReceiver(request)).compare(target.stored, &new);
-        change.hide(|it| it.field == "secret" || CREDENTIALS.iter().any(|name| name.0 == it.field));
+        change.hide(|change| {
+            change.field == "secret"
+                || CREDENTIALS.iter().any(|credential| credential.field == change.field)
+        });
         for field in checked.changed_secrets.iter().filter(|_| target.stored.is_some()) {
             change.replace_secret(field);
         }
@@ -134,37 +155,34 @@ fn unknown_kind() -> Status {
 }
 
 impl Receiver {
-    /// `has` is in the order of [`CREDENTIALS`].
-    fn from_message(message: NotificationReceiver, has: [bool; 4]) -> Option<Receiver> {
-        let kind =
-            *ReceiverKind::value_variants().iter().find(|it| it.to_message() == message.kind())?;
+    fn from_message(
+        message: NotificationReceiver,
+        has: impl Fn(Credential) -> bool,
+    ) -> Option<Receiver> {
+        let kind = *ReceiverKind::value_variants()
+            .iter()
+            .find(|kind| kind.to_message() == message.kind())?;
         let severity = Severity::from_str(&message.min_severity, false).ok();
-        let [password, bearer_token, routing_key, headers] =
-            has.map(|it| it.then_some(Secret::Stored));
+        let stored = |credential| has(credential).then_some(Secret::Stored);
         let reminds_by_default =
             [ReceiverKind::Slack, ReceiverKind::Teams, ReceiverKind::Email].contains(&kind);
         let repeat = Duration::from_message(message.repeat);
         Some(Receiver {
             kind,
             urls: message.urls.into_iter().map(Url::Text).collect(),
-            min_severity: severity.filter(|it| *it != Severity::Info),
+            min_severity: severity.filter(|severity| *severity != Severity::Info),
             regions: message.regions,
             selector: message.selector,
-            repeat: repeat.filter(|it| reminds_by_default || !is_default(it)),
+            repeat: repeat.filter(|interval| reminds_by_default || !is_default(interval)),
             email_from: message.email_from,
             email_to: message.email_to,
             secret: (kind == ReceiverKind::Webhook).then_some(Secret::Stored),
             username: String::new(),
-            password,
-            bearer_token,
-            routing_key,
-            headers,
+            password: stored(PASSWORD),
+            bearer_token: stored(BEARER_TOKEN),
+            routing_key: stored(ROUTING_KEY),
+            headers: stored(HEADERS),
         })
-    }
-
-    /// In the order of [`CREDENTIALS`].
-    fn credentials(&self) -> [Option<&Secret>; 4] {
-        [&self.password, &self.bearer_token, &self.routing_key, &self.headers].map(Option::as_ref)
     }
 
     fn request(&self, target: &Target<'_, Receiver>) -> Result<SetReceiverRequest, Problem> {
@@ -186,7 +204,9 @@ impl Receiver {
         }
         let urls = self.urls.iter().map(|url| match url {
             Url::Text(text) => Ok(text.clone()),
-            Url::Secret(it) => read(Some(it), "urls", directory).map(|it| it.trim().to_owned()),
+            Url::Secret(secret) => {
+                read(Some(secret), "urls", directory).map(|url| url.trim().to_owned())
+            }
         });
         let receiver = NotificationReceiver {
             name: target.name.to_owned(),
@@ -218,13 +238,11 @@ impl Receiver {
 
     /// The server keeps either all credentials that are not given, or none.
     fn keeps_credentials(&self, stored: Option<&Receiver>) -> Result<bool, Problem> {
-        let given = self.credentials();
-        if !given.contains(&Some(&Secret::Stored)) {
+        if CREDENTIALS.iter().all(|credential| (credential.of)(self) != Some(&Secret::Stored)) {
             return Ok(false);
         }
-        let stored = stored.map(Receiver::credentials).unwrap_or_default();
-        for (((field, _), given), stored) in CREDENTIALS.into_iter().zip(given).zip(stored) {
-            match (given, stored) {
+        for Credential { field, of, .. } in CREDENTIALS {
+            match (of(self), stored.and_then(of)) {
                 (Some(Secret::Stored), None) => return Err(Problem::new(field, NOT_STORED)),
                 (None, Some(_)) => {
                     let text = "to remove it, give the other credentials by file or variable";
@@ -239,5 +257,9 @@ impl Receiver {
 
 /// Empty if it is absent or stored.
 fn read(secret: Option<&Secret>, field: &str, directory: &Path) -> Result<String, Problem> {
-    Ok(secret.map(|it| it.read(field, directory)).transpose()?.flatten().unwrap_or_default())
+    Ok(secret
+        .map(|secret| secret.read(field, directory))
+        .transpose()?
+        .flatten()
+        .unwrap_or_default())
 }

@@ -42,7 +42,9 @@ impl Kind for RoleBinding {
         let binding = server.call(server.auth().get_role_binding(request)).await?.binding;
         let entries = binding.unwrap_or_default().entries.into_iter();
         let entries = entries.filter(|(principal, _)| is_changeable(principal));
-        Ok(entries.map(|(name, it)| (name, RoleBinding(it.roles.into_keys().collect()))).collect())
+        Ok(entries
+            .map(|(name, bound)| (name, RoleBinding(bound.roles.into_keys().collect())))
+            .collect())
     }
 
     fn exported(stored: &RoleBinding) -> RoleBinding {
@@ -61,9 +63,9 @@ impl Kind for RoleBinding {
             return Err(Problem::new("", text));
         }
         let is_role = |name: &str| {
-            roles::role(name).is_some_and(|it| it.bindable.contains(&ResourceType::Cluster))
+            roles::role(name).is_some_and(|role| role.bindable.contains(&ResourceType::Cluster))
         };
-        if let Some(unknown) = self.0.iter().find(|it| !is_role(it)) {
+        if let Some(unknown) = self.0.iter().find(|name| !is_role(name)) {
             return Err(Problem::new("", format!("there is no role {unknown:?}")));
         }
         let old = target.stored.cloned().unwrap_or_default();
@@ -71,8 +73,8 @@ impl Kind for RoleBinding {
             let text = "it would take roles from you: let another administrator apply it";
             Problem::new("", text)
         })?;
-        let [old, new] =
-            [&old, self].map(|it| json!({ "roles": (!it.0.is_empty()).then_some(it) }));
+        let [old, new] = [&old, self]
+            .map(|binding| json!({ "roles": (!binding.0.is_empty()).then_some(binding) }));
         require_permission(context).await?;
         Ok(Outcome::Change(change.compare(Some(&old), &new)))
     }
@@ -112,7 +114,7 @@ impl RoleBinding {
 async fn require_permission(context: &Context<'_>) -> Result<(), Status> {
     let caller = context.caller().await?;
     let permits = |name: &String| {
-        roles::role(name).is_some_and(|it| it.permits(Permission::ClusterModifyBindings))
+        roles::role(name).is_some_and(|role| role.permits(Permission::ClusterModifyBindings))
     };
     if caller.name == ROOT || caller.roles.iter().any(permits) {
         return Ok(());
@@ -121,7 +123,7 @@ async fn require_permission(context: &Context<'_>) -> Result<(), Status> {
 }
 
 fn is_changeable(principal: &str) -> bool {
-    principal == ALL_CLUSTER_USERS || PREFIXES.iter().any(|it| principal.starts_with(it))
+    principal == ALL_CLUSTER_USERS || PREFIXES.iter().any(|prefix| principal.starts_with(prefix))
 }
 
 fn server_itself() -> Resource {

@@ -4,6 +4,7 @@ use muster_agent::ROBOT;
 use muster_pachyderm::enterprise_v2::State;
 use muster_proto::v1::EnrollAction;
 use muster_views::management::attributes_text;
+use muster_views::shell::quote;
 use serde_json::{Value, json};
 
 use super::Enrollment;
@@ -150,14 +151,6 @@ impl Enrollment<'_> {
         words.extend(self.certificates().map(|(name, flag, _)| format!("{flag} {}", path(name))));
         words.join(" ")
     }
-}
-
-/// One word for a shell.
-fn quote(text: &str) -> String {
-    if text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c)) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use muster_base::net::address::Address;
 use muster_base::net::dial::TrustedCertificates;
 use muster_pachyderm::enterprise_v2::ActivateRequest;
 use muster_proto::v1::{EnrollRequest, EnrollResponse};
+use muster_views::label;
 use tonic::Code;
 use tonic::transport::Uri;
 
@@ -23,7 +24,6 @@ use self::pachd::Pachd;
 use self::plan::EnrollPlan;
 use super::fleet_failure;
 use crate::arguments::confirm::ConfirmOptions;
-use crate::arguments::label;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, read_roots, read_token};
 use crate::client::target::{Target, target};

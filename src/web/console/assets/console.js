@@ -3,14 +3,11 @@
 // biome-ignore lint/suspicious/noRedundantUseStrict: this is no module.
 'use strict';
 
-const RECONNECT_MS = 2000;
-// The server sends an event every five seconds.
-const SILENCE_MS = 12000;
+const POLL_MS = 2000;
+// An update would end a selection of text.
+const SELECTION_MS = 6000;
 const ANNOUNCEMENT_MS = 10000;
 
-/** @type {EventSource | null} */
-let source = null;
-let heard = Date.now();
 let updated = Date.now();
 let announced = 0;
 let isUpdating = false;
@@ -22,30 +19,11 @@ const element = (id) => /** @type {HTMLElement} */ (document.getElementById(id))
 const summary = () => [...document.querySelectorAll('#no-quorum strong, [data-summary]')].map((it) => it.textContent).join(' ');
 let lastSummary = summary();
 
-function update() {
-  // An update would end a selection of text.
-  if (isUpdating || (getSelection()?.toString() && Date.now() - updated < SILENCE_MS / 2)) return;
-  isUpdating = true;
-  element('live').dispatchEvent(new Event('update'));
-}
-
-function disconnect() {
-  source?.close();
-  source = null;
-}
-
-// Browsers allow few connections to a host, so hidden pages have none.
 function tick() {
-  if (document.hidden || isSignedOut) return disconnect();
-  if (source && Date.now() - heard > SILENCE_MS) {
-    disconnect();
-    update();
-  }
-  if (!source) {
-    heard = Date.now();
-    source = new EventSource('/console/live');
-    source.onmessage = () => { heard = Date.now(); update(); };
-    source.onerror = () => { disconnect(); update(); };
+  if (document.hidden || isSignedOut) return;
+  if (!isUpdating && (!getSelection()?.toString() || Date.now() - updated > SELECTION_MS)) {
+    isUpdating = true;
+    element('live').dispatchEvent(new Event('update'));
   }
   const seconds = Math.round((Date.now() - updated) / 1000);
   element('age').textContent = seconds < 120 ? `${seconds} seconds` : `${Math.round(seconds / 60)} minutes`;
@@ -63,7 +41,7 @@ function checkResponse(event) {
 
 function finishUpdate() {
   isUpdating = false;
-  element('offline').hidden = isSignedOut || Date.now() - updated < RECONNECT_MS * 2;
+  element('offline').hidden = isSignedOut || Date.now() - updated < POLL_MS * 2;
   if (summary() !== lastSummary && Date.now() - announced > ANNOUNCEMENT_MS) {
     [lastSummary, announced] = [summary(), Date.now()];
     element('announcement').textContent = lastSummary;
@@ -89,6 +67,5 @@ if (element('live').hasAttribute('hx-get')) {
   document.addEventListener('htmx:after:request', checkResponse);
   document.addEventListener('htmx:finally:request', finishUpdate);
   document.addEventListener('visibilitychange', tick);
-  setInterval(tick, RECONNECT_MS);
-  tick();
+  setInterval(tick, POLL_MS);
 }

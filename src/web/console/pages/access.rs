@@ -7,7 +7,6 @@ use muster_pachyderm::auth_v2::{
     ExtractAuthTokensRequest, GetRoleBindingRequest, ModifyRoleBindingRequest, Resource,
     ResourceType, RevokeAuthTokensForUserRequest,
 };
-use muster_state::auth::roles::ROLES;
 use prost_types::Timestamp;
 use tonic::Status;
 
@@ -15,6 +14,7 @@ use super::section::{Cell, Filter, Section, Sections, column, optional};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::{Field, Form};
+use crate::console::plan::Plan;
 use crate::console::text::{count, number};
 use crate::console::visit::{Visit, url};
 
@@ -44,11 +44,12 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     roles.columns.extend(is_admin.then(|| column("Action")));
     let roles =
         roles.paged(visit, "after-principal", bindings(visit).await?, |principal, names| {
-            let action = if ["pach:", "internal:"].iter().any(|it| principal.starts_with(it)) {
-                Cell::text("")
-            } else {
-                Cell::Action("Edit roles", url(ROLES_PATH, &[("principal", principal)]))
-            };
+            let action =
+                if ["pach:", "internal:"].iter().any(|prefix| principal.starts_with(prefix)) {
+                    Cell::text("")
+                } else {
+                    Cell::Action("Edit roles", url(ROLES_PATH, &[("principal", principal)]))
+                };
             vec![Cell::text(&names.join(", ")), action]
         });
     let sections = vec![roles, tokens(visit).await?];
@@ -66,7 +67,7 @@ async fn bindings(visit: &Visit) -> Result<BTreeMap<String, Vec<String>>, Status
     let response =
         auth.get_role_binding(GetRoleBindingRequest { resource: Some(server()) }).await?;
     let entries = response.into_inner().binding.unwrap_or_default().entries.into_iter();
-    Ok(entries.map(|(principal, it)| (principal, it.roles.into_keys().collect())).collect())
+    Ok(entries.map(|(principal, bound)| (principal, bound.roles.into_keys().collect())).collect())
 }
 
 async fn tokens(visit: &Visit) -> Result<Section, Status> {
@@ -87,7 +88,7 @@ async fn tokens(visit: &Visit) -> Result<Section, Status> {
         ..Section::default()
     };
     Ok(section.paged(visit, "after-owner", owners, |owner, ends| {
-        let next = ends.iter().flatten().min_by_key(|it| it.seconds).copied();
+        let next = ends.iter().flatten().min_by_key(|end| end.seconds).copied();
         vec![
             Cell::Text(number(u64::try_from(ends.len()).unwrap_or_default())),
             if next.is_some() { Cell::Time(visit.relative(next)) } else { Cell::text("Never") },
@@ -96,36 +97,58 @@ async fn tokens(visit: &Visit) -> Result<Section, Status> {
     }))
 }
 
+/// Pachyderm's other roles allow nothing at Muster.
+const ROLES: [(&str, &str); 9] = [
+    ("fleetViewer", "Looks at the fleet and the replicas, and changes nothing."),
+    ("licenseAdmin", "Activates licenses, and registers, labels and mutes clusters."),
+    ("pachdLogReader", "Reads the audit log."),
+    ("debugger", "Reads the state of the replicas, and the audit log."),
+    ("oidcAppAdmin", "Manages OIDC clients."),
+    ("idpAdmin", "Manages connectors, and so decides who can sign in as whom."),
+    ("identityAdmin", "Configures the built-in identity provider."),
+    ("robotUser", "Creates tokens for any robot, with that robot's roles."),
+    ("clusterAdmin", "Can do everything."),
+];
+
 pub(in crate::console) async fn set_roles(visit: &Visit) -> Outcome {
     let principal = visit.get("principal").trim();
-    let current = bindings(visit).await?.remove(principal);
-    let roles = current.map_or_else(|| "fleetViewer".to_owned(), |names| names.join(","));
+    let current = bindings(visit).await?.remove(principal).unwrap_or_default();
+    let checked = if current.is_empty() { "fleetViewer".to_owned() } else { current.join(",") };
     let subject = if principal.is_empty() { "PRINCIPAL" } else { principal };
-    let command = muster("auth set enterprise").argument(&roles).argument(subject);
-    let known = ROLES.into_iter().filter(|it| it.bindable.contains(&ResourceType::Cluster));
-    let known: Vec<&str> = known.map(|it| it.name).collect();
-    let hint = "Separated by commas. The word none removes all roles.";
+    let command = muster("auth set enterprise").argument(&checked).argument(subject);
+    let others = current.iter().filter(|role| ROLES.iter().all(|(known, _)| known != role));
+    let options: Vec<_> = ROLES.into_iter().chain(others.map(|role| (role.as_str(), ""))).collect();
+
+    let entered = visit.all("roles").join(",");
+    let roles = entered.split([',', ' ']).filter(|role| !["", "none"].contains(role));
+    let roles: Vec<String> = roles.map(str::to_owned).collect();
+    // The form has not shown the roles of a principal that was typed in.
+    let shown = format!("{principal} {checked}");
+    let lost = current
+        .iter()
+        .filter(|role| visit.is_post() && visit.get("shown") != shown && !roles.contains(role));
+    let plan =
+        Plan::of_lines(lost.map(|role| format!("{principal} loses the role {role}")).collect());
+    let save = async {
+        if principal.ends_with(':') {
+            return Err(Status::invalid_argument("the principal has no name after the colon"));
+        }
+        let now = if roles.is_empty() { "no role".to_owned() } else { roles.join(", ") };
+        let request = ModifyRoleBindingRequest {
+            resource: Some(server()),
+            principal: principal.to_owned(),
+            roles,
+        };
+        AuthClient::new(visit.channel()).modify_role_binding(request).await?;
+        Ok(format!("{principal} now has {now}."))
+    };
     Form::new(visit, "Set roles", command, PATH)
-        .effect("This replaces all roles that the principal has on this server. The role fleetViewer can look at the fleet but change nothing; clusterAdmin can do everything.")
-        .effect(format!("The roles are {}.", known.join(", ")))
+        .effect("This replaces all roles that the principal has on this server.")
         .field(Field::new("principal", "Principal", principal).hint(PRINCIPAL_HINT).required())
-        .field(Field::new("roles", "Roles", &roles).hint(hint).required())
-        .run("Set the roles", async {
-            let names = visit.get("roles").split([',', ' ']).filter(|it| !it.is_empty());
-            let roles = match names.map(str::to_owned).collect::<Vec<_>>() {
-                names if names.is_empty() => return Err(Status::invalid_argument("enter a role, or the word none")),
-                names if names == ["none"] => Vec::new(),
-                names => names,
-            };
-            if principal.ends_with(':') {
-                return Err(Status::invalid_argument("the principal has no name after the colon"));
-            }
-            let now = if roles.is_empty() { "no role".to_owned() } else { roles.join(", ") };
-            let request =
-                ModifyRoleBindingRequest { resource: Some(server()), principal: principal.to_owned(), roles };
-            let changed = AuthClient::new(visit.channel()).modify_role_binding(request).await;
-            changed.map(|_| format!("{principal} now has {now}."))
-        })
+        .field(Field::new("roles", "Roles", &checked).checkboxes(&options))
+        .field(Field::hidden("shown", &shown))
+        .with_plan(plan)
+        .run("Set the roles", save)
         .await
 }
 
@@ -136,12 +159,17 @@ pub(in crate::console) async fn revoke(visit: &Visit) -> Outcome {
     }
     let command = muster("auth revoke --enterprise").flag("--user", principal);
     Form::new(visit, &format!("Revoke the tokens of {principal}"), command, PATH)
-        .effect("All its tokens at this server stop working immediately, and cannot be restored. Programs that use them fail until they get a new one. Its roles remain.")
+        .effect(
+            "All its tokens at this server stop working immediately, and cannot be restored. \
+             Programs that use them fail until they get a new one. Its roles remain.",
+        )
         .confirm_name(principal)
         .run("Revoke the tokens", async {
             let request = RevokeAuthTokensForUserRequest { username: principal.to_owned() };
-            let revoked = AuthClient::new(visit.channel()).revoke_auth_tokens_for_user(request).await;
-            let tokens = revoked.map(|it| count(it.into_inner().number.unsigned_abs(), "token"));
+            let revoked =
+                AuthClient::new(visit.channel()).revoke_auth_tokens_for_user(request).await;
+            let tokens =
+                revoked.map(|response| count(response.into_inner().number.unsigned_abs(), "token"));
             tokens.map(|tokens| format!("You have revoked {tokens} of {principal}."))
         })
         .await

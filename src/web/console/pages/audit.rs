@@ -6,15 +6,16 @@ use muster_proto::v1::audit_client::AuditClient;
 use muster_proto::v1::{AuditOutcome, AuditRecord, ListAuditRequest};
 use muster_text::csv;
 use muster_views::fleet::rfc3339;
+use prost_types::Timestamp;
 use tonic::Status;
 
-use super::section::{Cell, Row, Section, column, optional};
+use super::section::{Cell, Row, Section, column};
 use super::{PAGE_SIZE, Tab};
 use crate::console::command::muster;
 use crate::console::frame::Frame;
-use crate::console::text::{Badge, count, number};
+use crate::console::text::{Badge, Time, Tone, count, number};
 use crate::console::visit::Visit;
-use crate::console::{Outcome, download};
+use crate::console::{Outcome, download, wording};
 
 const PATH: &str = "/console/audit";
 const CSV_COLUMNS: [&str; 10] = [
@@ -41,6 +42,7 @@ struct Audit<'a> {
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let request = ListAuditRequest { page_size: PAGE_SIZE, ..filter(visit)? };
+    let (since, until) = (rfc3339(request.since), rfc3339(request.until));
     let listed = AuditClient::new(visit.channel()).list(request).await?.into_inner();
     let page_url = |sequence: &str| visit.url_with(PATH, &[("before", sequence)]);
     let empty = match listed.total {
@@ -50,14 +52,13 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let records = Section {
         title: "Records",
         columns: vec![
+            column("Time"),
             column("Request"),
             column("Outcome"),
             column("Principal"),
-            optional("Resource"),
-            optional("Address"),
-            column("Time"),
+            column("Resource"),
         ],
-        rows: listed.records.iter().map(|record| row(visit, record)).collect(),
+        rows: listed.records.iter().map(row).collect(),
         empty: empty.to_owned(),
         first_step: "",
         summary: format!("Newest first; the log has {}", count(listed.total, "record")),
@@ -73,9 +74,10 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
             is_current: outcome == visit.get("outcome"),
         });
     let flags = ["principal", "rpc", "resource", "outcome", "before"].into_iter();
-    let command = flags.fold(muster("audit list"), |it, name| {
-        it.flag(&format!("--{name}"), visit.get(name).trim())
-    });
+    let command = flags.fold(
+        muster("audit list --match-parts").flag("--since", &since).flag("--until", &until),
+        |command, name| command.flag(&format!("--{name}"), visit.get(name).trim()),
+    );
     Ok(visit.show(&Audit {
         // Updates would move the record that is being read.
         frame: visit.frame("Audit log", command).without_updates(),
@@ -85,22 +87,23 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     }))
 }
 
-fn row(visit: &Visit, record: &AuditRecord) -> Row {
+fn row(record: &AuditRecord) -> Row {
     let badge = if record.refusal.is_empty() {
-        Badge::new("good", "Succeeded")
+        Badge::new(Tone::Good, "Succeeded")
     } else {
-        Badge::new("warn", "Refused")
+        Badge::new(Tone::Warn, "Refused")
     };
+    let method = record.rpc.rsplit_once('/').map_or(record.rpc.as_str(), |(_, method)| method);
     let times =
         if record.count > 1 { format!(" ({} times)", number(record.count)) } else { String::new() };
+    let from = if record.peer.is_empty() { "" } else { " from " };
     Row {
-        name: format!("{}{times}", record.rpc.trim_start_matches('/')),
+        name: Time::exact(record.time).text().to_owned(),
         cells: vec![
-            Cell::State(badge, record.refusal.clone()),
-            Cell::text(&record.principal),
-            Cell::text(&record.resource),
-            Cell::text(&record.peer),
-            Cell::Time(visit.relative(record.time)),
+            Cell::Text(format!("{method}{times}")),
+            Cell::State(badge, wording::name(&record.refusal)),
+            Cell::Text(format!("{}{from}{}", record.principal, record.peer)),
+            Cell::text(&wording::plain(&record.resource, "")),
         ],
     }
 }
@@ -154,7 +157,17 @@ fn filter(visit: &Visit) -> Result<ListAuditRequest, Status> {
         rpc: visit.get("rpc").trim().to_owned(),
         resource: visit.get("resource").trim().to_owned(),
         outcome: outcome.into(),
+        match_parts: true,
+        since: minute(visit.get("since"), "00")?,
+        until: minute(visit.get("until"), "59.999999")?,
         page_token,
         ..ListAuditRequest::default()
     })
+}
+
+/// The value of a field for date and time, with these `seconds`.
+fn minute(text: &str, seconds: &str) -> Result<Option<Timestamp>, Status> {
+    let time =
+        (!text.is_empty()).then(|| format!("{text}:{seconds}Z").parse().or_else(|_| text.parse()));
+    time.transpose().map_err(|_| Status::invalid_argument("a time must be like 2030-01-31T14:05"))
 }

@@ -9,7 +9,7 @@ use super::verdict::Verdict;
 use crate::console::Outcome;
 use crate::console::command::{Command, muster};
 use crate::console::frame::Frame;
-use crate::console::text::{Time, count, number, sentence, span};
+use crate::console::text::{Time, Tone, count, count_of, number, sentence, span};
 use crate::console::visit::Visit;
 
 /// A backup that is due may take this long before it counts as overdue.
@@ -42,11 +42,11 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let list = BackupClient::new(visit.channel()).list(ListBackupsRequest {}).await?.into_inner();
     let destination = if list.destination.is_empty() { "DESTINATION" } else { &list.destination };
     let command = |words: &str| muster(words).flag("--from", destination);
-    let rows = list.backups.iter().map(|it| Row {
-        name: it.name.clone(),
-        time: visit.relative(it.time),
-        size: format!("{} KiB", number(it.bytes.div_ceil(1024))),
-        origin: if it.manual { "Manual" } else { "Scheduled" },
+    let rows = list.backups.iter().map(|backup| Row {
+        name: backup.name.clone(),
+        time: visit.relative(backup.time),
+        size: format!("{} KiB", number(backup.bytes.div_ceil(1024))),
+        origin: if backup.manual { "Manual" } else { "Scheduled" },
     });
     let quarantine = quarantine(visit).await.unwrap_or_default();
     Ok(visit.show(&Backups {
@@ -66,26 +66,30 @@ fn verdict(visit: &Visit, list: &ListBackupsResponse) -> Verdict {
     let due = visit.relative(list.due);
     let next = format!("The next one is due {}.", due.text());
     let (tone, headline, detail) = match list.backups.first() {
-        _ if list.schedule.is_empty() => {
-            ("warn", "No scheduled backups".to_owned(), "This replica has no schedule.".to_owned())
-        }
+        _ if list.schedule.is_empty() => (
+            Tone::Warn,
+            "No scheduled backups".to_owned(),
+            "This replica has no schedule.".to_owned(),
+        ),
         _ if !list.error.is_empty() => {
-            ("bad", "The destination cannot be read".to_owned(), sentence(&list.error))
+            (Tone::Bad, "The destination cannot be read".to_owned(), sentence(&list.error))
         }
         _ if list.due.is_some_and(|due| visit.seconds_until(due) < -WRITING_SECONDS) => (
-            "warn",
+            Tone::Warn,
             "A backup is overdue".to_owned(),
             format!("It was due {}. Check the log of the leader.", due.text()),
         ),
-        None => ("idle", "No backup yet".to_owned(), next),
-        Some(last) => ("good", format!("Last backup {}", visit.relative(last.time).text()), next),
+        None => (Tone::Idle, "No backup yet".to_owned(), next),
+        Some(last) => {
+            (Tone::Good, format!("Last backup {}", visit.relative(last.time).text()), next)
+        }
     };
     Verdict { subject: "Backups", url: "", tone, headline, detail }
 }
 
 fn facts(list: &ListBackupsResponse) -> Vec<(&'static str, String)> {
     let keep = (list.keep > 0).then(|| count(list.keep, "backup"));
-    let age = list.max_age.map(|it| span(it.seconds.unsigned_abs()));
+    let age = list.max_age.map(|age| span(age.seconds.unsigned_abs()));
     let mut facts = vec![
         ("Schedule", list.schedule.clone()),
         ("Destination", list.destination.clone()),
@@ -108,7 +112,7 @@ async fn quarantine(visit: &Visit) -> Option<String> {
     }
     let response = RestoreClient::new(visit.channel()).status(RestoreStatusRequest {}).await;
     let status = response.ok()?.into_inner();
-    let strays = count(u64::try_from(status.strays.len()).unwrap_or_default(), "unknown cluster");
+    let strays = count_of(&status.strays, "unknown cluster");
     let since = visit.relative(status.since);
     status.quarantined.then(|| {
         format!("The group was restored {}, and {strays} sent heartbeats since.", since.text())

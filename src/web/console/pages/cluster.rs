@@ -3,22 +3,23 @@
 use askama::Template;
 use muster_base::license::SELF_ID;
 use muster_proto::v1::{
-    Availability, ClusterState, DescribeRequest, DescribeResponse, FleetCluster, HeartbeatRecord,
-    HeartbeatResult, ListIncidentsRequest, ReportRequest,
+    Availability, ClusterState, DescribeRequest, DescribeResponse, FleetCluster, FleetIncident,
+    HeartbeatRecord, HeartbeatResult, ListIncidentsRequest, MaintenanceWindow, ReportRequest,
 };
-use muster_views::fleet::{flags, interval_text};
+use muster_views::fleet::{flags, interval_text, labels, marked_region};
 use tonic::Status;
 
 use super::events::EventList;
-use super::incidents::IncidentList;
+use super::incidents::{IncidentList, next_step};
 use super::management::cluster::{ManagementCard, drift};
 use super::section::Section;
 use super::verdict::Verdict;
-use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::frame::Frame;
-use crate::console::text::{Badge, Time, count, or_dash, sentence, span};
+use crate::console::problem::present;
+use crate::console::text::{Badge, Time, Tone, count, or_dash, sentence, span};
 use crate::console::visit::{Visit, url};
+use crate::console::{Outcome, wording};
 
 const INCIDENTS: u32 = 10;
 
@@ -34,6 +35,8 @@ struct Cluster<'a> {
     is_own: bool,
     verdicts: Vec<Verdict>,
     remarks: Vec<String>,
+    is_in_maintenance: bool,
+    windows: Vec<MaintenanceWindow>,
     /// Oldest first, each with its time.
     heartbeats: Vec<(Badge, String)>,
     legend: Vec<(Badge, usize)>,
@@ -67,12 +70,13 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         futures::join!(describe(visit), async { visit.incident().list(incidents).await }, async {
             visit.fleet().report(report).await
         },);
-    let described = described?;
-    let cluster = described.cluster.unwrap_or_default();
+    let (described, incidents) = (described?, incidents?.into_inner().incidents);
+    let cluster = present(described.cluster)?;
     let report = report.ok().and_then(|report| report.into_inner().clusters.pop());
-    let availability = report.filter(|it| it.id == id).and_then(|it| it.availability);
+    let availability =
+        report.filter(|report| report.id == id).and_then(|report| report.availability);
     let results = RESULTS.map(|(result, badge)| {
-        (badge, described.heartbeats.iter().filter(|it| it.result() == result).count())
+        (badge, described.heartbeats.iter().filter(|record| record.result() == result).count())
     });
     Ok(visit.show(&Cluster {
         frame: visit.frame(id, muster("fleet describe").argument(id)),
@@ -82,20 +86,22 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         is_own: is_own(&cluster),
         verdicts: vec![
             state(visit, &cluster),
-            next(visit, &cluster),
+            next(visit, &cluster, incidents.first()),
             available(availability.as_ref()),
         ],
         remarks: remarks(visit, &cluster),
+        is_in_maintenance: cluster.maintenance_until.is_some(),
+        windows: described.maintenance,
         heartbeats: described.heartbeats.iter().rev().filter_map(heartbeat).collect(),
-        legend: results.into_iter().filter(|it| it.1 > 0).collect(),
+        legend: results.into_iter().filter(|(_, heartbeats)| *heartbeats > 0).collect(),
         last_heartbeat: Time::exact(cluster.last_heartbeat),
         registered: Time::exact(cluster.created_at),
         facts: facts(&cluster),
-        labels: muster_views::fleet::labels(&cluster, false),
-        reported_labels: muster_views::fleet::labels(&cluster, true),
+        labels: labels(&cluster, false),
+        reported_labels: labels(&cluster, true),
         management: ManagementCard::of(visit, &cluster),
         drift: drift(visit, &cluster),
-        incidents: IncidentList::new(visit, &incidents?.get_ref().incidents),
+        incidents: IncidentList::new(visit, &incidents),
         events: EventList::new(visit, &described.events).without_links(),
     }))
 }
@@ -106,14 +112,14 @@ pub(super) async fn describe(visit: &Visit) -> Result<DescribeResponse, Status> 
 }
 
 const RESULTS: [(HeartbeatResult, Badge); 4] = [
-    (HeartbeatResult::Received, Badge::new("good", "in time")),
-    (HeartbeatResult::Late, Badge::new("late", "late")),
-    (HeartbeatResult::Missed, Badge::new("bad", "missed")),
-    (HeartbeatResult::Excused, Badge::new("idle", "excused")),
+    (HeartbeatResult::Received, Badge::new(Tone::Good, "in time")),
+    (HeartbeatResult::Late, Badge::new(Tone::Late, "late")),
+    (HeartbeatResult::Missed, Badge::new(Tone::Bad, "missed")),
+    (HeartbeatResult::Excused, Badge::new(Tone::Idle, "excused")),
 ];
 
 fn heartbeat(record: &HeartbeatRecord) -> Option<(Badge, String)> {
-    let (_, badge) = RESULTS.into_iter().find(|it| it.0 == record.result())?;
+    let (_, badge) = RESULTS.into_iter().find(|(result, _)| *result == record.result())?;
     Some((badge, Time::exact(record.time).text().to_owned()))
 }
 
@@ -121,36 +127,53 @@ fn state(visit: &Visit, cluster: &FleetCluster) -> Verdict {
     let Badge { tone, text } = Badge::of_state(cluster.state());
     let since = cluster.state_since.map_or(0, |time| visit.seconds_until(time).unsigned_abs());
     let headline = format!("{text} for {}", span(since));
-    Verdict { subject: "State", url: "", tone, headline, detail: sentence(&cluster.reason) }
+    Verdict {
+        subject: "State",
+        url: "",
+        tone,
+        headline,
+        detail: wording::message(&cluster.reason, ""),
+    }
 }
 
-fn next(visit: &Visit, cluster: &FleetCluster) -> Verdict {
+fn next(visit: &Visit, cluster: &FleetCluster, incident: Option<&FleetIncident>) -> Verdict {
     let (subject, url) = ("Next deadline", "");
     if cluster.next_state() == ClusterState::Unspecified {
-        let detail = "The state changes when a heartbeat arrives.".to_owned();
-        return Verdict { subject, url, tone: "idle", headline: "None".to_owned(), detail };
+        let (tone, headline, detail) = match incident.and_then(next_step) {
+            Some(step) => (Tone::Info, "Check the cluster", step),
+            None => (Tone::Idle, "Wait for a heartbeat", "The state changes when one arrives."),
+        };
+        return Verdict {
+            subject: "What to do",
+            url,
+            tone,
+            headline: headline.to_owned(),
+            detail: detail.to_owned(),
+        };
     }
     let state = Badge::of_state(cluster.next_state()).text;
     let (when, exact) = (visit.relative(cluster.next_state_at), Time::exact(cluster.next_state_at));
     let headline = format!("{state} {}", when.text());
     let detail = format!("If no heartbeat arrives by {}.", exact.text());
-    Verdict { subject, url, tone: "idle", headline, detail }
+    Verdict { subject, url, tone: Tone::Idle, headline, detail }
 }
 
 fn available(availability: Option<&Availability>) -> Verdict {
     let (subject, url) = ("Availability in 30 days", "");
-    let Some((availability, ppm)) = availability.and_then(|it| Some((it, it.up_ppm?))) else {
+    let Some((availability, ppm)) = availability.and_then(|known| Some((known, known.up_ppm?)))
+    else {
         let detail = "It is measured from the first heartbeat on.".to_owned();
-        return Verdict { subject, url, tone: "idle", headline: "Unknown".to_owned(), detail };
+        return Verdict { subject, url, tone: Tone::Idle, headline: "Unknown".to_owned(), detail };
     };
-    let down = span(availability.downtime.map_or(0, |it| it.seconds.unsigned_abs()));
+    let down = span(availability.downtime.map_or(0, |downtime| downtime.seconds.unsigned_abs()));
     let since = Time::exact(availability.since);
     let since = since.text().split(' ').next().unwrap_or_default();
     let (tone, detail) = match availability.downtimes {
-        0 => ("good", format!("No downtime since {since}.")),
-        times => {
-            ("late", format!("Down for {down} in {} since {since}.", count(times.into(), "outage")))
-        }
+        0 => (Tone::Good, format!("No downtime since {since}.")),
+        times => (
+            Tone::Late,
+            format!("Down for {down} in {} since {since}.", count(times.into(), "outage")),
+        ),
     };
     let headline = format!("{}.{:02} %", ppm / 10_000, ppm % 10_000 / 100);
     Verdict { subject, url, tone, headline, detail }
@@ -178,9 +201,9 @@ fn remarks(visit: &Visit, cluster: &FleetCluster) -> Vec<String> {
 fn facts(cluster: &FleetCluster) -> Vec<(&'static str, String)> {
     let auth =
         cluster.last_heartbeat.map_or("", |_| if cluster.auth_enabled { "On" } else { "Off" });
-    let interval = interval_text(cluster);
+    let (interval, region) = (wording::plain(&interval_text(cluster), ""), marked_region(cluster));
     let facts = [
-        ("Region", cluster.region.as_str()),
+        ("Region", region.as_str()),
         ("Tier", &cluster.tier),
         ("Version", &cluster.version),
         ("Address", &cluster.address),

@@ -7,12 +7,14 @@ use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{ClusterFilter, SetAttributesRequest};
 use muster_views::fleet::{REPORTED, labels};
+use muster_views::label;
 use tonic::Status;
 
 use super::cluster::{describe, is_own};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::{Field, Form};
+use crate::console::problem::present;
 use crate::console::text::cluster_url;
 use crate::console::visit::Visit;
 
@@ -25,12 +27,12 @@ const MUTE_DURATIONS: [(&str, &str); 5] = [
 ];
 
 const EDIT_EFFECT: &str = "Access policies, maintenance and receivers select clusters by these \
-    attributes. If roles or alerts would change, you see that first.";
+                           attributes. If roles or alerts would change, you see that first.";
 const MUTE_EFFECT: &str = "Open incidents of the cluster end, and its problems open no new ones, \
-    so no receiver hears of its loss. Its events are still recorded.";
+                           so no receiver hears of its loss. Its events are still recorded.";
 
 pub(in crate::console) async fn edit(visit: &Visit) -> Outcome {
-    let cluster = describe(visit).await?.cluster.unwrap_or_default();
+    let cluster = present(describe(visit).await?.cluster)?;
     let (id, own, mut reported) = (&cluster.id, labels(&cluster, false), labels(&cluster, true));
     let region = if cluster.region_reported { "" } else { &cluster.region };
     reported.extend(cluster.region_reported.then(|| format!("region={}", cluster.region)));
@@ -79,7 +81,7 @@ fn edited(visit: &Visit) -> Result<SetAttributesRequest, Status> {
 }
 
 pub(in crate::console) async fn mute(visit: &Visit) -> Outcome {
-    let id = describe(visit).await?.cluster.unwrap_or_default().id;
+    let id = present(describe(visit).await?.cluster)?.id;
     let chosen = if visit.is_post() { visit.get("seconds") } else { "86400" };
     let request = if MUTE_DURATIONS.iter().any(|(seconds, _)| *seconds == chosen) {
         let until = chosen.parse().ok().map(|seconds| visit.server.now().plus_seconds(seconds));
@@ -101,7 +103,7 @@ pub(in crate::console) async fn mute(visit: &Visit) -> Outcome {
 }
 
 pub(in crate::console) async fn unmute(visit: &Visit) -> Outcome {
-    let id = describe(visit).await?.cluster.unwrap_or_default().id;
+    let id = present(describe(visit).await?.cluster)?.id;
     let command = muster("fleet set --unmute").argument(&id);
     let form = Form::new(visit, &format!("Unmute {id}"), command, &cluster_url(&id))
         .effect("Problems of the cluster open incidents again, including one that it has now.");
@@ -111,7 +113,7 @@ pub(in crate::console) async fn unmute(visit: &Visit) -> Outcome {
 }
 
 pub(in crate::console) async fn delete(visit: &Visit) -> Outcome {
-    let cluster = describe(visit).await?.cluster.unwrap_or_default();
+    let cluster = present(describe(visit).await?.cluster)?;
     if is_own(&cluster) {
         return Err(Status::failed_precondition(
             "this is the registration of Muster itself, without which it refuses its users",
@@ -125,11 +127,15 @@ pub(in crate::console) async fn delete(visit: &Visit) -> Outcome {
     let command = muster("license delete-cluster").flag("--id", id);
     Form::new(visit, &format!("Delete {id}"), command, &cluster_url(id))
         .effect(format!(
-            "If the cluster still runs, it disables its enterprise features at its next heartbeat, and \
-             locks out all users except its administrators, until it is registered again. {last}"
+            "If the cluster still runs, it disables its enterprise features at its next \
+             heartbeat, and locks out all users except its administrators, until it is registered \
+             again. {last}"
         ))
-        .effect("Its incidents end, and its availability is deleted. Policies and locks no longer reach it.")
-.effect("Its OIDC client, its data and the roles that are bound in it remain.")
+        .effect(
+            "Its incidents end, and its availability is deleted. Policies and locks no longer \
+             reach it.",
+        )
+        .effect("Its OIDC client, its data and the roles that are bound in it remain.")
         .confirm_name(id)
         .run_then("Delete the cluster", "/console/clusters", async {
             let request = DeleteClusterRequest { id: id.clone() };
@@ -165,13 +171,11 @@ pub(super) async fn change(
 }
 
 pub(super) fn parse_labels(text: &str) -> Result<BTreeMap<String, String>, Status> {
-    let lines = text.split(['\n', ',']).map(str::trim).filter(|line| !line.is_empty());
     let mut labels = BTreeMap::new();
-    for line in lines {
+    for line in label::split(text) {
         let invalid = |problem| Status::invalid_argument(format!("the label {line} {problem}"));
-        let (key, value) =
-            line.split_once('=').ok_or_else(|| invalid("is not of the form key=value"))?;
-        if labels.insert(key.trim().to_owned(), value.trim().to_owned()).is_some() {
+        let (key, value) = label::parse(line).map_err(invalid)?;
+        if labels.insert(key, value).is_some() {
             return Err(invalid("repeats a key"));
         }
     }

@@ -11,7 +11,7 @@ use tonic::{Code, Status};
 use super::{Choice, PAGE_SIZE, Tab, choices};
 use crate::console::command::{Command, muster};
 use crate::console::frame::Frame;
-use crate::console::text::{Badge, Time, cluster_url, count, number, or_dash, sentence};
+use crate::console::text::{Badge, Time, cluster_url, count_of, number, or_dash, sentence};
 use crate::console::visit::Visit;
 use crate::console::{Outcome, download};
 
@@ -63,14 +63,19 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     };
     let tabs = tabs(visit, &filter, &list);
     let matching = tabs.iter().find(|tab| tab.is_current && !tab.count.is_empty());
-    let shown = count(u64::try_from(list.clusters.len()).unwrap_or_default(), "cluster");
+    let shown = count_of(&list.clusters, "cluster");
     let page_url = |token: &str| visit.url_with(PATH, &[("after", token)]);
     Ok(visit.show(&Clusters {
         frame: visit.frame("Clusters", command(visit)),
-        summary: matching.map_or(shown.clone(), |tab| format!("{shown} of {}", tab.count)),
+        summary: match (matching, visit.get("after").is_empty()) {
+            (Some(tab), _) => format!("{shown} of {}", tab.count),
+            (None, true) if list.next_page_token.is_empty() => shown,
+            (None, true) => format!("First {shown}"),
+            (None, false) => format!("Next {shown}"),
+        },
         tabs,
-        regions: choices(list.counts.iter().map(|it| it.region.clone()), visit.get("region")),
-        tiers: choices(list.counts.iter().map(|it| it.tier.clone()), visit.get("tier")),
+        regions: choices(list.counts.iter().map(|part| part.region.clone()), visit.get("region")),
+        tiers: choices(list.counts.iter().map(|part| part.tier.clone()), visit.get("tier")),
         rows: list.clusters.iter().map(|cluster| Row::new(visit, cluster)).collect(),
         is_fleet_empty: list.total == 0 && error.is_empty(),
         is_filtered: filter != ClusterFilter::default(),
@@ -96,12 +101,17 @@ pub(in crate::console) async fn export(visit: &Visit) -> Outcome {
 }
 
 fn request(filter: ClusterFilter) -> ListRequest {
-    ListRequest { filter: Some(filter), order: ListOrder::Severity.into(), ..Default::default() }
+    ListRequest {
+        filter: Some(filter),
+        order: ListOrder::Severity.into(),
+        critical_first: true,
+        ..Default::default()
+    }
 }
 
 fn filter(visit: &Visit) -> Result<ClusterFilter, Status> {
     let states = visit.get("state").split(',').filter(|name| !name.is_empty()).map(|name| {
-        let state = STATES.into_iter().find(|it| state_name(*it).eq_ignore_ascii_case(name));
+        let state = STATES.into_iter().find(|state| state_name(*state).eq_ignore_ascii_case(name));
         state
             .map(i32::from)
             .ok_or_else(|| Status::invalid_argument("the address names an unknown state"))
@@ -130,20 +140,20 @@ fn command(visit: &Visit) -> Command {
 /// The server counts clusters only by state, region and tier.
 fn tabs(visit: &Visit, filter: &ClusterFilter, list: &ListResponse) -> Vec<Tab> {
     let is_counted =
-        [&filter.selector, &filter.version, &filter.text].iter().all(|it| it.is_empty());
+        [&filter.selector, &filter.version, &filter.text].iter().all(|text| text.is_empty());
     let is_in = |wanted: &[String], value: &String| wanted.is_empty() || wanted.contains(value);
     let tab = |state: Option<ClusterState>| {
-        let counts = list.counts.iter().filter(|it| {
-            state.is_none_or(|state| state == it.state())
-                && is_in(&filter.regions, &it.region)
-                && is_in(&filter.tiers, &it.tier)
+        let counts = list.counts.iter().filter(|part| {
+            state.is_none_or(|state| state == part.state())
+                && is_in(&filter.regions, &part.region)
+                && is_in(&filter.tiers, &part.tier)
         });
         let value = state.map(state_name).unwrap_or_default().to_lowercase();
         Tab {
             name: state.map_or("All", |state| Badge::of_state(state).text),
             url: visit.url_with(PATH, &[("state", &value), ("after", "")]),
             count: if is_counted {
-                number(counts.map(|it| it.clusters).sum())
+                number(counts.map(|part| part.clusters).sum())
             } else {
                 String::new()
             },
@@ -162,7 +172,10 @@ impl Row {
             url: cluster_url(&cluster.id),
             state: Badge::of_state(cluster.state()),
             reason: if has_problem { cluster.reason.clone() } else { String::new() },
-            flags: flags(cluster).map(str::to_owned).collect(),
+            flags: flags(cluster)
+                .filter(|flag| *flag != "no incident")
+                .map(str::to_owned)
+                .collect(),
             region: or_dash(&cluster.region),
             tier: or_dash(&cluster.tier),
             version: or_dash(&cluster.version),

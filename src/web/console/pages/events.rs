@@ -11,9 +11,9 @@ use tonic::Status;
 use super::{Choice, PAGE_SIZE, choices};
 use crate::console::command::muster;
 use crate::console::frame::Frame;
-use crate::console::text::{Time, cluster_url, sentence};
+use crate::console::text::{Time, Tone, cluster_url};
 use crate::console::visit::Visit;
-use crate::console::{Outcome, download};
+use crate::console::{Outcome, download, wording};
 
 const PATH: &str = "/console/events";
 
@@ -24,7 +24,7 @@ pub(super) struct EventList {
 }
 
 struct Row {
-    tone: &'static str,
+    tone: Tone,
     message: String,
     /// Who caused it, and why it was not notified.
     detail: String,
@@ -49,12 +49,13 @@ impl Row {
         let is_good =
             ["Recovered", "Reconnected", "Reachable", "Resolved", "Succeeded", "FirstHeartbeat"];
         let tone = match (kind, event.severity.as_str()) {
-            _ if is_good.iter().any(|end| kind.ends_with(end)) => "good",
-            ("IncidentAcknowledged", _) => "idle",
-            ("ClusterLost", _) | (_, "critical") => "bad",
-            ("ClusterMissing", _) | (_, "warning") => "warn",
-            ("ClusterLate", _) => "late",
-            _ => "idle",
+            ("IncidentResolved", _) if !event.current.is_empty() => Tone::Idle,
+            _ if is_good.iter().any(|end| kind.ends_with(end)) => Tone::Good,
+            ("IncidentAcknowledged", _) => Tone::Idle,
+            ("ClusterLost", _) | (_, "critical") => Tone::Bad,
+            ("ClusterMissing", _) | (_, "warning") => Tone::Warn,
+            ("ClusterLate", _) => Tone::Late,
+            _ => Tone::Idle,
         };
         let is_cluster =
             kind.starts_with("Cluster") && kind != "ClusterDeleted" && event.count == 0;
@@ -64,12 +65,14 @@ impl Row {
             id => Some(format!("/console/incidents/{id}")),
         };
         let details = [("By ", &event.principal), ("Not notified: ", &event.suppressed)];
-        let details =
-            details.iter().filter(|it| !it.1.is_empty()).map(|it| format!("{}{}", it.0, it.1));
+        let details = details
+            .iter()
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(label, value)| format!("{label}{value}"));
         let detail = details.collect::<Vec<_>>().join(" · ");
         Row {
             tone,
-            message: sentence(&event.message),
+            message: wording::message(&event.message, &event.subject),
             detail,
             url,
             time: visit.relative(event.time),
@@ -108,8 +111,9 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
 
 pub(in crate::console) async fn export(visit: &Visit) -> Outcome {
     let messages = visit.fleet().events(filter(visit)).await?.into_inner();
-    let parts =
-        messages.map(|message| message.map(|it| it.events.iter().map(event_csv_line).collect()));
+    let parts = messages.map(|message| {
+        message.map(|response| response.events.iter().map(event_csv_line).collect())
+    });
     download::csv("events.csv", csv::line(EVENT_CSV_COLUMNS), parts.boxed_local()).await
 }
 

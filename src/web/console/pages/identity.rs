@@ -12,7 +12,7 @@ use super::section::{Cell, Filter, Row, Section, Sections, column, optional, pag
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::Form;
-use crate::console::text::{Badge, count, sentence};
+use crate::console::text::{Badge, Tone, count, count_of, sentence};
 use crate::console::visit::{Visit, url};
 
 const PATH: &str = "/console/identity";
@@ -43,10 +43,11 @@ async fn issuer(visit: &Visit) -> Result<Section, Status> {
     }
     let mut identity = IdentityClient::new(visit.channel());
     let response = identity.get_identity_server_config(GetIdentityServerConfigRequest {}).await?;
-    let config = response.into_inner().config.filter(|it| !it.issuer.is_empty());
-    let row = config.map(|it| {
-        let lifetime = if it.id_token_expiry.is_empty() { "Default" } else { &it.id_token_expiry };
-        Row { cells: vec![Cell::text(lifetime)], name: it.issuer }
+    let config = response.into_inner().config.filter(|config| !config.issuer.is_empty());
+    let row = config.map(|config| {
+        let lifetime =
+            if config.id_token_expiry.is_empty() { "Default" } else { &config.id_token_expiry };
+        Row { cells: vec![Cell::text(lifetime)], name: config.issuer }
     });
     Ok(Section {
         title,
@@ -83,20 +84,23 @@ async fn connectors(visit: &Visit) -> Result<Section, Status> {
         first_step: "muster idp create-connector",
         ..Section::default()
     };
-    let connectors = listed.connectors.into_iter().map(|it| (it.id, (it.name, it.r#type)));
+    let connectors = listed
+        .connectors
+        .into_iter()
+        .map(|connector| (connector.id, (connector.name, connector.r#type)));
     Ok(section.paged(visit, "after-connector", connectors, |id, (name, kind)| {
-        let state = checked.states.iter().find(|it| it.id == id);
+        let state = checked.states.iter().find(|state| state.id == id);
         let badge = match state {
-            None => Badge::new("idle", "Not checked"),
-            Some(it) if it.error.is_empty() => Badge::new("good", "Working"),
-            Some(_) => Badge::new("bad", "Failing"),
+            None => Badge::new(Tone::Idle, "Not checked"),
+            Some(state) if state.error.is_empty() => Badge::new(Tone::Good, "Working"),
+            Some(_) => Badge::new(Tone::Bad, "Failing"),
         };
         vec![
-            Cell::State(badge, state.map(|it| sentence(&it.error)).unwrap_or_default()),
+            Cell::State(badge, state.map(|state| sentence(&state.error)).unwrap_or_default()),
             Cell::text(&name),
             Cell::text(&kind),
-            Cell::Time(visit.relative(state.and_then(|it| it.checked_at))),
-            Cell::Time(visit.relative(state.and_then(|it| it.certificate_expires_at))),
+            Cell::Time(visit.relative(state.and_then(|state| state.checked_at))),
+            Cell::Time(visit.relative(state.and_then(|state| state.certificate_expires_at))),
         ]
     }))
 }
@@ -115,7 +119,8 @@ async fn clients(visit: &Visit) -> Result<Section, Status> {
         first_step: "muster idp create-client",
         ..Section::default()
     };
-    let clients = listed.clients.into_iter().map(|it| (it.id, (it.name, it.redirect_uris)));
+    let clients =
+        listed.clients.into_iter().map(|client| (client.id, (client.name, client.redirect_uris)));
     Ok(section.paged(visit, "after-client", clients, |_, (name, uris)| {
         vec![Cell::text(&name), Cell::text(&uris.join(", "))]
     }))
@@ -132,16 +137,16 @@ async fn sessions(visit: &Visit) -> Result<Section, Status> {
         ProviderClient::new(visit.channel()).list_sessions(request).await?.into_inner();
     let has_more = listed.more || listed.sessions.len() > page_size();
     listed.sessions.truncate(page_size());
-    let rows = listed.sessions.iter().map(|it| Row {
-        name: it.user.clone(),
+    let rows = listed.sessions.iter().map(|session| Row {
+        name: session.user.clone(),
         cells: vec![
-            Cell::text(&it.connector),
-            Cell::text(&it.address),
-            Cell::Time(visit.relative(it.created_at)),
-            Cell::Time(visit.relative(it.expires_at)),
+            Cell::text(&session.connector),
+            Cell::text(&session.address),
+            Cell::Time(visit.relative(session.created_at)),
+            Cell::Time(visit.relative(session.expires_at)),
             Cell::Action(
                 "End sessions",
-                url("/console/identity/end-sessions", &[("user", &it.user)]),
+                url("/console/identity/end-sessions", &[("user", &session.user)]),
             ),
         ],
     });
@@ -160,9 +165,9 @@ async fn sessions(visit: &Visit) -> Result<Section, Status> {
         empty: "No session was found. One starts when a user signs in through a connector."
             .to_owned(),
         first_step: "",
-        summary: count(u64::try_from(listed.sessions.len()).unwrap_or_default(), "session"),
+        summary: count_of(&listed.sessions, "session"),
         first_url: (!after.is_empty()).then(|| page_url("")),
-        next_url: listed.sessions.last().filter(|_| has_more).map(|it| page_url(&it.id)),
+        next_url: listed.sessions.last().filter(|_| has_more).map(|session| page_url(&session.id)),
     })
 }
 
@@ -181,13 +186,18 @@ pub(in crate::console) async fn end_sessions(visit: &Visit) -> Outcome {
         .ok_or_else(|| Status::invalid_argument("the address names no user"))?;
     let command = muster("auth session revoke").flag("--user", email);
     Form::new(visit, &format!("End the sessions of {email}"), command, PATH)
-        .effect("The user is signed out of all browsers, this console and the command line. Their refresh tokens end, and their applications are told. The user can sign in again.")
+        .effect(
+            "The user is signed out of all browsers, this console and the command line. Their \
+             refresh tokens end, and their applications are told. The user can sign in again.",
+        )
         .effect("Tokens that clusters have issued stay valid. To end them too, lock the user.")
         .destructive()
         .run("End the sessions", async {
             let request = RevokeSessionsRequest { ids: Vec::new(), user: user.clone() };
             let ended = ProviderClient::new(visit.channel()).revoke_sessions(request).await;
-            ended.map(|it| format!("You have ended {}.", count(it.into_inner().number, "session")))
+            ended.map(|response| {
+                format!("You have ended {}.", count(response.into_inner().number, "session"))
+            })
         })
         .await
 }

@@ -3,17 +3,20 @@
 use askama::Template;
 use muster_proto::v1::{
     AcknowledgeIncidentsRequest, DescribeIncidentRequest, DescribeIncidentResponse, FleetIncident,
-    IncidentDelivery, ListIncidentsRequest,
+    IncidentDelivery, ListIncidentsRequest, ListIncidentsResponse,
 };
 use tonic::Status;
 
+use super::section::page_size;
 use super::{PAGE_SIZE, Tab};
-use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::{Field, Form};
 use crate::console::frame::Frame;
-use crate::console::text::{Badge, Time, cluster_url, count, number, or_dash, sentence};
+use crate::console::plan::Plan;
+use crate::console::problem::present;
+use crate::console::text::{Badge, Time, Tone, cluster_url, count_of, number, or_dash, sentence};
 use crate::console::visit::{Visit, own_page, url};
+use crate::console::{Outcome, wording};
 
 const PATH: &str = "/console/incidents";
 const ACKNOWLEDGE: &str = "/muster.v1.Incident/Acknowledge";
@@ -31,6 +34,8 @@ struct Row {
     badge: Badge,
     title: String,
     message: String,
+    /// What the title does not say.
+    detail: String,
     /// Who has acknowledged it, with their note; empty if no one has.
     acknowledged: String,
     opened: Time,
@@ -40,7 +45,9 @@ struct Row {
 impl IncidentList {
     pub(super) fn new(visit: &Visit, incidents: &[FleetIncident]) -> IncidentList {
         let may = visit.may(ACKNOWLEDGE);
-        IncidentList { rows: incidents.iter().map(|it| Row::new(visit, it, may)).collect() }
+        IncidentList {
+            rows: incidents.iter().map(|incident| Row::new(visit, incident, may)).collect(),
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -50,11 +57,8 @@ impl IncidentList {
 
 impl Row {
     fn new(visit: &Visit, incident: &FleetIncident, may_acknowledge: bool) -> Row {
-        let acknowledged = incident.acknowledgement.as_ref().map(|it| {
-            let by = if it.principal.is_empty() { "" } else { " by " };
-            let colon = if it.note.is_empty() { "" } else { ": " };
-            format!("Acknowledged{by}{}{colon}{}", it.principal, it.note)
-        });
+        let acknowledged = acknowledgement(incident);
+        let message = wording::message(&incident.message, &incident.subject);
         let is_waiting =
             incident.id != 0 && incident.resolved_at.is_none() && acknowledged.is_none();
         let id = incident.id.to_string();
@@ -63,15 +67,40 @@ impl Row {
             id: incident.id,
             badge: match incident.resolved_at {
                 None => Badge::of_severity(&incident.severity),
-                Some(_) => Badge::new("good", "Resolved"),
+                Some(_) => Badge::new(Tone::Idle, "Ended"),
             },
             title: title(incident),
-            message: sentence(&incident.message),
+            detail: detail(incident, &message),
+            message,
             acknowledged: acknowledged.unwrap_or_default(),
             opened: visit.relative(incident.opened_at),
             acknowledge_url: (may_acknowledge && is_waiting).then_some(form),
         }
     }
+}
+
+fn acknowledgement(incident: &FleetIncident) -> Option<String> {
+    incident.acknowledgement.as_ref().map(|given| {
+        let by = if given.principal.is_empty() { "" } else { " by " };
+        let colon = if given.note.is_empty() { "" } else { ": " };
+        format!("Acknowledged{by}{}{colon}{}", given.principal, given.note)
+    })
+}
+
+fn detail(incident: &FleetIncident, message: &str) -> String {
+    let repetition = format!("Cluster {} is {}: ", incident.subject, incident.problem);
+    let rest = message.strip_prefix(&repetition).unwrap_or(message).trim_end_matches('.');
+    let parts = [&incident.region, &incident.tier, rest].into_iter();
+    parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(" · ")
+}
+
+/// None if it is resolved.
+pub(super) fn next_step(incident: &FleetIncident) -> Option<&str> {
+    incident.next_step.split(" Details: ").next().filter(|_| incident.resolved_at.is_none())
+}
+
+pub(super) fn critical(list: &ListIncidentsResponse) -> u64 {
+    list.counts.iter().filter(|part| part.severity == "critical").map(|part| part.incidents).sum()
 }
 
 fn title(incident: &FleetIncident) -> String {
@@ -119,7 +148,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         is_current: (own_severity, own_all) == (severity, all),
     });
     let command = muster(if all.is_empty() { "incident list" } else { "incident list --all" });
-    let shown = count(u64::try_from(list.rows.len()).unwrap_or_default(), "incident");
+    let shown = count_of(&list.rows, "incident");
     let page_url = |token: &str| visit.url_with(PATH, &[("after", token)]);
     let title =
         if cluster.is_empty() { "Incidents".to_owned() } else { format!("Incidents of {cluster}") };
@@ -136,8 +165,8 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
             .then(|| url("/console/incidents/acknowledge", &parameters)),
         first_url: (!visit.get("after").is_empty()).then(|| page_url("")),
         next_url: Some(&response.next_page_token)
-            .filter(|it| !it.is_empty())
-            .map(|it| page_url(it)),
+            .filter(|token| !token.is_empty())
+            .map(|token| page_url(token)),
     }))
 }
 
@@ -146,8 +175,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
 struct Incident<'a> {
     frame: Frame<'a>,
     row: Row,
-    /// Empty if it is resolved.
-    next_step: String,
+    next_step: Option<String>,
     cluster_url: Option<String>,
     facts: Vec<(&'static str, String)>,
     timeline: Vec<(String, Time)>,
@@ -157,21 +185,19 @@ struct Incident<'a> {
 pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     let id = visit.request.match_info().query("id");
     let response = find(visit, id).await?;
-    let incident = response.incident.unwrap_or_default();
+    let incident = present(response.incident)?;
     let events = response.timeline.into_iter().filter_map(|entry| entry.event);
-    let next_step = incident.next_step.split(" Details: ").next().unwrap_or_default();
     let time = |time| or_dash(Time::exact(time).text());
     Ok(visit.show(&Incident {
         frame: visit.frame(&title(&incident), muster("incident describe").argument(id)),
         row: Row::new(visit, &incident, visit.may(ACKNOWLEDGE)),
-        next_step: if incident.resolved_at.is_none() { next_step } else { "" }.to_owned(),
+        next_step: next_step(&incident).map(str::to_owned),
         cluster_url: incident
             .alert
             .starts_with("MusterCluster")
             .then(|| cluster_url(&incident.subject)),
         facts: vec![
             ("Incident", incident.id.to_string()),
-            ("Alert", incident.alert.clone()),
             ("Severity", incident.severity.clone()),
             ("Opened", time(incident.opened_at)),
             ("Resolved", time(incident.resolved_at)),
@@ -181,7 +207,9 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
             ("Address", or_dash(&incident.address)),
         ],
         timeline: events
-            .map(|event| (sentence(&event.message), visit.relative(event.time)))
+            .map(|event| {
+                (wording::message(&event.message, &event.subject), visit.relative(event.time))
+            })
             .collect(),
         deliveries: response.deliveries,
     }))
@@ -198,21 +226,38 @@ fn parse_id(id: &str) -> Result<u64, Status> {
 pub(in crate::console) async fn acknowledge(visit: &Visit) -> Outcome {
     let ids = visit.all("id");
     let command = ids.iter().fold(muster("incident ack"), |command, id| command.argument(id));
-    let incidents = count(u64::try_from(ids.len()).unwrap_or_default(), "incident");
+    let incidents = count_of(&ids, "incident");
     let mut form =
         Form::new(visit, &format!("Acknowledge {incidents}"), command, own_page(visit.get("next")));
-    for id in ids.iter().take(DESCRIBED_MAX) {
-        form = form.effect(sentence(&find(visit, id).await?.incident.unwrap_or_default().message));
+    let mut earlier = Vec::new();
+    for (at, id) in ids.iter().take(page_size()).enumerate() {
+        let incident = present(find(visit, id).await?.incident)?;
+        if at < DESCRIBED_MAX {
+            form = form.effect(wording::message(&incident.message, &incident.subject));
+        }
+        earlier.extend(
+            acknowledgement(&incident)
+                .map(|text| format!("{} · {text}. A new note replaces that", title(&incident))),
+        );
     }
+    form = form.with_plan(Plan::of_lines(earlier));
     if ids.len() > DESCRIBED_MAX {
         form = form.effect(format!("And {} more.", ids.len() - DESCRIBED_MAX));
     }
-    form.effect("The receivers are told that you work on it, and get no reminders unless the severity increases.")
-        .field(Field::new("note", "Note", "").hint("For other operators; optional."))
-        .run("Acknowledge", async {
-            let ids = ids.iter().map(|id| parse_id(id)).collect::<Result<_, _>>()?;
-            let request = AcknowledgeIncidentsRequest { ids, note: visit.get("note").trim().to_owned() };
-            visit.incident().acknowledge(request).await.map(|_| format!("You have acknowledged {incidents}."))
-        })
-        .await
+    form.effect(
+        "The receivers are told that you work on it, and get no reminders unless the severity \
+         increases.",
+    )
+    .field(Field::new("note", "Note", "").hint("For other operators; optional."))
+    .run("Acknowledge", async {
+        let ids = ids.iter().map(|id| parse_id(id)).collect::<Result<_, _>>()?;
+        let request =
+            AcknowledgeIncidentsRequest { ids, note: visit.get("note").trim().to_owned() };
+        visit
+            .incident()
+            .acknowledge(request)
+            .await
+            .map(|_| format!("You have acknowledged {incidents}."))
+    })
+    .await
 }

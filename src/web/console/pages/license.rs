@@ -16,6 +16,7 @@ use super::verdict::Verdict;
 use crate::console::command::muster;
 use crate::console::form::{Field, Form};
 use crate::console::frame::Frame;
+use crate::console::problem::present;
 use crate::console::text::{Time, number, or_dash};
 use crate::console::visit::Visit;
 use crate::console::{Outcome, problem};
@@ -31,7 +32,7 @@ struct License<'a> {
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let request = ReportRequest { page_size: 1, ..ReportRequest::default() };
-    let license = visit.fleet().report(request).await?.into_inner().license.unwrap_or_default();
+    let license = present(visit.fleet().report(request).await?.into_inner().license)?;
     Ok(visit.show(&License {
         frame: visit.frame("License", muster("license get-state")),
         verdict: Verdict::of_license(visit, &license),
@@ -51,7 +52,8 @@ pub(in crate::console) async fn activate(visit: &Visit) -> Outcome {
     let (command, effect) = if is_first {
         (
             "license activate",
-            "Muster stores the license and registers itself as the cluster localhost, so that the license applies to it.",
+            "Muster stores the license and registers itself as the cluster localhost, so that the \
+             license applies to it.",
         )
     } else {
         (

@@ -9,12 +9,13 @@ use muster_proto::v1::{
 use prost_types::Timestamp;
 use tonic::Status;
 
+use super::Link;
 use super::cluster_actions::{change, of_cluster};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::{Field, Form};
 use crate::console::frame::Frame;
-use crate::console::text::{Badge, Time, cluster_url, count, number, or_dash};
+use crate::console::text::{Badge, Time, Tone, cluster_url, count, number, or_dash, span};
 use crate::console::visit::{Visit, url};
 
 const PATH: &str = "/console/maintenance";
@@ -52,26 +53,41 @@ struct Row {
     reason: String,
     start: Time,
     end: Time,
-    /// The text and the URL of each button.
-    actions: Vec<(&'static str, String)>,
+    duration: String,
+    actions: Vec<Link>,
 }
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let mut fleet = visit.fleet().summary(SummaryRequest {}).await?.into_inner();
-    fleet.maintenance.sort_by_key(|it| it.waiting);
-    let windows = fleet.maintenance.iter().map(|it| Row::new(visit, it, window_actions(visit, it)));
+    fleet
+        .maintenance
+        .sort_by_key(|window| window.waiting.then(|| window.start.map(|start| start.seconds)));
+    let running = fleet.maintenance.partition_point(|window| !window.waiting);
+    let windows = fleet
+        .maintenance
+        .iter()
+        .map(|window| Row::new(visit, window, window_actions(visit, window)));
     let may_change = visit.may("/muster.v1.Fleet/SetAttributes");
-    let single = fleet.cluster_maintenance.iter().map(|it| {
-        let id = it.clusters.first().filter(|_| may_change);
-        let end = id.map(|id| ("End", url("/console/maintenance/end", &[("cluster", id)])));
-        Row::new(visit, it, end.into_iter().collect())
+    let single = fleet.cluster_maintenance.iter().map(|window| {
+        let id = window.clusters.first().filter(|_| may_change);
+        let end = id.map(|id| Link {
+            text: "End",
+            url: url("/console/maintenance/end", &[("cluster", id)]),
+        });
+        Row::new(visit, window, end.into_iter().collect())
     });
     let is_cut = fleet.maintenance.len() + fleet.cluster_maintenance.len() >= ROWS_MAX;
     let cut =
         if is_cut { format!(". The first {ROWS_MAX} entries are shown.") } else { String::new() };
     Ok(visit.show(&Maintenance {
         frame: visit.frame("Maintenance", muster("fleet maintenance list")),
-        rows: windows.chain(single).take(ROWS_MAX).collect(),
+        rows: windows
+            .clone()
+            .take(running)
+            .chain(single)
+            .chain(windows.skip(running))
+            .take(ROWS_MAX)
+            .collect(),
         summary: format!(
             "{} of {} in maintenance{cut}",
             number(fleet.in_maintenance),
@@ -80,29 +96,29 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     }))
 }
 
-fn window_actions(visit: &Visit, window: &MaintenanceWindow) -> Vec<(&'static str, String)> {
-    let recurs = !window.schedule.is_empty();
-    let actions = [
-        ("End", "", !window.waiting),
-        ("Cancel", "", window.waiting && !recurs),
-        ("Delete", "1", recurs),
-    ];
-    let may = visit.may("/muster.v1.Fleet/EndMaintenance");
-    let link = |delete: &str| {
-        url("/console/maintenance/end", &[("name", &window.name), ("delete", delete)])
+fn window_actions(visit: &Visit, window: &MaintenanceWindow) -> Vec<Link> {
+    let link = |text, delete: &str| Link {
+        text,
+        url: url("/console/maintenance/end", &[("name", &window.name), ("delete", delete)]),
     };
-    actions.into_iter().filter(|it| may && it.2).map(|it| (it.0, link(it.1))).collect()
+    match (window.waiting, window.schedule.is_empty()) {
+        _ if !visit.may("/muster.v1.Fleet/EndMaintenance") => Vec::new(),
+        (false, true) => vec![link("End", "")],
+        (false, false) => vec![link("End", ""), link("Delete", "1")],
+        (true, true) => vec![link("Cancel", "")],
+        (true, false) => vec![link("Delete", "1")],
+    }
 }
 
 impl Row {
-    fn new(visit: &Visit, window: &MaintenanceWindow, actions: Vec<(&'static str, String)>) -> Row {
+    fn new(visit: &Visit, window: &MaintenanceWindow, actions: Vec<Link>) -> Row {
         let zone = if window.time_zone.is_empty() { "UTC" } else { &window.time_zone };
         Row {
             name: if window.name.is_empty() { "Unnamed" } else { &window.name }.to_owned(),
             state: if window.waiting {
-                Badge::new("idle", "Planned")
+                Badge::new(Tone::Idle, "Planned")
             } else {
-                Badge::new("info", "Running")
+                Badge::new(Tone::Info, "Running")
             },
             clusters: match window.clusters.split_at_checked(IDS_MAX) {
                 Some((first, rest)) if !rest.is_empty() => {
@@ -118,8 +134,14 @@ impl Row {
                 format!("{} {zone}", window.schedule)
             },
             reason: or_dash(&window.reason),
-            start: visit.relative(window.start),
-            end: visit.relative(window.end),
+            start: Time::minute(window.start),
+            end: Time::minute(window.end),
+            duration: match window.start.zip(window.end) {
+                Some((start, end)) if window.waiting => {
+                    format!("for {}", span(end.seconds.abs_diff(start.seconds)))
+                }
+                _ => format!("ends {}", visit.relative(window.end).text()),
+            },
             actions,
         }
     }

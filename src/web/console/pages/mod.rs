@@ -19,6 +19,8 @@ pub(super) mod replicas;
 mod section;
 mod verdict;
 
+use super::text::Tone;
+
 /// Rows of a table on one page.
 const PAGE_SIZE: u32 = 50;
 
@@ -42,4 +44,15 @@ fn choices(values: impl Iterator<Item = String>, chosen: &str) -> Vec<Choice> {
     let values: std::collections::BTreeSet<String> = values.chain([chosen.to_owned()]).collect();
     let values = values.into_iter().filter(|value| !value.is_empty());
     values.map(|value| Choice { is_chosen: value == chosen, value }).collect()
+}
+
+/// A button in a row or below a form.
+struct Link {
+    text: &'static str,
+    url: String,
+}
+
+struct Banner {
+    tone: Tone,
+    text: String,
 }

@@ -8,11 +8,12 @@ use muster_proto::v1::{
 };
 use tonic::Status;
 
+use super::Link;
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::Form;
 use crate::console::frame::Frame;
-use crate::console::text::{Badge, Time, count, number, sentence};
+use crate::console::text::{Badge, Time, Tone, count, count_of, number, sentence};
 use crate::console::visit::{Visit, url};
 
 const PATH: &str = "/console/notifications";
@@ -34,15 +35,14 @@ struct Row {
     scope: String,
     waiting: String,
     last_attempt: Time,
-    /// The text and the URL of each button.
-    actions: Vec<(&'static str, String)>,
+    actions: Vec<Link>,
 }
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let response = NotificationClient::new(visit.channel()).list(ListReceiversRequest {}).await?;
     let receivers = response.into_inner().receivers;
-    let total = count(u64::try_from(receivers.len()).unwrap_or_default(), "receiver");
-    let mut rows: Vec<Row> = receivers.iter().map(|it| Row::new(visit, it)).collect();
+    let total = count_of(&receivers, "receiver");
+    let mut rows: Vec<Row> = receivers.iter().map(|status| Row::new(visit, status)).collect();
     rows.sort_by_key(|row| row.error.is_empty());
     rows.truncate(ROWS_MAX);
     Ok(visit.show(&Notifications {
@@ -59,34 +59,33 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
 impl Row {
     fn new(visit: &Visit, status: &ReceiverStatus) -> Row {
         let receiver = status.receiver.clone().unwrap_or_default();
-        let errors = status.attempts.iter().map(|it| &it.error);
-        let error =
-            errors.chain(status.failed.iter().map(|it| &it.error)).find(|it| !it.is_empty());
+        let errors = status.attempts.iter().map(|attempt| &attempt.error);
+        let error = errors
+            .chain(status.failed.iter().map(|failed| &failed.error))
+            .find(|error| !error.is_empty());
         let (state, error) = match error {
             _ if status.disabled => {
-                (Badge::new("bad", "Disabled"), "It responded with status 410.")
+                (Badge::new(Tone::Bad, "Disabled"), "It responded with status 410.")
             }
-            _ if status.credentials.iter().any(|it| it == "unreadable") => {
-                (Badge::new("bad", "Failing"), "This replica cannot decrypt its credentials.")
+            _ if status.credentials.iter().any(|name| name == "unreadable") => {
+                (Badge::new(Tone::Bad, "Failing"), "This replica cannot decrypt its credentials.")
             }
-            Some(error) => (Badge::new("bad", "Failing"), error.as_str()),
-            None if status.attempts.is_empty() => (Badge::new("idle", "Nothing sent"), ""),
-            None => (Badge::new("good", "Working"), ""),
+            Some(error) => (Badge::new(Tone::Bad, "Failing"), error.as_str()),
+            None if status.attempts.is_empty() => (Badge::new(Tone::Idle, "Nothing sent"), ""),
+            None => (Badge::new(Tone::Good, "Working"), ""),
         };
-        let actions = [
-            ("Test", "test", "/muster.v1.Notification/Test", true),
-            (
-                "Retry",
-                "retry",
-                "/muster.v1.Notification/Retry",
-                status.disabled || !status.failed.is_empty(),
-            ),
-            ("Remove", "remove", "/muster.v1.Notification/Remove", true),
-        ];
-        let actions = actions.into_iter().filter(|it| it.3 && visit.may(it.2));
-        let actions =
-            actions.map(|it| (it.0, url(&format!("{PATH}/{}", it.1), &[("name", &receiver.name)])));
-        let last = status.attempts.iter().filter_map(|it| it.time).max_by_key(|it| it.seconds);
+        let link = |text: &'static str| {
+            let url = url(&format!("{PATH}/{}", text.to_lowercase()), &[("name", &receiver.name)]);
+            visit.may(&format!("/muster.v1.Notification/{text}")).then_some(Link { text, url })
+        };
+        let actions = [link("Test"), link("Retry").filter(|_| !error.is_empty()), link("Remove")]
+            .into_iter()
+            .flatten();
+        let last = status
+            .attempts
+            .iter()
+            .filter_map(|attempt| attempt.time)
+            .max_by_key(|time| time.seconds);
         Row {
             name: receiver.name.clone(),
             kind: kind_name(receiver.kind()),
@@ -135,13 +134,20 @@ fn scope(receiver: &NotificationReceiver) -> String {
 pub(in crate::console) async fn test(visit: &Visit) -> Outcome {
     let name = visit.get("name");
     Form::new(visit, &format!("Test {name}"), muster("notification test").argument(name), PATH)
-        .effect("This replica sends a sample to the receiver now. The people behind it may be notified.")
+        .effect(
+            "This replica sends a sample to the receiver now. The people behind it may be \
+             notified.",
+        )
         .run("Send a sample", async {
             let request = TestReceiverRequest { name: name.to_owned() };
-            let response = NotificationClient::new(visit.channel()).test(request).await?.into_inner();
-            match response.attempts.iter().find(|it| !it.error.is_empty()) {
+            let response =
+                NotificationClient::new(visit.channel()).test(request).await?.into_inner();
+            match response.attempts.iter().find(|attempt| !attempt.error.is_empty()) {
                 None => Ok(format!("{name} has accepted the sample.")),
-                Some(it) => Err(Status::failed_precondition(format!("the test of {} failed: {}", it.url, it.error))),
+                Some(attempt) => Err(Status::failed_precondition(format!(
+                    "the test of {} failed: {}",
+                    attempt.url, attempt.error
+                ))),
             }
         })
         .await
@@ -150,11 +156,18 @@ pub(in crate::console) async fn test(visit: &Visit) -> Outcome {
 pub(in crate::console) async fn retry(visit: &Visit) -> Outcome {
     let name = visit.get("name");
     Form::new(visit, &format!("Retry {name}"), muster("notification retry").argument(name), PATH)
-        .effect("All failed notifications are sent again, and the receiver is enabled if it was disabled.")
+        .effect(
+            "All failed notifications are sent again, and the receiver is enabled if it was \
+             disabled.",
+        )
         .run("Retry", async {
             let request = RetryDeliveriesRequest { name: name.to_owned() };
-            let response = NotificationClient::new(visit.channel()).retry(request).await?.into_inner();
-            Ok(format!("Muster sends {} to {name} again.", count(response.deliveries, "notification")))
+            let response =
+                NotificationClient::new(visit.channel()).retry(request).await?.into_inner();
+            Ok(format!(
+                "Muster sends {} to {name} again.",
+                count(response.deliveries, "notification")
+            ))
         })
         .await
 }
@@ -162,14 +175,21 @@ pub(in crate::console) async fn retry(visit: &Visit) -> Outcome {
 pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
     let name = visit.get("name");
     Form::new(visit, &format!("Remove {name}"), muster("notification remove").argument(name), PATH)
-        .effect("The receiver gets no further notifications, not even the end of open incidents. Its settings and credentials are deleted.")
+        .effect(
+            "The receiver gets no further notifications, not even the end of open incidents. Its \
+             settings and credentials are deleted.",
+        )
         .confirm_name(name)
         .run("Remove the receiver", async {
             let request = RemoveReceiverRequest { name: name.to_owned() };
-            let response = NotificationClient::new(visit.channel()).remove(request).await?.into_inner();
+            let response =
+                NotificationClient::new(visit.channel()).remove(request).await?.into_inner();
             Ok(match response.open_incidents {
                 0 => format!("{name} is removed."),
-                open => format!("{name} is removed. It will not get the end of {}.", count(open, "open incident")),
+                open => format!(
+                    "{name} is removed. It will not get the end of {}.",
+                    count(open, "open incident")
+                ),
             })
         })
         .await

@@ -9,7 +9,7 @@ use tonic::{Response, Status};
 
 use super::events::{self, EventList};
 use super::fleet_map::{FleetMap, SQUARES_MAX};
-use super::incidents::IncidentList;
+use super::incidents::{IncidentList, critical};
 use super::verdict::Verdict;
 use crate::console::Outcome;
 use crate::console::command::muster;
@@ -25,6 +25,8 @@ const WINDOWS: usize = 5;
 #[template(path = "console/overview.html")]
 struct Overview<'a> {
     frame: Frame<'a>,
+    /// Incidents are open, and there is no receiver.
+    is_unheard: bool,
     verdicts: Vec<Verdict>,
     incidents: IncidentList,
     open_incidents: String,
@@ -53,18 +55,26 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let health = group.and_then(|group| group.into_inner().health);
     // There is no report while the group is upgraded.
     let license = report.ok().map(Response::into_inner).and_then(|report| report.license);
-    let verdicts = [Verdict::of_group(visit, health.as_ref()), Verdict::of_fleet(&summary.counts)];
+    let verdicts = [Verdict::of_group(visit, health.as_ref()), Verdict::of_fleet(&summary)];
     let license = license.map(|license| Verdict::of_license(visit, &license));
-    let running =
-        summary.maintenance.iter().chain(&summary.cluster_maintenance).filter(|it| !it.waiting);
-    let windows = running.take(WINDOWS).map(|it| {
-        let name = if it.name.is_empty() { it.clusters.join(", ") } else { it.name.clone() };
-        (name, visit.relative(it.end))
+    let running = summary
+        .maintenance
+        .iter()
+        .chain(&summary.cluster_maintenance)
+        .filter(|window| !window.waiting);
+    let windows = running.take(WINDOWS).map(|window| {
+        let name =
+            if window.name.is_empty() { window.clusters.join(", ") } else { window.name.clone() };
+        (name, visit.relative(window.end))
     });
     Ok(visit.show(&Overview {
-        frame: visit.frame("Overview", muster("status")),
+        frame: Frame {
+            critical: critical(&incidents),
+            ..visit.frame("Overview", muster("status"))
+        },
+        is_unheard: summary.receivers == 0 && !incidents.incidents.is_empty(),
         verdicts: verdicts.into_iter().chain(license).collect(),
-        open_incidents: number(incidents.counts.iter().map(|it| it.incidents).sum()),
+        open_incidents: number(incidents.counts.iter().map(|part| part.incidents).sum()),
         incidents: IncidentList::new(visit, &incidents.incidents),
         map: (summary.total > 0).then(|| FleetMap::new(visit, &summary.counts, &clusters)),
         events: EventList::new(visit, &events?),
@@ -82,6 +92,11 @@ async fn all_clusters(
         return Ok(Vec::new());
     }
     let order = ListOrder::Severity.into();
-    let request = ListRequest { page_size: SQUARES_MAX, order, ..ListRequest::default() };
+    let request = ListRequest {
+        page_size: SQUARES_MAX,
+        order,
+        critical_first: true,
+        ..ListRequest::default()
+    };
     Ok(visit.fleet().list(request).await?.into_inner().clusters)
 }

@@ -8,24 +8,25 @@ use muster_proto::v1::{
 };
 use tonic::Status;
 
+use super::Link;
 use super::verdict::Verdict;
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::Form;
 use crate::console::frame::Frame;
-use crate::console::text::{Badge, count, number, or_dash, sentence, span};
+use crate::console::problem::present;
+use crate::console::text::{Badge, Tone, count, number, or_dash, sentence, span};
 use crate::console::visit::{Visit, url};
 
 const PATH: &str = "/console/replicas";
-const DAY_SECONDS: u64 = 24 * 60 * 60;
 
 #[derive(Template)]
 #[template(path = "console/replicas.html")]
 struct Replicas<'a> {
     frame: Frame<'a>,
     verdict: Verdict,
-    /// Each with its tone.
-    remarks: Vec<(&'static str, String)>,
+    remarks: Vec<String>,
+    has_unreachable: bool,
     rows: Vec<Row>,
     failures: Vec<Failure>,
     has_domains: bool,
@@ -42,8 +43,7 @@ struct Row {
     reason: String,
     lag: String,
     version: String,
-    /// The text and the URL of each button.
-    actions: Vec<(&'static str, String)>,
+    actions: Vec<Link>,
 }
 
 /// Something that may fail, and whether the quorum survives it.
@@ -55,13 +55,19 @@ struct Failure {
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let group = fetch(visit).await?;
-    let health = group.health.clone().unwrap_or_default();
-    let leader = group.replicas.iter().find(|it| Some(&it.id) == health.leader.as_ref());
-    let leader = leader.and_then(|it| it.status.as_ref());
-    let problems = health.problems.iter().map(|it| ("warn", sentence(it)));
-    let notices = health.notices.iter().map(|it| ("info", sentence(it)));
-    let change =
-        (!group.change.is_empty()).then(|| ("info", format!("In progress: {}.", group.change)));
+    let health = present(group.health.clone())?;
+    let leader = group.replicas.iter().find(|report| Some(&report.id) == health.leader.as_ref());
+    let leader = leader.and_then(|report| report.status.as_ref());
+    let mut rows: Vec<_> =
+        group.replicas.iter().map(|report| Row::new(visit, &health, leader, report)).collect();
+    rows.sort_by_key(|row| (row.state.tone != Tone::Bad, row.state.tone == Tone::Good));
+    // The rows and the verdict show the others.
+    let is_in_row = |text: &str| {
+        rows.iter()
+            .any(|row| !row.reason.is_empty() && text.split([' ', ':']).next() == Some(&row.name))
+    };
+    let problems = health.problems.iter().filter(|text| visit.has_quorum && !is_in_row(text));
+    let change = (!group.change.is_empty()).then(|| format!("In progress: {}", group.change));
     let expiries = group.replicas.iter().filter_map(|report| {
         let texts: Vec<String> = report.status.as_ref()?.expiries.iter().map(expiry_text).collect();
         (!texts.is_empty()).then(|| (report.name.clone(), texts.join(" ")))
@@ -70,8 +76,9 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     Ok(visit.show(&Replicas {
         frame: visit.frame("Replicas", muster("replica list")),
         verdict: Verdict::of_group(visit, group.health.as_ref()),
-        remarks: problems.chain(notices).chain(change).collect(),
-        rows: group.replicas.iter().map(|it| Row::new(visit, &health, leader, it)).collect(),
+        remarks: problems.chain(&health.notices).cloned().chain(change).collect(),
+        has_unreachable: group.replicas.iter().any(|report| report.status.is_none()),
+        rows,
         failures: std::iter::once(Failure::of_voter(&health)).chain(domains).collect(),
         has_domains: !health.failure_domains.is_empty(),
         expiries: expiries.collect(),
@@ -86,24 +93,29 @@ impl Row {
         report: &Report,
     ) -> Row {
         let status = report.status.as_ref();
-        let member = leader.and_then(|leader| leader.members.iter().find(|it| it.id == report.id));
-        let lag = leader.zip(member.and_then(|it| it.matched_index));
+        let member =
+            leader.and_then(|leader| leader.members.iter().find(|member| member.id == report.id));
+        let lag = leader.zip(member.and_then(|member| member.matched_index));
         let lag = lag.map(|(leader, matched)| number(leader.last_index.saturating_sub(matched)));
         let is_learner = !report.voter && !report.observer_only;
-        let waits = member.map(|it| &it.waits).filter(|_| is_learner);
-        let reason = status.map_or(Some(&report.silence), |it| it.problems.first().or(waits));
-        let is_follower = report.voter && status.is_some_and(|it| it.role() == Role::Follower);
+        let waits = member.map(|member| &member.waits).filter(|_| is_learner);
+        let reason =
+            status.map_or(Some(&report.silence), |status| status.problems.first().or(waits));
+        let is_follower =
+            report.voter && status.is_some_and(|status| status.role() == Role::Follower);
         let is_removable = !report.voter || health.voters > 1;
+        let link = |text, action: &str, rpc: &str| {
+            let url = url(&format!("{PATH}/{action}"), &[("id", &report.id)]);
+            (visit.has_quorum && visit.may(rpc)).then_some(Link { text, url })
+        };
         let actions = [
-            ("Make leader", "transfer", "/muster.v1.Replica/TransferLeader", is_follower),
-            ("Promote", "promote", "/muster.v1.Membership/Promote", is_learner),
-            ("Remove", "remove", "/muster.v1.Membership/Remove", is_removable),
+            link("Make leader", "transfer", "/muster.v1.Replica/TransferLeader")
+                .filter(|_| is_follower),
+            link("Promote", "promote", "/muster.v1.Membership/Promote").filter(|_| is_learner),
+            link("Remove", "remove", "/muster.v1.Membership/Remove").filter(|_| is_removable),
         ];
-        let actions = actions.into_iter().filter(|it| it.3 && visit.has_quorum && visit.may(it.2));
-        let actions =
-            actions.map(|it| (it.0, url(&format!("{PATH}/{}", it.1), &[("id", &report.id)])));
         let place = [report.region.as_str(), report.zone.as_str()];
-        let place: Vec<&str> = place.into_iter().filter(|it| !it.is_empty()).collect();
+        let place: Vec<&str> = place.into_iter().filter(|part| !part.is_empty()).collect();
         Row {
             name: report.name.clone(),
             address: report.peer_address.clone(),
@@ -117,16 +129,16 @@ impl Row {
             },
             place: or_dash(&place.join(" / ")),
             state: match status {
-                None => Badge::new("bad", "Unreachable"),
-                Some(it) if it.draining => Badge::new("idle", "Stopping"),
-                Some(it) if it.unready => Badge::new("warn", "Not ready"),
-                Some(it) if !it.problems.is_empty() => Badge::new("warn", "Degraded"),
-                Some(_) => Badge::new("good", "Healthy"),
+                None => Badge::new(Tone::Bad, "Unreachable"),
+                Some(status) if status.draining => Badge::new(Tone::Idle, "Stopping"),
+                Some(status) if status.unready => Badge::new(Tone::Warn, "Not ready"),
+                Some(status) if !status.problems.is_empty() => Badge::new(Tone::Warn, "Degraded"),
+                Some(_) => Badge::new(Tone::Good, "Healthy"),
             },
-            reason: reason.map(|it| sentence(it)).unwrap_or_default(),
+            reason: reason.map(|text| sentence(text)).unwrap_or_default(),
             lag: or_dash(&lag.unwrap_or_default()),
-            version: or_dash(status.map_or("", |it| it.version.as_str())),
-            actions: actions.collect(),
+            version: or_dash(status.map_or("", |status| status.version.as_str())),
+            actions: actions.into_iter().flatten().collect(),
         }
     }
 }
@@ -160,14 +172,13 @@ impl Failure {
 }
 
 fn outcome(survives: bool) -> Badge {
-    if survives { Badge::new("good", "Survives") } else { Badge::new("warn", "No quorum") }
+    if survives { Badge::new(Tone::Good, "Survives") } else { Badge::new(Tone::Warn, "No quorum") }
 }
 
 fn expiry_text(expiry: &Expiry) -> String {
     let end = match u64::try_from(expiry.seconds_left).unwrap_or_default() {
         0 => "has expired".to_owned(),
-        left @ 1..DAY_SECONDS => format!("expires in {}", span(left)),
-        left => format!("expires in {}", count(left / DAY_SECONDS, "day")),
+        left => format!("expires in {}", span(left)),
     };
     sentence(&format!("{} {end}", expiry.what))
 }
@@ -176,7 +187,10 @@ pub(in crate::console) async fn transfer(visit: &Visit) -> Outcome {
     let (Report { id, name, .. }, _) = find(visit).await?;
     let command = muster("replica transfer-leader").flag("--to", &id);
     Form::new(visit, &format!("Make {name} the leader"), command, PATH)
-        .effect("Changes wait for a moment during the transfer. If the group prefers other regions, leadership moves back later.")
+        .effect(
+            "Changes wait for a moment during the transfer. If the group prefers other regions, \
+             leadership moves back later.",
+        )
         .run("Transfer leadership", async {
             let request = TransferLeaderRequest { to: id.clone() };
             visit.replica().transfer_leader(request).await.map(|_| format!("{name} is the leader."))
@@ -204,7 +218,10 @@ pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
         "It does not vote, so the quorum stays the same.".to_owned()
     };
     Form::new(visit, &format!("Remove {name}"), muster("replica remove").argument(&id), PATH)
-        .effect(format!("{name} leaves the group permanently. It can only join again with an empty data directory."))
+        .effect(format!(
+            "{name} leaves the group permanently. It can only join again with an empty data \
+             directory."
+        ))
         .effect(quorum)
         .effect("If it serves this page, open the console of another replica afterwards.")
         .confirm_name(&name)
@@ -235,8 +252,8 @@ async fn fetch(visit: &Visit) -> Result<GroupStatus, Status> {
 /// The replica with the ID in the query. A name exists twice while a replica replaces itself.
 async fn find(visit: &Visit) -> Result<(Report, GroupHealth), Status> {
     let group = fetch(visit).await?;
-    let report = group.replicas.into_iter().find(|it| it.id == visit.get("id"));
+    let report = group.replicas.into_iter().find(|report| report.id == visit.get("id"));
     let report =
         report.ok_or_else(|| Status::not_found("the group has no replica with this ID"))?;
-    Ok((report, group.health.unwrap_or_default()))
+    Ok((report, present(group.health)?))
 }

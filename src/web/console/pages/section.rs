@@ -4,7 +4,7 @@ use askama::Template;
 
 use super::PAGE_SIZE;
 use crate::console::frame::Frame;
-use crate::console::text::{Badge, Time, count, or_dash};
+use crate::console::text::{Badge, Time, count_of, or_dash};
 use crate::console::visit::Visit;
 
 #[derive(Template)]
@@ -111,17 +111,16 @@ impl Section {
         cells: impl Fn(&str, T) -> Vec<Cell>,
     ) -> Section {
         let (text, last) = (visit.get("text").trim().to_lowercase(), visit.get(after));
-        let items = items.into_iter().filter(|it| it.0.to_lowercase().contains(&text));
+        let items = items.into_iter().filter(|(name, _)| name.to_lowercase().contains(&text));
         let mut items: Vec<(String, T)> = items.collect();
-        items.sort_by(|a, b| a.0.cmp(&b.0));
-        let total = u64::try_from(items.len()).unwrap_or_default();
-        let mut rest = items.into_iter().skip_while(|it| it.0.as_str() <= last);
+        items.sort_by(|(one, _), (other, _)| one.cmp(other));
+        self.summary = count_of(&items, "result");
+        let mut rest = items.into_iter().skip_while(|(name, _)| name.as_str() <= last);
         let shown = rest.by_ref().take(page_size());
         self.rows = shown.map(|(name, item)| Row { cells: cells(&name, item), name }).collect();
         let page_url = |name: &str| visit.url_with(visit.request.path(), &[(after, name)]);
         self.next_url = rest.next().and(self.rows.last()).map(|row| page_url(&row.name));
         self.first_url = (!last.is_empty()).then(|| page_url(""));
-        self.summary = count(total, "result");
         if !text.is_empty() || !last.is_empty() {
             "Nothing matches.".clone_into(&mut self.empty);
             self.first_step = "";

@@ -1,10 +1,13 @@
 //! The answers to "is all well?", each in a few words.
 
 use askama::Template;
-use muster_proto::v1::{ClusterCount, ClusterState, GroupHealth, HealthLevel, LicenseUse};
+use muster_proto::v1::{
+    ClusterCount, ClusterState, GroupHealth, HealthLevel, LicenseUse, SummaryResponse,
+};
+use muster_state::monitoring::evaluation::PRODUCTION;
 use muster_views::fleet::STATES;
 
-use crate::console::text::{Badge, Time, count, number, sentence, span};
+use crate::console::text::{Badge, Time, Tone, count, number, sentence, span};
 use crate::console::visit::Visit;
 
 /// The license is a warning from this time before its end.
@@ -16,7 +19,7 @@ const DAY_SECONDS: i64 = 24 * 60 * 60;
 pub(super) struct Verdict {
     pub(super) subject: &'static str,
     pub(super) url: &'static str,
-    pub(super) tone: &'static str,
+    pub(super) tone: Tone,
     pub(super) headline: String,
     pub(super) detail: String,
 }
@@ -26,21 +29,24 @@ impl Verdict {
     pub(super) fn of_group(visit: &Visit, health: Option<&GroupHealth>) -> Verdict {
         let level = health.map(GroupHealth::level);
         let (tone, headline) = match level {
-            Some(HealthLevel::Down) => ("bad", "Muster has no quorum"),
-            _ if !visit.has_quorum => ("bad", "This replica has no quorum"),
-            Some(HealthLevel::Healthy) => ("good", "Muster is healthy"),
-            Some(HealthLevel::Degraded) => ("warn", "Muster is degraded"),
-            Some(HealthLevel::Unspecified) | None => ("good", "Muster is available"),
+            Some(HealthLevel::Down) => (Tone::Bad, "Muster has no quorum"),
+            _ if !visit.has_quorum => (Tone::Bad, "This replica has no quorum"),
+            Some(HealthLevel::Healthy) => (Tone::Good, "Muster is healthy"),
+            Some(HealthLevel::Degraded) => (Tone::Warn, "Muster is degraded"),
+            Some(HealthLevel::Unspecified) | None => (Tone::Good, "Muster is available"),
         };
-        let detail = health.map(|it| {
-            let tolerance = match it.tolerated_failures {
-                None => format!("{} are needed", it.quorum),
+        let detail = health.map(|health| {
+            let tolerance = match health.tolerated_failures {
+                None => format!("{} are needed", health.quorum),
                 Some(0) => "none may fail".to_owned(),
                 Some(number) => format!("{number} may fail"),
             };
-            let problem = it.problems.first().filter(|_| it.available == it.voters);
-            let problem = problem.map(|it| sentence(it)).unwrap_or_default();
-            format!("{} of {} voters available; {tolerance}. {problem}", it.available, it.voters)
+            let problem = health.problems.first().filter(|_| health.available == health.voters);
+            let problem = problem.map(|problem| format!("Problem: {problem}.")).unwrap_or_default();
+            format!(
+                "{} of {} voters available; {tolerance}. {problem}",
+                health.available, health.voters
+            )
         });
         let detail =
             detail.unwrap_or_else(|| "The role fleetViewer shows its replicas.".to_owned());
@@ -53,53 +59,69 @@ impl Verdict {
         }
     }
 
-    pub(super) fn of_fleet(counts: &[ClusterCount]) -> Verdict {
-        let of = |state| counts.iter().filter(|it| it.state() == state).map(|it| it.clusters).sum();
-        let found: Vec<(ClusterState, u64)> = STATES.into_iter().map(|it| (it, of(it))).collect();
-        let (total, healthy): (u64, u64) =
-            (found.iter().map(|it| it.1).sum(), of(ClusterState::Healthy));
-        let others = found.iter().filter(|it| it.0 != ClusterState::Healthy && it.1 > 0);
-        let others: Vec<(Badge, u64)> = others.map(|it| (Badge::of_state(it.0), it.1)).collect();
-        let parts =
-            others.iter().map(|it| format!("{} {}", number(it.1), it.0.text.to_lowercase()));
-        let (tone, headline, detail) = match others.first() {
-            _ if total == 0 => {
-                ("idle", "No clusters yet".to_owned(), "None is registered.".to_owned())
+    /// Leads with the worst problem that somebody has to look at.
+    pub(super) fn of_fleet(summary: &SummaryResponse) -> Verdict {
+        let watched = |state, tier: Option<&str>| {
+            let sum = |counts: &[ClusterCount]| -> u64 {
+                let matching = counts.iter().filter(|part| {
+                    part.state() == state && tier.is_none_or(|tier| part.tier == tier)
+                });
+                matching.map(|part| part.clusters).sum()
+            };
+            sum(&summary.counts).saturating_sub(sum(&summary.silenced))
+        };
+        let text = |state| {
+            format!(
+                "{} {}",
+                number(watched(state, None)),
+                Badge::of_state(state).text.to_lowercase()
+            )
+        };
+        let mut states = STATES.into_iter().filter(|state| watched(*state, None) > 0);
+        let (tone, headline) = match states.next() {
+            None if summary.total == 0 => (Tone::Idle, "No clusters yet".to_owned()),
+            None => (Tone::Idle, "No cluster is watched".to_owned()),
+            Some(state @ ClusterState::Healthy) => {
+                (Tone::Good, format!("{} healthy", count(watched(state, None), "cluster")))
             }
-            None => (
-                "good",
-                format!("{} healthy", count(total, "cluster")),
-                "No heartbeat is missing.".to_owned(),
-            ),
-            Some((worst, _)) => (
-                worst.tone,
-                format!("{} of {} healthy", number(healthy), count(total, "cluster")),
-                parts.collect::<Vec<_>>().join(", ") + ".",
-            ),
+            Some(state) => match watched(state, Some(PRODUCTION)) {
+                0 => (Badge::of_state(state).tone, text(state)),
+                critical => (
+                    Badge::of_state(state).tone,
+                    format!("{}, {} in production", text(state), number(critical)),
+                ),
+            },
+        };
+        let silenced: u64 = summary.silenced.iter().map(|part| part.clusters).sum();
+        let silenced = (silenced > 0)
+            .then(|| format!("{} muted or in maintenance and not heard", number(silenced)));
+        let detail = match states.map(text).chain(silenced).collect::<Vec<_>>().as_slice() {
+            [] if tone == Tone::Good => "No heartbeat is missing.".to_owned(),
+            [] => format!("{} in all.", count(summary.total, "cluster")),
+            others => sentence(&others.join(", ")),
         };
         Verdict { subject: "Fleet", url: "/console/clusters", tone, headline, detail }
     }
 
     pub(super) fn of_license(visit: &Visit, license: &LicenseUse) -> Verdict {
         let left = license.expires.map_or(0, |time| visit.seconds_until(time));
-        let valid = match left {
-            ..DAY_SECONDS => format!("Valid for {}", span(left.unsigned_abs())),
-            _ => format!("Valid for {}", count((left / DAY_SECONDS).unsigned_abs(), "day")),
-        };
+        let valid = format!("Valid for {}", span(left.unsigned_abs()));
         let (tone, headline) = match license.state.as_str() {
-            "NONE" => ("warn", "No license".to_owned()),
-            "ACTIVE" if license.unregistered => ("bad", "Not in force".to_owned()),
-            "ACTIVE" if left > LICENSE_NOTICE_SECONDS => ("good", valid),
-            "ACTIVE" if left > 0 => ("warn", valid),
-            "ACTIVE" => ("bad", "Expired, in its grace period".to_owned()),
-            _ => ("bad", "Expired".to_owned()),
+            "NONE" => (Tone::Warn, "No license".to_owned()),
+            "ACTIVE" if license.unregistered => (Tone::Bad, "Not in force".to_owned()),
+            "ACTIVE" if left > LICENSE_NOTICE_SECONDS => (Tone::Good, valid),
+            "ACTIVE" if left > 0 => (Tone::Warn, valid),
+            "ACTIVE" => (Tone::Bad, "Expired, in its grace period".to_owned()),
+            _ => (Tone::Bad, "Expired".to_owned()),
         };
         let used = license.max_clusters.map_or_else(
             || "no limit of clusters".to_owned(),
             |max| format!("{} of {} used", number(license.clusters), count(max, "cluster")),
         );
         let detail = match Time::exact(license.expires).text().split_once(' ') {
-            _ if license.unregistered => "Muster lacks its own registration, so it refuses all users except administrators. Activate the license again.".to_owned(),
+            _ if license.unregistered => "Muster lacks its own registration, so it refuses all \
+                                          users except administrators. Activate the license again."
+                .to_owned(),
             Some((day, _)) => format!("{} {day}; {used}.", if left > 0 { "Ends" } else { "Ended" }),
             None => "Activate one before you register clusters.".to_owned(),
         };

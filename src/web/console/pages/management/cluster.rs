@@ -12,6 +12,7 @@ use crate::console::command::muster;
 use crate::console::form::Form;
 use crate::console::pages::cluster::describe;
 use crate::console::pages::section::{Cell, Row, Section, column, optional};
+use crate::console::problem::present;
 use crate::console::text::{cluster_url, or_dash};
 use crate::console::visit::{Visit, url};
 
@@ -36,7 +37,8 @@ impl ManagementCard {
             None => "never".to_owned(),
             Some(_) => visit.relative(time).text().to_owned(),
         };
-        let fields = cluster.management.iter().flat_map(|it| management_fields(it, ago));
+        let fields =
+            cluster.management.iter().flat_map(|management| management_fields(management, ago));
         let failures = cluster.management.iter().flat_map(failed_conditions);
         let enroll = muster("fleet enroll --cluster PACHD_ADDRESS").argument(&cluster.id);
         (!cluster.enterprise_server).then(|| ManagementCard {
@@ -54,19 +56,23 @@ impl ManagementCard {
 /// None without drift.
 pub(in crate::console::pages) fn drift(visit: &Visit, cluster: &FleetCluster) -> Option<Section> {
     let drift = &cluster.management.as_ref()?.drift;
-    let row = |it: &PolicyDrift| {
-        let separator = if it.detail.is_empty() { "" } else { ": " };
+    let row = |drift: &PolicyDrift| {
+        let separator = if drift.detail.is_empty() { "" } else { ": " };
         Row {
-            name: or_dash(&it.policy),
+            name: or_dash(&drift.policy),
             cells: vec![
                 Cell::Text(format!(
                     "{} for {} on {}",
-                    it.role,
-                    it.principal,
-                    resource_text(&it.project)
+                    drift.role,
+                    drift.principal,
+                    resource_text(&drift.project)
                 )),
-                Cell::Text(format!("{}{separator}{}", drift_name(it), it.detail)),
-                Cell::Time(visit.relative(it.since)),
+                Cell::Text(format!(
+                    "{}{separator}{}",
+                    drift_name(drift).replace('-', " "),
+                    drift.detail
+                )),
+                Cell::Time(visit.relative(drift.since)),
             ],
         }
     };
@@ -80,10 +86,14 @@ pub(in crate::console::pages) fn drift(visit: &Visit, cluster: &FleetCluster) ->
 }
 
 pub(in crate::console) async fn rotate(visit: &Visit) -> Outcome {
-    let id = describe(visit).await?.cluster.unwrap_or_default().id;
+    let id = present(describe(visit).await?.cluster)?.id;
     let command = muster("fleet rotate-secrets").argument(&id);
     Form::new(visit, &format!("Rotate the secrets of {id}"), command, &cluster_url(&id))
-        .effect("The agent replaces the secret of pachd's heartbeats and that of its OIDC client. Muster accepts the previous ones until pachd has the new ones, so no heartbeat or login fails.")
+        .effect(
+            "The agent replaces the secret of pachd's heartbeats and that of its OIDC client. \
+             Muster accepts the previous ones until pachd has the new ones, so no heartbeat or \
+             login fails.",
+        )
         .run("Rotate the secrets", async {
             let filter = Some(ClusterFilter { ids: vec![id.clone()], ..ClusterFilter::default() });
             let request = RotateSecretsRequest { filter, all: false, dry_run: false };

@@ -8,7 +8,7 @@ use super::{Instructions, Page, api, cluster_row, enrollment_tokens, listed, tot
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::pages::section::{Cell, Filter, Section, column, page_size};
-use crate::console::text::{count, number};
+use crate::console::text::{count_of, number};
 use crate::console::visit::Visit;
 
 pub(super) const PATH: &str = "/console/enrollment";
@@ -27,7 +27,8 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         title: "Enroll a cluster",
         steps: vec![
             (
-                "Run this as an administrator, on a machine that reaches Muster and the cluster. Others need an enrollment token.",
+                "Run this as an administrator, on a machine that reaches Muster and the cluster. \
+                 Others need an enrollment token.",
                 muster("fleet enroll ID --cluster PACHD_ADDRESS").to_string(),
             ),
             (INSTALL_AGENT, String::new()),
@@ -39,19 +40,22 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     Ok(visit.show(&page))
 }
 
-pub(super) const INSTALL_AGENT: &str = "ID is the name of the cluster in Muster, and \
-    PACHD_ADDRESS the gRPC address of its pachd. The command shows a plan and asks before it changes \
-    anything. It ends with the commands that install the agent, which applies policies and locks.";
+pub(super) const INSTALL_AGENT: &str = "ID is the name of the cluster in Muster, and PACHD_ADDRESS the gRPC address of its pachd. \
+     The command shows a plan and asks before it changes anything. It ends with the commands that \
+     install the agent, which applies policies and locks.";
 
 async fn unmanaged(visit: &Visit) -> Result<Section, Status> {
     let mut request = ListRequest { page_size: SEARCHED_PAGE_SIZE, ..ListRequest::default() };
     let mut rows = Vec::new();
     for _ in 0..SEARCHED_PAGES_MAX {
         let list = visit.fleet().list(request.clone()).await?.into_inner();
-        let clusters = list.clusters.iter().filter(|it| !it.enterprise_server && !is_managed(it));
-        rows.extend(clusters.map(|it| {
-            let step = if it.management.is_some() { "Install its agent" } else { "Enroll it" };
-            cluster_row(&it.id, Cell::text(step))
+        let clusters = list
+            .clusters
+            .iter()
+            .filter(|cluster| !cluster.enterprise_server && !is_managed(cluster));
+        rows.extend(clusters.map(|cluster| {
+            let step = if cluster.management.is_some() { "Install its agent" } else { "Enroll it" };
+            cluster_row(&cluster.id, Cell::text(step))
         }));
         request.page_token = list.next_page_token;
         if request.page_token.is_empty() || rows.len() > page_size() {
@@ -62,7 +66,7 @@ async fn unmanaged(visit: &Visit) -> Result<Section, Status> {
         title: "Clusters that are not managed",
         columns: vec![column("Cluster"), column("Next step"), column("Action")],
         empty: "No cluster lacks an agent.".to_owned(),
-        summary: count(u64::try_from(rows.len()).unwrap_or_default(), "cluster"),
+        summary: count_of(&rows, "cluster"),
         ..Section::default()
     };
     if !request.page_token.is_empty() || rows.len() > page_size() {
@@ -78,9 +82,10 @@ async fn unmanaged(visit: &Visit) -> Result<Section, Status> {
 
 async fn licenses(visit: &Visit) -> Result<Section, Status> {
     let found = api(visit).get_license_delivery(GetLicenseDeliveryRequest {}).await?.into_inner();
-    let rows = found.pending.iter().flat_map(|it| &it.clusters).map(|it| {
-        let when = if it.managed { "When its agent reaches it" } else { "With its next heartbeat" };
-        cluster_row(&it.id, Cell::text(when))
+    let rows = found.pending.iter().flat_map(|sample| &sample.clusters).map(|cluster| {
+        let when =
+            if cluster.managed { "When its agent reaches it" } else { "With its next heartbeat" };
+        cluster_row(&cluster.id, Cell::text(when))
     });
     let rows: Vec<_> = rows.collect();
     Ok(Section {

@@ -14,7 +14,7 @@ use crate::console::command::{Command, muster};
 use crate::console::form::{Field, Form};
 use crate::console::pages::cluster_actions::parse_labels;
 use crate::console::pages::section::{Cell, Section, column, optional};
-use crate::console::text::Time;
+use crate::console::text::{Time, Tone};
 use crate::console::visit::{Visit, url};
 
 const LIFETIMES: [(&str, &str); 4] =
@@ -55,7 +55,7 @@ pub(super) async fn section(visit: &Visit) -> Result<Section, Status> {
         ..Section::default()
     };
     section.columns.extend(may(visit, "RevokeEnrollmentToken").then(|| column("Action")));
-    let tokens = found.into_inner().tokens.into_iter().map(|it| (name(&it), it));
+    let tokens = found.into_inner().tokens.into_iter().map(|token| (name(&token), token));
     Ok(section.paged(visit, "after", tokens, |_, token| {
         vec![
             Cell::Text(uses(&token)),
@@ -80,8 +80,14 @@ pub(in crate::console) async fn create(visit: &Visit) -> Outcome {
         "It may be registered already. Leave it empty to allow any ID that is not registered.",
     );
     Form::new(visit, "Create an enrollment token", muster("fleet enrollment-token create"), PATH)
-        .effect("The holder of the token can enroll clusters, and nothing else. They get the attributes below, and the policies that select them.")
-        .field(Field::new("description", "Description", "").hint("For other administrators; optional."))
+        .effect(
+            "The holder of the token can enroll clusters, and nothing else. They get the \
+             attributes below, and the policies that select them.",
+        )
+        .field(
+            Field::new("description", "Description", "")
+                .hint("For other administrators; optional."),
+        )
         .field(Field::new("seconds", "Lifetime", "3600").options(&LIFETIMES))
         .field(Field::new("uses", "Number of clusters", "1").hint("At most 1000.").required())
         .field(cluster)
@@ -96,7 +102,7 @@ async fn send(visit: &Visit) -> Result<CreateEnrollmentTokenResponse, Status> {
     let text = |name| visit.get(name).trim().to_owned();
     let seconds =
         text("seconds").parse().map_err(|_| Status::invalid_argument("choose a lifetime"))?;
-    let max_uses = text("uses").parse().ok().filter(|it| *it > 0);
+    let max_uses = text("uses").parse().ok().filter(|uses| *uses > 0);
     let token = EnrollmentToken {
         description: text("description"),
         cluster: text("cluster"),
@@ -117,27 +123,30 @@ fn created_page(visit: &Visit, created: CreateEnrollmentTokenResponse) -> Page<'
     let title = format!("Enrollment token {}", token.id);
     let mut page = Page::new(visit.frame(&title, Command::default()).without_updates());
     page.buttons.push(Button { text: "Done", url: PATH.to_owned(), class: "" });
-    page.banners.push((
-        "warn",
+    page.banner(
+        Tone::Warn,
         "Copy the token now. It is not shown again: reloading this page creates another one."
             .to_owned(),
-    ));
+    );
     page.facts = facts([
         ("for", scope(&token).to_owned()),
         ("used", uses(&token)),
         ("expires", Time::exact(token.expires_at).text().to_owned()),
         ("attributes", attributes(&token)),
     ]);
-    let enroll =
-        muster("fleet enroll --address MUSTER_ADDRESS --cluster PACHD_ADDRESS --enrollment-token-file token")
-            .argument(if token.cluster.is_empty() { "ID" } else { &token.cluster });
+    let enroll = muster(
+        "fleet enroll --address MUSTER_ADDRESS --cluster PACHD_ADDRESS --enrollment-token-file \
+         token",
+    )
+    .argument(if token.cluster.is_empty() { "ID" } else { &token.cluster });
     page.instructions = Some(Instructions {
         title: "Enroll a cluster with it",
         steps: vec![
             ("Store the token in a file with the name token:", created.secret),
             ("Run this on a machine that reaches Muster and the cluster:", enroll.to_string()),
             (
-                "MUSTER_ADDRESS is the gRPC address of Muster, not that of this console, such as grpcs://muster.example:31650.",
+                "MUSTER_ADDRESS is the gRPC address of Muster, not that of this console, such as \
+                 grpcs://muster.example:31650.",
                 String::new(),
             ),
             (INSTALL_AGENT, String::new()),

@@ -43,16 +43,29 @@ pub(in crate::console) async fn lock(visit: &Visit) -> Outcome {
     let address = user.strip_prefix(USER_PREFIX).unwrap_or(user);
     let command = muster("auth lock").argument(address);
     let mut form = Form::new(visit, &format!("Lock {address}"), command, PATH)
-        .effect("The user can no longer sign in, and their sessions end. Every managed cluster revokes their tokens; an unreachable one does so when it returns. Programs that use these tokens fail.")
-        .effect("If the user has an ID token for a cluster, the signing key is replaced. Other users stay signed in, but need a new ID token for their next login.")
-        .effect("A lock does not end the user's pipelines, the robot tokens that they have created, or streams that are open.")
-        .effect("In clusters without an agent, the tokens stay valid. The user's roles and data remain.");
+        .effect(
+            "The user can no longer sign in, and their sessions end. Every managed cluster \
+             revokes their tokens; an unreachable one does so when it returns. Programs that use \
+             these tokens fail.",
+        )
+        .effect(
+            "If the user has an ID token for a cluster, the signing key is replaced. Other users \
+             stay signed in, but need a new ID token for their next login.",
+        )
+        .effect(
+            "A lock does not end the user's pipelines, the robot tokens that they have created, \
+             or streams that are open.",
+        )
+        .effect(
+            "In clusters without an agent, the tokens stay valid. The user's roles and data \
+             remain.",
+        );
     if found.lock.is_some() {
         form = form.effect("The user is locked already. The clusters revoke and confirm again.");
     } else if found.groups_seen_at.is_none() {
         form = form.effect("Check the spelling: Muster also locks an address that no one has.");
     }
-    if visit.principal.as_ref().is_some_and(|it| muster_text::case::is_same(it, user)) {
+    if visit.principal.as_ref().is_some_and(|own| muster_text::case::is_same(own, user)) {
         form = form.effect("This is your own account. Only another administrator can unlock it.");
     }
     form.field(Field::new("reason", "Reason", "").hint("For other administrators; optional."))
@@ -77,7 +90,10 @@ pub(in crate::console) async fn unlock(visit: &Visit) -> Outcome {
     let address = user.strip_prefix(USER_PREFIX).unwrap_or(&user);
     let command = muster("auth unlock").argument(address);
     Form::new(visit, &format!("Unlock {address}"), command, &lock_url(&user))
-        .effect("The user can sign in again, and has the same roles as before. Revoked tokens stay revoked.")
+        .effect(
+            "The user can sign in again, and has the same roles as before. Revoked tokens stay \
+             revoked.",
+        )
         .run_then("Unlock the user", PATH, async {
             let done = api(visit).unlock_user(UnlockUserRequest { user: user.clone() }).await?;
             let state = if done.get_ref().was_locked { "is unlocked" } else { "was not locked" };

@@ -11,7 +11,8 @@ use crate::console::Outcome;
 use crate::console::command::{Command, muster};
 use crate::console::pages::section::{Cell, Filter, Section, column, optional};
 use crate::console::pages::verdict::Verdict;
-use crate::console::text::{Badge, Time, cluster_url, count, number, sentence};
+use crate::console::problem::present;
+use crate::console::text::{Badge, Time, Tone, cluster_url, count, number, sentence};
 use crate::console::visit::{Visit, url};
 
 pub(super) const PATH: &str = "/console/locks";
@@ -21,9 +22,9 @@ const FILTERS: &[Filter] =
 /// The API has no search for locks, and counts the clusters for each of its pages.
 const SEARCHED_PAGES_MAX: usize = 10;
 
-const UNREACHABLE: Badge = Badge::new("warn", "Unreachable");
-const PENDING: Badge = Badge::new("info", "Pending");
-const CONFIRMED: Badge = Badge::new("good", "Confirmed");
+const UNREACHABLE: Badge = Badge::new(Tone::Warn, "Unreachable");
+const PENDING: Badge = Badge::new(Tone::Info, "Pending");
+const CONFIRMED: Badge = Badge::new(Tone::Good, "Confirmed");
 
 pub(super) fn lock_url(user: &str) -> String {
     url("/console/locks/user", &[("user", user)])
@@ -39,11 +40,11 @@ struct Group {
 
 /// Those that need attention first.
 fn groups(status: &LockStatus) -> Vec<Group> {
-    let is_locked = status.lock.as_ref().is_some_and(|it| it.unlocked_at.is_none());
+    let is_locked = status.lock.as_ref().is_some_and(|lock| lock.unlocked_at.is_none());
     let group = |state, badge, clusters, meaning| Group { state, badge, clusters, meaning };
     let (unmanaged, confirmed) = if is_locked {
         (
-            (Badge { tone: "warn", ..NOT_MANAGED }, "The user's tokens stay valid there."),
+            (Badge { tone: Tone::Warn, ..NOT_MANAGED }, "The user's tokens stay valid there."),
             "They have revoked the user's tokens.",
         )
     } else {
@@ -80,10 +81,11 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     page.offer("LockUser", "primary", "Lock a user", "/console/locks/new");
     if !found.lost.is_empty() {
         let text = format!(
-            "A restore has lost the locks of these users, so they can sign in. Lock or unlock each of them: {}",
+            "A restore has lost the locks of these users, so they can sign in. Lock or unlock \
+             each of them: {}",
             found.lost.join(", ")
         );
-        page.banners.push(("bad", text));
+        page.banner(Tone::Bad, text);
     }
     if !found.next_page_token.is_empty() {
         let text = format!(
@@ -91,7 +93,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
              the page Policies.",
             found.locks.len()
         );
-        page.banners.push(("idle", text));
+        page.banner(Tone::Idle, text);
     }
     page.filters = FILTERS;
     let section = Section {
@@ -109,8 +111,10 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         first_step: "muster auth lock USER",
         ..Section::default()
     };
-    let user = |it: &LockStatus| it.lock.as_ref().map(|it| it.user.clone()).unwrap_or_default();
-    let locks = found.locks.iter().map(|it| (user(it), it));
+    let user = |status: &LockStatus| {
+        status.lock.as_ref().map(|lock| lock.user.clone()).unwrap_or_default()
+    };
+    let locks = found.locks.iter().map(|status| (user(status), status));
     page.sections.push(section.paged(visit, "after", locks, |_, status| cells(visit, status)));
     Ok(visit.show(&page))
 }
@@ -134,10 +138,10 @@ async fn list(visit: &Visit, include_unlocked: bool) -> Result<ListLocksResponse
 fn cells(visit: &Visit, status: &LockStatus) -> Vec<Cell> {
     let lock = status.lock.clone().unwrap_or_default();
     let groups = groups(status);
-    let all = count(groups.iter().map(|it| it.clusters).sum(), "cluster");
-    let clusters = groups.iter().find(|it| it.clusters > 0).map_or_else(
+    let all = count(groups.iter().map(|group| group.clusters).sum(), "cluster");
+    let clusters = groups.iter().find(|group| group.clusters > 0).map_or_else(
         || Cell::text(""),
-        |it| Cell::State(it.badge, format!("{} of {all}", number(it.clusters))),
+        |group| Cell::State(group.badge, format!("{} of {all}", number(group.clusters))),
     );
     let state = match lock.unlocked_at {
         None => format!("Locked {}", visit.relative(lock.locked_at).text()),
@@ -150,8 +154,8 @@ fn cells(visit: &Visit, status: &LockStatus) -> Vec<Cell> {
 pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     let request = DescribeLockRequest { user: visit.get("user").to_owned() };
     let found = api(visit).describe_lock(request).await?.into_inner();
-    let status = found.status.unwrap_or_default();
-    let lock = status.lock.clone().unwrap_or_default();
+    let status = present(found.status)?;
+    let lock = present(status.lock.clone())?;
     let user = lock.user.as_str();
     let mut page = Page::new(visit.frame(user, muster("auth describe-lock").argument(user)));
     let access = url(user_access::PATH, &[("principal", user)]);
@@ -164,7 +168,7 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     ];
     if lock.unlocked_at.is_some() {
         page.offer("LockUser", "danger", "Lock again", &url(LOCK_PATH, &[("user", user)]));
-        page.banners.push(("idle", "The user is no longer locked.".to_owned()));
+        page.banner(Tone::Idle, "The user is no longer locked.".to_owned());
         fields.push(("unlocked", exact(lock.unlocked_at)));
     } else {
         page.offer("UnlockUser", "", "Unlock", &url("/console/locks/unlock", &[("user", user)]));
@@ -179,21 +183,21 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     page.facts = facts(fields);
     let groups = groups(&status);
     page.verdicts = groups.iter().map(verdict).collect();
-    let groups = groups.iter().filter(|it| it.clusters > 0);
-    page.sections = groups.map(|it| section(visit, it, &found.clusters)).collect();
+    let groups = groups.iter().filter(|group| group.clusters > 0);
+    page.sections = groups.map(|group| section(visit, group, &found.clusters)).collect();
     Ok(visit.show(&page))
 }
 
 fn verdict(group: &Group) -> Verdict {
     let (tone, headline, detail) = match group.clusters {
-        0 => ("idle", "None".to_owned(), ""),
+        0 => (Tone::Idle, "None".to_owned(), ""),
         clusters => (group.badge.tone, count(clusters, "cluster"), group.meaning),
     };
     Verdict { subject: group.badge.text, url: "", tone, headline, detail: detail.to_owned() }
 }
 
 fn section(visit: &Visit, group: &Group, all: &[ClusterLock]) -> Section {
-    let clusters = all.iter().filter(|it| it.state() == group.state);
+    let clusters = all.iter().filter(|cluster| cluster.state() == group.state);
     let summary = listed(clusters.clone().count(), group.clusters);
     let section = Section {
         title: group.badge.text,
@@ -201,7 +205,7 @@ fn section(visit: &Visit, group: &Group, all: &[ClusterLock]) -> Section {
         ..Section::default()
     };
     let after = format!("after-{}", i32::from(group.state));
-    let clusters = clusters.map(|it| (it.id.clone(), sentence(&it.reason)));
+    let clusters = clusters.map(|cluster| (cluster.id.clone(), sentence(&cluster.reason)));
     let section = section.paged(visit, &after, clusters, |id, reason| {
         vec![Cell::State(group.badge, reason), Cell::Action("Details", cluster_url(id))]
     });

@@ -16,12 +16,13 @@ use muster_server::local_api::LocalChannel;
 
 use super::section::{Cell, Filter, Row, Section};
 use super::verdict::Verdict;
+use super::{Banner, Link};
 use crate::console::frame::Frame;
 use crate::console::plan::Plan;
-use crate::console::text::{Badge, cluster_url, count, number, or_dash};
+use crate::console::text::{Badge, Tone, cluster_url, count, number, or_dash};
 use crate::console::visit::Visit;
 
-const NOT_MANAGED: Badge = Badge::new("idle", "Not managed");
+const NOT_MANAGED: Badge = Badge::new(Tone::Idle, "Not managed");
 
 fn api(visit: &Visit) -> ManagementClient<LocalChannel> {
     ManagementClient::new(visit.channel())
@@ -38,8 +39,7 @@ fn may(visit: &Visit, method: &str) -> bool {
 struct Page<'a> {
     frame: Frame<'a>,
     buttons: Vec<Button>,
-    /// Tone and text.
-    banners: Vec<(&'static str, String)>,
+    banners: Vec<Banner>,
     filters: &'static [Filter],
     verdicts: Vec<Verdict>,
     facts: Vec<(String, String)>,
@@ -68,8 +68,7 @@ struct Confirmation {
     button: &'static str,
     /// As in [`Button`].
     class: &'static str,
-    /// Text and URL.
-    links: Vec<(&'static str, String)>,
+    links: Vec<Link>,
 }
 
 impl<'a> Page<'a> {
@@ -87,6 +86,10 @@ impl<'a> Page<'a> {
         }
     }
 
+    fn banner(&mut self, tone: Tone, text: String) {
+        self.banners.push(Banner { tone, text });
+    }
+
     /// Adds a button if the visitor may call the method that it leads to.
     fn offer(&mut self, method: &str, class: &'static str, text: &'static str, url: &str) {
         if may(self.frame.visit, method) {
@@ -99,7 +102,7 @@ impl<'a> Page<'a> {
 fn facts(fields: impl IntoIterator<Item = (&'static str, String)>) -> Vec<(String, String)> {
     let capitalized = |name: &str| {
         let mut letters = name.chars();
-        letters.next().map(|it| it.to_ascii_uppercase()).into_iter().chain(letters).collect()
+        letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).collect()
     };
     fields.into_iter().map(|(name, value)| (capitalized(name), or_dash(&value))).collect()
 }
@@ -110,13 +113,13 @@ fn cluster_row(id: &str, cell: Cell) -> Row {
 }
 
 fn total(sample: Option<&ClusterSample>) -> u64 {
-    sample.map_or(0, |it| it.total)
+    sample.map_or(0, |sample| sample.total)
 }
 
 /// Such as `3 clusters (1 not managed)`.
 fn sample_text(sample: Option<&ClusterSample>) -> String {
     let clusters = count(total(sample), "cluster");
-    match sample.map_or(0, |it| it.unmanaged) {
+    match sample.map_or(0, |sample| sample.unmanaged) {
         0 => clusters,
         unmanaged => format!("{clusters} ({} not managed)", number(unmanaged)),
     }

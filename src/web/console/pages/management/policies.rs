@@ -12,7 +12,8 @@ use super::{
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::pages::section::{Cell, Filter, Section, column, optional};
-use crate::console::text::{Badge, Time, count};
+use crate::console::problem::present;
+use crate::console::text::{Badge, Time, Tone, count};
 use crate::console::visit::{Visit, url};
 
 pub(super) const PATH: &str = "/console/policies";
@@ -20,9 +21,9 @@ pub(super) const EDIT_PATH: &str = "/console/policies/edit";
 
 const FILTERS: &[Filter] = &[Filter { name: "text", label: "Policy", example: "Part of the name" }];
 
-const APPLIED: Badge = Badge::new("good", "Applied");
-const PENDING: Badge = Badge::new("info", "Pending");
-const DRIFT: Badge = Badge::new("warn", "Drift");
+const APPLIED: Badge = Badge::new(Tone::Good, "Applied");
+const PENDING: Badge = Badge::new(Tone::Info, "Pending");
+const DRIFT: Badge = Badge::new(Tone::Warn, "Drift");
 
 pub(super) fn policy_url(name: &str) -> String {
     url("/console/policies/policy", &[("name", name)])
@@ -39,7 +40,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
              confirm the restored policies.",
             count(newer, "cluster")
         );
-        page.banners.push(("warn", text));
+        page.banner(Tone::Warn, text);
         page.offer("ConfirmPolicies", "", "Confirm the policies", "/console/policies/confirm");
     }
     let url = user_access::PATH.to_owned();
@@ -61,8 +62,10 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         first_step: "muster fleet policy set NAME --all --principal group:data --role repoReader",
         ..Section::default()
     };
-    let name = |it: &PolicyStatus| it.policy.as_ref().map(|it| it.name.clone()).unwrap_or_default();
-    let policies = found.policies.iter().map(|it| (name(it), it));
+    let name = |status: &PolicyStatus| {
+        status.policy.as_ref().map(|policy| policy.name.clone()).unwrap_or_default()
+    };
+    let policies = found.policies.iter().map(|status| (name(status), status));
     page.sections.push(section.paged(visit, "after", policies, |name, status| {
         let policy = status.policy.clone().unwrap_or_default();
         let principals = match policy.principals.as_slice() {
@@ -87,11 +90,12 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
 }
 
 fn state(status: &PolicyStatus) -> Cell {
-    let (all, unmanaged) = status.clusters.as_ref().map_or((0, 0), |it| (it.total, it.unmanaged));
+    let (all, unmanaged) =
+        status.clusters.as_ref().map_or((0, 0), |sample| (sample.total, sample.unmanaged));
     let among = |badge, some| Cell::State(badge, format!("in {}", count(some, "cluster")));
     match (total(status.drifted.as_ref()), total(status.pending.as_ref())) {
         (0, 0) if all == unmanaged => {
-            Cell::State(Badge::new("idle", "No effect"), sample_text(status.clusters.as_ref()))
+            Cell::State(Badge::new(Tone::Idle, "No effect"), sample_text(status.clusters.as_ref()))
         }
         (0, 0) if unmanaged > 0 => {
             let text = format!("in {} of {}", all - unmanaged, count(all, "cluster"));
@@ -108,12 +112,12 @@ pub(super) async fn find(visit: &Visit, name: &str) -> Result<PolicyStatus, Stat
         return Err(Status::invalid_argument("the address names no policy"));
     }
     let request = ListPoliciesRequest { name: name.to_owned(), definitions_only: false };
-    Ok(api(visit).list_policies(request).await?.into_inner().policies.pop().unwrap_or_default())
+    present(api(visit).list_policies(request).await?.into_inner().policies.pop())
 }
 
 pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     let status = find(visit, visit.get("name")).await?;
-    let policy = status.policy.clone().unwrap_or_default();
+    let policy = present(status.policy.clone())?;
     let name = policy.name.as_str();
     let command = muster("fleet policy describe").argument(name);
     let mut page = Page::new(visit.frame(&format!("Policy {name}"), command));
@@ -138,7 +142,7 @@ fn clusters(status: &PolicyStatus) -> Section {
     ];
     let (mut seen, mut rows) = (BTreeSet::new(), Vec::new());
     for (badge, sample) in samples {
-        for cluster in sample.into_iter().flat_map(|it| &it.clusters) {
+        for cluster in sample.into_iter().flat_map(|sample| &sample.clusters) {
             if seen.insert(&cluster.id) {
                 let badge = if cluster.managed { badge } else { NOT_MANAGED };
                 rows.push(cluster_row(&cluster.id, Cell::State(badge, String::new())));

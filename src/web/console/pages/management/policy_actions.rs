@@ -9,12 +9,13 @@ use prost::Message;
 use tonic::Status;
 
 use super::policies::{EDIT_PATH, PATH, find, policy_url};
-use super::{Confirmation, Page, api, facts, total};
+use super::{Confirmation, Link, Page, api, facts, total};
 use crate::console::Outcome;
 use crate::console::command::{Command, muster};
 use crate::console::form::{Field, Form};
 use crate::console::plan::Plan;
-use crate::console::text::{count, or_dash};
+use crate::console::problem::present;
+use crate::console::text::{Tone, count, or_dash};
 use crate::console::visit::{Visit, url};
 
 /// The fields of the form, which the plan sends again.
@@ -46,15 +47,18 @@ pub(in crate::console) async fn edit(visit: &Visit) -> Outcome {
         let next = policy_url(visit.get("name").trim());
         return form.run_then("Show the plan", &next, save(visit)).await;
     }
-    let policy = plan.current.clone().unwrap_or_default();
+    let policy = present(plan.current.clone())?;
     let verb = if plan.previous.is_some() { "Change" } else { "Create" };
     let title = format!("{verb} the policy {}", policy.name);
     let mut page = plan_page(visit, &title, command(&policy), &plan);
     let fields: Vec<_> =
         FIELDS.into_iter().map(|name| (name, visit.get(name).to_owned())).collect();
-    let mut query: Vec<_> = fields.iter().map(|it| (it.0, it.1.as_str())).collect();
+    let mut query: Vec<_> = fields.iter().map(|(name, value)| (*name, value.as_str())).collect();
     query.push(("policy", visit.get("policy")));
-    let links = vec![("Edit again", url(EDIT_PATH, &query)), ("Cancel", back(visit))];
+    let links = vec![
+        Link { text: "Edit again", url: url(EDIT_PATH, &query) },
+        Link { text: "Cancel", url: back(visit) },
+    ];
     page.confirmation = Some(Confirmation {
         fields,
         plan: effects(&plan),
@@ -75,14 +79,14 @@ async fn shown(visit: &Visit) -> Result<AccessPolicy, Status> {
     if name.is_empty() || !visit.get("name").is_empty() {
         return Ok(entered(visit));
     }
-    Ok(find(visit, name).await?.policy.unwrap_or_default())
+    present(find(visit, name).await?.policy)
 }
 
 fn entered(visit: &Visit) -> AccessPolicy {
     let text = |name| visit.get(name).trim().to_owned();
     let list = |name, separators: &[char]| {
         let items = visit.get(name).split(separators).map(str::trim);
-        items.filter(|it| !it.is_empty()).map(str::to_owned).collect()
+        items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
     };
     AccessPolicy {
         name: text("name"),
@@ -115,14 +119,23 @@ fn form<'a>(visit: &'a Visit, policy: &AccessPolicy) -> Form<'a> {
     let project = Field::new("project", "Project", &policy.project)
         .hint("Leave it empty to bind the roles on the whole cluster.");
     Form::new(visit, &title, command(policy), &back(visit))
-        .effect("Agents bind the roles in the selected clusters and keep them in force. The next page shows the affected clusters before anything changes.")
+        .effect(
+            "Agents bind the roles in the selected clusters and keep them in force. The next page \
+             shows the affected clusters before anything changes.",
+        )
         .field(name)
         .field(Field::new("scope", "Clusters", scope).options(&SCOPES))
-        .field(Field::new("selector", "Selector", &policy.selector).hint("Such as region=eu,team=data."))
+        .field(
+            Field::new("selector", "Selector", &policy.selector)
+                .hint("Such as region=eu,team=data."),
+        )
         .field(principals.multiline().required())
         .field(roles.required())
         .field(project)
-        .field(Field::new("description", "Description", &policy.description).hint("For other administrators; optional."))
+        .field(
+            Field::new("description", "Description", &policy.description)
+                .hint("For other administrators; optional."),
+        )
 }
 
 fn command(policy: &AccessPolicy) -> Command {
@@ -133,7 +146,8 @@ fn command(policy: &AccessPolicy) -> Command {
     }
     let start = if is_for_all(policy) { "fleet policy set --all" } else { "fleet policy set" };
     let start = muster(start).flag("--selector", &policy.selector);
-    let command = policy.principals.iter().fold(start, |line, it| line.flag("--principal", it));
+    let command =
+        policy.principals.iter().fold(start, |line, principal| line.flag("--principal", principal));
     command
         .flag("--role", &policy.roles.join(","))
         .flag("--project", &policy.project)
@@ -171,7 +185,7 @@ pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
         plan: effects(&plan),
         button: "Remove the policy",
         class: "danger",
-        links: vec![("Cancel", policy_url(name))],
+        links: vec![Link { text: "Cancel", url: policy_url(name) }],
     });
     Ok(visit.show(&page))
 }
@@ -186,10 +200,10 @@ fn plan_page<'a>(visit: &'a Visit, title: &str, command: Command, plan: &PolicyP
     let mut page = Page::new(visit.frame(title, command).without_updates());
     if !visit.get("confirmed").is_empty() {
         let text = "The policy or its clusters have changed meanwhile. Check this new plan.";
-        page.banners.push(("warn", text.to_owned()));
+        page.banner(Tone::Warn, text.to_owned());
     }
     let [previous, current] =
-        [&plan.previous, &plan.current].map(|it| it.as_ref().map(policy_fields));
+        [&plan.previous, &plan.current].map(|policy| policy.as_ref().map(policy_fields));
     page.facts = match (previous, current) {
         (Some(previous), Some(current)) => {
             facts(previous.into_iter().zip(current).map(|((name, old), (_, new))| {

@@ -16,7 +16,7 @@ use super::{Button, NOT_MANAGED, Page, api, facts, sample_text};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::pages::section::{Cell, Filter, Row, Section, column, optional};
-use crate::console::text::{cluster_url, or_dash, sentence};
+use crate::console::text::{Tone, cluster_url, or_dash, sentence};
 use crate::console::visit::{Visit, url};
 
 pub(super) const PATH: &str = "/console/policies/access";
@@ -33,7 +33,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let mut page = Page { filters: FILTERS, ..Page::new(visit.frame("Access of a user", command)) };
     if principal.is_empty() {
         let text = "Enter a user or a group to see in which clusters it has roles, and why.";
-        page.banners.push(("idle", text.to_owned()));
+        page.banner(Tone::Idle, text.to_owned());
         return Ok(visit.show(&page));
     }
     let ids = (!cluster.is_empty()).then(|| cluster.to_owned()).into_iter().collect();
@@ -42,7 +42,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     match api(visit).get_access(request).await {
         Ok(access) => describe(&mut page, access.get_ref()),
         Err(status) if status.code() == Code::InvalidArgument => {
-            page.banners.push(("bad", sentence(status.message())));
+            page.banner(Tone::Bad, sentence(status.message()));
         }
         Err(status) => return Err(status),
     }
@@ -63,7 +63,7 @@ fn describe(page: &mut Page<'_>, access: &GetAccessResponse) {
         fields.push(("groups", groups));
         if access.lock.is_some() {
             let text = "The user is locked. The roles apply again after an unlock.";
-            page.banners.push(("warn", text.to_owned()));
+            page.banner(Tone::Warn, text.to_owned());
             page.buttons.push(Button { text: "See the lock", url: lock_url(principal), class: "" });
         } else {
             let lock = url(LOCK_PATH, &[("user", principal)]);
@@ -82,13 +82,13 @@ fn describe(page: &mut Page<'_>, access: &GetAccessResponse) {
 
 fn roles(grant: &AccessGrant) -> String {
     let policy = grant.policy.as_ref();
-    let text =
-        policy.map(|it| format!("{} on {}", it.roles.join(", "), resource_text(&it.project)));
+    let text = policy
+        .map(|policy| format!("{} on {}", policy.roles.join(", "), resource_text(&policy.project)));
     text.unwrap_or_default()
 }
 
 fn policy_name(grant: &AccessGrant) -> &str {
-    grant.policy.as_ref().map_or("", |it| &it.name)
+    grant.policy.as_ref().map_or("", |policy| &policy.name)
 }
 
 fn leftovers(leftovers: &[LeftoverRole]) -> Section {
@@ -139,13 +139,14 @@ fn reasons(grants: &[AccessGrant]) -> Section {
 
 /// A grant names only its first clusters, so later ones would lack some of their roles.
 fn clusters(visit: &Visit, grants: &[AccessGrant]) -> Section {
-    let samples = grants.iter().filter_map(|it| it.clusters.as_ref());
-    let cut = samples.filter(|it| u64::try_from(it.clusters.len()).is_ok_and(|len| len < it.total));
-    let last = cut.filter_map(|it| it.clusters.last()).map(|it| &it.id).min();
+    let samples = grants.iter().filter_map(|grant| grant.clusters.as_ref());
+    let cut = samples
+        .filter(|sample| u64::try_from(sample.clusters.len()).is_ok_and(|len| len < sample.total));
+    let last = cut.filter_map(|sample| sample.clusters.last()).map(|cluster| &cluster.id).min();
     let mut found: BTreeMap<String, (bool, Vec<String>)> = BTreeMap::new();
     for grant in grants {
-        let clusters = grant.clusters.iter().flat_map(|it| &it.clusters);
-        for cluster in clusters.filter(|it| last.is_none_or(|last| it.id <= *last)) {
+        let clusters = grant.clusters.iter().flat_map(|sample| &sample.clusters);
+        for cluster in clusters.filter(|cluster| last.is_none_or(|last| cluster.id <= *last)) {
             let entry = found.entry(cluster.id.clone()).or_insert((cluster.managed, Vec::new()));
             entry.1.push(format!("{} ({})", roles(grant), policy_name(grant)));
         }

@@ -1,0 +1,71 @@
+//! The API's texts are also read by programs. Pages show their constants and durations in plain words.
+
+use muster_state::monitoring::events::{all_kinds, kind_name};
+use muster_state::monitoring::sentences::UNOBSERVED;
+use muster_text::go_duration;
+use muster_views::fleet::{STATES, state_name};
+
+use super::text::{count, sentence};
+
+/// `ClusterLost` and `CLUSTER_LOST` become `Cluster lost`.
+pub(super) fn name(constant: &str) -> String {
+    let (mut words, mut previous) = (String::new(), ' ');
+    for letter in constant.replace('_', " ").chars() {
+        if letter.is_uppercase() && previous.is_lowercase() {
+            words.push(' ');
+        }
+        words.push(if words.is_empty() { letter } else { letter.to_ascii_lowercase() });
+        previous = letter;
+    }
+    words
+}
+
+/// The sentence of an event or an incident.
+pub(super) fn message(text: &str, subject: &str) -> String {
+    sentence(&plain(text, subject))
+}
+
+/// The words of the `subject`, which is a user's text, stay as they are.
+pub(super) fn plain(text: &str, subject: &str) -> String {
+    let words = text.split(' ').map(|part| {
+        let word = part.trim_matches(['(', ')', ',', ':', ';']);
+        let replacement = replacement(word).filter(|_| !subject.contains(word));
+        replacement.map_or_else(|| part.to_owned(), |new| part.replace(word, &new))
+    });
+    words.collect::<Vec<_>>().join(" ").replace("up to 0s", "less than a second")
+}
+
+fn replacement(word: &str) -> Option<String> {
+    if word.starts_with(char::is_uppercase) {
+        let is_state =
+            word == UNOBSERVED || STATES.into_iter().any(|state| state_name(state) == word);
+        return (is_state || all_kinds().any(|kind| kind_name(kind) == word))
+            .then(|| name(word).to_lowercase());
+    }
+    ["ms", "m00s", "h00m"].iter().find(|end| word.ends_with(*end))?;
+    let duration = go_duration::parse(word).ok()?;
+    Some(match duration.as_secs() {
+        seconds if seconds == 0 || seconds % 60 != 0 => format!("{}s", duration.as_secs_f64()),
+        seconds if seconds % 86_400 == 0 => count(seconds / 86_400, "day"),
+        seconds if seconds % 3600 == 0 => format!("{}h", seconds / 3600),
+        seconds => format!("{}m", seconds / 60),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn constants_and_durations_become_words_except_in_the_subject() {
+        assert_eq!(name("RECEIVER_UNKNOWN"), "Receiver unknown");
+        for (text, expected) in [
+            ("cluster LATE is LOST: env=LOST", "cluster LATE is lost: env=LOST"),
+            ("incident 1 (ClusterLost LATE)", "incident 1 (cluster lost LATE)"),
+            ("for 24h00m, interval 3000ms; 500ms 5m00s", "for 1 day, interval 3s; 0.5s 5m"),
+            ("2h05m of  problems", "2h05m of  problems"),
+        ] {
+            assert_eq!(plain(text, "LATE"), expected);
+        }
+    }
+}
