@@ -288,7 +288,7 @@ fn suppressed_problem(fleet: &SummaryResponse) -> Option<Problem> {
     let verb = if count == 1 { "cluster is" } else { "clusters are" };
     (count > 0).then(|| Problem {
         text: format!(
-            "{count} missing or lost {verb} not notified, such as during muting or maintenance"
+            "{count} missing or lost {verb} not notified, such as during muting, maintenance or flapping"
         ),
         command: "muster fleet list --state missing,lost".to_owned(),
     })
@@ -478,7 +478,7 @@ mod tests {
             warning: 2 clusters are LOST: lab (2h49m), and 1 more
               try: muster incident list
 
-            1 missing or lost cluster is not notified, such as during muting or maintenance
+            1 missing or lost cluster is not notified, such as during muting, maintenance or flapping
               try: muster fleet list --state missing,lost
         "#]]
         .assert_eq(&format_status(

@@ -79,7 +79,7 @@ async fn wait(
 ) -> Result<ControlFlow<JoinResponse, Origin>, ServeError> {
     let is_alone = start.config.initial_cluster.len() == 1;
     let configured = &joiner.options.address;
-    let mut has_found_group = false;
+    let (mut has_found_group, mut has_explained) = (false, false);
     loop {
         if is_alone && let Some(response) = joiner.attempt(configured, true).await? {
             return Ok(ControlFlow::Break(response));
@@ -90,7 +90,11 @@ async fn wait(
                 Err(Some(Obstacle::Running(name))) => Some(joiner.address_for(&name).await?),
                 // Without TLS, the only member of a group does not listen for peers.
                 Err(Some(Obstacle::Unconfirmed(_))) => {
-                    (joiner.probe().await? == Probe::Serving).then(|| configured.clone())
+                    let is_serving = joiner.probe().await? == Probe::Serving;
+                    if !is_serving && !std::mem::replace(&mut has_explained, true) {
+                        tracing::info!(address = %configured, "no group answers at --auto-join: to join one, it must lead to a member");
+                    }
+                    is_serving.then(|| configured.clone())
                 }
                 Err(Some(Obstacle::Claimed(_)) | None) => None,
             };

@@ -6,3 +6,4 @@ pub mod group_health;
 pub mod label;
 pub mod management;
 pub mod shell;
+pub mod urgency;

@@ -6,6 +6,7 @@ use muster_proto::v1::{
     SetAttributesRequest, StartMaintenanceRequest, SummaryRequest, SummaryResponse, plan_step,
 };
 use muster_state::monitoring::selector::is_label_value;
+use muster_views::urgency;
 use prost_types::Timestamp;
 use serde_json::json;
 
@@ -314,9 +315,12 @@ fn would_recur(summary: &SummaryResponse, name: &str, deletes: bool) -> Result<b
 
 async fn list(remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
     let server = remote.connect(invocation).await?;
-    let summary = fetch_summary(&server).await?;
+    let mut summary = fetch_summary(&server).await?;
     output::data(&match remote.output {
-        Format::Table => format_windows(&summary),
+        Format::Table => {
+            summary.maintenance.sort_by_key(urgency::of_maintenance);
+            format_windows(&summary)
+        }
         Format::Json => format!("{:#}\n", windows_json(&summary)),
     })
 }

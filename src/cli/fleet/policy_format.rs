@@ -2,6 +2,7 @@
 
 use muster_proto::v1::{AccessPolicy, ListPoliciesResponse, PolicyPlan, PolicyStatus};
 use muster_views::management::{policy_fields, resource_text, selector_text};
+use muster_views::urgency;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -68,7 +69,9 @@ fn policy_table(response: &ListPoliciesResponse) -> String {
         "PENDING",
         "DRIFT",
     ];
-    let rows: Vec<_> = response.policies.iter().map(row).collect();
+    let mut policies: Vec<_> = response.policies.iter().collect();
+    policies.sort_by_key(|status| urgency::of_policy(status));
+    let rows: Vec<_> = policies.into_iter().map(row).collect();
     if rows.is_empty() { "no policies\n".to_owned() } else { table(header, &rows) }
 }
 

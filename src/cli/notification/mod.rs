@@ -13,6 +13,7 @@ use muster_proto::v1::{
     TestReceiverRequest,
 };
 use muster_text::{file_name, go_duration};
+use muster_views::urgency;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -265,10 +266,13 @@ async fn warn_of_unknown_regions(server: &Server, regions: &[String]) {
 async fn list(remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
     let server = remote.connect(invocation).await?;
     let response = server.call(server.notification().list(ListReceiversRequest {})).await;
-    let found = response
+    let mut found = response
         .map_err(|status| request_failure(&server, "cannot list the receivers of", &status))?;
     output::data(&match remote.output {
-        Format::Table => format::receivers_text(&found),
+        Format::Table => {
+            found.receivers.sort_by_key(urgency::of_receiver);
+            format::receivers_text(&found)
+        }
         Format::Json => format!("{:#}\n", format::receivers_json(&found)),
     })
 }

@@ -91,9 +91,9 @@ impl ExampleFleet {
 
 async fn add_policy(replicas: &Replicas) -> Result<(), Failure> {
     let policy = AccessPolicy {
-        name: "finance-readers".to_owned(),
-        selector: format!("{TEAM}=finance"),
-        principals: vec!["group:finance".to_owned()],
+        name: "lab-auditors".to_owned(),
+        selector: format!("{TEAM}=lab"),
+        principals: vec!["group:auditors".to_owned()],
         roles: vec!["repoReader".to_owned()],
         ..AccessPolicy::default()
     };

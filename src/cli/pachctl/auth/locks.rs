@@ -8,6 +8,7 @@ use muster_proto::v1::{
     LockUserRequest, UnlockUserRequest, UserLock,
 };
 use muster_text::go_duration;
+use muster_views::urgency;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -215,6 +216,7 @@ async fn list(all: bool, remote: &Remote, invocation: &Invocation) -> Result<(),
     output::data(&match remote.output {
         Format::Table if locks.is_empty() => "no locks\n".to_owned(),
         Format::Table => {
+            locks.sort_by_key(urgency::of_lock);
             let rows: Vec<_> = locks.iter().map(|it| row(it, now.as_ref())).collect();
             table(["USER", "STATE", "LOCKED BY", "CLUSTERS", "REASON"], &rows)
         }

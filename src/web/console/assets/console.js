@@ -4,6 +4,8 @@
 'use strict';
 
 const POLL_MS = 2000;
+// The title of a hidden tab has the number of critical incidents.
+const HIDDEN_POLL_MS = 30000;
 // An update would end a selection of text.
 const SELECTION_MS = 6000;
 const ANNOUNCEMENT_MS = 10000;
@@ -20,7 +22,7 @@ const summary = () => [...document.querySelectorAll('#no-quorum strong, [data-su
 let lastSummary = summary();
 
 function tick() {
-  if (document.hidden || isSignedOut) return;
+  if (isSignedOut || (document.hidden && Date.now() - updated < HIDDEN_POLL_MS)) return;
   if (!isUpdating && (!getSelection()?.toString() || Date.now() - updated > SELECTION_MS)) {
     isUpdating = true;
     element('live').dispatchEvent(new Event('update'));
@@ -34,6 +36,7 @@ function checkResponse(event) {
   const { response, text } = /** @type {CustomEvent} */ (event).detail.ctx;
   isSignedOut = response.status === 401;
   element('signed-out').hidden = !isSignedOut;
+  if (isSignedOut) document.title = 'Signed out';
   // A proxy may respond with a page of its own.
   if (!text.includes('<div id="live"')) return event.preventDefault();
   updated = Date.now();

@@ -100,7 +100,7 @@ async fn tokens(visit: &Visit) -> Result<Section, Status> {
 /// Pachyderm's other roles allow nothing at Muster.
 const ROLES: [(&str, &str); 9] = [
     ("fleetViewer", "Looks at the fleet and the replicas, and changes nothing."),
-    ("licenseAdmin", "Activates licenses, and registers, labels and mutes clusters."),
+    ("licenseAdmin", "Activates licenses, and registers, changes and deletes clusters."),
     ("pachdLogReader", "Reads the audit log."),
     ("debugger", "Reads the state of the replicas, and the audit log."),
     ("oidcAppAdmin", "Manages OIDC clients."),

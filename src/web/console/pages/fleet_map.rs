@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use askama::Template;
 use muster_proto::v1::{ClusterCount, ClusterState, FleetCluster};
+use muster_state::monitoring::evaluation::PRODUCTION;
 use muster_views::fleet::STATES;
 
 use crate::console::text::{Badge, Tone, cluster_url, count, number};
@@ -82,9 +83,13 @@ impl FleetMap {
         };
         let clusters = if display == Display::Bar { &[] } else { clusters };
         let mut by_region: Vec<_> = by_region.into_iter().collect();
+        let critical = counts.iter().filter(|part| {
+            part.tier == PRODUCTION && part.state() == ClusterState::Lost && part.clusters > 0
+        });
+        let critical: Vec<&str> = critical.map(|part| part.region.as_str()).collect();
         // Only by the kinds of problems, so that regions do not jump with each change.
         by_region.sort_by_key(|(name, [lost, missing, ..])| {
-            (*lost == 0, *missing == 0, name.is_empty())
+            (!critical.contains(name), *lost == 0, *missing == 0, name.is_empty())
         });
         let regions = by_region.iter().take(REGIONS_MAX).map(|(name, counts)| {
             let own = clusters.iter().filter(|cluster| cluster.region == *name);

@@ -33,8 +33,13 @@ struct License<'a> {
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let request = ReportRequest { page_size: 1, ..ReportRequest::default() };
     let license = present(visit.fleet().report(request).await?.into_inner().license)?;
+    let command = if visit.may("/license_v2.API/GetActivationCode") {
+        "license get-state"
+    } else {
+        "fleet report"
+    };
     Ok(visit.show(&License {
-        frame: visit.frame("License", muster("license get-state")),
+        frame: visit.frame("License", muster(command)),
         verdict: Verdict::of_license(visit, &license),
         is_stored: license.state != "NONE",
         facts: vec![

@@ -6,6 +6,7 @@ use muster_proto::v1::{
     EndMaintenanceRequest, MaintenanceWindow, SetAttributesRequest, StartMaintenanceRequest,
     SummaryRequest,
 };
+use muster_views::urgency;
 use prost_types::Timestamp;
 use tonic::Status;
 
@@ -59,9 +60,7 @@ struct Row {
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let mut fleet = visit.fleet().summary(SummaryRequest {}).await?.into_inner();
-    fleet
-        .maintenance
-        .sort_by_key(|window| window.waiting.then(|| window.start.map(|start| start.seconds)));
+    fleet.maintenance.sort_by_key(urgency::of_maintenance);
     let running = fleet.maintenance.partition_point(|window| !window.waiting);
     let windows = fleet
         .maintenance

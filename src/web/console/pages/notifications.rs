@@ -6,6 +6,7 @@ use muster_proto::v1::{
     ListReceiversRequest, NotificationReceiver, NotificationReceiverKind as Kind, ReceiverStatus,
     RemoveReceiverRequest, RetryDeliveriesRequest, TestReceiverRequest,
 };
+use muster_views::urgency;
 use tonic::Status;
 
 use super::Link;
@@ -40,10 +41,10 @@ struct Row {
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let response = NotificationClient::new(visit.channel()).list(ListReceiversRequest {}).await?;
-    let receivers = response.into_inner().receivers;
+    let mut receivers = response.into_inner().receivers;
+    receivers.sort_by_key(urgency::of_receiver);
     let total = count_of(&receivers, "receiver");
     let mut rows: Vec<Row> = receivers.iter().map(|status| Row::new(visit, status)).collect();
-    rows.sort_by_key(|row| row.error.is_empty());
     rows.truncate(ROWS_MAX);
     Ok(visit.show(&Notifications {
         frame: visit.frame("Notifications", muster("notification list")),

@@ -1,6 +1,7 @@
 //! A card with a table, and a page that consists of such cards.
 
 use askama::Template;
+use muster_views::urgency::Urgency;
 
 use super::PAGE_SIZE;
 use crate::console::frame::Frame;
@@ -101,25 +102,41 @@ impl Section {
         }
     }
 
-    /// Shows one page of those `items` whose name contains the parameter `text`. The parameter
-    /// `after` is the last name of the previous page.
+    /// Shows one page of those `items` whose name contains the parameter `text`, ordered by name.
     pub(super) fn paged<T>(
-        mut self,
+        self,
         visit: &Visit,
         after: &str,
         items: impl IntoIterator<Item = (String, T)>,
         cells: impl Fn(&str, T) -> Vec<Cell>,
     ) -> Section {
+        self.urgent_first(visit, after, items, |_| None, cells)
+    }
+
+    /// The same, ordered by urgency first. The parameter `after` is the last key of the previous page.
+    pub(super) fn urgent_first<T>(
+        mut self,
+        visit: &Visit,
+        after: &str,
+        items: impl IntoIterator<Item = (String, T)>,
+        urgency: impl Fn(&T) -> Option<Urgency>,
+        cells: impl Fn(&str, T) -> Vec<Cell>,
+    ) -> Section {
         let (text, last) = (visit.get("text").trim().to_lowercase(), visit.get(after));
+        let key = |(name, item): &(String, T)| {
+            urgency(item)
+                .map_or_else(|| name.clone(), |urgency| format!("{}-{name}", urgency.rank()))
+        };
         let items = items.into_iter().filter(|(name, _)| name.to_lowercase().contains(&text));
         let mut items: Vec<(String, T)> = items.collect();
-        items.sort_by(|(one, _), (other, _)| one.cmp(other));
+        items.sort_by_cached_key(key);
         self.summary = count_of(&items, "result");
-        let mut rest = items.into_iter().skip_while(|(name, _)| name.as_str() <= last);
-        let shown = rest.by_ref().take(page_size());
-        self.rows = shown.map(|(name, item)| Row { cells: cells(&name, item), name }).collect();
-        let page_url = |name: &str| visit.url_with(visit.request.path(), &[(after, name)]);
-        self.next_url = rest.next().and(self.rows.last()).map(|row| page_url(&row.name));
+        let mut rest = items.into_iter().skip_while(|item| key(item).as_str() <= last);
+        let shown: Vec<_> = rest.by_ref().take(page_size()).collect();
+        let page_url = |key: &str| visit.url_with(visit.request.path(), &[(after, key)]);
+        self.next_url = rest.next().and(shown.last()).map(|item| page_url(&key(item)));
+        self.rows =
+            shown.into_iter().map(|(name, item)| Row { cells: cells(&name, item), name }).collect();
         self.first_url = (!last.is_empty()).then(|| page_url(""));
         if !text.is_empty() || !last.is_empty() {
             "Nothing matches.".clone_into(&mut self.empty);

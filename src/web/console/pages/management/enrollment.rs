@@ -1,6 +1,6 @@
 //! How to enroll a cluster, and the clusters that lack an agent or the current license.
 
-use muster_proto::v1::{GetLicenseDeliveryRequest, ListRequest};
+use muster_proto::v1::{GetLicenseDeliveryRequest, ListOrder, ListRequest};
 use muster_views::fleet::is_managed;
 use tonic::Status;
 
@@ -45,7 +45,12 @@ pub(super) const INSTALL_AGENT: &str = "ID is the name of the cluster in Muster,
      install the agent, which applies policies and locks.";
 
 async fn unmanaged(visit: &Visit) -> Result<Section, Status> {
-    let mut request = ListRequest { page_size: SEARCHED_PAGE_SIZE, ..ListRequest::default() };
+    let mut request = ListRequest {
+        page_size: SEARCHED_PAGE_SIZE,
+        order: ListOrder::Severity.into(),
+        critical_first: true,
+        ..ListRequest::default()
+    };
     let mut rows = Vec::new();
     for _ in 0..SEARCHED_PAGES_MAX {
         let list = visit.fleet().list(request.clone()).await?.into_inner();

@@ -3,6 +3,7 @@
 use muster_proto::v1::{
     ClusterLock, DescribeLockRequest, ListLocksRequest, ListLocksResponse, LockState, LockStatus,
 };
+use muster_views::urgency;
 use tonic::Status;
 
 use super::lock_actions::LOCK_PATH;
@@ -115,7 +116,9 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         status.lock.as_ref().map(|lock| lock.user.clone()).unwrap_or_default()
     };
     let locks = found.locks.iter().map(|status| (user(status), status));
-    page.sections.push(section.paged(visit, "after", locks, |_, status| cells(visit, status)));
+    let order = |status: &&LockStatus| Some(urgency::of_lock(status));
+    page.sections
+        .push(section.urgent_first(visit, "after", locks, order, |_, status| cells(visit, status)));
     Ok(visit.show(&page))
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use muster_proto::v1::{ClusterSample, ListPoliciesRequest, PolicyStatus};
 use muster_views::management::{policy_fields, resource_text, selector_text};
+use muster_views::urgency;
 use tonic::Status;
 
 use super::{
@@ -66,7 +67,8 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         status.policy.as_ref().map(|policy| policy.name.clone()).unwrap_or_default()
     };
     let policies = found.policies.iter().map(|status| (name(status), status));
-    page.sections.push(section.paged(visit, "after", policies, |name, status| {
+    let order = |status: &&PolicyStatus| Some(urgency::of_policy(status));
+    page.sections.push(section.urgent_first(visit, "after", policies, order, |name, status| {
         let policy = status.policy.clone().unwrap_or_default();
         let principals = match policy.principals.as_slice() {
             [first, second, rest @ ..] if rest.len() > 1 => {
