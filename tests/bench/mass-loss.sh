@@ -4,7 +4,7 @@
 # latency of heartbeats before and during the loss, and the memory. Fails if a lost cluster is not named.
 #
 # Usage: tests/bench/mass-loss.sh [CLUSTERS [CRITICAL [GRACE_SECONDS]]]
-# A cluster is LOST after 10 grace periods. With the default of 60 seconds, a run takes 14 minutes. A shorter
+# A cluster is LOST after 10 grace periods. With the default of 60 seconds, a run takes 12 minutes. A shorter
 # period also shortens the times of notifications.
 # Needs curl and python3; builds the profile `dist` (or uses MUSTER=path).
 set -euo pipefail
