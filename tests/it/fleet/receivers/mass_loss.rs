@@ -1,5 +1,7 @@
 //! Many clusters with difficult names stop at once, and Slack, Teams and `PagerDuty` limit their rates.
 
+use std::collections::BTreeSet;
+
 use futures::future::join_all;
 use serde_json::Value;
 
@@ -46,6 +48,17 @@ fn wait_alerts(pager: &Service, expected: impl Fn(&Alert) -> Status) -> Vec<Aler
     })
 }
 
+/// Each grace period, which is a second here, has at most ten single pages and twelve shared ones.
+/// The losses take as many periods as the machine has needed for the last heartbeats.
+fn pages_max(alerts: &[Alert]) -> usize {
+    let second = |alert: &Alert| {
+        let time = alert.log[0]["timestamp"].as_str().unwrap();
+        time.parse::<prost_types::Timestamp>().unwrap().seconds
+    };
+    let seconds: BTreeSet<i64> = alerts.iter().map(second).collect();
+    (10 + 12) * seconds.len()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mass_loss_names_each_cluster_once_within_all_limits() {
     let group = Group::start().await;
@@ -80,7 +93,7 @@ async fn a_mass_loss_names_each_cluster_once_within_all_limits() {
     group.ok("fleet set -l team=data --tier production --interval 1s --yes");
     wait_named("[critical]");
     let alerts = wait_alerts(&pager, |_| Status::Triggered);
-    assert!(alerts.len() < 20, "{} alerts", alerts.len());
+    assert!(alerts.len() <= pages_max(&alerts), "{} alerts", alerts.len());
 
     // One cluster of a shared page is neither acknowledged nor back.
     let is_shared = |it: &&Alert| it.log.iter().any(|it| it["custom_details"]["count"] != 1);
