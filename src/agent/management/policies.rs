@@ -71,6 +71,15 @@ pub(super) enum Step {
 }
 
 impl Tracked {
+    fn is_bound(&self) -> bool {
+        match self.origin {
+            Some(Origin::Bound) => true,
+            // A role that pachd keeps refusing is claimed in each round.
+            Some(Origin::Claimed) => self.drift.is_none(),
+            Some(Origin::Found) | None => false,
+        }
+    }
+
     pub(super) fn step(&self, grant: &Grant, binding: &Binding) -> Step {
         let exists = binding.get(&grant.principal).is_some_and(|roles| roles.contains(&grant.role));
         let is_own = matches!(self.origin, Some(Origin::Claimed | Origin::Bound));
@@ -165,26 +174,28 @@ impl Policies {
 
     /// Takes over the roles of an agent whose record is lost.
     pub(super) fn adopt(&mut self, bound: Vec<BoundRole>, left: Vec<BoundRole>, now: Timestamp) {
-        let claimed = Tracked { origin: Some(Origin::Claimed), ..Tracked::default() };
-        let mut foreign = Tracked::default();
+        let watched = Tracked { withdrawn_us: Some(now.0), ..Tracked::default() };
+        // Its policy may have ended since.
+        let claimed = Tracked { origin: Some(Origin::Claimed), ..watched.clone() };
+        let mut foreign = watched.clone();
         foreign.leave(now);
-        for (roles, tracked) in [(bound, claimed), (left, foreign)] {
-            for BoundRole { project, principal, role } in roles {
+        for (roles, withdrawn) in [(left, foreign), (bound, watched)] {
+            for BoundRole { project, principal, role, is_withdrawn } in roles {
+                let tracked = if is_withdrawn { &withdrawn } else { &claimed };
                 self.0.entry(Grant { project, principal, role }).or_insert_with(|| tracked.clone());
             }
         }
     }
 
+    /// What a successor without this record must know, the most important first.
     pub(super) fn bound(&self) -> impl Iterator<Item = BoundRole> {
-        // A role that pachd keeps refusing is claimed in each round.
-        let own = self.0.iter().filter(|(_, tracked)| match tracked.origin {
-            Some(Origin::Bound) => true,
-            Some(Origin::Claimed) => tracked.drift.is_none(),
-            Some(Origin::Found) | None => false,
+        let own = self.0.iter().filter(|(_, tracked)| tracked.is_bound());
+        let withdrawn = self.0.iter().filter(|(_, tracked)| {
+            !tracked.is_bound() && tracked.policy.is_none() && tracked.withdrawn_us.is_some()
         });
-        own.map(|(grant, _)| {
+        own.chain(withdrawn).map(|(grant, tracked)| {
             let Grant { project, principal, role } = grant.clone();
-            BoundRole { project, principal, role }
+            BoundRole { project, principal, role, is_withdrawn: !tracked.is_bound() }
         })
     }
 
@@ -251,7 +262,7 @@ mod tests {
         policies.replace(Vec::new(), Timestamp(0));
         assert_eq!(policies.0.keys().collect::<Vec<_>>(), [&grant]);
         policies.update(vec![(grant, unclaimed)]);
-        assert_eq!((policies.0.len(), policies.bound().count()), (1, 0));
+        assert_eq!(policies.bound().map(|role| role.is_withdrawn).collect::<Vec<_>>(), [true]);
         policies.replace(Vec::new(), Timestamp(WATCHED_US + 1));
         assert_eq!(policies, Policies::default());
     }

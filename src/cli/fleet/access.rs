@@ -76,7 +76,7 @@ fn access_text(access: &GetAccessResponse) -> String {
 }
 
 fn leftover_row(leftover: &LeftoverRole) -> [String; 5] {
-    let BoundRole { project, principal, role } = leftover.role.clone().unwrap_or_default();
+    let BoundRole { project, principal, role, .. } = leftover.role.clone().unwrap_or_default();
     [
         role,
         resource_text(&project),
@@ -87,7 +87,7 @@ fn leftover_row(leftover: &LeftoverRole) -> [String; 5] {
 }
 
 fn leftover_json(leftover: &LeftoverRole) -> Value {
-    let BoundRole { project, principal, role } = leftover.role.clone().unwrap_or_default();
+    let BoundRole { project, principal, role, .. } = leftover.role.clone().unwrap_or_default();
     json!({
         "role": role,
         "project": project,

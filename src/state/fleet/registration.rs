@@ -17,7 +17,6 @@ use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand, changed_fields};
 use crate::enterprise::Enterprise;
 use crate::level::Feature;
-use crate::management::clusters::ManagedClusters;
 use crate::names::check_visible;
 use crate::secret::Digest;
 use crate::time::LogTime;
@@ -320,7 +319,7 @@ impl ReplicatedCommand for DeleteCluster {
         state.check_removal_of_agent(caller, &self.id)?;
 
         state.fleet.delete(&self.id, state.time, caller);
-        state.management.clusters.remove(&self.id);
+        state.remove_managed(&self.id);
         Ok(DONE)
     }
 
@@ -340,7 +339,9 @@ impl ReplicatedCommand for RemoveLicenseAndClusters {
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         state.licensing.remove();
         state.fleet.delete_all(state.time, caller);
-        state.management.clusters = ManagedClusters::default();
+        for row in state.management.clusters.clone().iter() {
+            state.remove_managed(&row.id);
+        }
         Ok(DONE)
     }
 

@@ -59,7 +59,7 @@ impl ManagedClusters {
     }
 
     /// Its clients stay, without a link.
-    pub(crate) fn remove(&mut self, id: &str) {
+    pub(super) fn remove(&mut self, id: &str) {
         for client in self.by_id.remove(id).iter().flat_map(|it| &it.clients) {
             self.by_client.remove(client.as_str());
         }

@@ -293,6 +293,7 @@ impl ReplicatedCommand for LockUser {
         lock.spellings = found.names.into_iter().take(limits::LOCK_SPELLINGS_MAX).collect();
         lock.revision = state.management.next_revision(state.time);
         state.management.locks.set(lock.clone());
+        state.management.orphaned_locks.remove(&case::fold(&self.user));
         Ok(reply::Kind::LockApplied(LockApplied {
             lock: Some(lock),
             was_locked,
@@ -345,6 +346,7 @@ impl ReplicatedCommand for UnlockUser {
             let lock = UserLock { is_unlocked: true, unlocked_us: state.time.0, revision, ..lock };
             state.management.locks.set(lock);
         }
+        state.management.orphaned_locks.remove(&case::fold(&self.user));
         Ok(DONE)
     }
 }

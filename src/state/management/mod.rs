@@ -44,6 +44,8 @@ pub struct Management {
     counters: ManagementCounters,
     /// Oldest first; empty once an operator has confirmed or changed the policies.
     lost: imbl::Vector<LostTime>,
+    /// The lost locks that deleted clusters had reported: the users, by their folded names.
+    orphaned_locks: imbl::OrdMap<String, String>,
     pub(super) clusters: ManagedClusters,
     policies: Policies,
     pub(super) enrollment_tokens: EnrollmentTokens,

@@ -28,6 +28,7 @@ impl Management {
             .chain(chunks!(enrollment_tokens: self.enrollment_tokens.iter().cloned()))
             .chain(chunks!(locks: self.locks.iter_after("").cloned()))
             .chain(chunks!(users: self.users.iter().cloned()))
+            .chain(chunks!(orphaned_locks: self.orphaned_locks.values().cloned()))
             .map(Kind::Management)
     }
 
@@ -35,6 +36,7 @@ impl Management {
     pub(crate) fn items(&self) -> usize {
         usize::from(self.counters != ManagementCounters::default())
             + self.lost.len()
+            + self.orphaned_locks.len()
             + self.clusters.iter().count()
             + self.policies.iter().count()
             + self.enrollment_tokens.iter().count()
@@ -51,9 +53,11 @@ impl Management {
             enrollment_tokens,
             locks,
             users,
+            orphaned_locks,
         } = records;
         self.counters = counters.unwrap_or(self.counters);
         self.lost.extend(lost);
+        self.keep_lost_locks(orphaned_locks);
         for cluster in clusters {
             self.clusters.set(cluster);
         }

@@ -107,6 +107,9 @@ impl State {
         report.observation = given.observation.as_ref().map(|seen| observation_record(seen, locks));
         // A new agent has not fetched them yet.
         report.bound_roles = if received.policies == 0 {
+            if has_newer_state {
+                report.policies = stored.policies;
+            }
             report.drift.clone_from(&stored.drift);
             stored.bound_roles.clone()
         } else {
@@ -208,6 +211,7 @@ fn role_record(role: &v1::BoundRole) -> BoundRole {
         project: observed_name(&role.project),
         principal: observed_name(&role.principal),
         role: observed_name(&role.role),
+        is_withdrawn: role.is_withdrawn,
     }
 }
 

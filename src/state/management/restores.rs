@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use muster_hooks::mutant;
 use muster_log::{ConfirmPolicies, LostTime, Rejection, SyncReport, reply};
+use muster_text::case;
 
 use super::{ADMINISTRATOR, Management, require_feature};
 use crate::access::AccessRule;
@@ -17,7 +18,14 @@ impl Management {
     /// The users that agents have reported as locked, and that were neither locked nor unlocked since.
     pub fn lost_locks(&self) -> BTreeSet<&str> {
         let reports = self.clusters.iter().filter_map(|cluster| cluster.report.as_ref());
-        reports.flat_map(|report| self.lost_locks_of(report)).map(String::as_str).collect()
+        let reported = reports.flat_map(|report| self.lost_locks_of(report));
+        reported.chain(self.orphaned_locks.values()).map(String::as_str).collect()
+    }
+
+    pub(super) fn keep_lost_locks(&mut self, users: Vec<String>) {
+        let room = limits::LOCKS_MAX.saturating_sub(self.orphaned_locks.len());
+        self.orphaned_locks
+            .extend(users.into_iter().take(room).map(|user| (case::fold(&user), user)));
     }
 
     pub(super) fn lost_locks_of<'a>(
@@ -38,7 +46,7 @@ impl Management {
     }
 
     pub fn has_lost_lock(&self, user: &str) -> bool {
-        self.lost_locks().iter().any(|lost| muster_text::case::is_same(lost, user))
+        self.lost_locks().iter().any(|lost| case::is_same(lost, user))
     }
 
     /// Whether an agent can have this log time or revision only from a state that a restore has lost.
@@ -48,6 +56,15 @@ impl Management {
 }
 
 impl State {
+    /// Deletes the row of a cluster. It may have been the last witness of a lost lock.
+    pub(crate) fn remove_managed(&mut self, id: &str) {
+        let report = self.management.clusters.report(id).filter(|_| self.has(Feature::Conditions));
+        let lost = report.into_iter().flat_map(|report| self.management.lost_locks_of(report));
+        let lost = lost.cloned().collect();
+        self.management.keep_lost_locks(lost);
+        self.management.clusters.remove(id);
+    }
+
     /// After a restore has moved the time forward from that of the backup.
     pub(crate) fn record_lost_time(&mut self, backup: LogTime) {
         if !self.has(Feature::CentralManagement) {

@@ -56,7 +56,11 @@ impl State {
         let selecting = management.policies.of(cluster);
         let version = policies::version(selecting.iter().copied());
         let is_lost = management.is_lost(received.policies_time);
-        let sends_policies = version != received.policies && !is_lost;
+        // An agent without a record must not undo the newer policies of its predecessor either.
+        let is_held = received.policies == 0
+            && self.has(Feature::Conditions)
+            && stored.is_some_and(|report| report.has_newer_state && report.policies != version);
+        let sends_policies = version != received.policies && !is_lost && !is_held;
         if sends_policies || (is_lost && version == received.policies) {
             (revisions.policies, revisions.policies_time) = (version, self.time.0);
         }
@@ -79,7 +83,7 @@ impl State {
 
         let rotation = row.and_then(|row| Some((row.rotation.as_ref()?.revision, &row.clients)));
         revisions.rotation = rotation.map_or(received.rotation, |(revision, _)| revision);
-        let inherited = stored.filter(|_| received.policies == 0).into_iter();
+        let inherited = stored.filter(|_| received.policies == 0 && !is_held).into_iter();
         let left = inherited
             .clone()
             .flat_map(|report| &report.drift)
@@ -88,6 +92,7 @@ impl State {
             project,
             principal,
             role,
+            is_withdrawn: true,
         });
         Some(SyncResponse {
             revisions: Some(revisions),
@@ -163,6 +168,6 @@ fn group_change(state: &State, user: &KnownUser) -> GroupChange {
 }
 
 fn role_message(role: &muster_log::BoundRole) -> BoundRole {
-    let muster_log::BoundRole { project, principal, role } = role.clone();
-    BoundRole { project, principal, role }
+    let muster_log::BoundRole { project, principal, role, is_withdrawn } = role.clone();
+    BoundRole { project, principal, role, is_withdrawn }
 }

@@ -584,6 +584,26 @@ fn agents_keep_policies_that_a_restore_has_lost_until_an_operator_decides() {
 }
 
 #[test]
+fn an_agent_without_a_record_does_not_get_a_policy_that_was_removed_after_the_backup() {
+    let mut world = World::at_level(level::NEWEST);
+    world.check(
+        "enroll c1 agent=a as=root => done
+         policy old for=group:a roles=clusterAdmin as=root => done",
+    );
+    let backup = world.replica.state.clone();
+    world.check("at=10 policy-remove old as=root => done\nsync c1 => policies []");
+    world.replica.state = backup;
+    world.check("at=20 restore-state => restored at=30\nsync c1 => newer");
+    world.received.clear();
+    world.check(
+        "sync c1 => newer
+         sync c1 => newer
+         policies-confirm as=root => done
+         sync c1 => policies [old]",
+    );
+}
+
+#[test]
 fn locks_that_a_restore_has_lost_are_listed_until_an_operator_decides() {
     let mut world = World::at_level(level::NEWEST);
     let locked = "locked again=false tokens=0 refreshes=0 sessions=0 known=false";
@@ -610,6 +630,17 @@ fn locks_that_a_restore_has_lost_are_listed_until_an_operator_decides() {
     ));
     let undecided = world.replica.state.clone();
     world.check("user-unlock user:C as=root => done\nsync c1 => unlock user:c [] until 30, newer");
+    for deletion in ["delete c1", "remove-all"] {
+        for (decision, reply) in [("user-lock", locked), ("user-unlock", "done")] {
+            world.replica.state = undecided.clone();
+            world.check(&format!(
+                "{deletion} as=root => done
+                 lost-locks => {{\"user:c\"}}
+                 {decision} user:C as=root => {reply}
+                 lost-locks => {{}}"
+            ));
+        }
+    }
     world.replica.state = undecided;
     world.locked_users.clear();
     world.check(

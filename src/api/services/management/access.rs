@@ -80,7 +80,7 @@ fn leftovers(
         let Some(report) = view.report(id).filter(|_| query.matches(id, cluster, view.now)) else {
             continue;
         };
-        let bound = report.bound_roles.iter().map(|bound| {
+        let bound = report.bound_roles.iter().filter(|bound| !bound.is_withdrawn).map(|bound| {
             ((&bound.project, &bound.principal, &bound.role), "the agent has not removed it yet")
         });
         let kinds = [DriftKind::Kept, DriftKind::LeftBehind].map(i32::from);
@@ -105,6 +105,7 @@ fn leftovers(
                 project: project.clone(),
                 principal: principal.clone(),
                 role: role.clone(),
+                is_withdrawn: true,
             }),
             reason: reason.to_owned(),
             clusters: Some(clusters),
