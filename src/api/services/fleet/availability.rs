@@ -19,14 +19,19 @@ pub(super) fn availability(
         return None;
     }
     let (mut down_us, mut planned_us, mut count) = (0, 0, 0);
+    let (mut previous_end_us, mut is_counted) = (0, false);
     for downtime in downtimes.iter().flat_map(|it| &it.periods) {
+        // A maintenance divides one silence into adjacent periods.
+        is_counted &= downtime.start_us == previous_end_us;
+        previous_end_us = downtime.end_us;
         let end = if downtime.end_us == 0 { until.0 } else { downtime.end_us.min(until.0) };
         let length = end.saturating_sub(downtime.start_us.max(since.0));
         if downtime.is_planned {
             planned_us += length;
         } else if length > 0 {
             down_us += length;
-            count += 1;
+            count += u32::from(!is_counted);
+            is_counted = true;
         }
     }
     let expected = u128::from((until.0 - since.0).saturating_sub(planned_us));
@@ -69,6 +74,17 @@ mod tests {
         assert_eq!(figures(0, 1, 50, 1050), Some((50, 250, 200, 2, Some(687_500))));
         assert_eq!(figures(0, 1, 300, 700), Some((300, 0, 200, 0, Some(1_000_000))));
         assert_eq!(figures(0, 1, 450, 550), Some((450, 0, 100, 0, None)));
+    }
+
+    #[test]
+    fn a_silence_around_a_maintenance_counts_once() {
+        let periods = [(10, 20, false), (20, 30, true), (30, 40, false), (50, 0, false)]
+            .map(|(start_us, end_us, is_planned)| Downtime { start_us, end_us, is_planned });
+        let downtimes = Downtimes { periods: periods.to_vec(), ..Downtimes::default() };
+        for since in [1, 25] {
+            let found = availability(Some(&downtimes), LogTime(1), &(LogTime(since)..LogTime(60)));
+            assert_eq!(found.unwrap().downtimes, 2);
+        }
     }
 
     #[test]

@@ -22,6 +22,8 @@ use crate::context::ServerContext;
 const TICK: Duration = Duration::from_millis(250);
 /// After this time, the rest of a plan is made again, so that a new critical incident comes first.
 const PLAN_TIME: Duration = Duration::from_secs(3);
+/// A delivery that takes longer no longer holds back those to other recipients.
+const TURN_TIME: Duration = Duration::from_secs(10);
 const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Requests that still wait for a URL after another one has accepted their message. With more, the
 /// URL is left out until they have ended; it catches up with the next repetition of all alerts.
@@ -107,7 +109,9 @@ impl DeliveryTask {
         }
         let (started, state) = (Instant::now(), Arc::new(state));
         for delivery in &deliveries {
-            let Some(result) = self.send_all(&state, &receiver, delivery).await else {
+            let connections = Arc::clone(&self.connections);
+            let sending = self.send_all(&state, &receiver, delivery);
+            let Some(result) = in_turn(&connections, sending).await else {
                 return false;
             };
             let now = self.server.now();
@@ -127,7 +131,6 @@ impl DeliveryTask {
         receiver: &Arc<ReceiverRecord>,
         delivery: &Delivery,
     ) -> Option<Result<(), SendError>> {
-        let _permit = Arc::clone(&self.connections).acquire_owned().await;
         for message in &delivery.messages {
             let confirmed = confirm_leadership(self.server, self.target.term).await?;
             if !self.dispatcher.may_send((state, receiver), &confirmed, delivery) {
@@ -215,6 +218,16 @@ impl DeliveryTask {
             self.recorded_index = propose(self.server, command).await;
         }
     }
+}
+
+/// Waits for a permit, and holds it during the `work`, but at most for [`TURN_TIME`].
+async fn in_turn<T>(permits: &Semaphore, work: impl Future<Output = T>) -> T {
+    let (permit, mut work) = (permits.acquire().await, Box::pin(work));
+    if let Ok(result) = tokio::time::timeout(TURN_TIME, &mut work).await {
+        return result;
+    }
+    drop(permit);
+    work.await
 }
 
 /// Retries until the actor aborts the task. Returns the log index.

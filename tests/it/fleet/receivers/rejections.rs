@@ -10,7 +10,7 @@ use super::{Group, slack, wait_for};
 use crate::support::wait;
 use crate::support::webhook_server::{Response, WebhookServer};
 
-/// Refuses `gone@`, defers `full@`, and rejects messages about `blocked`, until it is repaired.
+/// Refuses `gone@`, defers `full@`, hangs at `slow`, and rejects messages about `blocked`, until it is repaired.
 #[derive(Default)]
 struct MailServer {
     is_repaired: AtomicBool,
@@ -49,6 +49,7 @@ impl MailServer {
                 "DATA" => "354 go on",
                 _ if is_broken && line.contains("gone@") => "550 unknown",
                 _ if is_broken && line.contains("full@") => "452 later",
+                _ if is_broken && line.contains("<slow") => continue,
                 _ => "250 ok",
             };
             is_data = line == "DATA";
@@ -174,4 +175,17 @@ async fn a_rejected_reminder_is_split() {
             .filter(|request| request.text.contains("Reminder") && request.text.contains("payroll"))
             .nth(1)
     });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hanging_recipients_do_not_use_up_the_connections() {
+    let (group, (mail, url)) = (Group::start().await, MailServer::start().await);
+    let to = "slow1@x,slow2@x,slow3@x,team@x";
+    group.ok(&format!(
+        "notification add email office {url} --from m@x --to {to} --min-severity critical"
+    ));
+    for id in ["payroll", "billing"] {
+        group.lose(id, "data").await;
+        mail.wait_once("team@", id);
+    }
 }
