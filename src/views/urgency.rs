@@ -2,7 +2,7 @@
 //! most urgent one.
 
 use muster_proto::v1::{
-    ClusterSample, LockStatus, MaintenanceWindow, PolicyStatus, ReceiverStatus,
+    ClusterSample, LockStatus, MaintenanceWindow, PolicyStatus, ReceiverStatus, Report,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,6 +54,16 @@ pub fn of_receiver(status: &ReceiverStatus) -> Urgency {
         || status.attempts.iter().any(|attempt| !attempt.error.is_empty())
         || status.credentials.iter().any(|name| name == "unreadable");
     if is_failing { Urgency::Failing } else { Urgency::Normal }
+}
+
+pub fn of_replica(report: &Report) -> Urgency {
+    match &report.status {
+        None => Urgency::Failing,
+        Some(status) if status.draining || status.unready || !status.problems.is_empty() => {
+            Urgency::Pending
+        }
+        Some(_) => Urgency::Normal,
+    }
 }
 
 /// Running windows come first, and then the others by their start.

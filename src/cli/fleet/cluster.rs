@@ -3,17 +3,28 @@
 use muster_proto::v1::{ClusterState, FleetCluster};
 use muster_state::monitoring::evaluation::PRODUCTION;
 use muster_views::fleet::{interval_ms, is_managed, source_name, state_name};
+use muster_views::management::is_unprotected;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
 use super::management::management_json;
 use crate::format::go_format;
 
-/// 0 if the loss of the cluster is critical, 2 if it is muted, otherwise 1; as the server orders them.
+/// As the server orders them: critical problems, other ones, none, and muted clusters.
 pub(super) fn urgency_rank(cluster: &FleetCluster) -> u8 {
-    let is_lost = cluster.state() == ClusterState::Lost || cluster.unobserved;
-    let is_critical = is_lost && cluster.tier == PRODUCTION && cluster.maintenance_until.is_none();
-    if cluster.muted { 2 } else { u8::from(!is_critical) }
+    let is_serious = cluster.state() == ClusterState::Lost
+        || cluster.unobserved
+        || cluster.management.as_ref().is_some_and(is_unprotected);
+    let is_unsteady = cluster.flapping || cluster.restarting || cluster.secret_rejected;
+    if cluster.muted {
+        3
+    } else if is_serious && cluster.tier == PRODUCTION && cluster.maintenance_until.is_none() {
+        0
+    } else if is_serious || is_unsteady || cluster.state() != ClusterState::Healthy {
+        1
+    } else {
+        2
+    }
 }
 
 pub(crate) fn time_json(time: Option<&Timestamp>) -> Option<String> {

@@ -64,7 +64,7 @@ pub(crate) struct List {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Order {
-    /// Like `severity`, but clusters whose loss is critical are first, and muted ones last.
+    /// Like `severity`, but critical problems are first, then all others, and muted clusters last.
     Urgency,
     /// The most severe state first, then by ID.
     Severity,

@@ -2,6 +2,7 @@
 
 use muster_proto::v1::{Disk, GroupHealth, GroupStatus, MemberStatus, ReplicaStatus, Report, Role};
 use muster_text::format_duration;
+use muster_views::urgency;
 use serde_json::{Value, json};
 
 use super::health::{health_of, level_name, survives_json, survives_text};
@@ -70,9 +71,10 @@ fn promotion_blocker<'a>(
 
 pub(super) fn members_table(group: &GroupStatus) -> String {
     let health = health_of(group);
-    let rows: Vec<_> = group
-        .replicas
-        .iter()
+    let mut reports: Vec<_> = group.replicas.iter().collect();
+    reports.sort_by_key(|report| urgency::of_replica(report));
+    let rows: Vec<_> = reports
+        .into_iter()
         .map(|report| {
             let seen = leader_view(group, &health, &report.id);
             let lag = seen.and_then(|(leader, member)| {
@@ -322,9 +324,9 @@ mod tests {
     fn unreachable_replicas_are_listed() {
         expect![[r#"
             NAME  ROLE      STATE   ID  TERM  APPLIED  LAG  CONTACT  DISK  VERSION  ZONE  PEER ADDRESS  REGION  RTT
+            c     voter     SILENT  c   -     -        -    -        -     -        -     c:31659       -       -
             a     leader    ok      a   3     20000    -    -        ok    0.1.0    -     a:31659       -       -
             b     follower  ok      b   3     20000    11   32ms     ok    0.1.0    -     b:31659       -       -
-            c     voter     SILENT  c   -     -        -    -        -     -        -     c:31659       -       -
             d     learner   ok      d   3     20000    11   32ms     low   0.1.0    -     d:31659       -       -
             2 of 3 voters respond, quorum 2, can lose 0: degraded
               c does not respond: no connection

@@ -95,6 +95,11 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
     confirmed(3);
     assert!(admin.run("status").out.contains("7 clusters are UNPROTECTED"));
     assert!(admin.ok("fleet describe auth").contains("all (not in force)"));
+    // Muster itself is healthy, and would come before `login` and `token` by its ID.
+    assert_eq!(
+        admin.json("fleet list --sort urgency")["clusters"][DAMAGES.len()]["id"],
+        "localhost"
+    );
     let series = r#"muster_incidents{alert="MusterClusterUnprotected",severity="warning",acknowledged="false"}"#;
     let open = |count: usize| {
         wait::until(series, || {
@@ -137,6 +142,11 @@ async fn the_roles_of_a_lost_record_are_removed_and_others_are_shown() {
     assert!(admin.ok("fleet access ann@x.example").contains("LEFT BEHIND"));
     pachd.set_roles("", ANN, &[]);
     admin.wait_json("fleet access ann@x.example", "/leftovers", json!([]));
+
+    // A restore of the cluster brings back the role that an earlier agent has removed.
+    pachd.set_roles("", ANN, &["clusterAdmin"]);
+    admin.ok("fleet policy remove other --yes");
+    leftover("clusterAdmin");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -73,6 +73,19 @@ export function guardScenarios(site) {
       });
     },
 
+    async 'console: the menu has only pages that the role may see'() {
+      for (const [role, wanted] of [['pachdLogReader', 'Audit log'], ['idpAdmin', 'Identity'], ['licenseAdmin', 'Clusters']]) {
+        await site.visit({ scripts: false, token: await site.addRobot(`menu-${role}`, role) }, async (page) => {
+          await page.goto(site.url);
+          const links = page.locator('nav[aria-label=Pages] a');
+          assert.ok((await links.allTextContents()).includes(wanted), role);
+          for (const url of await links.evaluateAll((all) => all.map((one) => one.href))) {
+            assert.equal((await page.goto(url)).status(), 200, `${role} ${url}`);
+          }
+        });
+      }
+    },
+
     'console: a form needs its token and its origin': () => site.visit({ token: site.root }, (page) => assertOnlyOwnForm(page, 'guarded')),
 
     'console: a form needs its token and its origin while auth is off': () => site.visit({}, async (page) => {

@@ -169,18 +169,22 @@ pub(super) fn page(
 }
 
 /// The parts of a list with the critical clusters first.
-const PARTS: [&str; 3] = ["critical", "other", "muted"];
+const PARTS: [&str; 4] = ["critical", "other", "healthy", "muted"];
 
 fn part_of(state: &State, cluster: &Cluster, now: LogTime) -> &'static str {
-    let [critical, other, muted] = PARTS;
-    let is_lost = cluster.health.status == Health::Lost || cluster.health.is_unobserved();
+    let ([critical, other, healthy, muted], health) = (PARTS, &cluster.health);
+    let is_serious =
+        health.status == Health::Lost || health.is_unobserved() || health.unprotected().is_some();
+    let is_unsteady = health.flapping || health.restarting || health.rejected;
     let is_planned = || state.fleet().monitoring().maintenance_end(cluster, now).is_some();
     if cluster.is_muted() {
         muted
-    } else if is_lost && cluster.tier() == PRODUCTION && !is_planned() {
+    } else if is_serious && cluster.tier() == PRODUCTION && !is_planned() {
         critical
-    } else {
+    } else if is_serious || is_unsteady || health.status != Health::Healthy {
         other
+    } else {
+        healthy
     }
 }
 

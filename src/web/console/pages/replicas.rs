@@ -6,6 +6,7 @@ use muster_proto::v1::{
     Expiry, FailureDomain, GroupHealth, GroupStatus, GroupStatusRequest, PromoteRequest,
     RemoveRequest, ReplicaStatus, Report, Role, TransferLeaderRequest,
 };
+use muster_views::urgency;
 use tonic::Status;
 
 use super::Link;
@@ -54,13 +55,13 @@ struct Failure {
 }
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let group = fetch(visit).await?;
+    let mut group = fetch(visit).await?;
+    group.replicas.sort_by_key(urgency::of_replica);
     let health = present(group.health.clone())?;
     let leader = group.replicas.iter().find(|report| Some(&report.id) == health.leader.as_ref());
     let leader = leader.and_then(|report| report.status.as_ref());
-    let mut rows: Vec<_> =
+    let rows: Vec<_> =
         group.replicas.iter().map(|report| Row::new(visit, &health, leader, report)).collect();
-    rows.sort_by_key(|row| (row.state.tone != Tone::Bad, row.state.tone == Tone::Good));
     // The rows and the verdict show the others.
     let is_in_row = |text: &str| {
         rows.iter()
