@@ -21,7 +21,7 @@ pub(crate) struct Comparison<'a> {
     changed_windows: BTreeSet<&'a str>,
     /// The earlier and the later versions.
     changed_policies: Vec<&'a Policy>,
-    routes: Vec<(&'a str, Route<'a>)>,
+    receivers: Vec<Routes<'a>>,
     sum: EffectSum,
 }
 
@@ -29,6 +29,14 @@ struct Side<'a> {
     state: &'a State,
     /// With the incidents that the leader's next evaluation opens and ends.
     evaluated: State,
+}
+
+/// The conditions of a receiver in both states.
+struct Routes<'a> {
+    name: &'a str,
+    before: Option<Route<'a>>,
+    after: Option<Route<'a>>,
+    is_changed: bool,
 }
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -56,16 +64,16 @@ impl<'a> Comparison<'a> {
                 twin.is_none_or(|twin| twin.definition != policy.definition)
             }));
         }
-        let receivers = after.receivers().iter().filter(|_| shows_receivers);
+        let receivers = before.receivers().iter().chain(after.receivers().iter());
+        let receivers: BTreeSet<&str> =
+            receivers.filter(|_| shows_receivers).map(|receiver| name_of(receiver)).collect();
         Comparison {
             before: Side { state: before, evaluated: before.clone() },
             after: Side { state: after, evaluated: after.clone() },
             windows,
             changed_windows,
             changed_policies,
-            routes: receivers
-                .filter_map(|receiver| Some((name_of(receiver), Route::of(receiver)?)))
-                .collect(),
+            receivers: receivers.into_iter().map(|name| Routes::new(name, before, after)).collect(),
             sum: EffectSum::default(),
         }
     }
@@ -87,22 +95,24 @@ impl<'a> Comparison<'a> {
             let roles = begun.chain(roles_only_in(EffectKind::RolesEnd, &had, &has));
             effects.extend(roles.map(|effect| Effect { unmanaged, ..effect }));
         }
-        for name in if is_changed { &self.windows } else { &self.changed_windows } {
+        let mut windows = if is_changed { &self.windows } else { &self.changed_windows }.clone();
+        if is_changed {
+            windows.extend(
+                self.before.own_maintenance(old).into_iter().chain(self.after.own_maintenance(new)),
+            );
+        }
+        for name in windows {
             match self.before.coverage(name, id, old).cmp(&self.after.coverage(name, id, new)) {
                 Ordering::Less => effects.push(named(EffectKind::MaintenanceBegins, name)),
                 Ordering::Greater => effects.push(named(EffectKind::MaintenanceEnds, name)),
                 Ordering::Equal => (),
             }
         }
-        for (name, route) in self.routes.iter().take_while(|_| is_changed) {
-            match (route.selects(old), route.selects(new)) {
-                (false, true) => effects.push(named(EffectKind::RoutingBegins, name)),
-                (true, false) => effects.push(named(EffectKind::RoutingEnds, name)),
-                _ => (),
-            }
-        }
         if is_changed || !effects.is_empty() {
             effects.extend(self.incidents(id));
+        }
+        for routes in self.receivers.iter().filter(|routes| is_changed || routes.is_changed) {
+            effects.extend(routes.effect(old, new));
         }
         for effect in effects {
             self.sum.add(Effect { clusters: 1, ids: vec![id.to_owned()], ..effect });
@@ -122,8 +132,48 @@ impl<'a> Comparison<'a> {
     }
 }
 
+impl<'a> Routes<'a> {
+    fn new(name: &'a str, before: &'a State, after: &'a State) -> Self {
+        let (old, new) = (before.receivers().get(name), after.receivers().get(name));
+        Routes {
+            name,
+            before: old.and_then(|receiver| Route::of(receiver)),
+            after: new.and_then(|receiver| Route::of(receiver)),
+            is_changed: old != new,
+        }
+    }
+
+    fn effect(&self, old: &Cluster, new: &Cluster) -> Option<Effect> {
+        let change = |severity| {
+            let had = self.before.as_ref().is_some_and(|route| route.selects(old, severity));
+            let has = self.after.as_ref().is_some_and(|route| route.selects(new, severity));
+            (had != has).then_some(if has {
+                EffectKind::RoutingBegins
+            } else {
+                EffectKind::RoutingEnds
+            })
+        };
+        // The incidents of clusters have no other severities.
+        let (kind, severity) = match (change(Severity::Warning), change(Severity::Critical)) {
+            (Some(kind), Some(_)) => (kind, ""),
+            (Some(kind), None) => (kind, severity_name(Severity::Warning)),
+            (None, kind) => (kind?, severity_name(Severity::Critical)),
+        };
+        Some(Effect { severity: severity.to_owned(), ..named(kind, self.name) })
+    }
+}
+
 impl Side<'_> {
+    /// The name of the running maintenance that was started with the ID of the cluster.
+    fn own_maintenance<'c>(&self, cluster: &'c Cluster) -> Option<&'c str> {
+        let own = cluster.attributes.as_deref()?;
+        (own.maintenance_until > self.state.time()).then_some(own.maintenance_name.as_str())
+    }
+
     fn coverage(&self, window: &str, id: &str, cluster: &Cluster) -> Coverage {
+        if self.own_maintenance(cluster) == Some(window) {
+            return Coverage::Running;
+        }
         let window = self.state.fleet().monitoring().maintenance().get(window);
         match window.filter(|window| window.selects(id, cluster)) {
             None => Coverage::None,

@@ -20,7 +20,7 @@ pub struct EffectSum {
 
 impl EffectSum {
     pub fn add(&mut self, effect: Effect) {
-        let texts = [&effect.name, &effect.project]
+        let texts = [&effect.name, &effect.project, &effect.severity]
             .into_iter()
             .chain(&effect.roles)
             .chain(&effect.principals);
@@ -68,13 +68,16 @@ fn line(effect: &Effect) -> String {
     let Effect { name, project, .. } = effect;
     let on = if project.is_empty() { String::new() } else { format!(" on project {project}") };
     let (roles, principals) = (effect.roles.join(", "), effect.principals.join(", "));
+    let incidents = format!("{} incidents", effect.severity);
+    let incidents = incidents.trim_start();
+    let name = if name.is_empty() { "without a name" } else { name };
     let what = match effect.kind() {
         EffectKind::RolesBegin => format!("Policy {name} grants {roles}{on} to {principals} in"),
         EffectKind::RolesEnd => format!("Policy {name} withdraws {roles}{on} from {principals} in"),
         EffectKind::MaintenanceBegins => format!("Maintenance {name} covers"),
         EffectKind::MaintenanceEnds => format!("Maintenance {name} no longer covers"),
-        EffectKind::RoutingBegins => format!("Receiver {name} gets the incidents of"),
-        EffectKind::RoutingEnds => format!("Receiver {name} gets no new incidents of"),
+        EffectKind::RoutingBegins => format!("Receiver {name} gets the {incidents} of"),
+        EffectKind::RoutingEnds => format!("Receiver {name} gets no new {incidents} of"),
         EffectKind::IncidentsBegin => format!("New {name} incidents open for"),
         EffectKind::IncidentsEnd => format!("Open {name} incidents end without a recovery for"),
         EffectKind::Unspecified => format!("{name} affects"),

@@ -1,7 +1,10 @@
 //! Clusters and events as text and as CSV, the same in the command line and in the console.
 
+use std::collections::BTreeMap;
+
 use muster_proto::v1::{
-    ClusterManagement, ClusterState, DriftKind, FleetCluster, FleetEvent, IntervalSource,
+    ClusterManagement, ClusterState, DriftKind, FleetCluster, FleetEvent, FleetIncident,
+    IntervalSource,
 };
 use muster_text::{csv, format_duration};
 use prost_types::Timestamp;
@@ -81,16 +84,17 @@ pub const REPORTED: &str = "from the agent, ignored by policies";
 
 /// Each as `key=value`: those that only the agent reports, or the others.
 pub fn labels(cluster: &FleetCluster, are_reported: bool) -> Vec<String> {
-    let labels = cluster
-        .labels
-        .iter()
-        .filter(|(key, _)| cluster.reported_labels.contains(key) == are_reported);
+    pairs(&cluster.labels, &cluster.reported_labels, are_reported)
+}
+
+fn pairs(all: &BTreeMap<String, String>, reported: &[String], are_reported: bool) -> Vec<String> {
+    let labels = all.iter().filter(|(key, _)| reported.contains(key) == are_reported);
     labels.map(|(key, value)| format!("{key}={value}")).collect()
 }
 
 /// For people, such as `env=prod; team=data (from the agent, ignored by policies)`.
-pub fn marked_labels(cluster: &FleetCluster) -> String {
-    match [false, true].map(|are_reported| labels(cluster, are_reported).join(",")) {
+pub fn marked_labels(all: &BTreeMap<String, String>, reported: &[String]) -> String {
+    match [false, true].map(|are_reported| pairs(all, reported, are_reported).join(",")) {
         [own, reported] if reported.is_empty() => own,
         [own, reported] if own.is_empty() => format!("{reported} ({REPORTED})"),
         [own, reported] => format!("{own}; {reported} ({REPORTED})"),
@@ -98,11 +102,25 @@ pub fn marked_labels(cluster: &FleetCluster) -> String {
 }
 
 pub fn marked_region(cluster: &FleetCluster) -> String {
-    if cluster.region_reported {
-        format!("{} ({REPORTED})", cluster.region)
-    } else {
-        cluster.region.clone()
-    }
+    marked(&cluster.region, cluster.region_reported)
+}
+
+pub fn marked_region_of_incident(incident: &FleetIncident) -> String {
+    marked(&incident.region, incident.reported_labels.iter().any(|key| key == "region"))
+}
+
+fn marked(text: &str, is_reported: bool) -> String {
+    if is_reported { format!("{text} ({REPORTED})") } else { text.to_owned() }
+}
+
+/// Such as `region,team`.
+fn reported_keys(cluster: &FleetCluster) -> String {
+    let region = cluster.region_reported.then_some("region");
+    region
+        .into_iter()
+        .chain(cluster.reported_labels.iter().map(String::as_str))
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 pub fn interval_ms(cluster: &FleetCluster) -> Option<u64> {
@@ -119,7 +137,7 @@ pub fn source_name(source: IntervalSource) -> &'static str {
     }
 }
 
-pub const CSV_COLUMNS: [&str; 19] = [
+pub const CSV_COLUMNS: [&str; 20] = [
     "id",
     "state",
     "state_since",
@@ -139,6 +157,7 @@ pub const CSV_COLUMNS: [&str; 19] = [
     "muted",
     "reason",
     "managed",
+    "from_agent_ignored_by_policies",
 ];
 
 /// Times are in RFC 3339.
@@ -165,6 +184,7 @@ pub fn format_csv(clusters: &[FleetCluster], with_header: bool) -> String {
             &cluster.muted.to_string(),
             &remarks(cluster),
             &is_managed(cluster).to_string(),
+            &reported_keys(cluster),
         ];
         text.push_str(&csv::line(cells));
     }

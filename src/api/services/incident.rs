@@ -186,6 +186,7 @@ fn incident_message(incident: &Incident, now: LogTime) -> FleetIncident {
         tier: event.tier.clone(),
         address: incident.address.clone(),
         labels: incident.labels.iter().map(|it| (it.key.clone(), it.value.clone())).collect(),
+        reported_labels: incident.reported_labels.clone(),
         last_seen: LogTime(incident.last_seen_us).to_proto(),
         opened_at: incident.opened().to_proto(),
         acknowledgement: incident.acknowledgement().map(|it| IncidentAcknowledgement {

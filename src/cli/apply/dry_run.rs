@@ -1,13 +1,13 @@
 //! Lets the server try the requests of a plan together, which finds denials and the effects.
 
 use muster_proto::v1::plan_step::Request as Step;
-use muster_proto::v1::{ClusterFilter, EffectKind, Effects, PlanRequest, PlanStep};
+use muster_proto::v1::{ClusterFilter, Effects, PlanRequest, PlanStep};
 use muster_views::effects::EffectSum;
 use prost::Message as _;
 use tonic::{Code, Status};
 
 use super::document::{Document, Section};
-use super::kinds::{Kind, Receiver};
+use super::kinds::Kind;
 use super::plan::{Change, Plan, is_about_the_entry};
 use super::problem::{Place, Problems};
 use super::request::{Request, attributes, batches};
@@ -74,7 +74,7 @@ pub(super) async fn effects(
         }
         sum.add_all(response.effects.unwrap_or_default());
     }
-    Ok(without_changed_receivers(sum.into_effects(), plan))
+    Ok(sum.into_effects())
 }
 
 /// Tries each distinct change of clusters alone.
@@ -103,17 +103,6 @@ fn is_too_large(status: &Status) -> bool {
     status.code() == Code::ResourceExhausted && status.message().contains("is larger than")
 }
 
-/// The server has used their previous conditions.
-fn without_changed_receivers(mut effects: Effects, plan: &Plan) -> Effects {
-    for change in plan.changes.iter().filter(|change| change.kind == Receiver::NOUN) {
-        let routing = [EffectKind::RoutingBegins, EffectKind::RoutingEnds];
-        effects
-            .effects
-            .retain(|effect| effect.name != change.name || !routing.contains(&effect.kind()));
-    }
-    effects
-}
-
 fn step(change: &Change) -> Option<(&Change, PlanStep)> {
     let request = match change.requests.first().cloned() {
         Some(Request::SetAttributes(mut request)) => {
@@ -125,6 +114,8 @@ fn step(change: &Change) -> Option<(&Change, PlanStep)> {
         Some(Request::RemovePolicy(request)) => Step::RemovePolicy(request),
         Some(Request::StartMaintenance(request)) => Step::StartMaintenance(request),
         Some(Request::EndMaintenance(request)) => Step::EndMaintenance(request),
+        Some(Request::SetReceiver(request)) => Step::SetReceiver(request),
+        Some(Request::RemoveReceiver(request)) => Step::RemoveReceiver(request),
         _ => return None,
     };
     Some((change, PlanStep { request: Some(request) }))
@@ -137,5 +128,6 @@ fn place<'a>(document: &'a Document, change: &Change) -> Option<&'a Place> {
     }
     find(document.clusters.as_ref(), change)
         .or_else(|| find(document.policies.as_ref(), change))
+        .or_else(|| find(document.receivers.as_ref(), change))
         .or_else(|| find(document.maintenance.as_ref(), change))
 }

@@ -104,7 +104,9 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
     }
     if let Some(question) = question(&plan).filter(|_| !command.yes) {
         confirm::require_yes(question, "--yes")?;
-        let current = dry_run::effects(&server, &document, &plan, &mut Problems::default()).await?;
+        let mut problems = Problems::default();
+        let current = dry_run::effects(&server, &document, &plan, &mut problems).await?;
+        problems.into_result()?;
         if current != plan.effects {
             return Err(Failure::new(
                 "nothing was changed, because the effects are no longer those shown",

@@ -33,6 +33,10 @@ impl ConfirmOptions {
         Ok(())
     }
 
+    pub(crate) fn ask_person(&self, question: &str) -> Result<(), Failure> {
+        if self.yes { Ok(()) } else { ask_person(question) }
+    }
+
     pub(crate) fn confirm(&self, question: &str) -> Result<(), Failure> {
         if self.yes { Ok(()) } else { require_yes(question, "--yes") }
     }

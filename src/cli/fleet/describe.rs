@@ -150,7 +150,7 @@ fn property_lines(cluster: &FleetCluster, now: Option<&Timestamp>) -> Vec<(&'sta
     vec![
         ("region", or_dash(&marked_region(cluster))),
         ("tier", or_dash(&cluster.tier)),
-        ("labels", or_dash(&marked_labels(cluster))),
+        ("labels", or_dash(&marked_labels(&cluster.labels, &cluster.reported_labels))),
         ("address", cluster.address.clone()),
         ("user address", or_dash(&cluster.user_address)),
         ("deployment id", or_dash(&cluster.cluster_deployment_id)),

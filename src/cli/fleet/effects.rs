@@ -1,11 +1,26 @@
 //! The effects that a dry run has returned, for people and for scripts.
 
-use muster_proto::v1::Effects;
+use muster_proto::v1::plan_step::Request as Step;
+use muster_proto::v1::{Effects, PlanRequest, PlanResponse, PlanStep};
 use muster_text::escape::escape_line;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
+use crate::client::connect::Server;
 use crate::output;
+
+/// The dry run of one request. It is empty if the server cannot make it.
+pub(crate) async fn plan(server: &Server, step: Step) -> Result<PlanResponse, Status> {
+    let request =
+        PlanRequest { steps: vec![PlanStep { request: Some(step) }], ..PlanRequest::default() };
+    match Box::pin(server.call(server.management().plan(request))).await {
+        Err(status) if is_unsupported(&status) => {
+            warn_about_unknown_effects();
+            Ok(PlanResponse::default())
+        }
+        result => result,
+    }
+}
 
 pub(crate) fn text(effects: &Effects) -> String {
     output::lines(
@@ -21,6 +36,7 @@ pub(crate) fn json(effects: &Effects) -> Value {
             "principals": effect.principals,
             "roles": effect.roles,
             "project": effect.project,
+            "severity": effect.severity,
             "clusters": effect.clusters,
             "ids": effect.ids,
             "unmanaged": effect.unmanaged,

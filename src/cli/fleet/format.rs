@@ -171,7 +171,7 @@ pub(super) fn wide_row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [Stri
         region,
         version,
         tier,
-        or_dash(&marked_labels(cluster)),
+        or_dash(&marked_labels(&cluster.labels, &cluster.reported_labels)),
         or_dash(&interval_text(cluster)),
         match &cluster.maintenance_until {
             None => "-".to_owned(),
@@ -384,11 +384,11 @@ mod tests {
         check(
             FleetFormat::Csv,
             expect![[r#"
-                id,state,state_since,missed,last_heartbeat,next_state,next_state_at,region,tier,labels,version,auth_enabled,address,interval_ms,interval_source,maintenance_until,muted,reason,managed
-                lab,LOST,2021-05-21T16:51:00Z,5,2021-05-21T13:36:00Z,,,,,,2.11.6,false,grpc://lab:30650,3600000,default,,false,5 heartbeats are missing,false
-                payroll,LATE,2021-05-21T19:34:00Z,1,2021-05-21T18:19:00Z,MISSING,2021-05-21T20:34:00Z,eu,production,"env=prod,team=data",2.11.6,false,grpc://payroll:30650,3600000,learned,2021-05-21T21:40:00Z,false,"1 heartbeat is missing, in maintenance",false
-                web,HEALTHY,2021-05-20T18:40:00Z,0,2021-05-21T19:30:00Z,LATE,2021-05-21T20:45:00Z,,,,2.11.6,false,grpc://web:30650,3600000,default,,false,,false
-                '=new,,,0,,,,,,,,false,,,default,,false,,false
+                id,state,state_since,missed,last_heartbeat,next_state,next_state_at,region,tier,labels,version,auth_enabled,address,interval_ms,interval_source,maintenance_until,muted,reason,managed,from_agent_ignored_by_policies
+                lab,LOST,2021-05-21T16:51:00Z,5,2021-05-21T13:36:00Z,,,,,,2.11.6,false,grpc://lab:30650,3600000,default,,false,5 heartbeats are missing,false,
+                payroll,LATE,2021-05-21T19:34:00Z,1,2021-05-21T18:19:00Z,MISSING,2021-05-21T20:34:00Z,eu,production,"env=prod,team=data",2.11.6,false,grpc://payroll:30650,3600000,learned,2021-05-21T21:40:00Z,false,"1 heartbeat is missing, in maintenance",false,
+                web,HEALTHY,2021-05-20T18:40:00Z,0,2021-05-21T19:30:00Z,LATE,2021-05-21T20:45:00Z,,,,2.11.6,false,grpc://web:30650,3600000,default,,false,,false,
+                '=new,,,0,,,,,,,,false,,,default,,false,,false,
             "#]],
         );
     }

@@ -1,12 +1,13 @@
 //! `muster fleet label`.
 
 use clap::Args;
-use muster_proto::v1::SetAttributesRequest;
+use muster_proto::v1::{ClusterFilter, FleetCluster, ListRequest, SetAttributesRequest};
 
 use super::change::{ChangeOptions, targets};
 use super::filter::Filter;
-use crate::client::connect::Invocation;
-use crate::output::{Exit, Failure};
+use super::list::fetch_page;
+use crate::client::connect::{Invocation, Server};
+use crate::output::{self, Exit, Failure};
 
 #[derive(Debug, Args)]
 pub(crate) struct Label {
@@ -26,7 +27,25 @@ impl Label {
         let (ids, changes) = split_words(&self.words)?;
         let filter = Some(targets(ids, self.filter.to_message())?);
         let server = self.options.remote.connect(invocation).await?;
+        for key in &changes.remove_labels {
+            warn_if_reported(&server, filter.clone().unwrap_or_default(), key).await;
+        }
         self.options.change(&server, SetAttributesRequest { filter, ..changes }).await
+    }
+}
+
+/// Only an agent can remove its own label.
+async fn warn_if_reported(server: &Server, mut filter: ClusterFilter, key: &str) {
+    let comma = if filter.selector.is_empty() { "" } else { "," };
+    filter.selector = format!("{key}{comma}{}", filter.selector);
+    let request = ListRequest { filter: Some(filter), ..ListRequest::default() };
+    // The change itself reports what is wrong with the server or the filter.
+    let Ok(page) = fetch_page(server, request).await else { return };
+    let has_it = |cluster: &&FleetCluster| cluster.reported_labels.iter().any(|own| own == key);
+    if let Some(FleetCluster { id, .. }) = page.clusters.iter().find(has_it) {
+        output::write_stderr_line(&format!(
+            "warning: the label {key} stays where an agent reports it, such as in {id:?}: remove it from the agent's --label"
+        ));
     }
 }
 

@@ -2,8 +2,8 @@
 
 use clap::{Args, Subcommand};
 use muster_proto::v1::{
-    ClusterFilter, EndMaintenanceRequest, ListRequest, MaintenanceWindow, PlanRequest, PlanStep,
-    SetAttributesRequest, StartMaintenanceRequest, SummaryRequest, SummaryResponse, plan_step,
+    ClusterFilter, EndMaintenanceRequest, ListRequest, MaintenanceWindow, SetAttributesRequest,
+    StartMaintenanceRequest, SummaryRequest, SummaryResponse, plan_step,
 };
 use muster_state::monitoring::selector::is_label_value;
 use muster_views::urgency;
@@ -280,20 +280,10 @@ impl End {
 }
 
 async fn plan_end(server: &Server, request: EndMaintenanceRequest) -> Result<Plan, Failure> {
-    let steps = vec![PlanStep { request: Some(plan_step::Request::EndMaintenance(request)) }];
-    match server
-        .call(server.management().plan(PlanRequest { steps, ..PlanRequest::default() }))
-        .await
-    {
-        Ok(response) => {
-            Ok(Plan { effects: response.effects.unwrap_or_default(), ..Plan::default() })
-        }
-        Err(status) if effects::is_unsupported(&status) => {
-            effects::warn_about_unknown_effects();
-            Ok(Plan::default())
-        }
-        Err(status) => Err(fleet_failure(server, "cannot end a maintenance at", &status)),
-    }
+    let response = effects::plan(server, plan_step::Request::EndMaintenance(request)).await;
+    let response =
+        response.map_err(|status| fleet_failure(server, "cannot end a maintenance at", &status))?;
+    Ok(Plan { effects: response.effects.unwrap_or_default(), ..Plan::default() })
 }
 
 /// Whether a schedule would remain after the end of a maintenance. Fails if ending it would fail.

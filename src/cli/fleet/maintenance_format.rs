@@ -92,8 +92,13 @@ pub(super) fn windows_json(summary: &SummaryResponse) -> Value {
         })
     });
     let single = summary.cluster_maintenance.iter().map(|it| {
-        let end = time_json(it.end.as_ref());
-        json!({ "id": it.clusters.first(), "name": it.name, "end": end, "reason": it.reason })
+        json!({
+            "id": it.clusters.first(),
+            "name": it.name,
+            "start": time_json(it.start.as_ref()),
+            "end": time_json(it.end.as_ref()),
+            "reason": it.reason,
+        })
     });
     json!({
         "maintenance": windows.collect::<Vec<_>>(),

@@ -5,6 +5,7 @@ use muster_proto::v1::{
     ListIncidentsResponse,
 };
 use muster_text::format_duration;
+use muster_views::fleet::{marked_labels, marked_region_of_incident};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -96,7 +97,6 @@ fn property_lines(
     };
     let known = incident.acknowledgement.clone().unwrap_or_default();
     let by = if known.principal.is_empty() { "" } else { " by " };
-    let labels: Vec<_> = incident.labels.iter().map(|(key, it)| format!("{key}={it}")).collect();
     let next_step = if incident.resolved_at.is_none() { incident.next_step.as_str() } else { "" };
     let merged = (incident.merged > 0).then(|| format!("{} earlier incidents", incident.merged));
     let mut lines = vec![
@@ -111,9 +111,9 @@ fn property_lines(
         ("note", known.note),
         ("resolved", with_age(incident.resolved_at.as_ref())),
         ("merged", merged.unwrap_or_default()),
-        ("region", incident.region.clone()),
+        ("region", marked_region_of_incident(incident)),
         ("tier", incident.tier.clone()),
-        ("labels", labels.join(",")),
+        ("labels", marked_labels(&incident.labels, &incident.reported_labels)),
         ("address", incident.address.clone()),
         ("next step", next_step.to_owned()),
     ];
@@ -178,6 +178,7 @@ fn incident_json(incident: &FleetIncident) -> Value {
         "tier": incident.tier,
         "address": incident.address,
         "labels": incident.labels,
+        "reported_labels": incident.reported_labels,
         "last_seen": time(incident.last_seen),
         "opened_at": time(incident.opened_at),
         "acknowledgement": acknowledgement,

@@ -2,11 +2,13 @@
 
 pub(crate) mod credentials;
 mod format;
+mod review;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
+use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
     ListReceiversRequest, ListRequest, NotificationReceiver, NotificationReceiverKind,
     RemoveReceiverRequest, RetryDeliveriesRequest, SetReceiverRequest, SetReceiverResponse,
@@ -19,7 +21,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use self::credentials::CredentialFlags;
+use self::review::Review;
 use super::output::{self, Failure};
+use crate::arguments::confirm::ConfirmOptions;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote, request_failure};
 
@@ -43,7 +47,7 @@ pub(crate) enum Notification {
     /// Send a sample now and print the result.
     Test(Named),
     /// Remove a receiver.
-    Remove(Named),
+    Remove(Remove),
     /// Send all failed deliveries again, and enable the receiver if it was disabled.
     Retry(Named),
 }
@@ -100,7 +104,15 @@ pub(crate) struct Add {
     #[arg(long, requires = "replace")]
     reset_credentials: bool,
     #[command(flatten)]
-    remote: Remote,
+    options: ConfirmOptions,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Remove {
+    /// Name of the receiver.
+    name: String,
+    #[command(flatten)]
+    options: ConfirmOptions,
 }
 
 #[derive(Debug, Args)]
@@ -167,7 +179,7 @@ pub(crate) async fn run(command: Notification, invocation: &Invocation) -> Resul
         Notification::Add(command) => command.run(invocation).await,
         Notification::List(remote) => list(&remote, invocation).await,
         Notification::Test(command) => command.test(invocation).await,
-        Notification::Remove(command) => command.remove(invocation).await,
+        Notification::Remove(command) => command.run(invocation).await,
         Notification::Retry(command) => command.retry(invocation).await,
     }
 }
@@ -198,7 +210,7 @@ impl Add {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let repeat = self.repeat()?;
         let (secret, credentials) = (self.secret()?, self.credentials.read()?);
-        let server = self.remote.connect(invocation).await?;
+        let server = self.options.remote.connect(invocation).await?;
         let request = SetReceiverRequest {
             receiver: Some(NotificationReceiver {
                 name: self.name.clone(),
@@ -217,6 +229,11 @@ impl Add {
             credentials: Some(credentials),
             reset_credentials: self.reset_credentials,
         };
+        let review =
+            Review { verb: "set", name: &self.name, step: Step::SetReceiver(request.clone()) };
+        if !review.run(&server, &self.options).await? {
+            return Ok(());
+        }
         let response = server.call(server.notification().set(request)).await;
         let SetReceiverResponse { secret, open_incidents } = response
             .map_err(|status| request_failure(&server, "cannot add the receiver to", &status))?;
@@ -228,7 +245,7 @@ impl Add {
         }
         warn_of_unknown_regions(&server, &self.region).await;
         let name = &self.name;
-        match self.remote.output {
+        match self.options.remote.output {
             Format::Json => {
                 let secret = Some(secret).filter(|secret| !secret.is_empty());
                 output::secret(&format!("{:#}\n", json!({ "name": name, "secret": secret })))
@@ -243,6 +260,34 @@ impl Add {
                 output::secret(&format!("{secret}\n"))
             }
         }
+    }
+}
+
+impl Remove {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.options.remote.connect(invocation).await?;
+        let request = RemoveReceiverRequest { name: self.name.clone() };
+        let review = Review {
+            verb: "remove",
+            name: &self.name,
+            step: Step::RemoveReceiver(request.clone()),
+        };
+        if !review.run(&server, &self.options).await? {
+            return Ok(());
+        }
+        let response = server.call(server.notification().remove(request)).await;
+        let open = response
+            .map_err(|status| request_failure(&server, "cannot remove the receiver from", &status))?
+            .open_incidents;
+        if open > 0 {
+            output::write_stderr_line(&format!(
+                "warning: the receiver gets no end of its open incidents ({open}): close them there"
+            ));
+        }
+        output::data(&match self.options.remote.output {
+            Format::Table => format!("receiver {} is removed\n", self.name),
+            Format::Json => format!("{:#}\n", json!({ "name": self.name })),
+        })
     }
 }
 
@@ -297,24 +342,6 @@ impl Named {
             ))),
             _ => Err(Failure::new(format!("the receiver {name} did not accept the sample"))),
         }
-    }
-
-    async fn remove(self, invocation: &Invocation) -> Result<(), Failure> {
-        let server = self.remote.connect(invocation).await?;
-        let request = RemoveReceiverRequest { name: self.name.clone() };
-        let response = server.call(server.notification().remove(request)).await;
-        let open = response
-            .map_err(|status| request_failure(&server, "cannot remove the receiver from", &status))?
-            .open_incidents;
-        if open > 0 {
-            output::write_stderr_line(&format!(
-                "warning: the receiver gets no end of its open incidents ({open}): close them there"
-            ));
-        }
-        output::data(&match self.remote.output {
-            Format::Table => format!("receiver {} is removed\n", self.name),
-            Format::Json => format!("{:#}\n", json!({ "name": self.name })),
-        })
     }
 
     async fn retry(self, invocation: &Invocation) -> Result<(), Failure> {

@@ -98,11 +98,13 @@ fn annotations(
     let age =
         end.map_or(now.0, |end| end.time_us).saturating_sub(incident.last_seen_us) / 1_000_000;
     let was_seen = incident.kind() == IncidentKind::ClusterUnheard && incident.last_seen_us != 0;
+    let reported = Some(incident.reported_labels.join(",")).filter(|keys| !keys.is_empty());
     let annotations = [
         ("summary", Some(event_sentence(event))),
         ("description", Some(Problem::next_step(incident))),
         ("incident", (incident.id != 0).then(|| incident.id.to_string())),
         ("address", Some(incident.address.clone()).filter(|it| !it.is_empty())),
+        ("from_agent_ignored_by_policies", reported),
         ("last_heartbeat_age", was_seen.then(|| format_seconds(age))),
         ("acknowledgement", incident.acknowledgement().map(event_sentence)),
         ("resolution", end.map(event_sentence)),

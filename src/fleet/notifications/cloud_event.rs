@@ -143,6 +143,7 @@ fn incident(incident: &Incident, change: IncidentChange) -> Value {
         "last_heartbeat": (incident.last_seen_us != 0).then(|| clock::rfc3339(incident.last_seen_us)),
         "address": incident.address,
         "labels": labels,
+        "reported_labels": incident.reported_labels,
         "merged": incident.merged,
         "next_step": Problem::next_step(incident),
     })

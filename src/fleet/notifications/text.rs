@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use muster_base::runtime::clock;
-use muster_log::{FleetEvent, FleetEventKind, IncidentChange, IncidentKind};
+use muster_log::{FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind};
 use muster_state::LogTime;
 use muster_state::incidents::IncidentExt as _;
 use muster_state::monitoring::events::{kind_name, severity_name};
@@ -138,13 +138,7 @@ pub(super) fn lines(notice: &Notice, now: Option<LogTime>) -> Vec<String> {
             PARAGRAPH_BYTES_MAX,
         ));
     }
-    let built_in = ["region", "tier"].into_iter();
-    let built_in = built_in.filter_map(|key| Some(format!("{key}={}", incident.label(key)?)));
-    let labels = incident.labels.iter().map(|it| format!("{}={}", it.key, it.value));
-    let labels: Vec<String> = built_in.chain(labels).collect();
-    if !labels.is_empty() {
-        lines.push(format!("Labels: {}", clip(&labels.join(", "), LABELS_BYTES_MAX)));
-    }
+    lines.extend(label_lines(incident));
     if !incident.address.is_empty() {
         lines.push(format!("Address: {}", clip(&incident.address, ADDRESS_BYTES_MAX)));
     }
@@ -152,6 +146,26 @@ pub(super) fn lines(notice: &Notice, now: Option<LogTime>) -> Vec<String> {
         lines.push(format!("Next step: {}", Problem::next_step(incident)));
     }
     lines
+}
+
+/// The labels of operators, and those of the agent. They share their limit.
+fn label_lines(incident: &Incident) -> Vec<String> {
+    let keys = ["region", "tier"]
+        .into_iter()
+        .chain(incident.labels.iter().map(|label| label.key.as_str()));
+    let (reported, own): (Vec<_>, Vec<_>) =
+        keys.partition(|key| incident.reported_labels.iter().any(|reported| reported == key));
+    let bytes_max = if reported.is_empty() { LABELS_BYTES_MAX } else { LABELS_BYTES_MAX / 2 };
+    let line = |title: &str, keys: Vec<&str>| {
+        let pairs =
+            keys.into_iter().filter_map(|key| Some(format!("{key}={}", incident.label(key)?)));
+        let text = pairs.collect::<Vec<_>>().join(", ");
+        (!text.is_empty()).then(|| format!("{title}: {}", clip(&text, bytes_max)))
+    };
+    line("Labels", own)
+        .into_iter()
+        .chain(line("Labels from the agent, ignored by policies", reported))
+        .collect()
 }
 
 /// It is not clipped.

@@ -152,6 +152,17 @@ impl Cluster {
         labels
     }
 
+    /// The keys of the labels that only the agent reports.
+    pub fn reported_labels(&self) -> impl Iterator<Item = &String> {
+        let keys = self.report.iter().flat_map(|report| report.labels.keys());
+        keys.filter(|key| self.attributes.as_ref().is_none_or(|own| !own.labels.contains_key(*key)))
+    }
+
+    pub fn is_region_reported(&self) -> bool {
+        !self.region().is_empty()
+            && self.attributes.as_ref().is_none_or(|own| own.region.is_empty())
+    }
+
     /// Each key for which [`Cluster::label`] has a value, with that value.
     pub(crate) fn selectable_labels(&self) -> impl Iterator<Item = (&str, &str)> {
         let configured = self.attributes.as_ref().map(|it| &it.labels);

@@ -43,7 +43,11 @@ impl Monitoring {
             self.incidents.limit_subject(kind, subject);
             self.incidents.last_id += 1;
             let id = self.incidents.last_id;
-            self.incidents.insert(Incident { id, ..new_incident(kind, subject, &event, cluster) });
+            let mut incident = Incident { id, ..new_incident(kind, subject, &event, cluster) };
+            if !self.has(Feature::Conditions) {
+                incident.reported_labels.clear();
+            }
+            self.incidents.insert(incident);
             (id, IncidentChange::Opened)
         };
         self.add_update(id, change, event);
@@ -191,6 +195,9 @@ pub fn describe_cluster(incident: &mut Incident, cluster: &Cluster) {
     cluster.region().clone_into(&mut incident.region);
     incident.labels =
         cluster.labels().into_iter().map(|(key, value)| Label { key, value }).collect();
+    let region = cluster.is_region_reported().then(|| "region".to_owned());
+    incident.reported_labels =
+        region.into_iter().chain(cluster.reported_labels().cloned()).collect();
 }
 
 /// The end of an incident for which there is no other type of event.

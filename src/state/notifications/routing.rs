@@ -42,9 +42,11 @@ impl Route<'_> {
             && self.selector.matches(label)
     }
 
-    /// Whether the receiver gets those incidents of a cluster that are severe enough.
-    pub fn selects(&self, cluster: &Cluster) -> bool {
-        self.is_in_region(cluster.region()) && cluster.matches(&self.selector)
+    /// Whether the receiver gets the incidents of a cluster with this severity.
+    pub fn selects(&self, cluster: &Cluster, severity: Severity) -> bool {
+        self.is_urgent(severity)
+            && self.is_in_region(cluster.region())
+            && cluster.matches(&self.selector)
     }
 
     fn matches_event(&self, event: &FleetEvent, state: &State) -> bool {

@@ -23,11 +23,22 @@ impl Plan {
             return Ok(Plan::default());
         }
         let is_window = matches!(step, Step::StartMaintenance(_));
+        let own_maintenance = if let Step::SetAttributes(request) = &step {
+            request.maintenance_until.map(|_| request.maintenance_name.clone())
+        } else {
+            None
+        };
         let request =
             PlanRequest { steps: vec![PlanStep { request: Some(step) }], ..PlanRequest::default() };
         let mut response = ManagementClient::new(visit.channel()).plan(request).await?.into_inner();
         if let Some(failure) = response.failures.pop() {
             return Err(Status::new(failure.code.into(), failure.message));
+        }
+        // The title of the form says that already.
+        if let Some((all, name)) = response.effects.as_mut().zip(own_maintenance) {
+            all.effects.retain(|effect| {
+                effect.kind() != EffectKind::MaintenanceBegins || effect.name != name
+            });
         }
         let mut plan = Plan::of(response.effects.as_ref(), &[]);
         if is_window && plan.lines.is_empty() {

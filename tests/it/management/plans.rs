@@ -1,6 +1,8 @@
 //! A change does what its plan says.
 
 use std::collections::BTreeSet;
+use std::io::{Read as _, Write as _};
+use std::process::{Command, Stdio};
 
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
@@ -8,6 +10,7 @@ use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 
 use super::administrator::Administrator;
+use crate::support::webhook_server::WebhookServer;
 
 const IDS: [&str; 3] = ["a", "b", "c"];
 const GROUPS: [&str; 2] = ["group:x", "group:y"];
@@ -141,4 +144,81 @@ async fn the_removed_secret_of_a_client_does_not_come_back() {
         admin.ok("apply -f app.yaml");
     }
     assert!(!admin.ok("idp get-client app").contains("first-secret"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plans_name_the_clusters_that_a_receiver_gains_and_loses() {
+    let (admin, hook) = (with_clusters(&[]).await, WebhookServer::start(|_| Some(200)));
+    admin.ok("fleet label a b team=hr --yes");
+    let add = format!("notification add slack chat {} -l team=hr", hook.url);
+    let gains = "* Receiver chat gets the incidents of 2 clusters: a, b\n";
+    assert!(admin.ok(&format!("{add} --dry-run")).ends_with(gains));
+    assert_eq!(admin.json("notification list")["receivers"], json!([]));
+    admin.fails(&add, 0, gains);
+    assert_ne!(admin.run(&format!("{add} --dry-run")).code, 0, "it exists");
+    let stricter = admin.ok(&format!("{add} --replace --min-severity critical --dry-run"));
+    assert!(
+        stricter.ends_with("gets no new warning incidents of 2 clusters: a, b\n"),
+        "{stricter}"
+    );
+
+    // The new selector and the new label of `a` cancel each other.
+    let receiver = json!({"kind": "slack", "urls": [hook.url], "selector": "team=lab"});
+    let file =
+        json!({"clusters": {"a": {"labels": {"team": "lab"}}}, "receivers": {"chat": receiver}});
+    admin.write("all.json", &file.to_string());
+    let plan = admin.ok("apply -f all.json");
+    let effects: Vec<_> = plan.lines().filter(|line| line.starts_with('*')).collect();
+    assert_eq!(effects, ["* Receiver chat gets no new incidents of 1 cluster: b"]);
+
+    admin.with_roles("licenseAdmin", || {
+        admin.fails("notification remove chat --dry-run", 1, "not authorized");
+    });
+    admin.fails("notification remove chat", 0, "gets no new incidents of 1 cluster: a\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_maintenance_by_id_has_the_plan_and_the_start_of_a_window() {
+    let admin = with_clusters(&[]).await;
+    admin.ok("fleet label a team=hr");
+    let effects = |line: &str| admin.json(&format!("fleet maintenance {line}"))["effects"].clone();
+    let of_window = [effects("start work -l team=hr --for 1h"), effects("end work")];
+    assert_eq!(effects("start work a --for 1h"), of_window[0]);
+    assert!(admin.json("fleet maintenance list")["single_clusters"][0]["start"].is_string());
+    assert_eq!(effects("end work"), of_window[1]);
+    assert_eq!(of_window[1][0]["ids"], json!(["a"]));
+}
+
+/// Runs a command at a terminal, and types `answer` at its question. Returns what follows.
+fn at_terminal(admin: &Administrator, line: &str, answer: impl FnOnce() -> &'static str) -> String {
+    let mut script = Command::new("script");
+    script.args(["-qec", &format!("{} {line}", env!("CARGO_BIN_EXE_muster")), "/dev/null"]);
+    script.env("HOME", admin.cli.home()).current_dir(admin.cli.home());
+    let mut child = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let (mut screen, mut shown) = (child.stdout.take().unwrap(), String::new());
+    let mut byte = [0];
+    while !shown.ends_with("[y/N] ") && screen.read_exact(&mut byte).is_ok() {
+        shown.push(byte[0].into());
+    }
+    assert!(shown.ends_with("[y/N] "), "no question: {shown}");
+    writeln!(child.stdin.as_ref().unwrap(), "{}", answer()).unwrap();
+    let rest = std::io::read_to_string(screen).unwrap();
+    child.wait().unwrap();
+    rest
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_person_confirms_only_the_effects_that_were_shown() {
+    let admin = with_clusters(&[]).await;
+    admin.ok("fleet policy set hr -l team=hr --principal group:hr --role repoReader");
+    admin.write("all.csv", "id,label:team\na,hr\n");
+    at_terminal(&admin, "apply -f all.csv", || "n");
+    let shown = at_terminal(&admin, "apply -f all.csv", || {
+        admin.ok("fleet policy set hr -l team=hr --principal group:hr --role clusterAdmin");
+        "y"
+    });
+    assert!(shown.contains("the effects are no longer those shown"), "{shown}");
+    assert!(admin.listed("-l team").is_empty());
+    at_terminal(&admin, "apply -f all.csv", || "y");
+    assert_eq!(admin.listed("-l team"), ["a"]);
 }

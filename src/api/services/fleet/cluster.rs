@@ -42,7 +42,6 @@ pub(super) fn fleet_cluster(
     let by_id = monitoring.maintenance().naming(cluster).filter(|it| !it.is_waiting);
     let by_id = by_id.map(|it| (LogTime(it.end_us), &it.name, &it.reason));
     let maintained = by_id.chain(own).max().filter(|(end, ..)| *end > now);
-    let reported_labels = cluster.report.iter().flat_map(|it| it.labels.keys());
     FleetCluster {
         id: id.to_owned(),
         address: cluster.address().to_owned(),
@@ -79,12 +78,8 @@ pub(super) fn fleet_cluster(
         agent_problem: cluster.report.as_ref().map(|it| it.problem.clone()).unwrap_or_default(),
         management: management_message(state, id, cluster, now),
         license_pending: state.management().is_license_pending(id, cluster),
-        region_reported: !cluster.region().is_empty()
-            && attributes.is_none_or(|it| it.region.is_empty()),
-        reported_labels: reported_labels
-            .filter(|key| attributes.is_none_or(|it| !it.labels.contains_key(*key)))
-            .cloned()
-            .collect(),
+        region_reported: cluster.is_region_reported(),
+        reported_labels: cluster.reported_labels().cloned().collect(),
     }
 }
 

@@ -202,6 +202,7 @@ pub(super) fn single_cluster_messages(
     let messages = single_clusters(search, state, now).map(|(id, own)| MaintenanceWindow {
         name: own.maintenance_name.clone(),
         clusters: vec![id.to_owned()],
+        start: own.maintenance_since.to_proto(),
         end: own.maintenance_until.to_proto(),
         reason: own.maintenance_reason.clone(),
         ..MaintenanceWindow::default()

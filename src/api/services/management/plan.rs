@@ -1,6 +1,7 @@
 //! One dry run of several requests.
 
-use muster_log::RemoveAccessPolicy;
+use muster_base::secrets::data_key::DataKey;
+use muster_log::{RemoveAccessPolicy, RemoveReceiver};
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{PlanFailure, PlanRequest, PlanResponse, PlanStep};
 use muster_replica::Call;
@@ -11,6 +12,7 @@ use tonic::{Code, Status};
 use super::{ManagementService, policies};
 use crate::dry_run::DryRun;
 use crate::services::fleet::{attributes, maintenance};
+use crate::services::notification;
 
 pub(super) async fn plan(
     service: &ManagementService,
@@ -19,10 +21,11 @@ pub(super) async fn plan(
     request: PlanRequest,
 ) -> Result<PlanResponse, Status> {
     let PlanRequest { steps, after_id, last_id } = request;
+    let key = service.server.data_key();
     let plan = move |run: &mut DryRun<'_>| {
         let mut failures = Vec::new();
         for (step, request) in run.search.scan((0..).zip(steps)) {
-            let Err(status) = rehearse(run, request) else { continue };
+            let Err(status) = rehearse(run, request, key) else { continue };
             if status.code() == Code::PermissionDenied {
                 return Err(status);
             }
@@ -39,12 +42,17 @@ pub(super) async fn plan(
     service.admission.dry_run(&call, &state, plan).await
 }
 
-fn rehearse(run: &mut DryRun<'_>, step: PlanStep) -> Result<(), Status> {
+fn rehearse(run: &mut DryRun<'_>, step: PlanStep, key: Option<&DataKey>) -> Result<(), Status> {
     match step.request.ok_or_else(|| required("PlanStep", "request"))? {
         Step::SetAttributes(request) => attributes::rehearse(run, &request).map(drop),
         Step::StartMaintenance(request) => maintenance::rehearse_start(run, request).map(drop),
         Step::EndMaintenance(request) => maintenance::End::new(run, request).rehearse(run),
         Step::SetPolicy(request) => run.execute(policies::command(request.policy)?),
         Step::RemovePolicy(request) => run.execute(RemoveAccessPolicy { name: request.name }),
+        Step::SetReceiver(request) => {
+            let (command, _) = notification::command(request, &run.after, key)?;
+            run.execute(command)
+        }
+        Step::RemoveReceiver(request) => run.execute(RemoveReceiver { name: request.name }),
     }
 }

@@ -143,7 +143,7 @@ impl notification_server::Notification for NotificationService {
 }
 
 /// The command for a request, and the secret of a webhook if one is generated.
-fn command(
+pub(super) fn command(
     request: SetReceiverRequest,
     state: &State,
     key: Option<&DataKey>,

@@ -5,6 +5,7 @@ use muster_proto::v1::{
     AcknowledgeIncidentsRequest, DescribeIncidentRequest, DescribeIncidentResponse, FleetIncident,
     IncidentDelivery, ListIncidentsRequest, ListIncidentsResponse,
 };
+use muster_views::fleet::marked_region_of_incident;
 use tonic::Status;
 
 use super::section::page_size;
@@ -202,7 +203,7 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
             ("Opened", time(incident.opened_at)),
             ("Resolved", time(incident.resolved_at)),
             ("Last seen", time(incident.last_seen)),
-            ("Region", or_dash(&incident.region)),
+            ("Region", or_dash(&marked_region_of_incident(&incident))),
             ("Tier", or_dash(&incident.tier)),
             ("Address", or_dash(&incident.address)),
         ],

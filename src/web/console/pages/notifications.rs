@@ -2,6 +2,7 @@
 
 use askama::Template;
 use muster_proto::v1::notification_client::NotificationClient;
+use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
     ListReceiversRequest, NotificationReceiver, NotificationReceiverKind as Kind, ReceiverStatus,
     RemoveReceiverRequest, RetryDeliveriesRequest, TestReceiverRequest,
@@ -175,14 +176,15 @@ pub(in crate::console) async fn retry(visit: &Visit) -> Outcome {
 
 pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
     let name = visit.get("name");
+    let request = RemoveReceiverRequest { name: name.to_owned() };
     Form::new(visit, &format!("Remove {name}"), muster("notification remove").argument(name), PATH)
         .effect(
             "The receiver gets no further notifications, not even the end of open incidents. Its \
              settings and credentials are deleted.",
         )
         .confirm_name(name)
+        .planned(Ok(Step::RemoveReceiver(request.clone())))
         .run("Remove the receiver", async {
-            let request = RemoveReceiverRequest { name: name.to_owned() };
             let response =
                 NotificationClient::new(visit.channel()).remove(request).await?.into_inner();
             Ok(match response.open_incidents {

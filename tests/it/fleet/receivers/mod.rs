@@ -1,5 +1,6 @@
 //! The kinds and settings of receivers. All receivers are servers of the tests on the loopback.
 
+mod agent_labels;
 mod errors;
 mod mass_loss;
 mod pagerduty;

@@ -1,0 +1,55 @@
+//! Shows what the change of a receiver does to the alerts of clusters, and asks first.
+
+use muster_proto::v1::plan_step::Request as Step;
+use serde_json::json;
+use tonic::{Code, Status};
+
+use crate::arguments::confirm::ConfirmOptions;
+use crate::client::connect::Server;
+use crate::client::remote::{Format, request_failure};
+use crate::fleet::effects;
+use crate::output::{self, Failure};
+
+pub(super) struct Review<'a> {
+    /// Such as `remove`.
+    pub(super) verb: &'static str,
+    pub(super) name: &'a str,
+    pub(super) step: Step,
+}
+
+impl Review<'_> {
+    /// Returns whether to make the change.
+    pub(super) async fn run(
+        self,
+        server: &Server,
+        options: &ConfirmOptions,
+    ) -> Result<bool, Failure> {
+        let action = format!("{} the receiver {}", self.verb, self.name);
+        let failure = |status| request_failure(server, &format!("cannot {action} at"), &status);
+        let mut plan = match effects::plan(server, self.step).await {
+            // The audit log must show which change was denied.
+            Err(status) if status.code() == Code::PermissionDenied && !options.dry_run => {
+                return Ok(true);
+            }
+            result => result.map_err(failure)?,
+        };
+        let effects = plan.effects.unwrap_or_default();
+        let lines = effects::text(&effects);
+        if !options.dry_run {
+            if !lines.is_empty() {
+                output::write_stderr(&lines);
+                options.ask_person(&format!("This will {action}"))?;
+            }
+            return Ok(true);
+        }
+        if let Some(refused) = plan.failures.pop() {
+            return Err(failure(Status::new(refused.code.into(), refused.message)));
+        }
+        let value = json!({"name": self.name, "dry_run": true, "effects": effects::json(&effects)});
+        output::data(&match options.remote.output {
+            Format::Table => format!("would {action}\n{lines}"),
+            Format::Json => format!("{value:#}\n"),
+        })?;
+        Ok(false)
+    }
+}
