@@ -217,15 +217,19 @@ async fn failed_deliveries_are_listed_and_retried() {
     lose_clusters(&replicas, 0, &["a", "b"]).await;
     // Events about `b` do not wait for those about `a`.
     wait::until("a failed delivery, and the events of the other cluster", || {
-        let failed = operator.receiver("ops")["failed"].as_array().unwrap().len();
-        (failed == 1 && server.requests(Some(200)).len() == 3).then_some(())
+        let listed = operator.receiver("ops");
+        let failed = listed["failed"].as_array().unwrap();
+        let is_only_a = !failed.is_empty() && failed.iter().all(|it| it["subject"] == "a");
+        (is_only_a && server.requests(Some(200)).len() == 3).then_some(())
     });
     let failed = &operator.receiver("ops")["failed"][0];
     assert_eq!((&failed["subject"], &failed["error"]), (&"a".into(), &"HTTP status 500".into()));
     let table = operator.ok(&["list"]);
     assert!(table.contains("cluster a is MISSING"), "{table}");
 
-    assert!(operator.ok(&["retry", "ops"]).contains("1 failed deliver"));
+    // After ten errors, LOST tries to overtake MISSING, and fails too.
+    let printed = operator.ok(&["retry", "ops"]);
+    assert!(printed.contains(" 1 failed") || printed.contains(" 2 failed"), "{printed}");
     server.set_response(|_| Some(200));
     wait::until("the failed deliveries", || {
         let is_settled = operator.receiver("ops")["failed"].as_array().unwrap().is_empty();

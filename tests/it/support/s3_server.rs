@@ -25,7 +25,8 @@ impl S3Server {
             return None;
         }
         let (folder, port) = (tempfile::tempdir().unwrap(), ports::free());
-        let mut command = Command::new(program);
+        let mut command = Command::new(program.with_file_name("python"));
+        command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/s3/serve.py"));
         command.env_clear().envs(s3_environment(port));
         command.args(["--host", "127.0.0.1", "--port", &port.to_string()]);
         let process = Process::spawn("moto", &mut command, &folder.path().join("log"));

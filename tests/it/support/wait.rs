@@ -8,13 +8,18 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Waits until `probe` returns a value.
-pub(crate) fn until<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
+pub(crate) fn until<T>(what: &str, probe: impl FnMut() -> Option<T>) -> T {
+    within(TIMEOUT, what, probe)
+}
+
+/// The same for what takes long even on an idle machine.
+pub(crate) fn within<T>(timeout: Duration, what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + timeout;
     loop {
         if let Some(found) = probe() {
             return found;
         }
-        assert!(Instant::now() < deadline, "timeout after {TIMEOUT:?}, waiting for {what}");
+        assert!(Instant::now() < deadline, "timeout after {timeout:?}, waiting for {what}");
         #[expect(clippy::disallowed_methods, reason = "polls with a timeout")]
         std::thread::sleep(POLL_INTERVAL);
     }

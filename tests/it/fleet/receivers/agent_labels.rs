@@ -18,7 +18,7 @@ async fn labels_of_an_agent_are_marked_in_messages_incidents_and_csv() {
     let report = AgentReport {
         region: "eu".into(),
         labels: labels.into(),
-        interval: Some(prost_types::Duration { seconds: 1, nanos: 0 }),
+        interval: Some(prost_types::Duration { seconds: 3600, nanos: 0 }),
         ..AgentReport::default()
     };
     let mut request = tonic::Request::new(HeartbeatRequest {
@@ -39,7 +39,7 @@ async fn labels_of_an_agent_are_marked_in_messages_incidents_and_csv() {
     let flags = "--min-severity critical -l team";
     let (chat, hook) =
         (group.serve(slack::API, "chat", flags), group.add("webhook", "hook", flags));
-    group.ok("fleet set payroll --tier production");
+    group.ok("fleet set payroll --tier production --interval 1s");
     wait_for(&chat, "payroll", 1);
     let text = slack::shown(&chat.accepted()[0]);
     let lines = "Labels: tier=production, team=data\nLabels from the agent, ignored by policies: region=eu, rack=7\n";

@@ -68,7 +68,8 @@ async fn a_mass_loss_names_each_cluster_once_within_all_limits() {
     let wait_named = |tag: &str| {
         let chats: [(_, Shown); 2] = [(&slack, slack::shown), (&teams, teams::shown)];
         for (service, shown) in chats {
-            let counts = wait::until(tag, || {
+            // Teams gets only one card in 15 s.
+            let counts = wait::within(wait::TIMEOUT * 2, tag, || {
                 Some(mentions(service, shown, tag)).filter(|counts| !counts.contains(&0))
             });
             assert_eq!(counts, [1; CLUSTERS], "{tag}");

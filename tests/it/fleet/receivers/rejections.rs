@@ -86,7 +86,12 @@ async fn each_recipient_gets_each_loss_once_whatever_the_others_do() {
     group.ok(&format!("{add} --to gone@x --to full@x --to ops@x"));
     mail.wait_once("ops@", "payroll");
     wait_for(&chat, "receiver office misses notifications", 1);
-    assert!(group.listed("office").to_string().contains("gone@x"));
+    wait::until("the refusal", || {
+        group.listed("office")["failed"].to_string().contains("gone@x").then_some(())
+    });
+    // A delivery is recorded before the next one to the same recipient starts.
+    group.lose("billing", "data").await;
+    mail.wait_once("ops@", "billing");
 
     // A restart and a change of the recipients keep what each of them has got.
     let mut group = group;

@@ -48,7 +48,7 @@ impl DomainController {
             Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/login/servers/samba"));
         command.arg(folder.path()).args([&address.to_string(), PASSWORD]);
         let mut process = Process::spawn("samba", &mut command, &folder.path().join("log"));
-        wait::until("Samba to listen", || {
+        wait::within(wait::TIMEOUT * 4, "Samba to listen", || {
             assert_eq!(process.exit_status(), None);
             TcpStream::connect((address, 636)).ok()
         });
