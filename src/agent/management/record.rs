@@ -88,14 +88,17 @@ pub struct ManagementRecord {
 }
 
 impl ManagementRecord {
-    /// After a new enrollment, possibly at another server, the revisions mean nothing. Policies and
-    /// locks stay in force until the server replaces them.
+    /// After a new enrollment, possibly at another server, most revisions mean nothing. Policies and
+    /// locks stay in force until the server replaces them. The version of the policies is a digest, and
+    /// its time shows a restored server that it has lost them.
     pub(super) fn for_enrollment(self, enrollment: String) -> ManagementRecord {
         if self.enrollment == enrollment {
             return self;
         }
+        let Revisions { policies, policies_time, .. } = self.received;
+        let received = Revisions { policies, policies_time, ..Revisions::default() };
         let ManagementRecord { policies, locks, .. } = self;
-        ManagementRecord { enrollment, policies, locks, ..ManagementRecord::default() }
+        ManagementRecord { enrollment, received, policies, locks, ..ManagementRecord::default() }
     }
 
     pub(super) fn receive(&mut self, response: SyncResponse, now: Timestamp) {

@@ -75,6 +75,10 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
         admin.wait_json("auth describe-lock ann@x.example --wait 0s", "/confirmed", count);
     };
     confirmed(DAMAGES.len());
+    // Agents apply policies after the license, which would otherwise undo a damage.
+    for (id, ..) in DAMAGES {
+        admin.wait_json(&format!("fleet describe {id}"), "/management/policies_applied", true);
+    }
 
     let before: Vec<_> = clusters.iter().map(|(pachd, _)| pachd.state().clone()).collect();
     for ((_, damage, ..), (pachd, _)) in DAMAGES.iter().zip(&clusters) {
@@ -207,4 +211,28 @@ async fn a_repetition_restores_the_redirect_that_pachd_has_lost() {
         .unwrap();
     admin.ok(&enroll("a", &pachd));
     assert_eq!(pachd.state().config.redirect_uri, redirect);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeating_an_enrollment_that_a_restore_has_lost_grants_no_removed_role() {
+    let mut admin = Administrator::start().await;
+    admin.ok(&format!("fleet policy set p --all --principal {ANN} --role clusterAdmin --yes"));
+    admin.ok("snapshot save saved.snap");
+    admin.ok("fleet policy remove p --yes");
+    let (pachd, mut agent) = admin.manage("a", 12, "").await;
+    admin.wait_json("fleet describe a", "/management/policies_applied", true);
+    agent.kill();
+    admin.replicas.kill(0);
+    admin.ok("snapshot restore saved.snap --data restored --name r0");
+    admin.replicas.set_data_folder(0, admin.cli.home().join("restored"));
+    admin.replicas.restart(0);
+
+    admin
+        .ok(&format!("{} --out new --cluster-token-file muster-a/root-token", enroll("a", &pachd)));
+    agent.credentials = admin.cli.home().join("new/credentials.json");
+    agent.launch();
+    admin.wait_json("fleet describe a", "/management/has_newer_state", true);
+    assert!(pachd.roles("", ANN).is_empty());
+    admin.ok("fleet policy confirm --yes");
+    wait::until("the role", || (pachd.roles("", ANN) == ["clusterAdmin"]).then_some(()));
 }
