@@ -50,7 +50,7 @@ pub trait IncidentExt {
 
     fn is_about_cluster(&self) -> bool;
 
-    /// The value of a label, or of `region` and `tier`, as of the opening or the last escalation.
+    /// The value of a label, or of `region`, as of the opening; of `tier`, as of the last escalation.
     fn label(&self, key: &str) -> Option<&str>;
 
     /// The bits of the receivers that get it.

@@ -340,6 +340,9 @@ impl ReplicatedCommand for SetClusterAttributes {
         } else {
             String::new()
         };
+        if self.maintenance_until_us.is_some() {
+            state.fleet.record_maintenance(&changed, caller.name());
+        }
         for (id, attributes) in changed {
             state.fleet.set_attributes(id, attributes, caller.name(), &description);
         }

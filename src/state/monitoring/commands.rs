@@ -51,6 +51,7 @@ impl ReplicatedCommand for EvaluateFleet {
             }
         }
         state.fleet.end_windows(now);
+        state.fleet.end_maintenance_by_id(&self.clusters, now);
         if has_incidents {
             state.evaluate_group();
         } else {

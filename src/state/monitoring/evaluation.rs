@@ -41,6 +41,8 @@ pub struct Evaluation {
     pub is_down: bool,
     /// The time for which it was muted is over.
     pub ends_muting: bool,
+    /// The time of its maintenance by ID is over.
+    pub ends_maintenance: bool,
 }
 
 /// The earliest of several times.
@@ -93,6 +95,8 @@ impl Monitoring {
             let muted_until =
                 cluster.attributes.as_ref().map_or(LogTime::NEVER, |it| it.muted_until);
             new.ends_muting = muted_until != LogTime::NEVER && next.has_come(muted_until, now);
+            let planned = cluster.attributes.as_ref().and_then(|own| own.unfinished_maintenance());
+            new.ends_maintenance = planned.is_some_and(|end| next.has_come(end, now));
             // The incident of a flapping cluster covers its short absences.
             let is_unheard = new.overdue
                 || status == Status::Lost

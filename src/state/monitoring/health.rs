@@ -151,6 +151,7 @@ impl ClusterHealth {
             unprotected: self.unprotected(),
             is_down: self.current_downtime().is_some(),
             ends_muting: false,
+            ends_maintenance: false,
             maintenance_ended: self.maintenance_ended(),
         }
     }

@@ -23,6 +23,7 @@ pub mod history;
 pub(crate) mod keyed_selector;
 mod level2;
 pub mod maintenance;
+mod maintenance_by_id;
 mod occurrences;
 pub mod outages;
 pub(crate) mod protection;

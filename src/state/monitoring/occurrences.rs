@@ -6,6 +6,7 @@ use std::sync::Arc;
 use muster_log::{FleetEvent, FleetEventKind, MaintenanceWindow, NextOccurrence};
 
 use crate::fleet::Fleet;
+use crate::level::Feature;
 use crate::monitoring::attributes::Attributes;
 use crate::monitoring::maintenance::{MaintenanceWindows, ParsedWindow, clusters_text};
 use crate::monitoring::selector::Selector;
@@ -27,6 +28,14 @@ impl ParsedWindow {
 
 fn is_within(window: &MaintenanceWindow, now: LogTime) -> bool {
     (window.start_us..window.end_us).contains(&now.0)
+}
+
+/// Whether both run, for the same clusters. The start of a schedule determines its next one.
+fn continues(old: &MaintenanceWindow, new: &MaintenanceWindow, now: LogTime) -> bool {
+    is_within(old, now)
+        && is_within(new, now)
+        && new.schedule.is_empty()
+        && (&old.selector, &old.clusters) == (&new.selector, &new.clusters)
 }
 
 impl MaintenanceWindows {
@@ -93,6 +102,12 @@ impl Fleet {
         if let Some((mut window, selector)) = new {
             window.is_waiting = !is_within(&window, now);
             started = (!window.is_waiting).then(|| window.clone());
+            // Otherwise the planned time before an extension would count as downtime.
+            if let Some(extended) = stopped.filter(|old| continues(old, &window, now))
+                && self.monitoring.has(Feature::ExactDowntimes)
+            {
+                window.start_us = extended.start_us;
+            }
             self.monitoring.maintenance.insert(window, selector);
         }
         if stopped.is_none() && started.is_none() {

@@ -89,12 +89,13 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         Kind::QuotaNear => "80 % of the allowed number of clusters are registered".to_owned(),
         Kind::MaintenanceStarted => {
             format!(
-                "maintenance {subject} of {} started for {duration}{because}",
+                "{} of {} started for {duration}{because}",
+                maintenance(subject),
                 all_if_empty(current)
             )
         }
         Kind::MaintenanceEnded => {
-            format!("maintenance {subject} of {} ended", all_if_empty(previous))
+            format!("{} of {} ended", maintenance(subject), all_if_empty(previous))
         }
         Kind::RegionDisrupted => {
             format!("most clusters {} have problems: {}", in_region(subject), share(event))
@@ -239,6 +240,11 @@ fn problem_sentence(problem: &str) -> String {
 
 fn in_region(region: &str) -> String {
     if region.is_empty() { "without a region".to_owned() } else { format!("in region {region}") }
+}
+
+/// One by ID may have no name.
+fn maintenance(name: &str) -> String {
+    if name.is_empty() { "maintenance".to_owned() } else { format!("maintenance {name}") }
 }
 
 fn all_if_empty(selector: &str) -> &str {

@@ -1,5 +1,6 @@
 //! What maintenance and outages excuse. Times are minutes, and a heartbeat is due at 1, 61, 121 and so on.
 
+use muster_log::FleetEventKind::{MaintenanceEnded, MaintenanceStarted};
 use muster_state::incidents::IncidentExt as _;
 
 use super::ScriptReplica;
@@ -54,4 +55,31 @@ fn an_outage_excuses_only_the_heartbeats_that_were_due_in_it() {
     assert_eq!(declared("start=3000 end=8000"), [(181, false)]);
     assert_eq!(declared("start=3000 end=17000"), []);
     assert_eq!(declared("start=3000 end=17000 region=other"), [(61, false)]);
+}
+
+#[test]
+fn an_extension_keeps_the_planned_time() {
+    for maintenance in MAINTENANCE {
+        let script = format!("2 {maintenance}\n100 {}", maintenance.replace("12600", "99000"));
+        assert_eq!(downtimes(&run(&script, 200)), [(61, true)]);
+    }
+}
+
+#[test]
+fn each_maintenance_has_one_start_and_one_end_in_the_events() {
+    let events = |script: &str| -> Vec<_> {
+        let state = run(script, 300).state;
+        let all = state.fleet().monitoring().events().after(0);
+        all.map(|it| (it.kind(), it.time_us / MINUTE))
+            .filter(|(kind, _)| [MaintenanceStarted, MaintenanceEnded].contains(kind))
+            .collect()
+    };
+    for maintenance in MAINTENANCE {
+        for heartbeat in ["", "\n200 heartbeat a/s"] {
+            let found = events(&format!("2 {maintenance}{heartbeat}"));
+            assert_eq!(found, [(MaintenanceStarted, 2), (MaintenanceEnded, 210)]);
+        }
+    }
+    let early = events("2 attributes a maintenance=12600\n9 attributes a maintenance=0");
+    assert_eq!(early, [(MaintenanceStarted, 2), (MaintenanceEnded, 9)]);
 }

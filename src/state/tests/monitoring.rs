@@ -227,6 +227,7 @@ fn problems_in_maintenance_are_notified_after_its_end() {
             2    ClusterFirstHeartbeat: cluster a sent the first heartbeat
             2    ClusterFirstHeartbeat: cluster b sent the first heartbeat
             3    ClusterUpdated: cluster b updated: region eu
+            9    MaintenanceStarted: maintenance of a started for 4h51m
             9    ClusterUpdated: cluster a updated: maintenance for 4h51m
             10   MaintenanceStarted: maintenance upgrade of region=eu started for 4h00m
             10   MaintenanceStarted: maintenance unused of region=us started for 4h00m
@@ -238,6 +239,7 @@ fn problems_in_maintenance_are_notified_after_its_end() {
             197  ClusterLost: cluster a is LOST: three heartbeats are missing [maintenance]
             197  ClusterLost: cluster b is LOST: three heartbeats are missing [maintenance]
             250  MaintenanceEnded: maintenance upgrade of region=eu ended
+            300  MaintenanceEnded: maintenance of a ended
             317  MaintenanceOverrun: cluster a had a problem at the end of the maintenance
             317  ClusterLost: cluster a is LOST: 5 heartbeats are missing [warning]
             317  MaintenanceOverrun: cluster b had a problem at the end of the maintenance
