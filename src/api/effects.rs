@@ -1,16 +1,15 @@
 //! Compares the states before and after a dry run: roles, maintenance, routing and incidents of each cluster.
 
-use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_log::{IncidentKind, Severity};
 use muster_proto::v1::{Effect, EffectKind, Effects};
-use muster_state::State;
 use muster_state::fleet::Cluster;
 use muster_state::incidents::{CLUSTER_KINDS, IncidentExt as _};
 use muster_state::management::policies::Policy;
 use muster_state::monitoring::events::severity_name;
 use muster_state::notifications::{Route, name_of};
+use muster_state::{LogTime, State};
 use muster_views::effects::EffectSum;
 
 pub(crate) struct Comparison<'a> {
@@ -43,7 +42,7 @@ struct Routes<'a> {
 enum Coverage {
     None,
     Planned,
-    Running,
+    RunningUntil(LogTime),
 }
 
 impl<'a> Comparison<'a> {
@@ -102,10 +101,12 @@ impl<'a> Comparison<'a> {
             );
         }
         for name in windows {
-            match self.before.coverage(name, id, old).cmp(&self.after.coverage(name, id, new)) {
-                Ordering::Less => effects.push(named(EffectKind::MaintenanceBegins, name)),
-                Ordering::Greater => effects.push(named(EffectKind::MaintenanceEnds, name)),
-                Ordering::Equal => (),
+            let (had, has) =
+                (self.before.coverage(name, id, old), self.after.coverage(name, id, new));
+            if had < has {
+                effects.push(named(EffectKind::MaintenanceBegins, name));
+            } else if had > has && has <= Coverage::Planned {
+                effects.push(named(EffectKind::MaintenanceEnds, name));
             }
         }
         if is_changed || !effects.is_empty() {
@@ -171,15 +172,15 @@ impl Side<'_> {
     }
 
     fn coverage(&self, window: &str, id: &str, cluster: &Cluster) -> Coverage {
-        if self.own_maintenance(cluster) == Some(window) {
-            return Coverage::Running;
-        }
+        let own =
+            cluster.attributes.as_deref().filter(|_| self.own_maintenance(cluster) == Some(window));
+        let own = own.map_or(Coverage::None, |own| Coverage::RunningUntil(own.maintenance_until));
         let window = self.state.fleet().monitoring().maintenance().get(window);
-        match window.filter(|window| window.selects(id, cluster)) {
+        own.max(match window.filter(|window| window.selects(id, cluster)) {
             None => Coverage::None,
             Some(parsed) if parsed.window.is_waiting => Coverage::Planned,
-            Some(_) => Coverage::Running,
-        }
+            Some(parsed) => Coverage::RunningUntil(LogTime(parsed.window.end_us)),
+        })
     }
 
     /// None without an open incident.

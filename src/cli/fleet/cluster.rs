@@ -10,20 +10,22 @@ use serde_json::{Value, json};
 use super::management::management_json;
 use crate::format::go_format;
 
-/// As the server orders them: critical problems, other ones, none, and muted clusters.
+/// As the server orders them: critical incidents, warnings, no incident, and muted clusters.
 pub(super) fn urgency_rank(cluster: &FleetCluster) -> u8 {
     let is_serious = cluster.state() == ClusterState::Lost
         || cluster.unobserved
         || cluster.management.as_ref().is_some_and(is_unprotected);
-    let is_unsteady = cluster.flapping || cluster.restarting || cluster.secret_rejected;
+    let has_problem = is_serious
+        || cluster.state() == ClusterState::Missing
+        || cluster.flapping
+        || cluster.restarting
+        || cluster.secret_rejected;
     if cluster.muted {
         3
-    } else if is_serious && cluster.tier == PRODUCTION && cluster.maintenance_until.is_none() {
-        0
-    } else if is_serious || is_unsteady || cluster.state() != ClusterState::Healthy {
-        1
-    } else {
+    } else if !has_problem || cluster.maintenance_until.is_some() {
         2
+    } else {
+        u8::from(!is_serious || cluster.tier != PRODUCTION)
     }
 }
 

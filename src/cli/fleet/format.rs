@@ -3,7 +3,9 @@
 use clap::ValueEnum;
 use muster_proto::v1::{FleetCluster, ListResponse};
 use muster_views::fleet::format_csv;
-use muster_views::fleet::{interval_text, is_managed, marked_labels, remarks, state_name};
+use muster_views::fleet::{
+    interval_text, is_managed, marked_labels, marked_region, remarks, state_name,
+};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
@@ -161,14 +163,14 @@ pub(super) fn row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [String; 9
 }
 
 pub(super) fn wide_row(cluster: &FleetCluster, now: Option<&Timestamp>) -> [String; 15] {
-    let [id, state, missed, last_heartbeat, due, region, version, tier, reason] = row(cluster, now);
+    let [id, state, missed, last_heartbeat, due, _, version, tier, reason] = row(cluster, now);
     [
         id,
         state,
         missed,
         last_heartbeat,
         due,
-        region,
+        or_dash(&marked_region(cluster)),
         version,
         tier,
         or_dash(&marked_labels(&cluster.labels, &cluster.reported_labels)),

@@ -214,14 +214,7 @@ impl End {
         let server = self.options.remote.connect(invocation).await?;
         let summary = fetch_summary(&server).await?;
         let Some(name) = self.name else {
-            for MaintenanceWindow { name, clusters, .. } in &summary.maintenance {
-                if let Some(id) = clusters.iter().find(|id| self.cluster.contains(id)) {
-                    output::write_stderr_line(&format!(
-                        "warning: {id} stays in the planned maintenance {name:?}; to end that, \
-                         run: muster fleet maintenance end {name:?}"
-                    ));
-                }
-            }
+            warn_of_windows(&server, &summary, &self.cluster).await?;
             let request = SetAttributesRequest {
                 filter: Some(ClusterFilter { ids: self.cluster, ..ClusterFilter::default() }),
                 maintenance_until: Some(Timestamp::default()),
@@ -277,6 +270,30 @@ impl End {
             }
         })
     }
+}
+
+/// Those that continue to cover one of these clusters.
+async fn warn_of_windows(
+    server: &Server,
+    summary: &SummaryResponse,
+    ids: &[String],
+) -> Result<(), Failure> {
+    for MaintenanceWindow { name, clusters, selector, waiting, .. } in &summary.maintenance {
+        let (kind, covered) = if clusters.is_empty() && !waiting {
+            let filter =
+                ClusterFilter { ids: ids.to_vec(), selector: selector.clone(), ..<_>::default() };
+            ("maintenance", matching(server, filter).await?.0.ids)
+        } else {
+            ("planned maintenance", clusters.clone())
+        };
+        if let Some(id) = covered.iter().find(|id| ids.contains(id)) {
+            output::write_stderr_line(&format!(
+                "warning: {id} stays in the {kind} {name:?}; to end that, \
+                 run: muster fleet maintenance end {name:?}"
+            ));
+        }
+    }
+    Ok(())
 }
 
 async fn plan_end(server: &Server, request: EndMaintenanceRequest) -> Result<Plan, Failure> {

@@ -27,6 +27,10 @@ use crate::arguments::confirm::ConfirmOptions;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote, request_failure};
 
+pub(crate) const REMOVAL_NOTE: &str = "it gets nothing more, not even the ends of open incidents";
+const REPLACEMENT_NOTE: &str =
+    "all settings are replaced; a destination that is left out gets nothing more";
+
 const KINDS_WITH_URL: [(&str, &str); 6] = [
     ("kind", "webhook"),
     ("kind", "alertmanager"),
@@ -229,8 +233,12 @@ impl Add {
             credentials: Some(credentials),
             reset_credentials: self.reset_credentials,
         };
-        let review =
-            Review { verb: "set", name: &self.name, step: Step::SetReceiver(request.clone()) };
+        let review = Review {
+            verb: "set",
+            name: &self.name,
+            note: self.replace.then_some(REPLACEMENT_NOTE),
+            step: Step::SetReceiver(request.clone()),
+        };
         if !review.run(&server, &self.options).await? {
             return Ok(());
         }
@@ -270,6 +278,7 @@ impl Remove {
         let review = Review {
             verb: "remove",
             name: &self.name,
+            note: Some(REMOVAL_NOTE),
             step: Step::RemoveReceiver(request.clone()),
         };
         if !review.run(&server, &self.options).await? {

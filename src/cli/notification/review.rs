@@ -4,7 +4,7 @@ use muster_proto::v1::plan_step::Request as Step;
 use serde_json::json;
 use tonic::{Code, Status};
 
-use crate::arguments::confirm::ConfirmOptions;
+use crate::arguments::confirm::{ConfirmOptions, is_interactive};
 use crate::client::connect::Server;
 use crate::client::remote::{Format, request_failure};
 use crate::fleet::effects;
@@ -15,6 +15,8 @@ pub(super) struct Review<'a> {
     pub(super) verb: &'static str,
     pub(super) name: &'a str,
     pub(super) step: Step,
+    /// What happens even if no cluster is affected.
+    pub(super) note: Option<&'static str>,
 }
 
 impl Review<'_> {
@@ -33,8 +35,18 @@ impl Review<'_> {
             }
             result => result.map_err(failure)?,
         };
+        if plan.effects.is_none() && options.dry_run {
+            return Err(Failure::new(
+                "nothing was checked, because a replica runs an earlier release",
+            ));
+        }
         let effects = plan.effects.unwrap_or_default();
-        let lines = effects::text(&effects);
+        let is_read = options.dry_run || is_interactive();
+        let note = self
+            .note
+            .filter(|_| is_read && plan.failures.is_empty())
+            .map(|note| format!("note: {note}\n"));
+        let lines = note.unwrap_or_default() + &effects::text(&effects);
         if !options.dry_run {
             if !lines.is_empty() {
                 output::write_stderr(&lines);

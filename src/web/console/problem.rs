@@ -13,7 +13,7 @@ use tonic::{Code, Status};
 
 use super::Outcome;
 use super::command::Command;
-use super::frame::Frame;
+use super::frame::{Entry, Frame, NAVIGATION};
 use super::text::sentence;
 use super::visit::Visit;
 use crate::http_status;
@@ -24,6 +24,14 @@ use crate::page::{Message, form_policy};
 struct Problem<'a> {
     frame: Frame<'a>,
     text: String,
+}
+
+impl Problem<'_> {
+    /// For a visitor who may not see the overview, where every sign-in leads.
+    fn other_pages(&self) -> Vec<&'static Entry> {
+        let pages = NAVIGATION.iter().flat_map(|(_, entries)| self.frame.visit.useful(entries));
+        pages.take_while(|entry| entry.path != "/console").collect()
+    }
 }
 
 pub(super) fn page(visit: &Visit, status: &Status) -> HttpResponse {

@@ -185,6 +185,14 @@ async fn a_maintenance_by_id_has_the_plan_and_the_start_of_a_window() {
     let of_window = [effects("start work -l team=hr --for 1h"), effects("end work")];
     assert_eq!(effects("start work a --for 1h"), of_window[0]);
     assert!(admin.json("fleet maintenance list")["single_clusters"][0]["start"].is_string());
+    assert_eq!(effects("start work a --for 9h"), of_window[0], "an extension hides more");
+    assert_eq!(effects("start work a --for 2h"), json!([]));
+    admin.ok("fleet maintenance start wide -l team --for 1h");
+    admin.fails(
+        "fleet maintenance end --cluster a --dry-run",
+        0,
+        "a stays in the maintenance \"wide\"",
+    );
     assert_eq!(effects("end work"), of_window[1]);
     assert_eq!(of_window[1][0]["ids"], json!(["a"]));
 }
@@ -221,4 +229,10 @@ async fn a_person_confirms_only_the_effects_that_were_shown() {
     assert!(admin.listed("-l team").is_empty());
     at_terminal(&admin, "apply -f all.csv", || "y");
     assert_eq!(admin.listed("-l team"), ["a"]);
+
+    // It gets the incidents of no cluster.
+    let hook = WebhookServer::start(|_| Some(200));
+    admin.ok(&format!("notification add watchdog dog {}", hook.url));
+    at_terminal(&admin, "notification remove dog", || "n");
+    assert_eq!(admin.json("notification list")["receivers"][0]["name"], "dog");
 }

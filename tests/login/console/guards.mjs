@@ -79,6 +79,7 @@ export function guardScenarios(site) {
           await page.goto(site.url);
           const links = page.locator('nav[aria-label=Pages] a');
           assert.ok((await links.allTextContents()).includes(wanted), role);
+          if (wanted !== 'Clusters') await page.locator('main').getByRole('link', { name: wanted }).waitFor();
           for (const url of await links.evaluateAll((all) => all.map((one) => one.href))) {
             assert.equal((await page.goto(url)).status(), 200, `${role} ${url}`);
           }

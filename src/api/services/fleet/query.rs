@@ -169,22 +169,26 @@ pub(super) fn page(
 }
 
 /// The parts of a list with the critical clusters first.
-const PARTS: [&str; 4] = ["critical", "other", "healthy", "muted"];
+const PARTS: [&str; 4] = ["critical", "warning", "other", "muted"];
 
 fn part_of(state: &State, cluster: &Cluster, now: LogTime) -> &'static str {
-    let ([critical, other, healthy, muted], health) = (PARTS, &cluster.health);
+    let ([critical, warning, other, muted], health) = (PARTS, &cluster.health);
     let is_serious =
         health.status == Health::Lost || health.is_unobserved() || health.unprotected().is_some();
-    let is_unsteady = health.flapping || health.restarting || health.rejected;
+    let has_problem = is_serious
+        || health.status == Health::Missing
+        || health.flapping
+        || health.restarting
+        || health.rejected;
     let is_planned = || state.fleet().monitoring().maintenance_end(cluster, now).is_some();
     if cluster.is_muted() {
         muted
-    } else if is_serious && cluster.tier() == PRODUCTION && !is_planned() {
-        critical
-    } else if is_serious || is_unsteady || health.status != Health::Healthy {
+    } else if !has_problem || is_planned() {
         other
+    } else if is_serious && cluster.tier() == PRODUCTION {
+        critical
     } else {
-        healthy
+        warning
     }
 }
 

@@ -20,6 +20,7 @@ use crate::apply::problem::Problem;
 use crate::apply::request::Request;
 use crate::apply::secret::{NOT_STORED, Secret};
 use crate::client::connect::Server;
+use crate::notification::REMOVAL_NOTE;
 use crate::notification::{ReceiverKind, Severity, credentials};
 
 /// A secret that the server stores with the others.
@@ -146,7 +147,8 @@ impl Kind for Receiver {
 
     async fn prune(_: &Context<'_>, name: &str, _: &Receiver) -> Result<Option<Outcome>, Status> {
         let request = RemoveReceiverRequest { name: name.to_owned() };
-        Ok(Some(Outcome::Change(Change::new(Request::RemoveReceiver(request)))))
+        let notes = vec![REMOVAL_NOTE.to_owned()];
+        Ok(Some(Outcome::Change(Change { notes, ..Change::new(Request::RemoveReceiver(request)) })))
     }
 }
 

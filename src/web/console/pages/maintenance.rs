@@ -36,7 +36,8 @@ const SCOPES: [(&str, &str); 2] =
     [("selector", "Those that match the selector"), ("all", "All clusters")];
 const START_EFFECT: &str =
     "Open incidents end. Receivers only hear of problems that remain after the end.";
-const END_EFFECT: &str = "Receivers hear of problems again, including those that exist now.";
+const END_EFFECT: &str = "Receivers hear of problems again, including those that exist now, \
+                          unless another maintenance covers the cluster.";
 
 #[derive(Template)]
 #[template(path = "console/maintenance.html")]

@@ -11,13 +11,13 @@ use tonic::Status;
 
 use super::Link;
 use super::verdict::Verdict;
-use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::form::Form;
 use crate::console::frame::Frame;
 use crate::console::problem::present;
 use crate::console::text::{Badge, Tone, count, number, or_dash, sentence, span};
 use crate::console::visit::{Visit, url};
+use crate::console::{Outcome, wording};
 
 const PATH: &str = "/console/replicas";
 
@@ -77,7 +77,11 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     Ok(visit.show(&Replicas {
         frame: visit.frame("Replicas", muster("replica list")),
         verdict: Verdict::of_group(visit, group.health.as_ref()),
-        remarks: problems.chain(&health.notices).cloned().chain(change).collect(),
+        remarks: problems
+            .chain(&health.notices)
+            .map(|text| wording::plain(text, ""))
+            .chain(change)
+            .collect(),
         has_unreachable: group.replicas.iter().any(|report| report.status.is_none()),
         rows,
         failures: std::iter::once(Failure::of_voter(&health)).chain(domains).collect(),

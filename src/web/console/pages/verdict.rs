@@ -9,6 +9,7 @@ use muster_views::fleet::STATES;
 
 use crate::console::text::{Badge, Time, Tone, count, number, sentence, span};
 use crate::console::visit::Visit;
+use crate::console::wording;
 
 /// The license is a warning from this time before its end.
 const LICENSE_NOTICE_SECONDS: i64 = 30 * DAY_SECONDS;
@@ -42,7 +43,9 @@ impl Verdict {
                 Some(number) => format!("{number} may fail"),
             };
             let problem = health.problems.first().filter(|_| health.available == health.voters);
-            let problem = problem.map(|problem| format!("Problem: {problem}.")).unwrap_or_default();
+            let problem = problem
+                .map(|problem| format!("Problem: {}.", wording::plain(problem, "")))
+                .unwrap_or_default();
             format!(
                 "{} of {} voters available; {tolerance}. {problem}",
                 health.available, health.voters
