@@ -75,8 +75,8 @@ export function guardScenarios(site) {
 
     async 'console: the menu has only pages that the role may see'() {
       for (const [role, wanted] of [['pachdLogReader', 'Audit log'], ['idpAdmin', 'Identity'], ['licenseAdmin', 'Clusters']]) {
-        await site.visit({ scripts: false, token: await site.addRobot(`menu-${role}`, role) }, async (page) => {
-          await page.goto(site.url);
+        const firstPage = wanted === 'Clusters' ? 'Overview' : 'Not allowed';
+        await site.visit({ scripts: false, token: await site.addRobot(`menu-${role}`, role), firstPage }, async (page) => {
           const links = page.locator('nav[aria-label=Pages] a');
           assert.ok((await links.allTextContents()).includes(wanted), role);
           if (wanted !== 'Clusters') await page.locator('main').getByRole('link', { name: wanted }).waitFor();

@@ -118,7 +118,7 @@ export class Site {
 
   /// Runs `flow` with the page of a new browser profile, which is signed in if there is a `token`. Fails if a script has
   /// failed or a page has violated its Content-Security-Policy.
-  visit({ scripts = true, token }, flow) {
+  visit({ scripts = true, token, firstPage = 'Overview' }, flow) {
     return Visitor.with(this.browser, { scripts }, async ({ page }) => {
       const faults = [];
       page.on('pageerror', (error) => faults.push(`${page.url()}: ${error.stack}`));
@@ -126,7 +126,7 @@ export class Site {
       if (token) {
         await page.goto(this.url);
         await enterToken(page, token);
-        await sees(page, 'Overview');
+        await sees(page, firstPage);
       }
       await flow(page);
       assert.deepEqual(faults, []);
