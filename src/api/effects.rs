@@ -94,13 +94,9 @@ impl<'a> Comparison<'a> {
             let roles = begun.chain(roles_only_in(EffectKind::RolesEnd, &had, &has));
             effects.extend(roles.map(|effect| Effect { unmanaged, ..effect }));
         }
-        let mut windows = if is_changed { &self.windows } else { &self.changed_windows }.clone();
-        if is_changed {
-            windows.extend(
-                self.before.own_maintenance(old).into_iter().chain(self.after.own_maintenance(new)),
-            );
-        }
-        for name in windows {
+        let windows = if is_changed { &self.windows } else { &self.changed_windows };
+        let own = [self.before.own_maintenance(old), self.after.own_maintenance(new)];
+        for name in windows.union(&own.into_iter().flatten().collect()) {
             let (had, has) =
                 (self.before.coverage(name, id, old), self.after.coverage(name, id, new));
             if had < has {
