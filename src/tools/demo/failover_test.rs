@@ -20,8 +20,8 @@ const HEARTBEATS: u64 = 300;
 /// Each heartbeat waits for the disks of the replicas, which is slow on an overloaded machine.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(2);
 const POLL: Duration = Duration::from_millis(10);
-/// Another entry may be applied between two snapshots.
-const SNAPSHOT_ATTEMPTS: u32 = 5;
+/// The comparison is repeated if another entry is applied between two snapshots.
+const COMPARISON_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Runs the test; `until` is the expiration date of the license.
 pub(super) async fn run(
@@ -109,28 +109,32 @@ async fn wait_for_heartbeats(
 
 /// The index at which all replicas have the same state, and the hash of their snapshots.
 async fn compare_states(replicas: &mut Replicas) -> Result<(u64, String), Failure> {
-    let mut last = Vec::new();
-    for _ in 0..SNAPSHOT_ATTEMPTS {
+    let end = Instant::now() + COMPARISON_TIMEOUT;
+    loop {
         replicas.wait_for_equal_index().await?;
-        last.clear();
-        for mut client in replicas.clients() {
+        // All at the same time: each request is audited, which appends a log entry.
+        let states = replicas.clients().into_iter().map(async |mut client| {
             let saved = client.save_snapshot(SaveSnapshotRequest {}).await.map_err(|status| {
                 Failure::new("a replica cannot save a snapshot").cause(status.message())
             })?;
             let saved = saved.into_inner();
-            last.push((saved.index, hash(Path::new(&saved.path))?));
-        }
-        if let [first, rest @ ..] = last.as_slice()
+            Ok::<_, Failure>((saved.index, hash(Path::new(&saved.path))?))
+        });
+        let states = futures::future::try_join_all(states).await?;
+        let failure = |what: &str| Failure::new(what).cause(format!("{states:?}"));
+        if let [first, rest @ ..] = states.as_slice()
             && rest.iter().all(|(index, _)| *index == first.0)
         {
             return if rest.iter().all(|other| other == first) {
                 Ok(first.clone())
             } else {
-                Err(Failure::new("the replicas' states differ").cause(format!("{last:?}")))
+                Err(failure("the replicas' states differ"))
             };
         }
+        if Instant::now() >= end {
+            return Err(failure("the replicas did not reach the same index"));
+        }
     }
-    Err(Failure::new("the replicas did not reach the same index").cause(format!("{last:?}")))
 }
 
 fn hash(snapshot: &Path) -> Result<String, Failure> {
