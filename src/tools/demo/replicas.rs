@@ -35,8 +35,10 @@ pub(super) const REGIONS: [&str; 3] = ["eu", "us", "ap"];
 const PORT_DISTANCE: u16 = 10;
 const GRPC_PORT: u16 = 31650;
 /// Offsets from the gRPC port.
+const RESERVATION_PORT_OFFSET: u16 = 5;
 const OPS_PORT_OFFSET: u16 = 6;
 const LOGIN_PORT_OFFSET: u16 = 7;
+const IDENTITY_PORT_OFFSET: u16 = 8;
 const PEER_PORT_OFFSET: u16 = 9;
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(20);
@@ -47,6 +49,7 @@ pub(super) struct Replicas {
     folder: PathBuf,
     all: Vec<Replica>,
     root: RootToken,
+    _reservation: TcpListener,
 }
 
 /// Adds the root token to every request.
@@ -73,8 +76,9 @@ struct Replica {
 impl Replicas {
     /// Starts the replicas with the secrets and their data in `folder`, and waits for a leader.
     pub(super) async fn start(folder: &Path, root_token: &str) -> Result<Replicas, Failure> {
+        let (ports, reservation) = reserve_ports()?;
         let mut replicas = Vec::new();
-        for ((name, region), grpc_port) in NAMES.into_iter().zip(REGIONS).zip(free_ports()?) {
+        for ((name, region), grpc_port) in NAMES.into_iter().zip(REGIONS).zip(ports) {
             let channel = Endpoint::from_shared(format!("http://127.0.0.1:{grpc_port}"))
                 .map_err(|error| Failure::new("cannot connect to this machine").caused_by(&error))?
                 .connect_timeout(CALL_TIMEOUT)
@@ -85,7 +89,8 @@ impl Replicas {
         let root = root_token.parse().map(RootToken);
         let root = root
             .map_err(|error| Failure::new("the stored root token is invalid").caused_by(&error))?;
-        let mut replicas = Replicas { folder: folder.to_owned(), all: replicas, root };
+        let mut replicas =
+            Replicas { folder: folder.to_owned(), all: replicas, root, _reservation: reservation };
         for at in 0..NAMES.len() {
             replicas.launch(at)?;
         }
@@ -179,6 +184,7 @@ impl Replicas {
             .args(["--grpc-listen", &format!("127.0.0.1:{port}")])
             .args(["--ops-listen", &format!("127.0.0.1:{}", port + OPS_PORT_OFFSET)])
             .args(["--login-listen", &format!("127.0.0.1:{}", port + LOGIN_PORT_OFFSET)])
+            .args(["--identity-listen", &format!("127.0.0.1:{}", port + IDENTITY_PORT_OFFSET)])
             .args(["--peer-listen", &format!("127.0.0.1:{}", port + PEER_PORT_OFFSET)])
             .args(["--initial-cluster", &list, "--region", replica.region])
             .arg("--bootstrap-token-file")
@@ -325,19 +331,30 @@ impl Replicas {
 }
 
 /// The gRPC ports of the replicas: from the documented one if it is free, otherwise lower ones,
-/// which are below the kernel's ephemeral ports.
-fn free_ports() -> Result<[u16; 3], Failure> {
-    let free = |port: u16| TcpListener::bind(("127.0.0.1", port)).is_ok();
+/// which are below the kernel's ephemeral ports. The listener keeps other demos away from them,
+/// also before the replicas listen.
+fn reserve_ports() -> Result<([u16; 3], TcpListener), Failure> {
+    let bind = |port: u16| TcpListener::bind(("127.0.0.1", port));
+    let offsets = [0, OPS_PORT_OFFSET, LOGIN_PORT_OFFSET, IDENTITY_PORT_OFFSET, PEER_PORT_OFFSET];
     for shift in 0..300 {
         let first = GRPC_PORT - shift * 3 * PORT_DISTANCE;
         let ports = [first, first + PORT_DISTANCE, first + 2 * PORT_DISTANCE];
-        if ports.iter().all(|port| {
-            [0, OPS_PORT_OFFSET, LOGIN_PORT_OFFSET, PEER_PORT_OFFSET]
-                .iter()
-                .all(|offset| free(port + offset))
-        }) {
-            return Ok(ports);
+        if let Ok(reservation) = bind(first + RESERVATION_PORT_OFFSET)
+            && ports.iter().all(|port| offsets.iter().all(|offset| bind(port + offset).is_ok()))
+        {
+            return Ok((ports, reservation));
         }
     }
-    Err(Failure::new("no twelve free ports on 127.0.0.1"))
+    Err(Failure::new("too few free ports on 127.0.0.1"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn demos_that_start_together_get_different_ports() {
+        let (first, second) = (reserve_ports().unwrap(), reserve_ports().unwrap());
+        assert!(first.0.iter().all(|port| !second.0.contains(port)), "{first:?} {second:?}");
+    }
 }

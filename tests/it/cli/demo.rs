@@ -6,16 +6,11 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
-use parking_lot::Mutex;
-
 use crate::support::cli::Cli;
 use crate::support::process::Process;
 use crate::support::replicas::muster;
 use crate::support::webhook_server::WebhookServer;
 use crate::support::{ports, wait};
-
-/// Two demos that start at the same time would choose the same ports.
-static PORTS: Mutex<()> = Mutex::new(());
 
 /// A demo that leads its own process group, so that no replica outlives a failed test.
 struct Demo(Process);
@@ -38,7 +33,6 @@ impl Drop for Demo {
 
 #[test]
 fn demo_loses_no_acknowledged_write_at_a_failover_and_sends_an_incident() {
-    let _ports = PORTS.lock();
     let receiver = WebhookServer::start(|_| Some(200));
     let shown = Cli::new().ok(&["demo", "--once", "--notify", &receiver.url]);
     for row in ["activation", "registration", "failover", "heartbeats", "clusters", "state"] {
@@ -77,7 +71,6 @@ fn demo_loses_no_acknowledged_write_at_a_failover_and_sends_an_incident() {
 
 #[test]
 fn demo_continues_its_incident_after_a_kill_and_warns_if_it_is_interrupted() {
-    let _ports = PORTS.lock();
     // The demo waits for the response, so the incident stays open.
     let (user, receiver) = (Cli::new(), WebhookServer::start(|_| None));
     let (log, mut command) = (user.home().join("demo.log"), muster());
@@ -112,7 +105,6 @@ fn demo_refuses_an_invalid_receiver_before_it_starts() {
 
 #[test]
 fn demo_suggests_working_commands_and_continues_after_a_failed_delivery() {
-    let _ports = PORTS.lock();
     let user = Cli::connected(&format!("grpc://127.0.0.1:{}", ports::free()));
     let own_config = fs::read(user.config_file()).unwrap();
     // A relative path that needs quotes.

@@ -23,7 +23,7 @@ async fn a_replica_whose_copy_was_started_is_not_ready_and_no_reserve() {
     assert!(copied.unwrap().success());
     let mut command = muster();
     command.args(["serve", "--name", &replicas.replica(at).name, "--data"]).arg(&copy);
-    for listener in ["grpc", "ops", "peer", "identity"] {
+    for listener in ["grpc", "ops", "peer", "identity", "login"] {
         command.arg(format!("--{listener}-listen=127.0.0.1:{}", ports::free()));
     }
     let mut process = Process::spawn("copy", &mut command, &replicas.folder().join("log-copy"));

@@ -47,6 +47,7 @@ pub(crate) struct Replica {
     pub(crate) ops: u16,
     pub(crate) peer: u16,
     pub(crate) identity: u16,
+    login: u16,
     data: PathBuf,
     process: Option<Process>,
 }
@@ -103,6 +104,7 @@ impl Replicas {
                 ops: ports::free(),
                 peer: ports::free(),
                 identity: ports::free(),
+                login: ports::free(),
                 data: folder.path().join(format!("data-{at}")),
                 process: None,
             })
@@ -204,6 +206,8 @@ impl Replicas {
             .args(["--ops-listen", &format!("127.0.0.1:{}", replica.ops)])
             .args(["--peer-listen", &format!("127.0.0.1:{}", replica.peer)])
             .args(["--identity-listen", &format!("127.0.0.1:{}", replica.identity)])
+            // The default port belongs to the demo. A flag of the test overrides the variable.
+            .env("MUSTER_LOGIN_LISTEN", format!("127.0.0.1:{}", replica.login))
             .arg("--license-public-key")
             .arg(self.folder.path().join("license.pub"));
         let tls = self.folder.path().join("tls").join(&replica.name);
