@@ -224,10 +224,10 @@ async fn compare_states(
     // The server writes entries itself, so the first snapshots may have different indexes.
     for _ in 0..20 {
         replicas.await_catch_up(0, RECOVERY_TIMEOUT).await?;
-        let mut digests = Vec::new();
-        for at in 0..replicas.len() {
-            digests.push(replicas.save_snapshot(at).await?.1);
-        }
+        // All at the same time: each request is audited, which appends a log entry.
+        let saved = (0..replicas.len()).map(|at| replicas.save_snapshot(at));
+        let saved = futures::future::try_join_all(saved).await?;
+        let digests: Vec<_> = saved.into_iter().map(|(_, digest)| digest).collect();
         let level = digests.iter().all(|one| Some(one.0) == digests.first().map(|first| first.0));
         outcome.digests.clone_from(&digests);
         if level {
