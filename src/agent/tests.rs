@@ -234,6 +234,14 @@ async fn wait_until<F: Future<Output = bool>>(mut holds: impl FnMut() -> F) {
     tokio::time::timeout(Duration::from_mins(1), waiting).await.unwrap();
 }
 
+/// An address that no other test gets. It refuses connections until something listens on it.
+fn reserve_address() -> (SocketAddr, tokio::net::TcpSocket) {
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_reuseaddr(true).unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    (socket.local_addr().unwrap(), socket)
+}
+
 #[tokio::test]
 async fn activation_survives_a_restart_and_an_outage() {
     let environment = TestEnvironment::new().await;
@@ -269,9 +277,8 @@ async fn the_last_known_status_of_a_pachd_survives_a_restart() {
     let version = "2.12.3".to_owned();
     record.pachd = Some(record::PachdStatus { version, auth_enabled: true });
     RecordFile::new(environment.options().record).write(&record).unwrap();
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    let address = listener.local_addr().unwrap().to_string().parse().unwrap();
-    drop(listener);
+    let (closed, _reservation) = reserve_address();
+    let address = closed.to_string().parse().unwrap();
     let pachd =
         Pachd { address, roots: TrustedCertificates::System, token_file: None, token: None };
     let options = AgentOptions { pachd: Some(pachd), ..environment.options() };
@@ -334,7 +341,7 @@ async fn the_status_of_a_pachd_is_reported() {
     // Another agent takes the role of the pachd: it has a version, and no auth service.
     let other = TestEnvironment::new().await;
     let version = Version { major: 2, minor: 12, micro: 3, ..Version::default() };
-    let listen = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let (listen, _reservation) = reserve_address();
     let pachd = || AgentOptions { listen, version: version.clone(), ..other.options() };
     let (pachd_client, stop) = other.agent(pachd()).await;
 
@@ -401,7 +408,7 @@ async fn agents_register_and_update_existing_registrations() {
 async fn agents_leave_the_only_secret_of_an_older_server_to_a_registered_pachd() {
     // Another agent takes the role of the pachd.
     let other = TestEnvironment::new().await;
-    let listen = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let (listen, _reservation) = reserve_address();
     let deployment_id = Some("of-pachd".to_owned());
     let (mut pachd, _stop) =
         other.agent(AgentOptions { listen, deployment_id, ..other.options() }).await;

@@ -198,7 +198,9 @@ mod tests {
 
     #[tokio::test]
     async fn the_next_address_is_tried_immediately_after_an_error() {
-        let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+        let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+        reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let closed = reserved.local_addr().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let open = listener.local_addr().unwrap();
         let stream = connect(&[closed, open], Duration::MAX, LIMIT).await.unwrap();

@@ -158,12 +158,11 @@ mod tests {
 
     #[tokio::test]
     async fn outside_of_kubernetes_every_address_must_refuse_connections() {
-        let listen = || std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = |it: &std::net::TcpListener| -> Address {
-            it.local_addr().unwrap().to_string().parse().unwrap()
-        };
-        let silent = listen();
-        let addresses = [address(&listen()), address(&silent)];
+        let closed = tokio::net::TcpSocket::new_v4().unwrap();
+        closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let addresses: [Address; 2] = [closed.local_addr(), silent.local_addr()]
+            .map(|address| address.unwrap().to_string().parse().unwrap());
         assert!(matches!(find("a", &addresses[..1]).await, Presence::Absent(_)));
         assert!(matches!(find("a", &addresses).await, Presence::Present(_)));
         assert!(matches!(find("a", &[]).await, Presence::Unknown(_)));

@@ -144,9 +144,9 @@ fn folders_of_other_replicas_and_groups_are_rejected() {
 fn unavailable_ports_and_folders_are_named() {
     let mut replicas = Replicas::prepare(1, Setup::default());
     let port = replicas.replica(0).grpc;
-    let listener = std::net::TcpListener::bind(("127.0.0.1", port)).unwrap();
+    let _listener = std::net::TcpListener::bind(("127.0.0.1", port)).unwrap();
     assert_start_fails(&mut replicas, EXIT_START_FAILED, &[&port.to_string()]);
-    drop(listener);
+    let mut replicas = Replicas::prepare(1, Setup::default());
     replicas.set_data_folder(0, PathBuf::from("/proc/muster"));
     assert_start_fails(&mut replicas, EXIT_START_FAILED, &["/proc/muster"]);
 }

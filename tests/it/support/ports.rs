@@ -1,7 +1,8 @@
 //! Free ports of the loopback interface.
 
-use std::net::TcpListener;
 use std::sync::atomic::{AtomicU16, Ordering};
+
+use tokio::net::TcpSocket;
 
 /// Below the range of ephemeral ports, so that no outgoing connection takes a port before the
 /// replica binds it, and different from Muster's defaults.
@@ -16,7 +17,10 @@ pub(crate) fn free() -> u16 {
     for _ in 0..COUNT {
         let step = NEXT.fetch_add(1, Ordering::Relaxed);
         let port = FIRST + (offset + step % COUNT) % COUNT;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
+        // It does not listen, because a process that another test starts inherits it for a moment.
+        let probe = TcpSocket::new_v4().unwrap();
+        probe.set_reuseaddr(true).unwrap();
+        if probe.bind(([127, 0, 0, 1], port).into()).is_ok() {
             return port;
         }
     }

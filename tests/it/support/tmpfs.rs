@@ -38,7 +38,9 @@ impl Tmpfs {
     }
 
     pub(crate) fn remount(&self, mode: &str) {
-        assert!(run("mount", &["-o", &format!("remount,{mode}")], &self.0), "remount {mode}");
+        let option = format!("remount,{mode}");
+        // It is busy while a process that another test starts has inherited an open file.
+        super::wait::until(&option, || run("mount", &["-o", &option], &self.0).then_some(()));
     }
 }
 
