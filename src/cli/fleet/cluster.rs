@@ -1,33 +1,12 @@
 //! Texts and JSON about one cluster.
 
-use muster_proto::v1::{ClusterState, FleetCluster};
-use muster_state::monitoring::evaluation::PRODUCTION;
+use muster_proto::v1::FleetCluster;
 use muster_views::fleet::{interval_ms, is_managed, source_name, state_name};
-use muster_views::management::is_unprotected;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
 use super::management::management_json;
 use crate::format::go_format;
-
-/// As the server orders them: critical incidents, warnings, no incident, and muted clusters.
-pub(super) fn urgency_rank(cluster: &FleetCluster) -> u8 {
-    let is_serious = cluster.state() == ClusterState::Lost
-        || cluster.unobserved
-        || cluster.management.as_ref().is_some_and(is_unprotected);
-    let has_problem = is_serious
-        || cluster.state() == ClusterState::Missing
-        || cluster.flapping
-        || cluster.restarting
-        || cluster.secret_rejected;
-    if cluster.muted {
-        3
-    } else if !has_problem || cluster.maintenance_until.is_some() {
-        2
-    } else {
-        u8::from(!is_serious || cluster.tier != PRODUCTION)
-    }
-}
 
 pub(crate) fn time_json(time: Option<&Timestamp>) -> Option<String> {
     time.map(|time| go_format::rfc3339_or_nil(Some(time)))
@@ -79,7 +58,7 @@ pub(crate) fn cluster_json(cluster: &FleetCluster) -> Value {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use muster_proto::v1::IntervalSource;
+    use muster_proto::v1::{ClusterState, IntervalSource};
 
     use muster_views::fleet::remarks;
 

@@ -6,7 +6,6 @@ use muster_proto::v1::{
 };
 use muster_views::fleet::{STATES, is_managed};
 
-use super::cluster::urgency_rank;
 use super::filter::Filter;
 use super::format::{FleetFormat, ListFormatter};
 use super::{fleet_failure, watch};
@@ -73,10 +72,10 @@ pub(super) enum Order {
 
 impl Order {
     /// Clusters with the same rank are ordered by ID.
-    pub(super) fn rank(self, cluster: &FleetCluster) -> (u8, Option<usize>) {
+    pub(super) fn rank(self, cluster: &FleetCluster) -> (i32, Option<usize>) {
         let severity = STATES.iter().position(|it| *it == cluster.state());
         match self {
-            Order::Urgency => (urgency_rank(cluster), severity),
+            Order::Urgency => (cluster.urgency, severity),
             Order::Severity => (0, severity),
             Order::Id => (0, None),
         }

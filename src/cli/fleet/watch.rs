@@ -142,6 +142,7 @@ fn has_changed(previous: &FleetCluster, cluster: &FleetCluster) -> bool {
         next_state: 0,
         next_state_at: None,
         reason: String::new(),
+        urgency: 0,
         ..cluster.clone()
     };
     stable(previous) != stable(cluster)

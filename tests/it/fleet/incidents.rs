@@ -9,7 +9,8 @@ use crate::support::authority::code;
 use crate::support::cli::Cli;
 use crate::support::client::Client;
 use crate::support::identity_admin::setup_with_data_key;
-use crate::support::replicas::{Replicas, Setup};
+use crate::support::process::Process;
+use crate::support::replicas::{Replicas, Setup, muster};
 use crate::support::wait;
 use crate::support::webhook_server::WebhookServer;
 
@@ -128,6 +129,26 @@ async fn status_names_a_disabled_receiver_and_a_cluster_that_was_never_heard() {
     for text in ["1 cluster was NEVER HEARD (state PENDING): payroll", "receiver pager"] {
         wait::until(text, || cli.ok(&["status"]).contains(text).then_some(()));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_production_cluster_that_was_never_heard_is_listed_first() {
+    let (_replicas, client, cli, _key) = start().await;
+    for id in ["attic", "lab", "payroll"] {
+        client.add(id, "grpc://pachd:30650").await.unwrap();
+    }
+    cli.ok(&["fleet", "set", "payroll", "--tier", "production"]);
+    cli.ok(&["fleet", "set", "lab", "payroll", "--interval", "1s", "--yes"]);
+    let list = ["fleet", "list", "--state", "pending", "--sort", "urgency", "-o", "name"];
+    let expected = "payroll\nlab\nattic\n";
+    wait::until("the order of the incidents", || (cli.ok(&list) == expected).then_some(()));
+
+    let (log, mut command) = (cli.home().join("watch.log"), muster());
+    command.args(list).arg("--watch").env("HOME", cli.home());
+    let _watch = Process::spawn("watch", &mut command, &log);
+    wait::until("the same order in a watch", || {
+        std::fs::read_to_string(&log).ok().filter(|shown| shown.contains(expected))
+    });
 }
 
 #[tokio::test(flavor = "multi_thread")]

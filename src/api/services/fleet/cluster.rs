@@ -1,9 +1,11 @@
 //! Converts clusters to messages.
 
 use muster_proto::v1::{
-    ClusterState, DescribeResponse, FleetCluster, HeartbeatRecord, HeartbeatResult, IntervalSource,
+    ClusterState, ClusterUrgency, DescribeResponse, FleetCluster, HeartbeatRecord, HeartbeatResult,
+    IntervalSource,
 };
 use muster_state::fleet::Cluster;
+use muster_state::monitoring::evaluation::PRODUCTION;
 use muster_state::monitoring::status::Status as Health;
 use muster_state::monitoring::{health, history, sentences};
 use muster_state::{LogTime, State};
@@ -80,6 +82,28 @@ pub(super) fn fleet_cluster(
         license_pending: state.management().is_license_pending(id, cluster),
         region_reported: cluster.is_region_reported(),
         reported_labels: cluster.reported_labels().cloned().collect(),
+        urgency: urgency(state, cluster, now).into(),
+    }
+}
+
+pub(super) fn urgency(state: &State, cluster: &Cluster, now: LogTime) -> ClusterUrgency {
+    let health = &cluster.health;
+    let is_serious =
+        health.status == Health::Lost || health.overdue || health.unprotected().is_some();
+    let has_problem = is_serious
+        || health.status == Health::Missing
+        || health.flapping
+        || health.restarting
+        || health.rejected;
+    let is_planned = || state.fleet().monitoring().maintenance_end(cluster, now).is_some();
+    if cluster.is_muted() {
+        ClusterUrgency::Muted
+    } else if !has_problem || is_planned() {
+        ClusterUrgency::Normal
+    } else if is_serious && cluster.tier() == PRODUCTION {
+        ClusterUrgency::Critical
+    } else {
+        ClusterUrgency::Warning
     }
 }
 

@@ -4,13 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use muster_log::IncidentKind;
 use muster_proto::v1::{
-    ClusterCount, ClusterFilter, Disruption, FleetCluster, ListOrder, ListRequest, ListResponse,
-    Outage, SummaryResponse,
+    ClusterCount, ClusterFilter, ClusterUrgency, Disruption, FleetCluster, ListOrder, ListRequest,
+    ListResponse, Outage, SummaryResponse,
 };
 use muster_replica::CallError;
 use muster_state::fleet::Cluster;
 use muster_state::incidents::IncidentExt as _;
-use muster_state::monitoring::evaluation::PRODUCTION;
 use muster_state::monitoring::selector::Selector;
 use muster_state::monitoring::status::Status as Health;
 use muster_state::notifications::Route;
@@ -19,7 +18,7 @@ use prost::Message as _;
 use tonic::Status;
 
 use super::attributes::milliseconds;
-use super::cluster::{fleet_cluster, state_message};
+use super::cluster::{fleet_cluster, state_message, urgency};
 use super::maintenance::{single_cluster_messages, window_message};
 use crate::search::Search;
 
@@ -172,23 +171,12 @@ pub(super) fn page(
 const PARTS: [&str; 4] = ["critical", "warning", "other", "muted"];
 
 fn part_of(state: &State, cluster: &Cluster, now: LogTime) -> &'static str {
-    let ([critical, warning, other, muted], health) = (PARTS, &cluster.health);
-    let is_serious =
-        health.status == Health::Lost || health.is_unobserved() || health.unprotected().is_some();
-    let has_problem = is_serious
-        || health.status == Health::Missing
-        || health.flapping
-        || health.restarting
-        || health.rejected;
-    let is_planned = || state.fleet().monitoring().maintenance_end(cluster, now).is_some();
-    if cluster.is_muted() {
-        muted
-    } else if !has_problem || is_planned() {
-        other
-    } else if is_serious && cluster.tier() == PRODUCTION {
-        critical
-    } else {
-        warning
+    let [critical, warning, other, muted] = PARTS;
+    match urgency(state, cluster, now) {
+        ClusterUrgency::Critical => critical,
+        ClusterUrgency::Warning => warning,
+        ClusterUrgency::Normal | ClusterUrgency::Unspecified => other,
+        ClusterUrgency::Muted => muted,
     }
 }
 
