@@ -103,16 +103,12 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
         return Ok(());
     }
     if let Some(question) = question(&plan).filter(|_| !command.yes) {
-        confirm::require_yes(question, "--yes")?;
-        let mut problems = Problems::default();
-        let current = dry_run::effects(&server, &document, &plan, &mut problems).await?;
-        problems.into_result()?;
-        if current != plan.effects {
-            return Err(Failure::new(
-                "nothing was changed, because the effects are no longer those shown",
-            )
-            .hint("repeat the command"));
-        }
+        let current = Box::pin(async {
+            let mut problems = Problems::default();
+            let effects = dry_run::effects(&server, &document, &plan, &mut problems).await?;
+            problems.into_result().map(|()| effects)
+        });
+        confirm::require_yes_to(question, &plan.effects, current).await?;
     }
     Box::pin(request::send_all(&server, &plan)).await?;
     match command.input.remote.output {

@@ -33,8 +33,14 @@ impl ConfirmOptions {
         Ok(())
     }
 
-    pub(crate) fn ask_person(&self, question: &str) -> Result<(), Failure> {
-        if self.yes { Ok(()) } else { ask_person(question) }
+    /// See [`require_yes_to`].
+    pub(crate) async fn confirm_effects<T: PartialEq>(
+        &self,
+        question: &str,
+        shown: &T,
+        current: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<(), Failure> {
+        if self.yes { Ok(()) } else { require_yes_to(question, shown, current).await }
     }
 
     pub(crate) fn confirm(&self, question: &str) -> Result<(), Failure> {
@@ -47,11 +53,22 @@ pub(crate) fn ask(question: &str) -> Result<bool, Failure> {
     Ok(io::stdin().is_terminal() && is_yes(&read_answer(&format!("{question} [y/N] "))?))
 }
 
-/// Asks before a change that scripts may make without a flag: only if the command runs at a terminal.
-pub(crate) fn ask_person(question: &str) -> Result<(), Failure> {
-    if is_interactive() { require_yes(question, "--yes") } else { Ok(()) }
+/// Asks about the effects that were `shown`. The answer may take minutes, so it only counts if the
+/// `current` ones, which are computed after it, are the same.
+pub(crate) async fn require_yes_to<T: PartialEq>(
+    question: &str,
+    shown: &T,
+    current: impl Future<Output = Result<T, Failure>>,
+) -> Result<(), Failure> {
+    require_yes(question, "--yes")?;
+    if current.await? == *shown {
+        return Ok(());
+    }
+    Err(Failure::new("nothing was changed, because the effects are no longer those shown")
+        .hint("repeat the command; with --yes, it accepts any effects"))
 }
 
+/// Whether to ask before a change that scripts may make without a flag.
 pub(crate) fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal()
 }

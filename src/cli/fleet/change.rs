@@ -71,11 +71,13 @@ impl ChangeOptions {
         if self.dry_run {
             return self.print("would change", &plan);
         }
-        self.confirm("change", &plan)?;
         // Meanwhile the filter may match others than those in the plan.
         if u64::try_from(plan.ids.len()) == Ok(plan.clusters) {
-            request.filter = Some(ClusterFilter { ids: plan.ids, ..ClusterFilter::default() });
+            request.filter =
+                Some(ClusterFilter { ids: plan.ids.clone(), ..ClusterFilter::default() });
         }
+        let current = send(server, SetAttributesRequest { dry_run: true, ..request.clone() });
+        self.confirm(&format!("change {}", plan.text()), &plan, Box::pin(current)).await?;
         let changed = tokio::select! {
             // The signals are caught before the request is sent.
             biased;
@@ -90,19 +92,22 @@ impl ChangeOptions {
         self.print("changed", &Plan { effects: plan.effects, ..changed })
     }
 
-    /// Shows the effects, and asks if there are any, or several clusters.
-    pub(super) fn confirm(&self, action: &str, plan: &Plan) -> Result<(), Failure> {
-        self.confirm_effects(&format!("This will {action} {}", plan.text()), plan)
-    }
-
-    pub(super) fn confirm_effects(&self, question: &str, plan: &Plan) -> Result<(), Failure> {
+    /// Shows the effects, and asks if there are any, or several clusters. `current` makes the plan
+    /// again.
+    pub(super) async fn confirm(
+        &self,
+        action: &str,
+        plan: &Plan,
+        current: impl Future<Output = Result<Plan, Failure>>,
+    ) -> Result<(), Failure> {
         output::write_stderr(&effects::text(&plan.effects));
-        match plan.clusters {
-            _ if self.yes => Ok(()),
-            2.. => confirm::require_yes(question, "--yes"),
-            _ if plan.effects.effects.is_empty() => Ok(()),
-            _ => confirm::ask_person(question),
+        let has_effects = !plan.effects.effects.is_empty();
+        let needs_answer = plan.clusters > 1 || (has_effects && confirm::is_interactive());
+        if self.yes || !needs_answer {
+            return Ok(());
         }
+        let current = async { Ok(current.await?.effects) };
+        confirm::require_yes_to(&format!("This will {action}"), &plan.effects, current).await
     }
 
     /// A real change has shown them before.

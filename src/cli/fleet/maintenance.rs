@@ -168,7 +168,8 @@ impl Start {
         if self.options.dry_run {
             return self.options.print_with_starts(&format!("would {action}"), &plan, &starts);
         }
-        self.options.confirm(&action, &plan)?;
+        let current = Box::pin(async { start(true).await.map(|(plan, ..)| plan) });
+        self.options.confirm(&format!("{action} {}", plan.text()), &plan, current).await?;
         let (started, stored, starts) = start(false).await?;
         let stored = stored.as_ref().unwrap_or(&window);
         let done = if stored.waiting {
@@ -228,8 +229,8 @@ impl End {
         let recurs = if is_dry_run {
             would_recur(&summary, &name, self.delete)?
         } else {
-            self.options
-                .confirm_effects(&format!("This will end the maintenance {name}"), &plan)?;
+            let current = Box::pin(plan_end(&server, request.clone()));
+            self.options.confirm(&format!("end the maintenance {name}"), &plan, current).await?;
             let response = server.call(server.fleet().end_maintenance(request)).await;
             let response =
                 response.map_err(|status| {

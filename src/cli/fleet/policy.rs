@@ -132,13 +132,16 @@ async fn change(
 ) -> Result<(), Failure> {
     let server = options.remote.connect(invocation).await?;
     let mut plan = send(&server, name, policy, true).await?;
-    options.show_plan(&plan_text(name, &plan))?;
+    let shown = plan_text(name, &plan);
+    options.show_plan(&shown)?;
     let is_applied = plan.changed && !options.dry_run;
     if is_applied {
         let samples = [&plan.added, &plan.removed, &plan.updated];
         let affected: u64 = samples.into_iter().map(|it| sample::total(it.as_ref())).sum();
         if affected > 0 {
-            options.confirm(&format!("This changes who has access to {affected} cluster(s)"))?;
+            let question = format!("This changes who has access to {affected} cluster(s)");
+            let current = async { Ok(plan_text(name, &send(&server, name, policy, true).await?)) };
+            options.confirm_effects(&question, &shown, Box::pin(current)).await?;
         }
         plan = send(&server, name, policy, false).await?;
     }
@@ -177,7 +180,12 @@ async fn confirm(options: &ConfirmOptions, invocation: &Invocation) -> Result<()
     let response = list(&server, String::new()).await?;
     options.show_plan(&confirmation_plan(&response))?;
     if !options.dry_run {
-        options.confirm("These policies replace the newer ones of all agents")?;
+        let definitions = |listed: &ListPoliciesResponse| -> Vec<_> {
+            listed.policies.iter().map(|status| status.policy.clone()).collect()
+        };
+        let question = "These policies replace the newer ones of all agents";
+        let current = async { Ok(definitions(&list(&server, String::new()).await?)) };
+        options.confirm_effects(question, &definitions(&response), Box::pin(current)).await?;
         let mut client = server.management();
         let confirmed = server.call(client.confirm_policies(ConfirmPoliciesRequest {})).await;
         confirmed

@@ -28,7 +28,7 @@ impl Review<'_> {
     ) -> Result<bool, Failure> {
         let action = format!("{} the receiver {}", self.verb, self.name);
         let failure = |status| request_failure(server, &format!("cannot {action} at"), &status);
-        let mut plan = match effects::plan(server, self.step).await {
+        let mut plan = match effects::plan(server, self.step.clone()).await {
             // The audit log must show which change was denied.
             Err(status) if status.code() == Code::PermissionDenied && !options.dry_run => {
                 return Ok(true);
@@ -48,9 +48,13 @@ impl Review<'_> {
             .map(|note| format!("note: {note}\n"));
         let lines = note.unwrap_or_default() + &effects::text(&effects);
         if !options.dry_run {
-            if !lines.is_empty() {
-                output::write_stderr(&lines);
-                options.ask_person(&format!("This will {action}"))?;
+            output::write_stderr(&lines);
+            if !lines.is_empty() && is_interactive() {
+                let current = Box::pin(async {
+                    let plan = effects::plan(server, self.step).await.map_err(failure)?;
+                    Ok(plan.effects.unwrap_or_default())
+                });
+                options.confirm_effects(&format!("This will {action}"), &effects, current).await?;
             }
             return Ok(true);
         }

@@ -236,3 +236,30 @@ async fn a_person_confirms_only_the_effects_that_were_shown() {
     at_terminal(&admin, "notification remove dog", || "n");
     assert_eq!(admin.json("notification list")["receivers"][0]["name"], "dog");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_command_stops_if_its_effects_change_before_the_answer() {
+    let admin = with_clusters(&[]).await;
+    let hook = WebhookServer::start(|_| Some(200));
+    let policy = "fleet policy set hr -l team=hr --principal group:hr --role";
+    admin.ok(&format!("{policy} repoReader"));
+    let (join, leave) = ("fleet label b team=hr", "fleet label b team=other");
+    for (command, meanwhile) in [
+        ("fleet label a team=hr", format!("{policy} clusterAdmin").as_str()),
+        (&format!("{policy} repoOwner"), join),
+        (&format!("notification add webhook hr {} --selector team=hr", hook.url), leave),
+        ("notification remove hr", join),
+        ("fleet maintenance start hr -l team=hr --for 1h", leave),
+        ("fleet maintenance end hr", join),
+        ("fleet policy remove hr", leave),
+    ] {
+        let shown = at_terminal(&admin, command, || {
+            admin.ok(meanwhile);
+            "y"
+        });
+        assert!(shown.contains("the effects are no longer those shown"), "{command}: {shown}");
+        // It would not ask again if the first attempt had made the change.
+        let shown = at_terminal(&admin, command, || "y");
+        assert!(!shown.contains("error"), "{command}: {shown}");
+    }
+}
