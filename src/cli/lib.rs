@@ -101,9 +101,11 @@ pub fn run(command: Command, invocation: Invocation) -> Result<(), Failure> {
     }
 }
 
-/// Runs a client command on a single-threaded runtime.
+/// Runs a client command. A second thread serves its connections, so that they answer pings and
+/// notice their end while the command waits for a person or a pipe.
 pub fn block_on(command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
-    tokio::runtime::Builder::new_current_thread()
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
         .enable_all()
         .build()
         .map_err(|error| Failure::new("cannot start").caused_by(&error).exit(Exit::Internal))?
