@@ -46,14 +46,18 @@ impl DryRun<'_> {
         Ok(self.after.rehearse(&self.caller, command.into_kind()).map_err(CallError::Rejected)?)
     }
 
+    pub(crate) fn may_call(&self, path: &str) -> bool {
+        rpcs::find(path).is_some_and(|rpc| {
+            self.before.check_access(Some(&self.caller), rpc.access, self.now).is_ok()
+        })
+    }
+
     pub(crate) fn effects(&self) -> Effects {
         self.effects_on(self.before.fleet().iter().map(|(id, _)| id))
     }
 
     pub(crate) fn effects_on<'a>(&self, ids: impl Iterator<Item = &'a str>) -> Effects {
-        let shows_receivers = rpcs::find("/muster.v1.Notification/List").is_some_and(|rpc| {
-            self.before.check_access(Some(&self.caller), rpc.access, self.now).is_ok()
-        });
+        let shows_receivers = self.may_call("/muster.v1.Notification/List");
         let mut comparison = Comparison::new(self.before, &self.after, shows_receivers);
         for id in self.search.scan(ids) {
             comparison.add_cluster(id);

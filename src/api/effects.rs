@@ -11,6 +11,8 @@ use muster_state::monitoring::events::severity_name;
 use muster_state::notifications::{Route, name_of};
 use muster_state::{LogTime, State};
 use muster_views::effects::EffectSum;
+use prost::Message as _;
+use sha2::{Digest as _, Sha256};
 
 pub(crate) struct Comparison<'a> {
     before: Side<'a>,
@@ -22,6 +24,7 @@ pub(crate) struct Comparison<'a> {
     changed_policies: Vec<&'a Policy>,
     receivers: Vec<Routes<'a>>,
     sum: EffectSum,
+    digest: Sha256,
 }
 
 struct Side<'a> {
@@ -74,44 +77,55 @@ impl<'a> Comparison<'a> {
             changed_policies,
             receivers: receivers.into_iter().map(|name| Routes::new(name, before, after)).collect(),
             sum: EffectSum::default(),
+            digest: Sha256::new(),
         }
     }
 
     pub(crate) fn into_effects(self) -> Effects {
-        self.sum.into_effects()
+        Effects { digest: self.digest.finalize().to_vec(), ..self.sum.into_effects() }
     }
 
     pub(crate) fn add_cluster(&mut self, id: &str) {
         let (before, after) = (self.before.state, self.after.state);
-        let Some((old, new)) = before.fleet().get(id).zip(after.fleet().get(id)) else { return };
-        let is_changed = old.attributes != new.attributes;
+        let (old, Some(new)) = (before.fleet().get(id), after.fleet().get(id)) else { return };
+        let is_enrolled = |state: &State| state.management().clusters().get(id).is_some();
+        // The first enrollment also brings the policies into force that selected the cluster before.
+        let with_roles = old.filter(|_| is_enrolled(before) == is_enrolled(after));
+        let is_changed = with_roles.is_none_or(|old| old.attributes != new.attributes);
         let mut effects = Vec::new();
         if is_changed || self.changed_policies.iter().any(|policy| policy.selects(new)) {
-            let (had, has) =
-                (before.management().policies().of(old), after.management().policies().of(new));
+            let had =
+                with_roles.map(|old| before.management().policies().of(old)).unwrap_or_default();
+            let has = after.management().policies().of(new);
             let unmanaged = u64::from(after.management().clusters().report(id).is_none());
             let begun = roles_only_in(EffectKind::RolesBegin, &has, &had).into_iter();
             let roles = begun.chain(roles_only_in(EffectKind::RolesEnd, &had, &has));
             effects.extend(roles.map(|effect| Effect { unmanaged, ..effect }));
         }
         let windows = if is_changed { &self.windows } else { &self.changed_windows };
-        let own = [self.before.own_maintenance(old), self.after.own_maintenance(new)];
+        let own =
+            [old.and_then(|old| self.before.own_maintenance(old)), self.after.own_maintenance(new)];
         for name in windows.union(&own.into_iter().flatten().collect()) {
-            let (had, has) =
-                (self.before.coverage(name, id, old), self.after.coverage(name, id, new));
+            let had = old.map_or(Coverage::None, |old| self.before.coverage(name, id, old));
+            let has = self.after.coverage(name, id, new);
             if had < has {
                 effects.push(named(EffectKind::MaintenanceBegins, name));
             } else if had > has && has <= Coverage::Planned {
                 effects.push(named(EffectKind::MaintenanceEnds, name));
             }
         }
-        if is_changed || !effects.is_empty() {
-            effects.extend(self.incidents(id));
-        }
+        let incidents =
+            if is_changed || !effects.is_empty() { self.incidents(id) } else { Vec::new() };
         for routes in self.receivers.iter().filter(|routes| is_changed || routes.is_changed) {
             effects.extend(routes.effect(old, new));
         }
-        for effect in effects {
+        if is_changed || !effects.is_empty() {
+            self.digest.update(format!("{id:?} {}:", effects.len()));
+            for effect in &effects {
+                self.digest.update(effect.encode_length_delimited_to_vec());
+            }
+        }
+        for effect in effects.into_iter().chain(incidents) {
             self.sum.add(Effect { clusters: 1, ids: vec![id.to_owned()], ..effect });
         }
     }
@@ -140,9 +154,13 @@ impl<'a> Routes<'a> {
         }
     }
 
-    fn effect(&self, old: &Cluster, new: &Cluster) -> Option<Effect> {
+    fn effect(&self, old: Option<&Cluster>, new: &Cluster) -> Option<Effect> {
         let change = |severity| {
-            let had = self.before.as_ref().is_some_and(|route| route.selects(old, severity));
+            let had = self
+                .before
+                .as_ref()
+                .zip(old)
+                .is_some_and(|(route, old)| route.selects(old, severity));
             let has = self.after.as_ref().is_some_and(|route| route.selects(new, severity));
             (had != has).then_some(if has {
                 EffectKind::RoutingBegins

@@ -16,6 +16,8 @@ pub struct EffectSum {
     effects: BTreeMap<(i32, Vec<String>), Effect>,
     bytes: usize,
     is_incomplete: bool,
+    /// Those of the parts, one after the other.
+    digest: Vec<u8>,
 }
 
 impl EffectSum {
@@ -48,12 +50,31 @@ impl EffectSum {
 
     pub fn add_all(&mut self, effects: Effects) {
         self.is_incomplete |= effects.incomplete;
+        self.digest.extend(effects.digest);
         effects.effects.into_iter().for_each(|effect| self.add(effect));
     }
 
     pub fn into_effects(self) -> Effects {
-        Effects { effects: self.effects.into_values().collect(), incomplete: self.is_incomplete }
+        Effects {
+            effects: self.effects.into_values().collect(),
+            incomplete: self.is_incomplete,
+            digest: self.digest,
+        }
     }
+}
+
+/// What must stay the same between a plan and its confirmation. Where incidents are too many to
+/// name, their number is left out: it changes all the time in a large fleet.
+pub fn to_confirm(effects: &Effects) -> Effects {
+    let mut stable = effects.clone();
+    for effect in &mut stable.effects {
+        if [EffectKind::IncidentsBegin, EffectKind::IncidentsEnd].contains(&effect.kind())
+            && u64::try_from(effect.ids.len()) != Ok(effect.clusters)
+        {
+            (effect.clusters, effect.ids) = (0, Vec::new());
+        }
+    }
+    stable
 }
 
 /// One line for each effect.
@@ -97,5 +118,30 @@ pub fn clusters_text(total: u64, ids: &[String], unmanaged: u64) -> String {
     match unmanaged {
         0 => format!("{total} {noun}{names}"),
         _ => format!("{total} {noun}{names} ({unmanaged} not managed)"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_incidents_that_are_too_many_to_name_may_change_before_a_confirmation() {
+        let of = |kind: EffectKind, clusters: u32| {
+            let mut sum = EffectSum::default();
+            for id in 0..clusters {
+                sum.add(Effect {
+                    kind: kind.into(),
+                    clusters: 1,
+                    ids: vec![id.to_string()],
+                    ..Effect::default()
+                });
+            }
+            to_confirm(&sum.into_effects())
+        };
+        assert_eq!(of(EffectKind::IncidentsEnd, 11), of(EffectKind::IncidentsEnd, 12));
+        assert_ne!(of(EffectKind::IncidentsEnd, 10), of(EffectKind::IncidentsEnd, 11));
+        assert_ne!(of(EffectKind::IncidentsEnd, 1), of(EffectKind::IncidentsEnd, 2));
+        assert_ne!(of(EffectKind::RolesBegin, 11), of(EffectKind::RolesBegin, 12));
     }
 }

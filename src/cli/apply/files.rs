@@ -10,6 +10,7 @@ use muster_text::{TextError, file_name};
 
 use super::document::Document;
 use super::problem::{Problems, Source};
+use super::secret::Directory;
 use super::{csv, yaml};
 use crate::output::{self, Exit, Failure};
 
@@ -35,8 +36,7 @@ pub(super) fn read(paths: &[PathBuf], is_recursive: bool) -> Result<Document, Fa
                 (file_name(&file).into_owned(), read_file(&file))
             };
             let text = text.map_err(|error| unreadable(&name).caused_by(&error))?;
-            let directory = file.parent().map(Path::to_owned).unwrap_or_default();
-            let source = Rc::new(Source { name, directory });
+            let source = Rc::new(Source { name, directory: Directory::of(&file) });
             let is_csv = has_extension(&file, &CSV_EXTENSIONS)
                 || (!has_extension(&file, &YAML_EXTENSIONS) && csv::has_header(&text));
             if is_csv {

@@ -29,7 +29,6 @@ use clap::Args;
 use self::document::Document;
 pub(crate) use self::export::{ExportArgs, export};
 use self::plan::{Action, Plan};
-use self::problem::Problems;
 use crate::arguments::confirm;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
@@ -97,18 +96,15 @@ impl Input {
 }
 
 pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result<(), Failure> {
-    let (server, document, plan) = command.input.plan(invocation).await?;
+    let (server, document, mut plan) = command.input.plan(invocation).await?;
     command.input.print(&plan)?;
     if command.dry_run || plan.changes.is_empty() {
         return Ok(());
     }
     if let Some(question) = question(&plan).filter(|_| !command.yes) {
-        let current = Box::pin(async {
-            let mut problems = Problems::default();
-            let effects = dry_run::effects(&server, &document, &plan, &mut problems).await?;
-            problems.into_result().map(|()| effects)
-        });
-        confirm::require_yes_to(question, &plan.effects, current).await?;
+        confirm::repeat_if_redirected(&report::text(&plan));
+        let current = Box::pin(Plan::new(&server, &document, command.input.prune));
+        plan = confirm::require_yes_to(question, current, |current| plan.is_same(current)).await?;
     }
     Box::pin(request::send_all(&server, &plan)).await?;
     match command.input.remote.output {

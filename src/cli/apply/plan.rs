@@ -16,6 +16,7 @@ use super::secret::HIDDEN;
 use super::{dry_run, narrowing};
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
+use crate::fleet::effects;
 use crate::output::Failure;
 
 #[derive(Debug, Default)]
@@ -65,7 +66,7 @@ pub(super) struct Change {
 }
 
 /// `null` = not set.
-#[derive(Debug, Serialize)]
+#[derive(Debug, PartialEq, Serialize)]
 pub(super) struct FieldChange {
     pub(super) field: String,
     pub(super) from: Value,
@@ -155,6 +156,16 @@ impl Plan {
         let effects = dry_run::effects(server, document, &plan, &mut problems).await;
         problems.into_result()?;
         Ok(Plan { effects: effects?, ..plan })
+    }
+
+    /// Notes do not count, as they contain times and the answers of identity providers.
+    pub(super) fn is_same(&self, other: &Plan) -> bool {
+        let [own, others] = [self, other].map(|plan| {
+            plan.changes
+                .iter()
+                .map(|change| (change.kind, &change.name, change.action, &change.fields))
+        });
+        own.eq(others) && effects::are_same(&self.effects, &other.effects)
     }
 
     fn add<K: Kind>(&mut self, name: &str, action: Action, outcome: Outcome) {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use muster_log::Rejection;
@@ -10,6 +9,7 @@ use muster_replica::CallError;
 use muster_text::escape::escape_line;
 use tonic::Status;
 
+use super::secret::Directory;
 use crate::output::{Exit, Failure};
 
 /// More problems would scroll the first ones out of view.
@@ -19,8 +19,7 @@ const SHOWN_MAX: usize = 50;
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) name: String,
-    /// The base of relative paths.
-    pub(super) directory: PathBuf,
+    pub(super) directory: Directory,
 }
 
 /// Where an entry is defined.
@@ -37,7 +36,7 @@ impl Place {
         Place { source: Rc::clone(source), line, fields: BTreeMap::new() }
     }
 
-    pub(super) fn directory(&self) -> &Path {
+    pub(super) fn directory(&self) -> &Directory {
         &self.source.directory
     }
 }

@@ -1,5 +1,7 @@
 //! Secrets, of which files contain only the place.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::env;
 use std::path::{Path, PathBuf};
 
@@ -14,6 +16,27 @@ use super::problem::Problem;
 pub(super) const HIDDEN: &str = "(secret)";
 pub(super) const NOT_STORED: &str =
     "the server has no such secret: give {file: PATH} or {env: NAME}";
+
+/// The base of relative paths. Each file is read once for all plans, because it may be a pipe.
+#[derive(Debug, Default)]
+pub(super) struct Directory {
+    path: PathBuf,
+    texts: RefCell<BTreeMap<PathBuf, Result<String, String>>>,
+}
+
+impl Directory {
+    pub(super) fn of(file: &Path) -> Directory {
+        Directory {
+            path: file.parent().map(Path::to_owned).unwrap_or_default(),
+            ..Directory::default()
+        }
+    }
+
+    fn read(&self, file: &Path) -> Result<String, String> {
+        let read = |path: &PathBuf| muster_text::read(path).map_err(|error| error.to_string());
+        self.texts.borrow_mut().entry(self.path.join(file)).or_insert_with_key(read).clone()
+    }
+}
 
 /// Where a secret is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, JsonSchema)]
@@ -41,13 +64,14 @@ impl Secret {
     }
 
     /// The secret without line breaks at its end; none if it is the stored one.
-    pub(super) fn read(&self, field: &str, directory: &Path) -> Result<Option<String>, Problem> {
+    pub(super) fn read(
+        &self,
+        field: &str,
+        directory: &Directory,
+    ) -> Result<Option<String>, Problem> {
         let (place, text) = match self {
             Secret::Stored => return Ok(None),
-            Secret::File(path) => {
-                let text = muster_text::read(&directory.join(path));
-                (format!("the file {}", file_name(path)), text.map_err(|error| error.to_string()))
-            }
+            Secret::File(path) => (format!("the file {}", file_name(path)), directory.read(path)),
             Secret::Env(name) => {
                 let text = env::var_os(name).ok_or("it is not set");
                 let text =

@@ -33,18 +33,28 @@ impl ConfirmOptions {
         Ok(())
     }
 
-    /// See [`require_yes_to`].
-    pub(crate) async fn confirm_effects<T: PartialEq>(
+    /// See [`require_yes_to`]. `shown` is the text that [`Self::show_plan`] got.
+    pub(crate) async fn confirm<P>(
         &self,
         question: &str,
-        shown: &T,
-        current: impl Future<Output = Result<T, Failure>>,
+        shown: &str,
+        current: impl Future<Output = Result<P, Failure>>,
+        is_same: impl FnOnce(&P) -> bool,
     ) -> Result<(), Failure> {
-        if self.yes { Ok(()) } else { require_yes_to(question, shown, current).await }
+        if self.yes {
+            return Ok(());
+        }
+        if self.remote.output == Format::Table {
+            repeat_if_redirected(shown);
+        }
+        require_yes_to(question, current, is_same).await.map(drop)
     }
+}
 
-    pub(crate) fn confirm(&self, question: &str) -> Result<(), Failure> {
-        if self.yes { Ok(()) } else { require_yes(question, "--yes") }
+/// Before a question: shows a plan at the terminal, if standard output has taken it elsewhere.
+pub fn repeat_if_redirected(plan: &str) {
+    if io::stdin().is_terminal() && !io::stdout().is_terminal() {
+        output::write_stderr(plan);
     }
 }
 
@@ -53,19 +63,19 @@ pub(crate) fn ask(question: &str) -> Result<bool, Failure> {
     Ok(io::stdin().is_terminal() && is_yes(&read_answer(&format!("{question} [y/N] "))?))
 }
 
-/// Asks about the effects that were `shown`. The answer may take minutes, so it only counts if the
-/// `current` ones, which are computed after it, are the same.
-pub(crate) async fn require_yes_to<T: PartialEq>(
+/// Asks about a plan. The answer may take minutes, so it only counts if the `current` plan, which is
+/// made after it, is the same. Returns that one, whose times count from the answer.
+pub(crate) async fn require_yes_to<P>(
     question: &str,
-    shown: &T,
-    current: impl Future<Output = Result<T, Failure>>,
-) -> Result<(), Failure> {
+    current: impl Future<Output = Result<P, Failure>>,
+    is_same: impl FnOnce(&P) -> bool,
+) -> Result<P, Failure> {
     require_yes(question, "--yes")?;
-    if current.await? == *shown {
-        return Ok(());
-    }
-    Err(Failure::new("nothing was changed, because the effects are no longer those shown")
-        .hint("repeat the command; with --yes, it accepts any effects"))
+    let current = current.await.map_err(|failure| failure.cause("nothing was changed"))?;
+    Some(current).filter(is_same).ok_or_else(|| {
+        Failure::new("nothing was changed, because the plan is no longer the one shown")
+            .hint("repeat the command to see the new plan")
+    })
 }
 
 /// Whether to ask before a change that scripts may make without a flag.

@@ -44,6 +44,17 @@ impl Plan {
     pub(super) fn text(&self) -> String {
         clusters_text(self.clusters, &self.ids, 0)
     }
+
+    /// Selects exactly its clusters, whatever their filter matches later. None if they are too many.
+    pub(super) fn filter(&self) -> Option<ClusterFilter> {
+        (u64::try_from(self.ids.len()) == Ok(self.clusters))
+            .then(|| ClusterFilter { ids: self.ids.clone(), ..ClusterFilter::default() })
+    }
+
+    fn is_same(&self, other: &Plan) -> bool {
+        (self.clusters, &self.ids) == (other.clusters, &other.ids)
+            && effects::are_same(&self.effects, &other.effects)
+    }
 }
 
 /// The clusters with these IDs, or those that match the filter. Exactly one must be given.
@@ -61,23 +72,29 @@ pub(super) fn targets(ids: Vec<String>, filter: ClusterFilter) -> Result<Cluster
 
 impl ChangeOptions {
     /// Changes the clusters that the request selects, after a confirmation if there are several.
+    /// The request is made again after the answer, so that its times count from then.
     pub(super) async fn change(
         &self,
         server: &Server,
-        mut request: SetAttributesRequest,
+        make_request: impl AsyncFn() -> Result<SetAttributesRequest, Failure>,
     ) -> Result<(), Failure> {
+        let request = make_request().await?;
         let plan = send(server, SetAttributesRequest { dry_run: true, ..request.clone() }).await?;
         check_found(request.filter.as_ref(), &plan)?;
         if self.dry_run {
             return self.print("would change", &plan);
         }
-        // Meanwhile the filter may match others than those in the plan.
-        if u64::try_from(plan.ids.len()) == Ok(plan.clusters) {
-            request.filter =
-                Some(ClusterFilter { ids: plan.ids.clone(), ..ClusterFilter::default() });
-        }
-        let current = send(server, SetAttributesRequest { dry_run: true, ..request.clone() });
-        self.confirm(&format!("change {}", plan.text()), &plan, Box::pin(current)).await?;
+        let filter = plan.filter().or(request.filter);
+        let request = SetAttributesRequest { filter: filter.clone(), ..request };
+        let current = Box::pin(async {
+            let request = SetAttributesRequest { filter, ..make_request().await? };
+            Ok((
+                send(server, SetAttributesRequest { dry_run: true, ..request.clone() }).await?,
+                request,
+            ))
+        });
+        let (plan, request) =
+            self.confirm(&format!("change {}", plan.text()), (plan, request), current).await?;
         let changed = tokio::select! {
             // The signals are caught before the request is sent.
             biased;
@@ -93,21 +110,23 @@ impl ChangeOptions {
     }
 
     /// Shows the effects, and asks if there are any, or several clusters. `current` makes the plan
-    /// again.
-    pub(super) async fn confirm(
+    /// again. Returns the plan to carry out, with what it was made from.
+    pub(super) async fn confirm<T>(
         &self,
         action: &str,
-        plan: &Plan,
-        current: impl Future<Output = Result<Plan, Failure>>,
-    ) -> Result<(), Failure> {
+        (plan, basis): (Plan, T),
+        current: impl Future<Output = Result<(Plan, T), Failure>>,
+    ) -> Result<(Plan, T), Failure> {
         output::write_stderr(&effects::text(&plan.effects));
         let has_effects = !plan.effects.effects.is_empty();
         let needs_answer = plan.clusters > 1 || (has_effects && confirm::is_interactive());
         if self.yes || !needs_answer {
-            return Ok(());
+            return Ok((plan, basis));
         }
-        let current = async { Ok(current.await?.effects) };
-        confirm::require_yes_to(&format!("This will {action}"), &plan.effects, current).await
+        confirm::require_yes_to(&format!("This will {action}"), current, |(current, _)| {
+            plan.is_same(current)
+        })
+        .await
     }
 
     /// A real change has shown them before.

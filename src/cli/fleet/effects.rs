@@ -3,6 +3,7 @@
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{Effects, PlanRequest, PlanResponse, PlanStep};
 use muster_text::escape::escape_line;
+use muster_views::effects::to_confirm;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
@@ -20,6 +21,11 @@ pub(crate) async fn plan(server: &Server, step: Step) -> Result<PlanResponse, St
         }
         result => result,
     }
+}
+
+/// Whether the confirmation of the first also holds for the second.
+pub(crate) fn are_same(shown: &Effects, current: &Effects) -> bool {
+    to_confirm(shown) == to_confirm(current)
 }
 
 pub(crate) fn text(effects: &Effects) -> String {

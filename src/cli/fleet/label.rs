@@ -30,7 +30,8 @@ impl Label {
         for key in &changes.remove_labels {
             warn_if_reported(&server, filter.clone().unwrap_or_default(), key).await;
         }
-        self.options.change(&server, SetAttributesRequest { filter, ..changes }).await
+        let request = SetAttributesRequest { filter, ..changes };
+        self.options.change(&server, async || Ok(request.clone())).await
     }
 }
 

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use muster_proto::v1::{
     ClusterFilter, EndMaintenanceRequest, ListRequest, MaintenanceWindow, SetAttributesRequest,
-    StartMaintenanceRequest, SummaryRequest, SummaryResponse, plan_step,
+    StartMaintenanceRequest, StartMaintenanceResponse, SummaryRequest, SummaryResponse, plan_step,
 };
 use muster_state::monitoring::selector::is_label_value;
 use muster_views::urgency;
@@ -96,7 +96,7 @@ impl Start {
         }
         // Otherwise the first cluster would be left out without a message.
         let named = ClusterFilter { ids: vec![self.name.clone()], ..ClusterFilter::default() };
-        let (plan, now) = matching(&server, named).await?;
+        let (plan, now) = matching(&server, named.clone()).await?;
         if plan.clusters > 0 {
             return Err(Failure::new(format!(
                 "{:?} is a cluster: the first argument is the name of the maintenance",
@@ -117,10 +117,14 @@ impl Start {
         if !request.maintenance_reason.is_empty() {
             server_time(&server, &request, "store a reason for single clusters").await?;
         }
-        self.options.change(&server, request).await
+        let from_now = async || {
+            let (_, now) = matching(&server, named.clone()).await?;
+            Ok(SetAttributesRequest { maintenance_until: self.times.end(now)?, ..request.clone() })
+        };
+        self.options.change(&server, from_now).await
     }
 
-    async fn start_window(&self, server: &Server) -> Result<(), Failure> {
+    async fn plan_window(&self, server: &Server) -> Result<(Plan, Window), Failure> {
         let (times, selector) = (&self.times, selector(self.selector.as_deref(), &self.region));
         let filter =
             ClusterFilter { selector: selector.clone(), ids: self.ids.clone(), ..<_>::default() };
@@ -142,36 +146,41 @@ impl Start {
             duration: duration.and_then(|it| it.try_into().ok()),
             ..MaintenanceWindow::default()
         };
-        let start = async |dry_run| {
-            let (window, start_at) = (Some(window.clone()), times.start());
-            let request = StartMaintenanceRequest { window, dry_run, start_at };
-            let response = server.call(server.fleet().start_maintenance(request)).await;
-            let response = response.map_err(|status| {
-                fleet_failure(server, "cannot start a maintenance at", &status)
-            })?;
-            let plan = Plan {
-                clusters: response.clusters,
-                ids: first.ids.clone(),
-                effects: effects::of_response(response.effects, dry_run),
-            };
-            Ok::<_, Failure>((plan, response.window, response.next_starts_local))
+        let request = StartMaintenanceRequest {
+            window: Some(window),
+            dry_run: true,
+            start_at: times.start(),
         };
-        let (plan, planned, starts) = start(true).await?;
-        if times.is_planned() && planned.is_none() {
+        let mut preview = send_start(server, request.clone()).await?;
+        let effects = effects::of_response(preview.effects.take(), true);
+        if times.is_planned() && preview.window.is_none() {
             // It would start the maintenance at once.
             return Err(older_release(server, "start a maintenance later"));
         }
-        let action = match planned.filter(|it| it.waiting) {
+        Ok((
+            Plan { clusters: preview.clusters, ids: first.ids, effects },
+            Window { request, preview },
+        ))
+    }
+
+    async fn start_window(&self, server: &Server) -> Result<(), Failure> {
+        let (plan, window) = self.plan_window(server).await?;
+        let action = match window.preview.window.as_ref().filter(|it| it.waiting) {
             Some(it) => format!("start a maintenance at {} of", it.next_start_local),
             None => "start a maintenance of".to_owned(),
         };
         if self.options.dry_run {
-            return self.options.print_with_starts(&format!("would {action}"), &plan, &starts);
+            let starts = &window.preview.next_starts_local;
+            return self.options.print_with_starts(&format!("would {action}"), &plan, starts);
         }
-        let current = Box::pin(async { start(true).await.map(|(plan, ..)| plan) });
-        self.options.confirm(&format!("{action} {}", plan.text()), &plan, current).await?;
-        let (started, stored, starts) = start(false).await?;
-        let stored = stored.as_ref().unwrap_or(&window);
+        let action = format!("{action} {}", plan.text());
+        let current = Box::pin(self.plan_window(server));
+        let (plan, Window { request, .. }) =
+            self.options.confirm(&action, (plan, window), current).await?;
+        let started =
+            send_start(server, StartMaintenanceRequest { dry_run: false, ..request.clone() })
+                .await?;
+        let stored = started.window.or(request.window).unwrap_or_default();
         let done = if stored.waiting {
             format!("maintenance starts at {}:", stored.next_start_local)
         } else if stored.time_zone.is_empty() {
@@ -179,8 +188,23 @@ impl Start {
         } else {
             format!("in maintenance until {}:", stored.end_local)
         };
-        self.options.print_with_starts(&done, &Plan { effects: plan.effects, ..started }, &starts)
+        let plan = Plan { clusters: started.clusters, ..plan };
+        self.options.print_with_starts(&done, &plan, &started.next_starts_local)
     }
+}
+
+/// A request for a window, and the response to its dry run.
+struct Window {
+    request: StartMaintenanceRequest,
+    preview: StartMaintenanceResponse,
+}
+
+async fn send_start(
+    server: &Server,
+    request: StartMaintenanceRequest,
+) -> Result<StartMaintenanceResponse, Failure> {
+    let response = server.call(server.fleet().start_maintenance(request)).await;
+    response.map_err(|status| fleet_failure(server, "cannot start a maintenance at", &status))
 }
 
 /// A region becomes a part of a selector, so it must not contain the syntax of one.
@@ -213,24 +237,24 @@ async fn matching(server: &Server, filter: ClusterFilter) -> Result<(Plan, Times
 impl End {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.options.remote.connect(invocation).await?;
-        let summary = fetch_summary(&server).await?;
         let Some(name) = self.name else {
-            warn_of_windows(&server, &summary, &self.cluster).await?;
+            warn_of_windows(&server, &fetch_summary(&server).await?, &self.cluster).await?;
             let request = SetAttributesRequest {
                 filter: Some(ClusterFilter { ids: self.cluster, ..ClusterFilter::default() }),
                 maintenance_until: Some(Timestamp::default()),
                 ..SetAttributesRequest::default()
             };
-            return self.options.change(&server, request).await;
+            return self.options.change(&server, async || Ok(request.clone())).await;
         };
         let is_dry_run = self.options.dry_run;
         let request = EndMaintenanceRequest { name: name.clone(), delete_schedule: self.delete };
-        let plan = plan_end(&server, request.clone()).await?;
+        let (mut plan, mut summary) = plan_end(&server, request.clone()).await?;
         let recurs = if is_dry_run {
             would_recur(&summary, &name, self.delete)?
         } else {
             let current = Box::pin(plan_end(&server, request.clone()));
-            self.options.confirm(&format!("end the maintenance {name}"), &plan, current).await?;
+            let action = format!("end the maintenance {name}");
+            (plan, summary) = self.options.confirm(&action, (plan, summary), current).await?;
             let response = server.call(server.fleet().end_maintenance(request)).await;
             let response =
                 response.map_err(|status| {
@@ -297,11 +321,15 @@ async fn warn_of_windows(
     Ok(())
 }
 
-async fn plan_end(server: &Server, request: EndMaintenanceRequest) -> Result<Plan, Failure> {
+async fn plan_end(
+    server: &Server,
+    request: EndMaintenanceRequest,
+) -> Result<(Plan, SummaryResponse), Failure> {
+    let summary = fetch_summary(server).await?;
     let response = effects::plan(server, plan_step::Request::EndMaintenance(request)).await;
     let response =
         response.map_err(|status| fleet_failure(server, "cannot end a maintenance at", &status))?;
-    Ok(Plan { effects: response.effects.unwrap_or_default(), ..Plan::default() })
+    Ok((Plan { effects: response.effects.unwrap_or_default(), ..Plan::default() }, summary))
 }
 
 /// Whether a schedule would remain after the end of a maintenance. Fails if ending it would fail.

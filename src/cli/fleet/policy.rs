@@ -7,6 +7,7 @@ use muster_proto::v1::{
     RemovePolicyRequest, SetPolicyRequest,
 };
 use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, ROBOT_PREFIX, USER_PREFIX};
+use muster_views::effects::to_confirm;
 use serde_json::json;
 
 use super::policy_format::{
@@ -140,8 +141,14 @@ async fn change(
         let affected: u64 = samples.into_iter().map(|it| sample::total(it.as_ref())).sum();
         if affected > 0 {
             let question = format!("This changes who has access to {affected} cluster(s)");
-            let current = async { Ok(plan_text(name, &send(&server, name, policy, true).await?)) };
-            options.confirm_effects(&question, &shown, Box::pin(current)).await?;
+            let stable = |plan: &PolicyPlan| PolicyPlan {
+                effects: plan.effects.as_ref().map(to_confirm),
+                ..plan.clone()
+            };
+            let current = Box::pin(send(&server, name, policy, true));
+            options
+                .confirm(&question, &shown, current, |current| stable(current) == stable(&plan))
+                .await?;
         }
         plan = send(&server, name, policy, false).await?;
     }
@@ -178,14 +185,15 @@ async fn list(server: &Server, name: String) -> Result<ListPoliciesResponse, Fai
 async fn confirm(options: &ConfirmOptions, invocation: &Invocation) -> Result<(), Failure> {
     let server = options.remote.connect(invocation).await?;
     let response = list(&server, String::new()).await?;
-    options.show_plan(&confirmation_plan(&response))?;
+    let shown = confirmation_plan(&response);
+    options.show_plan(&shown)?;
     if !options.dry_run {
         let definitions = |listed: &ListPoliciesResponse| -> Vec<_> {
             listed.policies.iter().map(|status| status.policy.clone()).collect()
         };
         let question = "These policies replace the newer ones of all agents";
-        let current = async { Ok(definitions(&list(&server, String::new()).await?)) };
-        options.confirm_effects(question, &definitions(&response), Box::pin(current)).await?;
+        let is_same = |current: &_| definitions(current) == definitions(&response);
+        options.confirm(question, &shown, Box::pin(list(&server, String::new())), is_same).await?;
         let mut client = server.management();
         let confirmed = server.call(client.confirm_policies(ConfirmPoliciesRequest {})).await;
         confirmed

@@ -7,6 +7,7 @@ use muster_proto::v1::{
     ClusterFilter, FleetCluster, ListRequest, RotateSecretsRequest, RotateSecretsResponse,
 };
 use muster_text::go_duration;
+use muster_views::fleet::is_managed;
 use muster_views::management::failed_conditions;
 use serde_json::json;
 use tonic::Status;
@@ -59,26 +60,28 @@ impl RotateSecrets {
             return Err(Failure::new(format!("no agent manages {}", skipped.text()))
                 .hint("muster fleet enroll, then install the agent"));
         }
-        options.show_plan(&format!("plan: rotate the secrets of {}\n", plan.text()))?;
+        let mut shown = format!("plan: rotate the secrets of {}\n", plan.text());
         if skipped.clusters > 0 {
-            options.show_plan(&format!("skipped, as not managed: {}\n", skipped.text()))?;
+            shown.extend(["skipped, as not managed: ", &skipped.text(), "\n"]);
         }
-        let unlinked = matching(&server, &filter, lacks_client).await;
-        for id in unlinked
-            .map_err(|status| fleet_failure(&server, "cannot list the clusters of", &status))?
-        {
+        options.show_plan(&shown)?;
+        let unlisted = |status| fleet_failure(&server, "cannot list the clusters of", &status);
+        for id in matching(&server, &filter, lacks_client).await.map_err(unlisted)? {
             output::write_stderr_line(&format!(
                 "warning: the OIDC client of {id} is not linked, and keeps its secret: enroll the cluster again"
             ));
         }
         let mut unfinished = Vec::new();
         if !options.dry_run {
+            filter = plan.filter().unwrap_or(filter);
             if plan.clusters > 1 {
-                options.confirm(&format!("This will rotate the secrets of {}", plan.text()))?;
-            }
-            // Meanwhile the filter may match others than those in the plan.
-            if u64::try_from(plan.ids.len()) == Ok(plan.clusters) {
-                filter = ClusterFilter { ids: plan.ids.clone(), ..ClusterFilter::default() };
+                let question = format!("This will rotate the secrets of {}", plan.text());
+                let managed =
+                    async || matching(&server, &filter, is_managed).await.map_err(unlisted);
+                let ids = managed().await?;
+                options
+                    .confirm(&question, &shown, Box::pin(managed()), |current| *current == ids)
+                    .await?;
             }
             send(&server, &filter, false).await?;
             let connection = &options.remote.connection;

@@ -71,7 +71,7 @@ impl Set {
                  the tier {PRODUCTION:?}"
             ));
         }
-        let mut request = SetAttributesRequest {
+        let request = SetAttributesRequest {
             filter: Some(targets(self.ids, self.filter.to_message())?),
             region,
             tier,
@@ -80,12 +80,16 @@ impl Set {
             ..SetAttributesRequest::default()
         };
         let server = self.options.remote.connect(invocation).await?;
-        if self.duration.is_some() || self.reason.is_some() {
-            let now = server_time(&server, &request, "mute with --for or --reason").await?;
-            request.muted_until = self.duration.map(|duration| after(now, duration));
-            request.mute_reason = self.reason.unwrap_or_default();
-        }
-        self.options.change(&server, request).await
+        let with_muting = async || {
+            let mut request = request.clone();
+            if self.duration.is_some() || self.reason.is_some() {
+                let now = server_time(&server, &request, "mute with --for or --reason").await?;
+                request.muted_until = self.duration.map(|duration| after(now, duration));
+                request.mute_reason = self.reason.clone().unwrap_or_default();
+            }
+            Ok(request)
+        };
+        self.options.change(&server, with_muting).await
     }
 }
 

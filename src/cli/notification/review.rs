@@ -54,7 +54,8 @@ impl Review<'_> {
                     let plan = effects::plan(server, self.step).await.map_err(failure)?;
                     Ok(plan.effects.unwrap_or_default())
                 });
-                options.confirm_effects(&format!("This will {action}"), &effects, current).await?;
+                let is_same = |current: &_| effects::are_same(&effects, current);
+                options.confirm(&format!("This will {action}"), "", current, is_same).await?;
             }
             return Ok(true);
         }

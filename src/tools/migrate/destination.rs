@@ -110,6 +110,7 @@ impl Destination {
             return Ok(());
         }
         if !self.yes {
+            confirm::repeat_if_redirected(&plan_format::text(&plan));
             let question = format!("This imports the plan into {}.", server.address);
             confirm::require_yes(&question, "add --yes to import, or --dry-run")?;
         }

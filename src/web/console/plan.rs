@@ -4,6 +4,7 @@ use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{EffectKind, Effects, PlanRequest, PlanStep};
 use muster_state::level::Feature;
+use muster_views::effects::to_confirm;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
@@ -56,14 +57,7 @@ impl Plan {
     /// `base` is what else must not change before the confirmation.
     pub(super) fn of(effects: Option<&Effects>, base: &[u8]) -> Plan {
         let mut digest = Sha256::new_with_prefix(base);
-        for effect in effects.iter().flat_map(|all| &all.effects) {
-            // In a large fleet, their number changes while a person reads the plan.
-            if [EffectKind::IncidentsBegin, EffectKind::IncidentsEnd].contains(&effect.kind()) {
-                digest.update(format!("{} {}", effect.kind, effect.name));
-            } else {
-                digest.update(effect.encode_length_delimited_to_vec());
-            }
-        }
+        digest.update(effects.map(to_confirm).unwrap_or_default().encode_to_vec());
         let lines = effects.map(muster_views::effects::lines).unwrap_or_default();
         Plan { lines, version: hex::encode(digest.finalize()) }
     }

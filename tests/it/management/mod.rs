@@ -4,6 +4,7 @@ mod administrator;
 mod agent;
 mod apply;
 mod conditions;
+mod confirmation;
 mod convergence;
 mod enroll;
 mod locks;

@@ -1,21 +1,20 @@
 //! A change does what its plan says.
 
 use std::collections::BTreeSet;
-use std::io::{Read as _, Write as _};
-use std::process::{Command, Stdio};
 
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use serde_json::{Value, json};
 
-use super::administrator::Administrator;
+use super::administrator::{Administrator, enroll};
+use crate::support::test_pachd::TestPachd;
 use crate::support::webhook_server::WebhookServer;
 
 const IDS: [&str; 3] = ["a", "b", "c"];
 const GROUPS: [&str; 2] = ["group:x", "group:y"];
 
-async fn with_clusters(flags: &[&str]) -> Administrator {
+pub(super) async fn with_clusters(flags: &[&str]) -> Administrator {
     let admin = Administrator::with_flags(flags).await;
     for id in IDS {
         admin.ok(&format!("license add-cluster --id {id} --address grpc://{id}.example:30650"));
@@ -197,69 +196,26 @@ async fn a_maintenance_by_id_has_the_plan_and_the_start_of_a_window() {
     assert_eq!(of_window[1][0]["ids"], json!(["a"]));
 }
 
-/// Runs a command at a terminal, and types `answer` at its question. Returns what follows.
-fn at_terminal(admin: &Administrator, line: &str, answer: impl FnOnce() -> &'static str) -> String {
-    let mut script = Command::new("script");
-    script.args(["-qec", &format!("{} {line}", env!("CARGO_BIN_EXE_muster")), "/dev/null"]);
-    script.env("HOME", admin.cli.home()).current_dir(admin.cli.home());
-    let mut child = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let (mut screen, mut shown) = (child.stdout.take().unwrap(), String::new());
-    let mut byte = [0];
-    while !shown.ends_with("[y/N] ") && screen.read_exact(&mut byte).is_ok() {
-        shown.push(byte[0].into());
-    }
-    assert!(shown.ends_with("[y/N] "), "no question: {shown}");
-    writeln!(child.stdin.as_ref().unwrap(), "{}", answer()).unwrap();
-    let rest = std::io::read_to_string(screen).unwrap();
-    child.wait().unwrap();
-    rest
-}
-
 #[tokio::test(flavor = "multi_thread")]
-async fn a_person_confirms_only_the_effects_that_were_shown() {
-    let admin = with_clusters(&[]).await;
-    admin.ok("fleet policy set hr -l team=hr --principal group:hr --role repoReader");
-    admin.write("all.csv", "id,label:team\na,hr\n");
-    at_terminal(&admin, "apply -f all.csv", || "n");
-    let shown = at_terminal(&admin, "apply -f all.csv", || {
-        admin.ok("fleet policy set hr -l team=hr --principal group:hr --role clusterAdmin");
-        "y"
+async fn the_plan_of_an_enrollment_names_the_roles_that_begin_and_end() {
+    let (admin, pachd) = (with_clusters(&[]).await, TestPachd::start(11).await);
+    admin.ok("fleet label a team=hr");
+    for team in ["hr", "lab"] {
+        admin.ok(&format!("fleet policy set {team} -l team={team} --principal group:{team} --role repoReader --yes"));
+    }
+    let plan = |id, flags| admin.ok(&format!("{} {flags}", enroll(id, &pachd)));
+    let grants = "* Policy hr grants repoReader to group:hr in 1 cluster";
+    let token = admin.json("fleet enrollment-token create --label team=hr");
+    admin.write("token", token["secret"].as_str().unwrap());
+    admin.with_roles("none", || {
+        let shown = plan("new", "--enrollment-token-file token --dry-run");
+        assert!(shown.contains("policies:   hr") && !shown.contains("group:hr"), "{shown}");
     });
-    assert!(shown.contains("the effects are no longer those shown"), "{shown}");
-    assert!(admin.listed("-l team").is_empty());
-    at_terminal(&admin, "apply -f all.csv", || "y");
-    assert_eq!(admin.listed("-l team"), ["a"]);
-
-    // It gets the incidents of no cluster.
-    let hook = WebhookServer::start(|_| Some(200));
-    admin.ok(&format!("notification add watchdog dog {}", hook.url));
-    at_terminal(&admin, "notification remove dog", || "n");
-    assert_eq!(admin.json("notification list")["receivers"][0]["name"], "dog");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn each_command_stops_if_its_effects_change_before_the_answer() {
-    let admin = with_clusters(&[]).await;
-    let hook = WebhookServer::start(|_| Some(200));
-    let policy = "fleet policy set hr -l team=hr --principal group:hr --role";
-    admin.ok(&format!("{policy} repoReader"));
-    let (join, leave) = ("fleet label b team=hr", "fleet label b team=other");
-    for (command, meanwhile) in [
-        ("fleet label a team=hr", format!("{policy} clusterAdmin").as_str()),
-        (&format!("{policy} repoOwner"), join),
-        (&format!("notification add webhook hr {} --selector team=hr", hook.url), leave),
-        ("notification remove hr", join),
-        ("fleet maintenance start hr -l team=hr --for 1h", leave),
-        ("fleet maintenance end hr", join),
-        ("fleet policy remove hr", leave),
-    ] {
-        let shown = at_terminal(&admin, command, || {
-            admin.ok(meanwhile);
-            "y"
-        });
-        assert!(shown.contains("the effects are no longer those shown"), "{command}: {shown}");
-        // It would not ask again if the first attempt had made the change.
-        let shown = at_terminal(&admin, command, || "y");
-        assert!(!shown.contains("error"), "{command}: {shown}");
-    }
+    assert!(plan("a", "--dry-run").contains(grants), "the policy had no effect so far");
+    assert!(plan("new", "--label team=hr").contains(grants));
+    let shown = plan("new", "--label team=lab");
+    assert!(
+        shown.contains("* Policy lab grants") && shown.contains("* Policy hr withdraws"),
+        "{shown}"
+    );
 }

@@ -66,7 +66,10 @@ pub(super) async fn enroll(
     let planned = command.clone();
     let plan = move |run: &mut DryRun<'_>| {
         run.execute(planned.clone())?;
-        Ok(plan(&planned, run.before, &run.after))
+        // They name principals, which a dry run must not tell the holder of an enrollment token.
+        let shows_effects = is_dry_run && run.may_call("/muster.v1.Management/Plan");
+        let effects = shows_effects.then(|| run.effects_on([planned.id.as_str()].into_iter()));
+        Ok(EnrollResponse { effects, ..plan(&planned, run.before, &run.after) })
     };
     let response = service.admission.dry_run(&call, &state, plan).await?;
     if is_dry_run {
@@ -106,6 +109,7 @@ fn plan(command: &EnrollCluster, before: &State, after: &State) -> EnrollRespons
         tier: attributes.tier.to_string(),
         labels: attributes.labels,
         policies: policies.map(|it| it.definition.name.clone()).collect(),
+        effects: None,
     }
 }
 

@@ -215,7 +215,6 @@ fn if_set<T: Default + PartialEq>(value: T) -> Option<T> {
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
     use std::rc::Rc;
 
     use super::*;
@@ -223,7 +222,7 @@ mod tests {
 
     #[test]
     fn too_many_regions_are_found_before_the_first_change() {
-        let source = Rc::new(Source { name: "f".to_owned(), directory: PathBuf::new() });
+        let source = Rc::new(Source { name: "f".to_owned(), directory: <_>::default() });
         let ids = || (0..=limits::REGION_TIERS_MAX).map(|number| format!("{number:04}"));
         let stored = ids().map(|id| (id, FleetCluster::default())).collect();
         let check = |region: fn(&str) -> &str| {

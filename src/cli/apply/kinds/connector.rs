@@ -1,7 +1,6 @@
 //! The section `connectors`.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use muster_identity::protobuf_struct;
 use muster_pachyderm::identity_v2::{
@@ -20,7 +19,7 @@ use super::{Context, Kind, Target};
 use crate::apply::plan::{Change, Outcome};
 use crate::apply::problem::Problem;
 use crate::apply::request::Request;
-use crate::apply::secret::{NOT_STORED, Secret};
+use crate::apply::secret::{Directory, NOT_STORED, Secret};
 use crate::client::connect::Server;
 use crate::pachctl::idp::connectors::config_of;
 
@@ -156,7 +155,7 @@ fn masked(key: &str, value: &Value) -> Value {
 
 /// Replaces the places of secrets with the secrets.
 struct Resolver<'a> {
-    directory: &'a Path,
+    directory: &'a Directory,
     /// The paths of the settings that were read from files and variables.
     hidden: Vec<String>,
 }

@@ -10,7 +10,6 @@ mod receiver;
 mod role_binding;
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -26,6 +25,7 @@ pub(super) use self::receiver::Receiver;
 pub(super) use self::role_binding::RoleBinding;
 use super::plan::Outcome;
 use super::problem::{Place, Problem, Problems};
+use super::secret::Directory;
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
 use crate::output::Failure;
@@ -91,8 +91,7 @@ pub(super) trait Kind: DeserializeOwned + Serialize + PartialEq {
 /// What an entry refers to.
 pub(super) struct Target<'a, S> {
     pub(super) name: &'a str,
-    /// The base of relative paths.
-    pub(super) directory: &'a Path,
+    pub(super) directory: &'a Directory,
     /// None if the entry is new.
     pub(super) stored: Option<&'a S>,
 }

@@ -1,7 +1,6 @@
 //! The section `receivers`. The server never returns their secrets, so it compares them itself.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use clap::ValueEnum as _;
 use muster_proto::v1::{
@@ -18,7 +17,7 @@ use crate::apply::duration::Duration;
 use crate::apply::plan::{Change, Outcome};
 use crate::apply::problem::Problem;
 use crate::apply::request::Request;
-use crate::apply::secret::{NOT_STORED, Secret};
+use crate::apply::secret::{Directory, NOT_STORED, Secret};
 use crate::client::connect::Server;
 use crate::notification::REMOVAL_NOTE;
 use crate::notification::{ReceiverKind, Severity, credentials};
@@ -258,7 +257,7 @@ impl Receiver {
 }
 
 /// Empty if it is absent or stored.
-fn read(secret: Option<&Secret>, field: &str, directory: &Path) -> Result<String, Problem> {
+fn read(secret: Option<&Secret>, field: &str, directory: &Directory) -> Result<String, Problem> {
     Ok(secret
         .map(|secret| secret.read(field, directory))
         .transpose()?

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::Enrollment;
 use super::folder::{CA, CONSOLE_SECRET, CREDENTIALS, ROOT_TOKEN};
 use super::plan::EnrollPlan;
+use crate::fleet::effects;
 use crate::format::table::{or_dash, properties};
 use crate::output;
 
@@ -80,7 +81,9 @@ impl Enrollment<'_> {
         if changes.is_empty() {
             return format!("{head}plan: nothing to change\n");
         }
-        format!("{head}plan:\n{}", output::lines(changes.iter().map(|it| format!("  {it}"))))
+        let changes = output::lines(changes.iter().map(|it| format!("  {it}")));
+        let effects = preview.effects.as_ref().map(effects::text).unwrap_or_default();
+        format!("{head}plan:\n{changes}{effects}")
     }
 
     pub(super) fn result_text(&self, plan: &EnrollPlan) -> String {
@@ -114,6 +117,7 @@ impl Enrollment<'_> {
             "tier": plan.preview.tier,
             "labels": plan.preview.labels,
             "policies": plan.preview.policies,
+            "effects": plan.preview.effects.as_ref().map(effects::json),
             "clients": plan.request.clients.iter().map(|it| &it.id).collect::<Vec<_>>(),
             "credentials_file": self.folder.path(CREDENTIALS),
             "root_token_file": self.root_token_file(),

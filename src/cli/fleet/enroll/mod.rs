@@ -145,13 +145,18 @@ impl Enroll {
         let mut enrollment = Enrollment { args: &self, server, pachd, folder, stored_address };
         let mut plan = Box::pin(enrollment.plan(&token)).await?;
         let changes = enrollment.changes(&plan);
-        options.show_plan(&enrollment.plan_text(&plan, &changes))?;
+        let shown = enrollment.plan_text(&plan, &changes);
+        options.show_plan(&shown)?;
         for warning in &plan.warnings {
             output::write_stderr_line(&format!("warning: {warning}"));
         }
         if !options.dry_run {
             if !changes.is_empty() {
-                options.confirm(&format!("This will enroll the cluster {}", self.id))?;
+                let question = format!("This will enroll the cluster {}", self.id);
+                let current = Box::pin(enrollment.send(&plan.request, true));
+                options
+                    .confirm(&question, &shown, current, |current| plan.has_preview(current))
+                    .await?;
             }
             enrollment.folder.save(&plan.progress)?;
             Box::pin(enrollment.apply(&mut plan)).await.map_err(|failure| {

@@ -40,6 +40,17 @@ pub(super) struct EnrollPlan {
     pub(super) keeps_agent: bool,
 }
 
+impl EnrollPlan {
+    /// Whether a later dry run has the same result.
+    pub(super) fn has_preview(&self, later: &EnrollResponse) -> bool {
+        self.preview
+            == EnrollResponse {
+                heartbeat_revision: self.preview.heartbeat_revision,
+                ..later.clone()
+            }
+    }
+}
+
 fn fill(secret: &mut String, generate: fn() -> String) {
     if secret.is_empty() {
         *secret = generate();
