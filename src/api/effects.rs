@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use muster_log::{IncidentKind, Severity};
+use muster_log::{IncidentKind, MaintenanceWindow, Severity};
 use muster_proto::v1::{Effect, EffectKind, Effects};
 use muster_state::fleet::Cluster;
 use muster_state::incidents::{CLUSTER_KINDS, IncidentExt as _};
@@ -81,8 +81,31 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    pub(crate) fn into_effects(self) -> Effects {
+    pub(crate) fn into_effects(mut self) -> Effects {
+        self.digest_replaced();
         Effects { digest: self.digest.finalize().to_vec(), ..self.sum.into_effects() }
+    }
+
+    /// A confirmation does not hold for another window or receiver with the same name.
+    fn digest_replaced(&mut self) {
+        let before = self.before.state;
+        let windows = before.fleet().monitoring().maintenance();
+        for old in self.changed_windows.iter().filter_map(|name| windows.get(name)) {
+            // These change by themselves.
+            let lasting = MaintenanceWindow {
+                start_us: 0,
+                end_us: 0,
+                is_waiting: false,
+                ..old.window.clone()
+            };
+            self.digest.update(lasting.encode_length_delimited_to_vec());
+        }
+        let changed = self.receivers.iter().filter(|routes| routes.is_changed);
+        for old in
+            changed.filter_map(|routes| before.receivers().get(routes.name)?.settings.as_ref())
+        {
+            self.digest.update(old.encode_length_delimited_to_vec());
+        }
     }
 
     pub(crate) fn add_cluster(&mut self, id: &str) {

@@ -64,14 +64,15 @@ impl EffectSum {
 }
 
 /// What must stay the same between a plan and its confirmation. Where incidents are too many to
-/// name, their number is left out: it changes all the time in a large fleet.
+/// name, only the magnitude of their number counts: it changes all the time in a large fleet.
 pub fn to_confirm(effects: &Effects) -> Effects {
     let mut stable = effects.clone();
     for effect in &mut stable.effects {
         if [EffectKind::IncidentsBegin, EffectKind::IncidentsEnd].contains(&effect.kind())
             && u64::try_from(effect.ids.len()) != Ok(effect.clusters)
         {
-            (effect.clusters, effect.ids) = (0, Vec::new());
+            (effect.clusters, effect.ids) =
+                (effect.clusters.checked_next_power_of_two().unwrap_or(u64::MAX), Vec::new());
         }
     }
     stable
@@ -141,6 +142,7 @@ mod tests {
         };
         assert_eq!(of(EffectKind::IncidentsEnd, 11), of(EffectKind::IncidentsEnd, 12));
         assert_ne!(of(EffectKind::IncidentsEnd, 10), of(EffectKind::IncidentsEnd, 11));
+        assert_ne!(of(EffectKind::IncidentsEnd, 11), of(EffectKind::IncidentsEnd, 22));
         assert_ne!(of(EffectKind::IncidentsEnd, 1), of(EffectKind::IncidentsEnd, 2));
         assert_ne!(of(EffectKind::RolesBegin, 11), of(EffectKind::RolesBegin, 12));
     }

@@ -32,6 +32,7 @@ use self::plan::{Action, Plan};
 use crate::arguments::confirm;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
+use crate::fleet::effects;
 use crate::output::{self, Exit, Failure};
 
 /// Make the configuration of the server equal to that in files.
@@ -117,11 +118,12 @@ fn question(plan: &Plan) -> Option<&'static str> {
     if plan.changes.iter().any(|change| change.action == Action::Delete || change.prunes) {
         return Some("--prune deletes what the files do not list, as shown");
     }
-    let is_harmless = plan.effects.effects.is_empty()
+    let is_harmless = !effects::may_exist(&plan.effects)
+        && plan.changes.len() == 1
         && plan.changes.iter().all(|change| {
             request::attributes(change).is_some_and(|request| request.muted.is_none())
         });
-    (!is_harmless && confirm::is_interactive()).then_some("This changes access or alerts, as shown")
+    (!is_harmless && confirm::is_interactive()).then_some("This will make the changes shown")
 }
 
 pub(crate) async fn diff(command: DiffArgs, invocation: &Invocation) -> Result<(), Failure> {

@@ -33,21 +33,21 @@ impl ConfirmOptions {
         Ok(())
     }
 
-    /// See [`require_yes_to`]. `shown` is the text that [`Self::show_plan`] got.
+    /// See [`require_yes_to`]. `shown` is the text that [`Self::show_plan`] got. None with `--yes`.
     pub(crate) async fn confirm<P>(
         &self,
         question: &str,
         shown: &str,
         current: impl Future<Output = Result<P, Failure>>,
         is_same: impl FnOnce(&P) -> bool,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<P>, Failure> {
         if self.yes {
-            return Ok(());
+            return Ok(None);
         }
         if self.remote.output == Format::Table {
             repeat_if_redirected(shown);
         }
-        require_yes_to(question, current, is_same).await.map(drop)
+        require_yes_to(question, current, is_same).await.map(Some)
     }
 }
 

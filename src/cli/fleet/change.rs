@@ -37,6 +37,8 @@ pub(super) struct Plan {
     /// The first ones, ordered by ID.
     pub(super) ids: Vec<String>,
     pub(super) effects: Effects,
+    /// It hides later incidents, even if it has no effect now.
+    pub(super) mutes: bool,
 }
 
 impl Plan {
@@ -93,8 +95,8 @@ impl ChangeOptions {
                 request,
             ))
         });
-        let (plan, request) =
-            self.confirm(&format!("change {}", plan.text()), (plan, request), current).await?;
+        let action = format!("{} {}", if plan.mutes { "mute" } else { "change" }, plan.text());
+        let (plan, request) = self.confirm(&action, (plan, request), current).await?;
         let changed = tokio::select! {
             // The signals are caught before the request is sent.
             biased;
@@ -118,7 +120,7 @@ impl ChangeOptions {
         current: impl Future<Output = Result<(Plan, T), Failure>>,
     ) -> Result<(Plan, T), Failure> {
         output::write_stderr(&effects::text(&plan.effects));
-        let has_effects = !plan.effects.effects.is_empty();
+        let has_effects = plan.mutes || effects::may_exist(&plan.effects);
         let needs_answer = plan.clusters > 1 || (has_effects && confirm::is_interactive());
         if self.yes || !needs_answer {
             return Ok((plan, basis));
@@ -178,7 +180,7 @@ async fn interruption() -> Option<u8> {
 }
 
 async fn send(server: &Server, request: SetAttributesRequest) -> Result<Plan, Failure> {
-    let is_dry_run = request.dry_run;
+    let (is_dry_run, mutes) = (request.dry_run, request.muted == Some(true));
     let response = server.call(server.fleet().set_attributes(request)).await;
     let response =
         response.map_err(|status| fleet_failure(server, "cannot change clusters of", &status))?;
@@ -186,6 +188,7 @@ async fn send(server: &Server, request: SetAttributesRequest) -> Result<Plan, Fa
         clusters: response.changed,
         ids: response.ids,
         effects: effects::of_response(response.effects, is_dry_run),
+        mutes,
     })
 }
 

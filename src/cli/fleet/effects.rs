@@ -23,6 +23,11 @@ pub(crate) async fn plan(server: &Server, step: Step) -> Result<PlanResponse, St
     }
 }
 
+/// Also true if the server has not computed them.
+pub(crate) fn may_exist(effects: &Effects) -> bool {
+    !effects.effects.is_empty() || effects.digest.is_empty()
+}
+
 /// Whether the confirmation of the first also holds for the second.
 pub(crate) fn are_same(shown: &Effects, current: &Effects) -> bool {
     to_confirm(shown) == to_confirm(current)
@@ -58,7 +63,8 @@ pub(crate) fn is_unsupported(status: &Status) -> bool {
 
 pub(crate) fn warn_about_unknown_effects() {
     output::write_stderr_line(
-        "warning: the server cannot compute the effects on access and alerts, so none are shown",
+        "warning: the server cannot compute the effects on access and alerts, so none are shown, \
+         and a denial may follow the first change",
     );
 }
 

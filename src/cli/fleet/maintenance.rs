@@ -157,10 +157,7 @@ impl Start {
             // It would start the maintenance at once.
             return Err(older_release(server, "start a maintenance later"));
         }
-        Ok((
-            Plan { clusters: preview.clusters, ids: first.ids, effects },
-            Window { request, preview },
-        ))
+        Ok((Plan { clusters: preview.clusters, effects, ..first }, Window { request, preview }))
     }
 
     async fn start_window(&self, server: &Server) -> Result<(), Failure> {
@@ -253,7 +250,8 @@ impl End {
             would_recur(&summary, &name, self.delete)?
         } else {
             let current = Box::pin(plan_end(&server, request.clone()));
-            let action = format!("end the maintenance {name}");
+            let verb = if self.delete { "end and delete" } else { "end" };
+            let action = format!("{verb} the maintenance {name}");
             (plan, summary) = self.options.confirm(&action, (plan, summary), current).await?;
             let response = server.call(server.fleet().end_maintenance(request)).await;
             let response =

@@ -49,7 +49,7 @@ impl Review<'_> {
         let lines = note.unwrap_or_default() + &effects::text(&effects);
         if !options.dry_run {
             output::write_stderr(&lines);
-            if !lines.is_empty() && is_interactive() {
+            if (!lines.is_empty() || effects::may_exist(&effects)) && is_interactive() {
                 let current = Box::pin(async {
                     let plan = effects::plan(server, self.step).await.map_err(failure)?;
                     Ok(plan.effects.unwrap_or_default())

@@ -191,7 +191,11 @@ impl<'a> Form<'a> {
             };
             match done.await {
                 Ok(Some(notice)) => return Ok(visit.done(next, &notice)),
-                Ok(None) => (StatusCode::OK, String::new()),
+                Ok(None) if visit.get("confirmed").is_empty() => (StatusCode::OK, String::new()),
+                Ok(None) => (
+                    StatusCode::OK,
+                    "The plan is no longer the one shown before. Check this new one.".to_owned(),
+                ),
                 Err(status) => (http_status::of(&status), problem::explain(visit, &status)),
             }
         };

@@ -163,6 +163,52 @@ async fn an_enrollment_stops_if_it_would_grant_other_roles() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_enrollment_stops_if_pachd_changes_before_the_answer() {
+    let (admin, pachd) = (Administrator::start().await, TestPachd::start(11).await);
+    let enroll = |id| format!("fleet enroll {id} --cluster {}", pachd.address);
+    let shown = at_terminal(&admin.cli, &enroll("second"), || {
+        admin.ok(&format!("{} --no-login --yes", enroll("a")));
+        "y"
+    });
+    assert!(shown.contains("already registered as a"), "{shown}");
+    assert_eq!(admin.listed(""), ["a"]);
+    let shown = at_terminal(&admin.cli, &enroll("a"), || {
+        pachd.state().config.issuer = "https://id.example".to_owned();
+        "y"
+    });
+    assert!(shown.contains(OUTDATED), "{shown}");
+    assert_eq!(pachd.state().config.issuer, "https://id.example");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_answer_does_not_hold_for_a_replacement_with_the_same_name() {
+    let (admin, hook) = (with_clusters(&[]).await, WebhookServer::start(|_| Some(200)));
+    let add = |path| format!("notification add slack chat {}/{path} --replace", hook.url);
+    admin.ok(&add("first"));
+    assert_stops(&admin, "notification remove chat", &[&add("second")]);
+    admin.ok("fleet maintenance start work -l team!=hr --for 1h --yes");
+    admin.write(
+        "work.yaml",
+        "maintenance: {work: {selector: team!=hr, schedule: 0 2 * * SAT, duration: 2h}}",
+    );
+    assert_stops(&admin, "fleet maintenance end work --delete", &["apply -f work.yaml"]);
+    admin.ok("diff -f work.yaml");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_person_is_asked_before_muting_or_applying_to_several_clusters() {
+    let admin = with_clusters(&[]).await;
+    admin.write("all.csv", "id,tier\na,test\nb,test\n");
+    for command in ["fleet set a --mute", "apply -f all.csv"] {
+        let before = admin.ok("export");
+        at_terminal(&admin.cli, command, || "n");
+        assert_eq!(admin.ok("export"), before);
+        admin.ok(command);
+        assert_ne!(admin.ok("export"), before);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_question_shows_its_plan_also_if_the_output_is_redirected() {
     let admin = with_clusters(&[]).await;
     admin.write("none.yaml", "policies: {}");

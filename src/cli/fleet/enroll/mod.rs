@@ -6,6 +6,7 @@ mod format;
 mod pachd;
 mod plan;
 
+use std::cell::OnceCell;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -130,6 +131,9 @@ struct Enrollment<'a> {
     folder: Folder,
     /// Where the credentials in the folder reach Muster.
     stored_address: Option<Address>,
+    /// These two are read once for all plans, because their files may be pipes.
+    token: String,
+    given_secret: OnceCell<Result<String, Failure>>,
 }
 
 impl Enroll {
@@ -142,7 +146,20 @@ impl Enroll {
         let credentials =
             folder.read(CREDENTIALS)?.and_then(|text| AgentCredentials::parse(&text).ok());
         let stored_address = credentials.and_then(|credentials| credentials.server.parse().ok());
-        let mut enrollment = Enrollment { args: &self, server, pachd, folder, stored_address };
+        let mut enrollment = Enrollment {
+            args: &self,
+            server,
+            pachd,
+            folder,
+            stored_address,
+            token: self
+                .enrollment_token_file
+                .as_deref()
+                .map(read_token)
+                .transpose()?
+                .unwrap_or_default(),
+            given_secret: OnceCell::new(),
+        };
         let mut plan = Box::pin(enrollment.plan(&token)).await?;
         let changes = enrollment.changes(&plan);
         let shown = enrollment.plan_text(&plan, &changes);
@@ -153,10 +170,18 @@ impl Enroll {
         if !options.dry_run {
             if !changes.is_empty() {
                 let question = format!("This will enroll the cluster {}", self.id);
-                let current = Box::pin(enrollment.send(&plan.request, true));
-                options
-                    .confirm(&question, &shown, current, |current| plan.has_preview(current))
-                    .await?;
+                let current = Box::pin(async {
+                    let current = enrollment.plan(&token).await?;
+                    Ok((enrollment.plan_text(&current, &enrollment.changes(&current)), current))
+                });
+                let is_same = |(text, current): &(String, EnrollPlan)| {
+                    *text == shown && current.warnings == plan.warnings
+                };
+                if let Some((_, current)) =
+                    options.confirm(&question, &shown, current, is_same).await?
+                {
+                    plan = current;
+                }
             }
             enrollment.folder.save(&plan.progress)?;
             Box::pin(enrollment.apply(&mut plan)).await.map_err(|failure| {

@@ -40,17 +40,6 @@ pub(super) struct EnrollPlan {
     pub(super) keeps_agent: bool,
 }
 
-impl EnrollPlan {
-    /// Whether a later dry run has the same result.
-    pub(super) fn has_preview(&self, later: &EnrollResponse) -> bool {
-        self.preview
-            == EnrollResponse {
-                heartbeat_revision: self.preview.heartbeat_revision,
-                ..later.clone()
-            }
-    }
-}
-
 fn fill(secret: &mut String, generate: fn() -> String) {
     if secret.is_empty() {
         *secret = generate();
@@ -80,11 +69,12 @@ impl Enrollment<'_> {
             plan.progress.is_activating = true;
         }
 
-        plan.request = self.request(&plan.progress)?;
+        plan.request = self.request(&plan.progress);
         // It only proves the ownership. Later, it would undo a rotation.
         let is_enrolled = registered.as_ref().is_some_and(|cluster| cluster.management.is_some());
         if let Some(path) = self.args.cluster_secret_file.as_deref().filter(|_| !is_enrolled) {
-            plan.request.cluster_secret = read_token(path)?;
+            plan.request.cluster_secret =
+                self.given_secret.get_or_init(|| read_token(path)).clone()?;
         }
         let found = self.send(&plan.request, true).await?;
         if found.cluster() == EnrollAction::Update && !plan.progress.robot_token.is_empty() {
@@ -238,9 +228,9 @@ impl Enrollment<'_> {
     }
 
     /// For a new cluster, without the secret of pachd and without clients.
-    fn request(&self, progress: &Progress) -> Result<EnrollRequest, Failure> {
-        let (attributes, token) = (&self.args.attributes, &self.args.enrollment_token_file);
-        Ok(EnrollRequest {
+    fn request(&self, progress: &Progress) -> EnrollRequest {
+        let attributes = &self.args.attributes;
+        EnrollRequest {
             id: progress.id.clone(),
             address: self.address().to_string(),
             user_address: self.user_address().to_string(),
@@ -249,9 +239,9 @@ impl Enrollment<'_> {
             region: attributes.region.clone(),
             tier: attributes.tier.clone(),
             labels: attributes.label.iter().cloned().collect(),
-            enrollment_token: token.as_deref().map(read_token).transpose()?.unwrap_or_default(),
+            enrollment_token: self.token.clone(),
             ..EnrollRequest::default()
-        })
+        }
     }
 
     /// Keeps a login that uses Muster, and one that uses another provider unless a flag replaces it.
