@@ -41,7 +41,7 @@ struct Routes<'a> {
     is_changed: bool,
 }
 
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Coverage {
     None,
     Planned,
@@ -91,10 +91,10 @@ impl<'a> Comparison<'a> {
         let before = self.before.state;
         let windows = before.fleet().monitoring().maintenance();
         for old in self.changed_windows.iter().filter_map(|name| windows.get(name)) {
-            // These change by themselves.
+            // Without what changes by itself.
             let lasting = MaintenanceWindow {
                 start_us: 0,
-                end_us: 0,
+                end_us: if old.window.schedule.is_empty() { old.window.end_us } else { 0 },
                 is_waiting: false,
                 ..old.window.clone()
             };
@@ -131,6 +131,10 @@ impl<'a> Comparison<'a> {
         for name in windows.union(&own.into_iter().flatten().collect()) {
             let had = old.map_or(Coverage::None, |old| self.before.coverage(name, id, old));
             let has = self.after.coverage(name, id, new);
+            // No window stands for it in `digest_replaced`.
+            if had != has && before.fleet().monitoring().maintenance().get(name).is_none() {
+                self.digest.update(format!("{had:?}"));
+            }
             if had < has {
                 effects.push(named(EffectKind::MaintenanceBegins, name));
             } else if had > has && has <= Coverage::Planned {

@@ -1,7 +1,9 @@
 //! `muster restore …`: status and confirmation of a restored group.
 
 use clap::{Args, Subcommand};
-use muster_proto::v1::{ConfirmRestoreRequest, RestoreOrigin, RestoreStatus, RestoreStatusRequest};
+use muster_proto::v1::{
+    ConfirmRestoreRequest, RestoreOrigin, RestoreStatus, RestoreStatusRequest, StrayCluster,
+};
 use serde_json::{Value, json};
 
 use super::output::{self, Failure};
@@ -54,7 +56,7 @@ async fn fetch_status(server: &Server) -> Result<RestoreStatus, Failure> {
 impl Confirm {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
-        let before = fetch_status(&server).await?;
+        let mut before = fetch_status(&server).await?;
         let strays = before.strays.len();
         if strays > 0 && !self.yes {
             output::write_stderr(&format_status(&before));
@@ -67,6 +69,9 @@ impl Confirm {
                 "confirm",
                 "muster restore status, then muster restore confirm --yes",
             )?;
+            let was_shown = |stray: &StrayCluster| before.strays.iter().any(|it| it.id == stray.id);
+            let is_same = |current: &RestoreStatus| current.strays.iter().all(was_shown);
+            before = confirm::require_same(fetch_status(&server), is_same).await?;
         }
         let response = server.call(server.restore().confirm(ConfirmRestoreRequest {})).await;
         response
@@ -138,7 +143,6 @@ fn status_json(status: &RestoreStatus) -> Value {
 #[cfg(test)]
 mod tests {
     use expect_test::expect;
-    use muster_proto::v1::StrayCluster;
     use prost_types::Timestamp;
 
     use super::*;

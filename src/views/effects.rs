@@ -63,19 +63,31 @@ impl EffectSum {
     }
 }
 
-/// What must stay the same between a plan and its confirmation. Where incidents are too many to
-/// name, only the magnitude of their number counts: it changes all the time in a large fleet.
-pub fn to_confirm(effects: &Effects) -> Effects {
-    let mut stable = effects.clone();
+/// Splits effects into what must stay the same until their confirmation, and the numbers of incidents
+/// that are too many to name. Those change all the time in a large fleet.
+pub fn to_confirm(effects: &Effects) -> (Effects, Vec<u64>) {
+    let (mut stable, mut numbers) = (effects.clone(), Vec::new());
     for effect in &mut stable.effects {
         if [EffectKind::IncidentsBegin, EffectKind::IncidentsEnd].contains(&effect.kind())
             && u64::try_from(effect.ids.len()) != Ok(effect.clusters)
         {
-            (effect.clusters, effect.ids) =
-                (effect.clusters.checked_next_power_of_two().unwrap_or(u64::MAX), Vec::new());
+            numbers.push(std::mem::take(&mut effect.clusters));
+            effect.ids.clear();
         }
     }
-    stable
+    (stable, numbers)
+}
+
+/// Whether the numbers of [`to_confirm`] differ by less than a factor of two.
+pub fn are_close(shown: &[u64], current: &[u64]) -> bool {
+    shown.len() == current.len()
+        && shown.iter().zip(current).all(|(&one, &other)| one.abs_diff(other) < one.min(other))
+}
+
+/// Whether the confirmation of the first also holds for the second.
+pub fn are_same(shown: &Effects, current: &Effects) -> bool {
+    let (shown, current) = (to_confirm(shown), to_confirm(current));
+    shown.0 == current.0 && are_close(&shown.1, &current.1)
 }
 
 /// One line for each effect.
@@ -138,12 +150,18 @@ mod tests {
                     ..Effect::default()
                 });
             }
-            to_confirm(&sum.into_effects())
+            sum.into_effects()
         };
-        assert_eq!(of(EffectKind::IncidentsEnd, 11), of(EffectKind::IncidentsEnd, 12));
-        assert_ne!(of(EffectKind::IncidentsEnd, 10), of(EffectKind::IncidentsEnd, 11));
-        assert_ne!(of(EffectKind::IncidentsEnd, 11), of(EffectKind::IncidentsEnd, 22));
-        assert_ne!(of(EffectKind::IncidentsEnd, 1), of(EffectKind::IncidentsEnd, 2));
-        assert_ne!(of(EffectKind::RolesBegin, 11), of(EffectKind::RolesBegin, 12));
+        for (kind, one, other, is_same) in [
+            (EffectKind::IncidentsEnd, 16, 17, true),
+            (EffectKind::IncidentsEnd, 11, 21, true),
+            (EffectKind::IncidentsEnd, 11, 22, false),
+            (EffectKind::IncidentsEnd, 10, 11, false),
+            (EffectKind::IncidentsEnd, 2, 3, false),
+            (EffectKind::RolesBegin, 11, 12, false),
+        ] {
+            assert_eq!(are_same(&of(kind, one), &of(kind, other)), is_same, "{one} {other}");
+            assert_eq!(are_same(&of(kind, other), &of(kind, one)), is_same, "{other} {one}");
+        }
     }
 }

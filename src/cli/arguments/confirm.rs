@@ -71,6 +71,14 @@ pub(crate) async fn require_yes_to<P>(
     is_same: impl FnOnce(&P) -> bool,
 ) -> Result<P, Failure> {
     require_yes(question, "--yes")?;
+    require_same(current, is_same).await
+}
+
+/// The check after an answer, see [`require_yes_to`].
+pub(crate) async fn require_same<P>(
+    current: impl Future<Output = Result<P, Failure>>,
+    is_same: impl FnOnce(&P) -> bool,
+) -> Result<P, Failure> {
     let current = current.await.map_err(|failure| failure.cause("nothing was changed"))?;
     Some(current).filter(is_same).ok_or_else(|| {
         Failure::new("nothing was changed, because the plan is no longer the one shown")

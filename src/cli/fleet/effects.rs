@@ -3,12 +3,15 @@
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{Effects, PlanRequest, PlanResponse, PlanStep};
 use muster_text::escape::escape_line;
-use muster_views::effects::to_confirm;
+pub(crate) use muster_views::effects::are_same;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
 use crate::client::connect::Server;
 use crate::output;
+
+pub(super) const UNKNOWN_EFFECTS: &str =
+    "the server cannot compute the effects on access and alerts, so none are shown";
 
 /// The dry run of one request. It is empty if the server cannot make it.
 pub(crate) async fn plan(server: &Server, step: Step) -> Result<PlanResponse, Status> {
@@ -26,11 +29,6 @@ pub(crate) async fn plan(server: &Server, step: Step) -> Result<PlanResponse, St
 /// Also true if the server has not computed them.
 pub(crate) fn may_exist(effects: &Effects) -> bool {
     !effects.effects.is_empty() || effects.digest.is_empty()
-}
-
-/// Whether the confirmation of the first also holds for the second.
-pub(crate) fn are_same(shown: &Effects, current: &Effects) -> bool {
-    to_confirm(shown) == to_confirm(current)
 }
 
 pub(crate) fn text(effects: &Effects) -> String {
@@ -62,10 +60,9 @@ pub(crate) fn is_unsupported(status: &Status) -> bool {
 }
 
 pub(crate) fn warn_about_unknown_effects() {
-    output::write_stderr_line(
-        "warning: the server cannot compute the effects on access and alerts, so none are shown, \
-         and a denial may follow the first change",
-    );
+    output::write_stderr_line(&format!(
+        "warning: {UNKNOWN_EFFECTS}, and a denial may follow the first change"
+    ));
 }
 
 /// An earlier release returns none for a dry run.

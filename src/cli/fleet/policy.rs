@@ -7,13 +7,12 @@ use muster_proto::v1::{
     RemovePolicyRequest, SetPolicyRequest,
 };
 use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, ROBOT_PREFIX, USER_PREFIX};
-use muster_views::effects::to_confirm;
 use serde_json::json;
 
 use super::policy_format::{
     confirmation_plan, describe, list_json, list_table, plan_json, plan_text, status_json,
 };
-use super::{fleet_failure, sample};
+use super::{effects, fleet_failure, sample};
 use crate::arguments::confirm::ConfirmOptions;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
@@ -133,6 +132,7 @@ async fn change(
 ) -> Result<(), Failure> {
     let server = options.remote.connect(invocation).await?;
     let mut plan = send(&server, name, policy, true).await?;
+    let effects = effects::of_response(plan.effects.clone(), true);
     let shown = plan_text(name, &plan);
     options.show_plan(&shown)?;
     let is_applied = plan.changed && !options.dry_run;
@@ -141,14 +141,12 @@ async fn change(
         let affected: u64 = samples.into_iter().map(|it| sample::total(it.as_ref())).sum();
         if affected > 0 {
             let question = format!("This changes who has access to {affected} cluster(s)");
-            let stable = |plan: &PolicyPlan| PolicyPlan {
-                effects: plan.effects.as_ref().map(to_confirm),
-                ..plan.clone()
+            let is_same = |current: &PolicyPlan| {
+                plan == PolicyPlan { effects: plan.effects.clone(), ..current.clone() }
+                    && effects::are_same(&effects, &current.effects.clone().unwrap_or_default())
             };
             let current = Box::pin(send(&server, name, policy, true));
-            options
-                .confirm(&question, &shown, current, |current| stable(current) == stable(&plan))
-                .await?;
+            options.confirm(&question, &shown, current, is_same).await?;
         }
         plan = send(&server, name, policy, false).await?;
     }

@@ -166,6 +166,13 @@ impl<'a> Form<'a> {
         Ok(self.plan.lines.is_empty() || self.plan.is_confirmed(self.frame.visit))
     }
 
+    /// Makes the plan only to show it. A form whose input is missing has none.
+    async fn preview(&mut self) {
+        if self.frame.visit.may("/muster.v1.Management/Plan") {
+            drop(self.is_confirmed().await);
+        }
+    }
+
     async fn run_boxed(
         mut self,
         next: &str,
@@ -173,10 +180,7 @@ impl<'a> Form<'a> {
     ) -> Outcome {
         let visit = self.frame.visit;
         if !visit.is_post() {
-            // A form whose input is still missing has no plan yet.
-            if visit.may("/muster.v1.Management/Plan") {
-                drop(self.is_confirmed().await);
-            }
+            self.preview().await;
             return Ok(visit.show(&self));
         }
         let is_missing =
@@ -184,6 +188,7 @@ impl<'a> Form<'a> {
         let (status, error) = if let Some(field) = self.fields.iter().find(is_missing) {
             (StatusCode::BAD_REQUEST, format!("Fill in the field “{}”.", field.label))
         } else if self.name.as_ref().is_some_and(|name| name != visit.get("confirmation").trim()) {
+            self.preview().await;
             (StatusCode::BAD_REQUEST, "That is not the name. Nothing was changed.".to_owned())
         } else {
             let done = async {

@@ -4,7 +4,7 @@ use muster_proto::v1::management_client::ManagementClient;
 use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{EffectKind, Effects, PlanRequest, PlanStep};
 use muster_state::level::Feature;
-use muster_views::effects::to_confirm;
+use muster_views::effects::{are_close, to_confirm};
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
@@ -14,8 +14,10 @@ use super::visit::Visit;
 #[derive(Default)]
 pub(super) struct Plan {
     pub(super) lines: Vec<String>,
-    /// The form sends it as `confirmed`, so that other effects need another confirmation.
-    pub(super) version: String,
+    /// Of what must stay the same until the confirmation.
+    digest: String,
+    /// What may vary a little.
+    numbers: Vec<u64>,
 }
 
 impl Plan {
@@ -51,18 +53,51 @@ impl Plan {
 
     /// For a request that `Plan` does not know.
     pub(super) fn of_lines(lines: Vec<String>) -> Plan {
-        Plan { version: hex::encode(Sha256::digest(lines.join("\n"))), lines }
+        Plan { digest: hex::encode(Sha256::digest(lines.join("\n"))), lines, numbers: Vec::new() }
     }
 
     /// `base` is what else must not change before the confirmation.
     pub(super) fn of(effects: Option<&Effects>, base: &[u8]) -> Plan {
-        let mut digest = Sha256::new_with_prefix(base);
-        digest.update(effects.map(to_confirm).unwrap_or_default().encode_to_vec());
+        let (stable, numbers) = effects.map(to_confirm).unwrap_or_default();
+        let digest = Sha256::new_with_prefix(base).chain_update(stable.encode_to_vec());
         let lines = effects.map(muster_views::effects::lines).unwrap_or_default();
-        Plan { lines, version: hex::encode(digest.finalize()) }
+        Plan { lines, digest: hex::encode(digest.finalize()), numbers }
+    }
+
+    /// The form sends it as `confirmed`, so that other effects need another confirmation.
+    pub(super) fn version(&self) -> String {
+        self.numbers.iter().fold(self.digest.clone(), |text, number| format!("{text}.{number}"))
     }
 
     pub(super) fn is_confirmed(&self, visit: &Visit) -> bool {
-        visit.is_post() && visit.get("confirmed") == self.version
+        visit.is_post() && self.matches(visit.get("confirmed"))
+    }
+
+    fn matches(&self, version: &str) -> bool {
+        let mut parts = version.split('.');
+        let has_digest = parts.next() == Some(&self.digest);
+        let numbers: Result<Vec<u64>, _> = parts.map(str::parse).collect();
+        has_digest && numbers.is_ok_and(|shown| are_close(&shown, &self.numbers))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use muster_proto::v1::Effect;
+
+    use super::*;
+
+    #[test]
+    fn a_confirmation_holds_for_a_similar_number_of_incidents() {
+        let plan = |clusters, base: &[u8]| {
+            let effect =
+                Effect { kind: EffectKind::IncidentsEnd.into(), clusters, ..<_>::default() };
+            Plan::of(Some(&Effects { effects: vec![effect], ..Effects::default() }), base)
+        };
+        let shown = plan(16, b"");
+        assert!(plan(17, b"").matches(&shown.version()));
+        assert!(!plan(32, b"").matches(&shown.version()));
+        assert!(!plan(16, b"other").matches(&shown.version()));
+        assert!(!shown.matches(&shown.digest));
     }
 }

@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::json_client::{Response, Server};
 use crate::support::auth::{ROOT_TOKEN, activate_auth, create_robot_token, set_roles};
+use crate::support::webhook_server::WebhookServer;
 
 struct Visitor<'a> {
     server: &'a Server,
@@ -84,4 +85,48 @@ async fn forms_change_only_what_the_user_meant() {
     let nobody = create_robot_token(&client, "nobody", 0).await;
     let page = Visitor::sign_in(&server, &nobody).get("/clusters").text(403);
     assert!(page.contains("You need the role fleetViewer."), "{page}");
+}
+
+#[tokio::test]
+async fn a_form_confirms_the_plan_on_its_page() {
+    let key = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&key, "a".repeat(32)).unwrap();
+    let server = Server::start(&[&format!("--data-key-file={}", key.path().display())]);
+    let client = server.replicas.client(0);
+    client.wait_newest_level().await;
+    activate_auth(&client).await;
+    let call = |rpc: &str, request: Value| server.ok(rpc, ROOT_TOKEN, &request.to_string());
+    let root = Visitor::sign_in(&server, ROOT_TOKEN);
+    let confirm = |path: &str, form: &str, page: &str| {
+        let version = between(page, r#"name="confirmed" value=""#, '"');
+        root.post(path, &format!("{form}&confirmed={version}"))
+    };
+
+    let robot = Visitor::sign_in(&server, &create_robot_token(&client, "new", 0).await);
+    let (path, form) = ("/access/roles", "principal=robot:new&roles=clusterAdmin");
+    let page = root.post(path, form).text(200);
+    assert!(page.contains("robot:new gets the role clusterAdmin"), "{page}");
+    set_roles(&client, ROOT_TOKEN, "robot:new", &["idpAdmin"]).await.unwrap();
+    let page = confirm(path, form, &page).text(200);
+    assert!(page.contains("robot:new loses the role idpAdmin"), "{page}");
+    robot.get("/clusters").text(403);
+    confirm(path, form, &page).text(303);
+    robot.get("/clusters").text(200);
+
+    let path = "/policies/confirm";
+    let page = root.get(path).text(200);
+    let policy = json!({"name": "hr", "selector": "team=hr", "principals": ["group:hr"], "roles": ["repoReader"]});
+    call("muster.v1.Management/SetPolicy", json!({"policy": policy}));
+    let page = confirm(path, "", &page).text(200);
+    assert!(page.contains("Policy hr") && page.contains("repoReader"), "{page}");
+    confirm(path, "", &page).text(303);
+
+    call("license_v2.API/AddCluster", json!({"id": "a", "address": "grpc://127.0.0.1:1"}));
+    let hook = WebhookServer::start(|_| Some(200));
+    let receiver =
+        json!({"name": "hook", "kind": "NOTIFICATION_RECEIVER_KIND_WEBHOOK", "urls": [hook.url]});
+    call("muster.v1.Notification/Set", json!({"receiver": receiver}));
+    let path = "/notifications/remove?name=hook";
+    let page = root.post(path, "confirmation=typo").text(400);
+    confirm(path, "confirmation=hook", &page).text(303);
 }

@@ -16,6 +16,7 @@ use crate::support::cli::Cli;
 use crate::support::operator::{Operator, join_replica};
 use crate::support::process::{EXIT_DAMAGED, EXIT_REJECTED};
 use crate::support::replicas::{Replicas, Setup, muster};
+use crate::support::terminal::{OUTDATED, at_terminal};
 use crate::support::{http, wait};
 
 /// The error after which a cluster deactivates its enterprise features.
@@ -139,7 +140,14 @@ async fn restored_server_rejects_no_cluster_until_it_is_confirmed() {
     let unconfirmed = cli.run(&["restore", "confirm"]);
     assert_eq!(unconfirmed.code, 2, "{unconfirmed:?}");
     assert!(unconfirmed.err.contains("--yes"), "{unconfirmed:?}");
-    cli.ok(&["restore", "confirm", "--yes"]);
+    let shown = at_terminal(&cli, "restore confirm", || {
+        let heartbeat = client.heartbeat("later", &late, "2.11.6");
+        tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(heartbeat))
+            .unwrap_err();
+        "confirm"
+    });
+    assert!(shown.contains(OUTDATED) && client.status().await.unwrap().quarantined, "{shown}");
+    at_terminal(&cli, "restore confirm", || "confirm");
     let error = client.heartbeat("late", &late, "2.11.6").await.unwrap_err();
     assert!(error.message().contains(ID_OR_SECRET_INVALID), "{error:?}");
     client.heartbeat("kept", &secret, "2.11.6").await.unwrap();

@@ -1,37 +1,14 @@
 //! An answer at a terminal holds for the plan that was shown, however long it takes.
 
-use std::io::{Read as _, Write as _};
-use std::process::{Command, Stdio};
-
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
 use super::administrator::Administrator;
 use super::plans::with_clusters;
-use crate::support::cli::Cli;
+use crate::support::terminal::{OUTDATED, at_terminal};
 use crate::support::test_pachd::TestPachd;
 use crate::support::wait;
 use crate::support::webhook_server::WebhookServer;
-
-const OUTDATED: &str = "the plan is no longer the one shown";
-
-/// Runs a command at a terminal, and types `answer` at its question. Returns the screen.
-fn at_terminal(cli: &Cli, line: &str, answer: impl FnOnce() -> &'static str) -> String {
-    let mut script = Command::new("script");
-    script.args(["-qec", &format!("{} {line}", env!("CARGO_BIN_EXE_muster")), "/dev/null"]);
-    script.env("HOME", cli.home()).current_dir(cli.home());
-    let mut child = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-    let (mut screen, mut shown) = (child.stdout.take().unwrap(), String::new());
-    let mut byte = [0];
-    while !shown.ends_with("[y/N] ") && screen.read_exact(&mut byte).is_ok() {
-        shown.push(byte[0].into());
-    }
-    assert!(shown.ends_with("[y/N] "), "no question: {shown}");
-    writeln!(child.stdin.as_ref().unwrap(), "{}", answer()).unwrap();
-    let rest = std::io::read_to_string(screen).unwrap();
-    child.wait().unwrap();
-    shown + &rest
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_person_confirms_only_the_effects_that_were_shown() {
@@ -178,6 +155,14 @@ async fn an_enrollment_stops_if_pachd_changes_before_the_answer() {
     });
     assert!(shown.contains(OUTDATED), "{shown}");
     assert_eq!(pachd.state().config.issuer, "https://id.example");
+
+    let first = std::mem::replace(&mut pachd.state().deployment_id, "second".to_owned());
+    let shown = at_terminal(&admin.cli, &enroll("a --force"), || {
+        pachd.state().deployment_id = "third".to_owned();
+        "y"
+    });
+    assert!(shown.contains(&format!("the deployment {first} loses its registration")), "{shown}");
+    assert!(shown.contains(OUTDATED), "{shown}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -193,6 +178,11 @@ async fn an_answer_does_not_hold_for_a_replacement_with_the_same_name() {
     );
     assert_stops(&admin, "fleet maintenance end work --delete", &["apply -f work.yaml"]);
     admin.ok("diff -f work.yaml");
+    for (name, clusters) in [("once", "-l team!=hr"), ("own", "a b")] {
+        let start = |time| format!("fleet maintenance start {name} {clusters} --for {time} --yes");
+        admin.ok(&start("1h"));
+        assert_stops(&admin, &format!("fleet maintenance end {name}"), &[&start("9h")]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -247,9 +237,9 @@ async fn durations_count_from_the_answer() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_maintenance_that_starts_before_the_answer_is_not_called_cancelled() {
     let admin = with_clusters(&[]).await;
-    let start = "fleet maintenance start work -l team!=hr --for 1h --yes";
-    let tomorrow = Timestamp { seconds: server_seconds(&admin) + 86_400, nanos: 0 };
-    admin.ok(&format!("{start} --at {tomorrow}"));
+    let day = |days: i64| Timestamp { seconds: server_seconds(&admin) + days * 86_400, nanos: 0 };
+    let start = &format!("fleet maintenance start work -l team!=hr --until {} --yes", day(2));
+    admin.ok(&format!("{start} --at {}", day(1)));
     let shown = at_terminal(&admin.cli, "fleet maintenance end work", || {
         admin.ok(start);
         "y"

@@ -75,11 +75,13 @@ async fn new_cluster(admin: &Administrator) -> TestPachd {
 
     let mut transcript = admin.transcript();
     transcript.replace(&pachd.address, "PACHD");
+    transcript.replace(&pachd.state().deployment_id, "DEPLOYMENT");
     transcript.replace(&provider_url(&admin.replicas, 0, ""), "ISSUER");
     transcript.run(&format!("{line} --yes"));
     expect![[r#"
         $ fleet enroll a --cluster PACHD --region eu --tier production --label team=data --console-redirect https://a.example/oauth --yes
         cluster:    a at PACHD
+        deployment: DEPLOYMENT
         attributes: region=eu,tier=production,team=data
         policies:   -
         plan:

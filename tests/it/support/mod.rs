@@ -20,6 +20,7 @@ pub(crate) mod provider;
 pub(crate) mod replicas;
 pub(crate) mod s3_server;
 mod skip;
+pub(crate) mod terminal;
 pub(crate) mod test_pachd;
 pub(crate) mod tmpfs;
 pub(crate) mod transcript;

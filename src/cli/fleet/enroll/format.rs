@@ -72,6 +72,7 @@ impl Enrollment<'_> {
         let preview = &plan.preview;
         let head = properties(&[
             ("cluster", format!("{} at {}", self.args.id, self.pachd.0.address)),
+            ("deployment", or_dash(&plan.progress.deployment_id)),
             (
                 "attributes",
                 or_dash(&attributes_text(&preview.region, &preview.tier, &preview.labels)),

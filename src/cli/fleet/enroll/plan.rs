@@ -15,6 +15,7 @@ use super::Enrollment;
 use super::folder::{CONSOLE_SECRET, Progress, ROOT_TOKEN};
 use super::pachd::PachdFacts;
 use crate::client::remote::{read_token, request_failure};
+use crate::fleet::effects::UNKNOWN_EFFECTS;
 use crate::fleet::management::is_rotating;
 use crate::output::Failure;
 use crate::pachctl::auth::login_setup::DEFAULT_SCOPES;
@@ -58,6 +59,10 @@ impl Enrollment<'_> {
             self.check_has_no_other_id(&deployment_id).await?;
         }
         let (mut plan, mut is_secret_new) = (EnrollPlan::default(), stored.is_none());
+        let previous = registered.as_ref().map(|cluster| &cluster.cluster_deployment_id);
+        if let Some(other) = previous.filter(|it| !it.is_empty() && **it != deployment_id) {
+            plan.warnings.push(format!("the deployment {other} loses its registration"));
+        }
         plan.progress =
             Progress { id: self.args.id.clone(), deployment_id, ..stored.unwrap_or_default() };
         fill(&mut plan.progress.agent_secret, entropy::url_secret);
@@ -110,6 +115,9 @@ impl Enrollment<'_> {
             self.plan_login(&mut plan, found.issuer, registered.as_ref())?;
         }
         plan.preview = self.send(&plan.request, true).await?;
+        if plan.preview.effects.is_none() && self.token.is_empty() {
+            plan.warnings.push(UNKNOWN_EFFECTS.to_owned());
+        }
         if !has_attributes(&plan.preview, &plan.request) {
             plan.warnings
                 .push("a repetition with an enrollment token changes no attribute".to_owned());

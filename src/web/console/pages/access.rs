@@ -1,6 +1,6 @@
 //! The roles of principals on the server, and the tokens of robots.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
 use muster_pachyderm::auth_v2::{
@@ -122,15 +122,11 @@ pub(in crate::console) async fn set_roles(visit: &Visit) -> Outcome {
     let entered = visit.all("roles").join(",");
     let roles = entered.split([',', ' ']).filter(|role| !["", "none"].contains(role));
     let roles: Vec<String> = roles.map(str::to_owned).collect();
-    // The form has not shown the roles of a principal that was typed in.
-    let shown = format!("{principal} {checked}");
-    let lost = current
-        .iter()
-        .filter(|role| visit.is_post() && visit.get("shown") != shown && !roles.contains(role));
-    let plan =
-        Plan::of_lines(lost.map(|role| format!("{principal} loses the role {role}")).collect());
+    let has_name = !principal.ends_with(':');
+    let is_planned = visit.is_post() && !principal.is_empty() && has_name;
+    let plan = if is_planned { plan_roles(principal, &current, &roles) } else { Plan::default() };
     let save = async {
-        if principal.ends_with(':') {
+        if !has_name {
             return Err(Status::invalid_argument("the principal has no name after the colon"));
         }
         let now = if roles.is_empty() { "no role".to_owned() } else { roles.join(", ") };
@@ -146,10 +142,18 @@ pub(in crate::console) async fn set_roles(visit: &Visit) -> Outcome {
         .effect("This replaces all roles that the principal has on this server.")
         .field(Field::new("principal", "Principal", principal).hint(PRINCIPAL_HINT).required())
         .field(Field::new("roles", "Roles", &checked).checkboxes(&options))
-        .field(Field::hidden("shown", &shown))
         .with_plan(plan)
         .run("Set the roles", save)
         .await
+}
+
+fn plan_roles(principal: &str, old: &[String], new: &[String]) -> Plan {
+    let changes = [("gets", new, old), ("loses", old, new)].into_iter();
+    let lines = changes.flat_map(|(verb, roles, others)| {
+        let changed: BTreeSet<_> = roles.iter().filter(|role| !others.contains(role)).collect();
+        changed.into_iter().map(move |role| format!("{principal} {verb} the role {role}"))
+    });
+    Plan::of_lines(lines.collect())
 }
 
 pub(in crate::console) async fn revoke(visit: &Visit) -> Outcome {

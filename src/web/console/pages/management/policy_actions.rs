@@ -219,11 +219,19 @@ fn plan_page<'a>(visit: &'a Visit, title: &str, command: Command, plan: &PolicyP
 pub(in crate::console) async fn confirm(visit: &Visit) -> Outcome {
     let found = api(visit).list_policies(ListPoliciesRequest::default()).await?.into_inner();
     let clusters = count(total(found.newer_state.as_ref()), "cluster");
+    let policies = found.policies.iter().filter_map(|status| status.policy.as_ref());
+    let mut lines = vec!["Agents give up every policy that is not listed here".to_owned()];
+    lines.extend(policies.map(|policy| {
+        let fields = policy_fields(policy).into_iter().filter(|(_, value)| !value.is_empty());
+        let fields: Vec<_> = fields.map(|(name, value)| format!("{name}: {value}")).collect();
+        format!("Policy {} ({})", policy.name, fields.join("; "))
+    }));
     Form::new(visit, "Confirm the policies", muster("fleet policy confirm"), PATH)
         .effect(format!(
             "In {clusters}, agents give up the policies from after the backup and apply the \
              restored ones. That can end roles, and bring back roles that were removed."
         ))
+        .with_plan(Plan::of_lines(lines))
         .destructive()
         .run("Confirm the policies", async {
             let confirmed = api(visit).confirm_policies(ConfirmPoliciesRequest {}).await;
