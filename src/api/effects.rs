@@ -1,6 +1,6 @@
 //! Compares the states before and after a dry run: roles, maintenance, routing and incidents of each cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use muster_log::{IncidentKind, MaintenanceWindow, Severity};
 use muster_proto::v1::{Effect, EffectKind, Effects};
@@ -13,6 +13,8 @@ use muster_state::{LogTime, State};
 use muster_views::effects::EffectSum;
 use prost::Message as _;
 use sha2::{Digest as _, Sha256};
+
+use crate::role_effects;
 
 pub(crate) struct Comparison<'a> {
     before: Side<'a>,
@@ -115,16 +117,13 @@ impl<'a> Comparison<'a> {
         // The first enrollment also brings the policies into force that selected the cluster before.
         let with_roles = old.filter(|_| is_enrolled(before) == is_enrolled(after));
         let is_changed = with_roles.is_none_or(|old| old.attributes != new.attributes);
-        let mut effects = Vec::new();
-        if is_changed || self.changed_policies.iter().any(|policy| policy.selects(new)) {
-            let had =
-                with_roles.map(|old| before.management().policies().of(old)).unwrap_or_default();
-            let has = after.management().policies().of(new);
-            let unmanaged = u64::from(after.management().clusters().report(id).is_none());
-            let begun = roles_only_in(EffectKind::RolesBegin, &has, &had).into_iter();
-            let roles = begun.chain(roles_only_in(EffectKind::RolesEnd, &had, &has));
-            effects.extend(roles.map(|effect| Effect { unmanaged, ..effect }));
-        }
+        let is_selected = || self.changed_policies.iter().any(|policy| policy.selects(new));
+        let mut effects = role_effects::of_cluster(
+            id,
+            (before, with_roles),
+            (after, new),
+            is_changed || is_selected(),
+        );
         let windows = if is_changed { &self.windows } else { &self.changed_windows };
         let own =
             [old.and_then(|old| self.before.own_maintenance(old)), self.after.own_maintenance(new)];
@@ -139,6 +138,8 @@ impl<'a> Comparison<'a> {
                 effects.push(named(EffectKind::MaintenanceBegins, name));
             } else if had > has && has <= Coverage::Planned {
                 effects.push(named(EffectKind::MaintenanceEnds, name));
+            } else if had > has {
+                effects.push(named(EffectKind::MaintenanceShortens, name));
             }
         }
         let incidents =
@@ -230,37 +231,6 @@ impl Side<'_> {
     }
 }
 
-fn named(kind: EffectKind, name: &str) -> Effect {
+pub(crate) fn named(kind: EffectKind, name: &str) -> Effect {
     Effect { kind: kind.into(), name: name.to_owned(), ..Effect::default() }
-}
-
-/// What `policies` grant, and `others` do not.
-fn roles_only_in(kind: EffectKind, policies: &[&Policy], others: &[&Policy]) -> Vec<Effect> {
-    let mut effects = Vec::new();
-    let is_shared = |policy: &Policy| others.iter().any(|other| std::ptr::eq(*other, policy));
-    for policy in
-        policies.iter().filter(|policy| !is_shared(policy)).map(|policy| &policy.definition)
-    {
-        let mut by_roles = BTreeMap::<Vec<String>, Vec<String>>::new();
-        for principal in &policy.principals {
-            let mut roles = policy.roles.clone();
-            for other in others.iter().map(|other| &other.definition) {
-                if other.project == policy.project
-                    && other.principals.binary_search(principal).is_ok()
-                {
-                    roles.retain(|role| !other.roles.contains(role));
-                }
-            }
-            if !roles.is_empty() {
-                by_roles.entry(roles).or_default().push(principal.clone());
-            }
-        }
-        effects.extend(by_roles.into_iter().map(|(roles, principals)| Effect {
-            principals,
-            roles,
-            project: policy.project.clone(),
-            ..named(kind, &policy.name)
-        }));
-    }
-    effects
 }

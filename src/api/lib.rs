@@ -5,6 +5,7 @@ mod caller;
 mod dry_run;
 mod effects;
 mod middleware;
+mod role_effects;
 mod router;
 mod search;
 mod server;

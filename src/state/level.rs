@@ -61,6 +61,8 @@ pub enum Feature {
     SeparateDeliveries,
     /// Maintenance and outages excuse exactly the heartbeats that were due in them.
     ExactDowntimes,
+    /// A change of a policy can leave agents the policies that a restore has lost.
+    KeptPolicies,
 }
 
 impl Feature {
@@ -86,7 +88,8 @@ impl Feature {
             | Self::Conditions
             | Self::RepeatedTokenRequests
             | Self::SeparateDeliveries
-            | Self::ExactDowntimes => 4,
+            | Self::ExactDowntimes
+            | Self::KeptPolicies => 4,
         }
     }
 }

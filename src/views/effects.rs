@@ -107,9 +107,13 @@ fn line(effect: &Effect) -> String {
     let name = if name.is_empty() { "without a name" } else { name };
     let what = match effect.kind() {
         EffectKind::RolesBegin => format!("Policy {name} grants {roles}{on} to {principals} in"),
+        EffectKind::RolesEnd if effect.name.is_empty() => format!("A lost policy no longer grants {roles}{on} to {principals} in"),
         EffectKind::RolesEnd => format!("Policy {name} withdraws {roles}{on} from {principals} in"),
         EffectKind::MaintenanceBegins => format!("Maintenance {name} covers"),
         EffectKind::MaintenanceEnds => format!("Maintenance {name} no longer covers"),
+        EffectKind::MaintenanceShortens => format!("Maintenance {name} ends earlier for"),
+        EffectKind::NewerPoliciesEnd => "Muster's policies replace any that a restore has lost, which can bring back removed roles, in".to_owned(),
+        EffectKind::NewerPoliciesStay => "No roles change until the restored policies are confirmed in".to_owned(),
         EffectKind::RoutingBegins => format!("Receiver {name} gets the {incidents} of"),
         EffectKind::RoutingEnds => format!("Receiver {name} gets no new {incidents} of"),
         EffectKind::IncidentsBegin => format!("New {name} incidents open for"),

@@ -54,6 +54,7 @@ const LISTS: &[(&str, usize, &str)] = &[
     (".muster.v1.ReceiverCredentials.headers", 32, "headers of a receiver"),
     (".muster.v1.RemoveRequest.ids", 1024, "replicas"),
     (".muster.v1.RevokeSessionsRequest.ids", limits::SESSIONS_ENDED_AT_ONCE_MAX, "sessions"),
+    (".muster.v1.ServerRoles.roles", 64, "roles"),
     (".muster.v1.SetAttributesRequest.remove_labels", 1024, "labels to remove"),
     (".muster.v1.SetAttributesRequest.set_labels", limits::LABELS_MAX, "labels"),
     (".muster.v1.SyncReport.bound_roles", 1024, "roles in a report"),

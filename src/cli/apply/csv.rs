@@ -62,7 +62,13 @@ impl Column {
         !matches!(self, Column::Id | Column::Unused | Column::Unknown(_))
     }
 
-    fn read(&self, cell: &str, into: &mut Cluster) -> Result<(), Problem> {
+    fn read(&self, cell: &str, into: &mut Cluster, warn: &impl Fn(&str)) -> Result<(), Problem> {
+        let mut set_label = |key: &str, value: Option<String>| {
+            let earlier = into.labels.get_or_insert_default().insert(key.to_owned(), value.clone());
+            if earlier.is_some_and(|earlier| earlier != value) {
+                warn(&format!("the label {key:?} has several values, and the last one counts"));
+            }
+        };
         let value = Some(cell.to_owned()).filter(|text| text != NONE);
         match self {
             Column::Id | Column::Unused | Column::Unknown(_) => {}
@@ -80,16 +86,14 @@ impl Column {
                     _ => return Err(Problem::new("muted", format!("{cell:?} must be yes or no"))),
                 });
             }
-            Column::Label(key) => {
-                into.labels.get_or_insert_default().insert(key.clone(), value);
-            }
+            Column::Label(key) => set_label(key, value),
             Column::Labels => {
-                let labels = into.labels.get_or_insert_default();
                 for pair in label::split(cell).filter(|pair| *pair != NONE) {
                     let (key, value) = label::parse(pair)
                         .map_err(|rule| Problem::new("labels", format!("{pair:?} {rule}")))?;
-                    labels.insert(key, Some(value));
+                    set_label(&key, Some(value));
                 }
+                into.labels.get_or_insert_default();
             }
         }
         Ok(())
@@ -208,21 +212,24 @@ pub(super) fn read(source: &Rc<Source>, text: &str, into: &mut Document, problem
             continue;
         };
         let place = Place::new(source, line);
-        match cluster(&columns, &cells) {
+        let warn = |text: &str| {
+            output::write_stderr_line(&format!("warning: {}:{line}: {text}", source.name));
+        };
+        match cluster(&columns, &cells, &warn) {
             Ok(cluster) => section.add(id, cluster, place, problems),
             Err(problem) => problems.add_at(&place, &Cluster::title(id), &problem),
         }
     }
 }
 
-fn cluster(columns: &[Column], cells: &[String]) -> Result<Cluster, Problem> {
+fn cluster(columns: &[Column], cells: &[String], warn: &impl Fn(&str)) -> Result<Cluster, Problem> {
     if cells.iter().skip(columns.len()).any(|cell| !cell.is_empty()) {
         let text = "the row has more cells than the header: put cells with the delimiter in quotes";
         return Err(Problem::new("", text));
     }
     let mut cluster = Cluster::default();
     for (column, cell) in columns.iter().zip(cells).filter(|(_, cell)| !cell.is_empty()) {
-        column.read(cell, &mut cluster)?;
+        column.read(cell, &mut cluster, warn)?;
     }
     Ok(cluster)
 }

@@ -52,8 +52,11 @@ pub(super) fn prepare(
             None => Request::RemovePolicy(RemovePolicyRequest {
                 name: old.name.clone(),
                 dry_run: false,
+                keep_newer: false,
             }),
-            policy => Request::SetPolicy(SetPolicyRequest { policy, dry_run: false }),
+            policy => {
+                Request::SetPolicy(SetPolicyRequest { policy, dry_run: false, keep_newer: false })
+            }
         };
         preparation.push(Change {
             kind: change.kind,

@@ -83,6 +83,7 @@ impl Configuration {
                 Request::SetPolicy(SetPolicyRequest {
                     policy: Some(policy.clone()),
                     dry_run: false,
+                    keep_newer: false,
                 }),
             )
         });

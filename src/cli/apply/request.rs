@@ -6,12 +6,13 @@ use std::collections::BTreeMap;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use muster_pachyderm::{auth_v2, identity_v2};
 use muster_proto::v1;
-use muster_proto::v1::{ClusterFilter, SetAttributesRequest};
+use muster_proto::v1::{ClusterFilter, EffectKind, SetAttributesRequest};
 use muster_state::limits;
 use prost::Message as _;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
+use super::kinds::{Kind as _, Policy};
 use super::plan::{Change, Plan};
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
@@ -47,16 +48,22 @@ pub(super) enum Request {
 pub(super) async fn send_all<'a>(server: &'a Server, plan: &'a Plan) -> Result<(), Failure> {
     let changes = &plan.changes;
     let done = &Cell::new(0);
+    // After a restore, agents must go from their own policies straight to the final ones.
+    let keep_newer = plan.effects.incomplete
+        || plan.effects.effects.iter().any(|effect| effect.kind() == EffectKind::NewerPoliciesEnd);
+    let last_policy = changes.iter().rposition(|change| change.kind == Policy::NOUN);
     let send_batch = |batch: Vec<&'a Change>| async move {
         let Some(first) = batch.first() else { return Ok(()) };
         for request in &first.requests {
-            Box::pin(send(server, request.clone(), &batch)).await.map_err(|status| {
-                let what = format!("cannot change the {} {} at", first.kind, first.name);
-                let (done, all) = (done.get(), changes.len());
-                request_failure(server, &what, &status).cause(format!(
-                    "{done} of {all} changes are confirmed: repeat the command for the others"
-                ))
-            })?;
+            Box::pin(send(server, request.clone(), &batch, keep_newer)).await.map_err(
+                |status| {
+                    let what = format!("cannot change the {} {} at", first.kind, first.name);
+                    let (done, all) = (done.get(), changes.len());
+                    request_failure(server, &what, &status).cause(format!(
+                        "{done} of {all} changes are confirmed: repeat the command for the others"
+                    ))
+                },
+            )?;
         }
         done.set(done.get() + batch.len());
         Ok::<(), Failure>(())
@@ -68,10 +75,24 @@ pub(super) async fn send_all<'a>(server: &'a Server, plan: &'a Plan) -> Result<(
     // Only the changes of clusters are independent of each other, and can be many.
     let of_clusters = stream::iter(batches(changes)).map(send_batch);
     of_clusters.buffer_unordered(PARALLEL_REQUESTS).try_collect::<()>().await?;
-    for change in changes.iter().filter(|change| attributes(change).is_none()) {
+    for (at, change) in
+        changes.iter().enumerate().filter(|(_, change)| attributes(change).is_none())
+    {
         send_batch(vec![change]).await?;
+        if keep_newer && last_policy == Some(at) {
+            Box::pin(confirm_policies(server)).await?;
+        }
     }
     Ok(())
+}
+
+async fn confirm_policies(server: &Server) -> Result<(), Failure> {
+    let confirmed =
+        server.call(server.management().confirm_policies(v1::ConfirmPoliciesRequest {})).await;
+    confirmed.map(drop).map_err(|status| {
+        request_failure(server, "cannot confirm the policies of", &status)
+            .hint("repeat the command, and then run muster fleet policy confirm")
+    })
 }
 
 pub(super) fn attributes(change: &Change) -> Option<&SetAttributesRequest> {
@@ -97,7 +118,12 @@ pub(super) fn batches(changes: &[Change]) -> Vec<Vec<&Change>> {
     batches.map(<[_]>::to_vec).collect()
 }
 
-async fn send(server: &Server, request: Request, batch: &[&Change]) -> Result<(), Status> {
+async fn send(
+    server: &Server,
+    request: Request,
+    batch: &[&Change],
+    keep_newer: bool,
+) -> Result<(), Status> {
     macro_rules! call {
         ($service:ident.$method:ident($request:expr)) => {
             Box::pin(server.call(server.$service().$method($request))).await.map(drop)
@@ -109,8 +135,12 @@ async fn send(server: &Server, request: Request, batch: &[&Change]) -> Result<()
             request.filter = Some(ClusterFilter { ids, ..ClusterFilter::default() });
             call!(fleet.set_attributes(request))
         }
-        Request::SetPolicy(request) => call!(management.set_policy(request)),
-        Request::RemovePolicy(request) => call!(management.remove_policy(request)),
+        Request::SetPolicy(request) => {
+            call!(management.set_policy(v1::SetPolicyRequest { keep_newer, ..request }))
+        }
+        Request::RemovePolicy(request) => {
+            call!(management.remove_policy(v1::RemovePolicyRequest { keep_newer, ..request }))
+        }
         Request::SetReceiver(request) => call!(notification.set(request)),
         Request::RemoveReceiver(request) => call!(notification.remove(request)),
         Request::StartMaintenance(request) => call!(fleet.start_maintenance(request)),

@@ -2,18 +2,20 @@
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args, Subcommand};
+use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
-    AccessPolicy, ConfirmPoliciesRequest, ListPoliciesRequest, ListPoliciesResponse, PolicyPlan,
-    RemovePolicyRequest, SetPolicyRequest,
+    AccessPolicy, ConfirmPoliciesRequest, Effects, ListPoliciesRequest, ListPoliciesResponse,
+    PolicyPlan, RemovePolicyRequest, SetPolicyRequest,
 };
 use muster_state::auth::principal::{ALL_CLUSTER_USERS, GROUP_PREFIX, ROBOT_PREFIX, USER_PREFIX};
 use serde_json::json;
+use tonic::Code;
 
 use super::policy_format::{
     confirmation_plan, describe, list_json, list_table, plan_json, plan_text, status_json,
 };
 use super::{effects, fleet_failure, sample};
-use crate::arguments::confirm::ConfirmOptions;
+use crate::arguments::confirm::{ConfirmOptions, is_interactive};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
 use crate::output::{self, Failure};
@@ -139,7 +141,9 @@ async fn change(
     if is_applied {
         let samples = [&plan.added, &plan.removed, &plan.updated];
         let affected: u64 = samples.into_iter().map(|it| sample::total(it.as_ref())).sum();
-        if affected > 0 {
+        let largest = effects.effects.iter().map(|effect| effect.clusters).max();
+        if affected > 0 || (largest.is_some() && is_interactive()) {
+            let affected = affected.max(largest.unwrap_or_default());
             let question = format!("This changes who has access to {affected} cluster(s)");
             let is_same = |current: &PolicyPlan| {
                 plan == PolicyPlan { effects: plan.effects.clone(), ..current.clone() }
@@ -166,9 +170,15 @@ async fn send(
 ) -> Result<PolicyPlan, Failure> {
     let mut client = server.management();
     let response = if policy.is_some() {
-        server.call(client.set_policy(SetPolicyRequest { policy: policy.cloned(), dry_run })).await
+        server
+            .call(client.set_policy(SetPolicyRequest {
+                policy: policy.cloned(),
+                dry_run,
+                keep_newer: false,
+            }))
+            .await
     } else {
-        let request = RemovePolicyRequest { name: name.to_owned(), dry_run };
+        let request = RemovePolicyRequest { name: name.to_owned(), dry_run, keep_newer: false };
         server.call(client.remove_policy(request)).await
     };
     response.map_err(|status| fleet_failure(server, "cannot change the policy at", &status))
@@ -180,18 +190,35 @@ async fn list(server: &Server, name: String) -> Result<ListPoliciesResponse, Fai
     response.map_err(|status| fleet_failure(server, "cannot get policies from", &status))
 }
 
+async fn plan_confirmation(server: &Server) -> Result<(ListPoliciesResponse, Effects), Failure> {
+    let listed = list(server, String::new()).await?;
+    match effects::plan(server, Step::ConfirmPolicies(ConfirmPoliciesRequest {})).await {
+        Ok(plan) => Ok((listed, plan.effects.unwrap_or_default())),
+        // A viewer may see the list with `--dry-run`.
+        Err(status) if status.code() == Code::PermissionDenied => {
+            output::write_stderr_line(
+                "warning: you may not confirm the policies, so no effects are shown",
+            );
+            Ok((listed, Effects::default()))
+        }
+        Err(status) => Err(fleet_failure(server, "cannot confirm the policies of", &status)),
+    }
+}
+
 async fn confirm(options: &ConfirmOptions, invocation: &Invocation) -> Result<(), Failure> {
     let server = options.remote.connect(invocation).await?;
-    let response = list(&server, String::new()).await?;
-    let shown = confirmation_plan(&response);
+    let (response, effects) = plan_confirmation(&server).await?;
+    let shown = confirmation_plan(&response) + &effects::text(&effects);
     options.show_plan(&shown)?;
     if !options.dry_run {
         let definitions = |listed: &ListPoliciesResponse| -> Vec<_> {
             listed.policies.iter().map(|status| status.policy.clone()).collect()
         };
         let question = "These policies replace the newer ones of all agents";
-        let is_same = |current: &_| definitions(current) == definitions(&response);
-        options.confirm(question, &shown, Box::pin(list(&server, String::new())), is_same).await?;
+        let is_same = |(listed, current): &(_, _)| {
+            definitions(listed) == definitions(&response) && effects::are_same(&effects, current)
+        };
+        options.confirm(question, &shown, Box::pin(plan_confirmation(&server)), is_same).await?;
         let mut client = server.management();
         let confirmed = server.call(client.confirm_policies(ConfirmPoliciesRequest {})).await;
         confirmed
@@ -200,7 +227,9 @@ async fn confirm(options: &ConfirmOptions, invocation: &Invocation) -> Result<()
     let clusters = sample::json(response.newer_state.as_ref());
     output::data(&match options.remote.output {
         Format::Json => {
-            format!("{:#}\n", json!({ "newer_state": clusters, "dry_run": options.dry_run }))
+            let (dry_run, effects) = (options.dry_run, effects::json(&effects));
+            let value = json!({ "newer_state": clusters, "dry_run": dry_run, "effects": effects });
+            format!("{value:#}\n")
         }
         Format::Table if options.dry_run => String::new(),
         Format::Table => "the policies are confirmed\n".to_owned(),

@@ -36,7 +36,7 @@ pub(super) fn plan_text(name: &str, plan: &PolicyPlan) -> String {
     let before = lines.len();
     let effects = effects.into_iter().filter(|(_, it)| sample::total(*it) > 0);
     lines.extend(effects.map(|(key, it)| (key, sample::text(it))));
-    if lines.len() == before {
+    if lines.len() == before && plan.effects.as_ref().is_none_or(|all| all.effects.is_empty()) {
         lines.push(("affects", "no cluster".to_owned()));
     }
     let effects = plan.effects.as_ref().map(effects::text).unwrap_or_default();

@@ -15,7 +15,7 @@ pub mod locks;
 pub mod policies;
 mod records;
 mod reports;
-mod restores;
+pub mod restores;
 mod rotation;
 pub mod sync;
 pub mod users;

@@ -267,7 +267,7 @@ impl ReplicatedCommand for SetAccessPolicy {
         let name = policy.definition.name.clone();
         policies.set(policy);
         state.record_change(FleetEventKind::PolicyChanged, &name, caller);
-        state.make_policies_current();
+        state.publish_policies(self.keep_newer);
         Ok(DONE)
     }
 }
@@ -287,7 +287,7 @@ impl ReplicatedCommand for RemoveAccessPolicy {
 
         policies.by_name.remove(&self.name);
         state.record_change(FleetEventKind::PolicyRemoved, &self.name, caller);
-        state.make_policies_current();
+        state.publish_policies(self.keep_newer);
         Ok(DONE)
     }
 }

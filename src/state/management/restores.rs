@@ -4,15 +4,27 @@
 use std::collections::BTreeSet;
 
 use muster_hooks::mutant;
-use muster_log::{ConfirmPolicies, LostTime, Rejection, SyncReport, reply};
+use muster_log::{BoundRole, ConfirmPolicies, LostTime, Rejection, SyncReport, reply};
 use muster_text::case;
 
+use super::policies::version;
 use super::{ADMINISTRATOR, Management, require_feature};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::level::Feature;
 use crate::{LogTime, State, limits};
+
+/// Which policies the agent of a cluster enforces.
+#[derive(Clone, Copy, Debug)]
+pub enum AgentPolicies<'a> {
+    /// It follows the server, or there is no agent.
+    Current,
+    /// Those that a restore has lost. A long list of their roles is incomplete.
+    Newer(&'a [BoundRole]),
+    /// It has not reported since a restore.
+    Unknown,
+}
 
 impl Management {
     /// The users that agents have reported as locked, and that were neither locked nor unlocked since.
@@ -78,10 +90,28 @@ impl State {
         lost.push_back(LostTime { after_us, until_us: self.time.0 });
     }
 
-    /// Lets all agents fetch the policies, whatever they have.
-    pub(super) fn make_policies_current(&mut self) {
+    pub fn agent_policies(&self, id: &str) -> AgentPolicies<'_> {
+        let management = &self.management;
+        let (Some(lost), Some(report), Some(cluster)) =
+            (management.lost.last(), management.clusters.report(id), self.fleet.get(id))
+        else {
+            return AgentPolicies::Current;
+        };
+        if report.has_newer_state && report.policies != version(management.policies.of(cluster)) {
+            AgentPolicies::Newer(&report.bound_roles)
+        } else if cluster.health.protection().is_none_or(|known| known.renewed_us < lost.until_us) {
+            AgentPolicies::Unknown
+        } else {
+            AgentPolicies::Current
+        }
+    }
+
+    /// Lets agents fetch the policies: all of them, or with `keep_newer` those that have no newer ones.
+    pub(super) fn publish_policies(&mut self, keep_newer: bool) {
         self.management.next_revision(self.time);
-        if std::mem::take(&mut self.management.lost).is_empty() {
+        if (keep_newer && self.has(Feature::KeptPolicies))
+            || std::mem::take(&mut self.management.lost).is_empty()
+        {
             return;
         }
         for cluster in self.management.clusters.clone().iter() {
@@ -109,7 +139,7 @@ impl ReplicatedCommand for ConfirmPolicies {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         require_feature(state)?;
 
-        state.make_policies_current();
+        state.publish_policies(false);
         Ok(DONE)
     }
 }

@@ -59,8 +59,12 @@ impl ScriptLine<'_> {
                     project: self.text("project"),
                     description: String::new(),
                 }),
+                keep_newer: self.values.contains_key("keep"),
             }),
-            "policy-remove" => Kind::RemoveAccessPolicy(RemoveAccessPolicy { name: id }),
+            "policy-remove" => Kind::RemoveAccessPolicy(RemoveAccessPolicy {
+                name: id,
+                keep_newer: self.values.contains_key("keep"),
+            }),
             "policies-confirm" => Kind::ConfirmPolicies(ConfirmPolicies {}),
             "user-lock" => Kind::LockUser(LockUser { user: id, reason: String::new() }),
             "user-unlock" => Kind::UnlockUser(UnlockUser { user: id }),
@@ -650,6 +654,30 @@ fn locks_that_a_restore_has_lost_are_listed_until_an_operator_decides() {
          user-unlock user:c as=root => done
          lost-locks => {}",
     );
+}
+
+#[test]
+fn from_level_4_agents_can_keep_newer_policies_during_changes() {
+    for level in [3, 4] {
+        for change in ["policy-remove p", "policy r for=group:c roles=repoReader"] {
+            let mut world = World::at_level(level);
+            world.check(
+                "enroll c1 agent=a as=root => done
+                 policy p for=group:a roles=repoReader as=root => done",
+            );
+            let backup = world.replica.state.clone();
+            world.check("at=10 policy q for=group:b roles=repoReader as=root => done");
+            world.sync("c1");
+            world.replica.state = backup;
+            world.check(&format!(
+                "at=20 restore-state => restored at=30
+                 {change} keep=yes as=root => done"
+            ));
+            assert_eq!(world.sync("c1").policies.is_some(), level == 3, "{change}");
+            world.check("policies-confirm as=root => done");
+            assert_eq!(world.sync("c1").policies.is_some(), level == 4, "{change}");
+        }
+    }
 }
 
 #[test]

@@ -97,7 +97,7 @@ async fn add_policy(replicas: &Replicas) -> Result<(), Failure> {
         roles: vec!["repoReader".to_owned()],
         ..AccessPolicy::default()
     };
-    let request = SetPolicyRequest { policy: Some(policy), dry_run: false };
+    let request = SetPolicyRequest { policy: Some(policy), dry_run: false, keep_newer: false };
     let apis: Vec<_> = replicas.channels().map(ManagementClient::new).collect();
     retry_on_replicas("add a policy", None, apis, async |mut api| {
         api.set_policy(request.clone()).await.map(drop)

@@ -163,7 +163,8 @@ impl<'a> Form<'a> {
         if let Some(step) = self.step.take() {
             self.plan = Box::pin(Plan::request(self.frame.visit, step?)).await?;
         }
-        Ok(self.plan.lines.is_empty() || self.plan.is_confirmed(self.frame.visit))
+        let (plan, visit) = (&self.plan, self.frame.visit);
+        Ok(plan.is_confirmed(visit) || (plan.lines.is_empty() && !plan.has_changed(visit)))
     }
 
     /// Makes the plan only to show it. A form whose input is missing has none.
@@ -196,15 +197,14 @@ impl<'a> Form<'a> {
             };
             match done.await {
                 Ok(Some(notice)) => return Ok(visit.done(next, &notice)),
-                Ok(None) if visit.get("confirmed").is_empty() => (StatusCode::OK, String::new()),
-                Ok(None) => (
-                    StatusCode::OK,
-                    "The plan is no longer the one shown before. Check this new one.".to_owned(),
-                ),
+                Ok(None) => (StatusCode::OK, String::new()),
                 Err(status) => (http_status::of(&status), problem::explain(visit, &status)),
             }
         };
         self.error = error;
+        if self.plan.has_changed(visit) {
+            self.error.push_str(" The plan is no longer the one shown before. Check it again.");
+        }
         for field in &mut self.fields {
             field.value = if matches!(field.control, Control::Checkboxes) {
                 visit.all(field.name).join(",")

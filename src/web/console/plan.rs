@@ -18,6 +18,8 @@ pub(super) struct Plan {
     digest: String,
     /// What may vary a little.
     numbers: Vec<u64>,
+    /// Even without effects, it must not hit a replacement with the same name.
+    is_removal: bool,
 }
 
 impl Plan {
@@ -26,6 +28,7 @@ impl Plan {
             return Ok(Plan::default());
         }
         let is_window = matches!(step, Step::StartMaintenance(_));
+        let is_removal = matches!(step, Step::EndMaintenance(_) | Step::RemoveReceiver(_));
         let own_maintenance = if let Step::SetAttributes(request) = &step {
             request.maintenance_until.map(|_| request.maintenance_name.clone())
         } else {
@@ -48,12 +51,12 @@ impl Plan {
             plan.lines
                 .push("The maintenance covers no further cluster: check the selector".to_owned());
         }
-        Ok(plan)
+        Ok(Plan { is_removal, ..plan })
     }
 
     /// For a request that `Plan` does not know.
     pub(super) fn of_lines(lines: Vec<String>) -> Plan {
-        Plan { digest: hex::encode(Sha256::digest(lines.join("\n"))), lines, numbers: Vec::new() }
+        Plan { digest: hex::encode(Sha256::digest(lines.join("\n"))), lines, ..Plan::default() }
     }
 
     /// `base` is what else must not change before the confirmation.
@@ -61,7 +64,7 @@ impl Plan {
         let (stable, numbers) = effects.map(to_confirm).unwrap_or_default();
         let digest = Sha256::new_with_prefix(base).chain_update(stable.encode_to_vec());
         let lines = effects.map(muster_views::effects::lines).unwrap_or_default();
-        Plan { lines, digest: hex::encode(digest.finalize()), numbers }
+        Plan { lines, digest: hex::encode(digest.finalize()), numbers, is_removal: false }
     }
 
     /// The form sends it as `confirmed`, so that other effects need another confirmation.
@@ -71,6 +74,16 @@ impl Plan {
 
     pub(super) fn is_confirmed(&self, visit: &Visit) -> bool {
         visit.is_post() && self.matches(visit.get("confirmed"))
+    }
+
+    /// Whether the form has a version.
+    pub(super) fn is_binding(&self) -> bool {
+        self.is_removal || !self.lines.is_empty()
+    }
+
+    /// Whether the form was sent with the version of another plan.
+    pub(super) fn has_changed(&self, visit: &Visit) -> bool {
+        self.is_binding() && !visit.get("confirmed").is_empty() && !self.is_confirmed(visit)
     }
 
     fn matches(&self, version: &str) -> bool {

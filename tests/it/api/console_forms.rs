@@ -82,6 +82,10 @@ async fn forms_change_only_what_the_user_meant() {
     let page =
         Visitor::sign_in(&server, &viewer).post("/cluster/mute?id=a", "seconds=3600").text(403);
     assert!(page.contains("You need the role licenseAdmin."), "{page}");
+    let page = Visitor::sign_in(&server, &viewer)
+        .post("/access/roles", "principal=user:a&roles=debugger")
+        .text(403);
+    assert!(page.contains("You need the role clusterAdmin."), "{page}");
     let nobody = create_robot_token(&client, "nobody", 0).await;
     let page = Visitor::sign_in(&server, &nobody).get("/clusters").text(403);
     assert!(page.contains("You need the role fleetViewer."), "{page}");
@@ -106,6 +110,8 @@ async fn a_form_confirms_the_plan_on_its_page() {
     let (path, form) = ("/access/roles", "principal=robot:new&roles=clusterAdmin");
     let page = root.post(path, form).text(200);
     assert!(page.contains("robot:new gets the role clusterAdmin"), "{page}");
+    assert!(page.contains("auth set enterprise clusterAdmin robot:new"), "{page}");
+    root.post(path, "principal=pach:root&roles=fleetViewer").text(400);
     set_roles(&client, ROOT_TOKEN, "robot:new", &["idpAdmin"]).await.unwrap();
     let page = confirm(path, form, &page).text(200);
     assert!(page.contains("robot:new loses the role idpAdmin"), "{page}");
@@ -113,20 +119,17 @@ async fn a_form_confirms_the_plan_on_its_page() {
     confirm(path, form, &page).text(303);
     robot.get("/clusters").text(200);
 
-    let path = "/policies/confirm";
-    let page = root.get(path).text(200);
-    let policy = json!({"name": "hr", "selector": "team=hr", "principals": ["group:hr"], "roles": ["repoReader"]});
-    call("muster.v1.Management/SetPolicy", json!({"policy": policy}));
-    let page = confirm(path, "", &page).text(200);
-    assert!(page.contains("Policy hr") && page.contains("repoReader"), "{page}");
-    confirm(path, "", &page).text(303);
-
-    call("license_v2.API/AddCluster", json!({"id": "a", "address": "grpc://127.0.0.1:1"}));
     let hook = WebhookServer::start(|_| Some(200));
-    let receiver =
+    let mut receiver =
         json!({"name": "hook", "kind": "NOTIFICATION_RECEIVER_KIND_WEBHOOK", "urls": [hook.url]});
     call("muster.v1.Notification/Set", json!({"receiver": receiver}));
     let path = "/notifications/remove?name=hook";
-    let page = root.post(path, "confirmation=typo").text(400);
+    let page = root.get(path).text(200);
+    receiver["minSeverity"] = json!("critical");
+    call("muster.v1.Notification/Set", json!({"receiver": receiver, "replace": true}));
+    let page = confirm(path, "confirmation=hook", &page).text(200);
+    call("license_v2.API/AddCluster", json!({"id": "a", "address": "grpc://127.0.0.1:1"}));
+    let page = confirm(path, "confirmation=typo", &page).text(400);
+    assert!(page.contains("not the name") && page.contains("no longer the one shown"), "{page}");
     confirm(path, "confirmation=hook", &page).text(303);
 }

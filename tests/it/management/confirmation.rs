@@ -182,6 +182,8 @@ async fn an_answer_does_not_hold_for_a_replacement_with_the_same_name() {
         let start = |time| format!("fleet maintenance start {name} {clusters} --for {time} --yes");
         admin.ok(&start("1h"));
         assert_stops(&admin, &format!("fleet maintenance end {name}"), &[&start("9h")]);
+        let plan = admin.ok(&format!("{} --dry-run", start("2h")));
+        assert!(plan.contains(&format!("Maintenance {name} ends earlier for")), "{plan}");
     }
 }
 

@@ -9,6 +9,7 @@ mod convergence;
 mod enroll;
 mod locks;
 mod plans;
+mod plans_after_restore;
 mod policies;
 mod rotation;
 mod server;

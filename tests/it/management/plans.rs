@@ -185,7 +185,7 @@ async fn a_maintenance_by_id_has_the_plan_and_the_start_of_a_window() {
     assert_eq!(effects("start work a --for 1h"), of_window[0]);
     assert!(admin.json("fleet maintenance list")["single_clusters"][0]["start"].is_string());
     assert_eq!(effects("start work a --for 9h"), of_window[0], "an extension hides more");
-    assert_eq!(effects("start work a --for 2h"), json!([]));
+    assert_eq!(effects("start work a --for 2h")[0]["kind"], "maintenance_shortens");
     admin.ok("fleet maintenance start wide -l team --for 1h");
     admin.fails(
         "fleet maintenance end --cluster a --dry-run",
@@ -218,4 +218,12 @@ async fn the_plan_of_an_enrollment_names_the_roles_that_begin_and_end() {
         shown.contains("* Policy lab grants") && shown.contains("* Policy hr withdraws"),
         "{shown}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_with_two_values_of_a_label_gets_a_warning() {
+    let admin = with_clusters(&[]).await;
+    admin.write("all.csv", "id,labels,label:team\na,team=hr,lab\n");
+    admin.fails("apply -f all.csv", 0, "all.csv:2: the label \"team\" has several values");
+    assert_eq!(admin.listed("-l team=lab"), ["a"]);
 }

@@ -1,9 +1,10 @@
 //! One dry run of several requests.
 
 use muster_base::secrets::data_key::DataKey;
-use muster_log::{RemoveAccessPolicy, RemoveReceiver};
+use muster_log::{ConfirmPolicies, ModifyRoleBinding, RemoveReceiver, Resource};
+use muster_pachyderm::auth_v2::ResourceType;
 use muster_proto::v1::plan_step::Request as Step;
-use muster_proto::v1::{PlanFailure, PlanRequest, PlanResponse, PlanStep};
+use muster_proto::v1::{PlanFailure, PlanRequest, PlanResponse, PlanStep, ServerRoles};
 use muster_replica::Call;
 use muster_replica::status::required;
 use muster_state::State;
@@ -47,8 +48,13 @@ fn rehearse(run: &mut DryRun<'_>, step: PlanStep, key: Option<&DataKey>) -> Resu
         Step::SetAttributes(request) => attributes::rehearse(run, &request).map(drop),
         Step::StartMaintenance(request) => maintenance::rehearse_start(run, request).map(drop),
         Step::EndMaintenance(request) => maintenance::End::new(run, request).rehearse(run),
-        Step::SetPolicy(request) => run.execute(policies::command(request.policy)?),
-        Step::RemovePolicy(request) => run.execute(RemoveAccessPolicy { name: request.name }),
+        Step::SetPolicy(request) => run.execute(policies::command(run.before, request)?),
+        Step::RemovePolicy(request) => run.execute(policies::removal(run.before, request)),
+        Step::ConfirmPolicies(_) => run.execute(ConfirmPolicies {}),
+        Step::SetRoles(ServerRoles { principal, roles }) => {
+            let server = Resource { r#type: ResourceType::Cluster.into(), name: String::new() };
+            run.execute(ModifyRoleBinding { resource: Some(server), principal, roles })
+        }
         Step::SetReceiver(request) => {
             let (command, _) = notification::command(request, &run.after, key)?;
             run.execute(command)

@@ -11,6 +11,7 @@ use muster_proto::v1::{
 };
 use muster_replica::status::required;
 use muster_replica::{Call, CallError, Command};
+use muster_state::level::Feature;
 use muster_state::management::policies::{Policy, policy_unknown};
 use muster_state::{LogTime, State};
 use tonic::Status;
@@ -25,7 +26,7 @@ pub(super) async fn set(
     request: SetPolicyRequest,
 ) -> Result<PolicyPlan, Status> {
     let name = request.policy.as_ref().map(|policy| policy.name.clone()).unwrap_or_default();
-    let command = command(request.policy)?;
+    let command = command(&state, request.clone())?;
     let plan = plan(service, &call, state, name, command.clone()).await?;
     if request.dry_run {
         call.origin.set_plain_read();
@@ -35,11 +36,19 @@ pub(super) async fn set(
     Ok(plan)
 }
 
-pub(super) fn command(policy: Option<AccessPolicy>) -> Result<SetAccessPolicy, Status> {
+pub(super) fn command(state: &State, request: SetPolicyRequest) -> Result<SetAccessPolicy, Status> {
     let AccessPolicy { name, selector, principals, roles, project, description } =
-        policy.ok_or_else(|| required("SetPolicyRequest", "policy"))?;
+        request.policy.ok_or_else(|| required("SetPolicyRequest", "policy"))?;
     let policy = log::AccessPolicy { name, selector, principals, roles, project, description };
-    Ok(SetAccessPolicy { policy: Some(policy) })
+    Ok(SetAccessPolicy {
+        policy: Some(policy),
+        keep_newer: request.keep_newer && state.has(Feature::KeptPolicies),
+    })
+}
+
+pub(super) fn removal(state: &State, request: RemovePolicyRequest) -> RemoveAccessPolicy {
+    let keep_newer = request.keep_newer && state.has(Feature::KeptPolicies);
+    RemoveAccessPolicy { name: request.name, keep_newer }
 }
 
 /// The users of a policy who get no roles, because they log in with another spelling.
@@ -60,7 +69,7 @@ pub(super) async fn remove(
     state: State,
     request: RemovePolicyRequest,
 ) -> Result<PolicyPlan, Status> {
-    let command = RemoveAccessPolicy { name: request.name.clone() };
+    let command = removal(&state, request.clone());
     let is_known = state.management().policies().get(&request.name).is_some();
     if !is_known && !request.dry_run {
         // A repeated request gets the reply of the first one, and any other is rejected.

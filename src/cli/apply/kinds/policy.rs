@@ -61,11 +61,15 @@ impl Kind for Policy {
         let Policy { description, selector, principals, roles, project } = self.clone();
         let name = target.name.to_owned();
         let policy = Some(AccessPolicy { name, selector, principals, roles, project, description });
-        let check = SetPolicyRequest { policy: policy.clone(), dry_run: true };
+        let check = SetPolicyRequest { policy: policy.clone(), dry_run: true, keep_newer: false };
         let plan = context.server.call(context.server.management().set_policy(check)).await?;
         let old = target.stored.map(Policy::exported);
-        let change = Change::new(Request::SetPolicy(SetPolicyRequest { policy, dry_run: false }))
-            .compare(old.as_ref(), &Policy::exported(&plan.current.unwrap_or_default()));
+        let change = Change::new(Request::SetPolicy(SetPolicyRequest {
+            policy,
+            dry_run: false,
+            keep_newer: false,
+        }))
+        .compare(old.as_ref(), &Policy::exported(&plan.current.unwrap_or_default()));
         Ok(Outcome::Change(change))
     }
 
@@ -74,7 +78,8 @@ impl Kind for Policy {
         name: &str,
         _: &AccessPolicy,
     ) -> Result<Option<Outcome>, Status> {
-        let request = RemovePolicyRequest { name: name.to_owned(), dry_run: false };
+        let request =
+            RemovePolicyRequest { name: name.to_owned(), dry_run: false, keep_newer: false };
         Ok(Some(Outcome::Change(Change::new(Request::RemovePolicy(request)))))
     }
 }

@@ -7,8 +7,10 @@ use muster_pachyderm::auth_v2::{
     ExtractAuthTokensRequest, GetRoleBindingRequest, ModifyRoleBindingRequest, Resource,
     ResourceType, RevokeAuthTokensForUserRequest,
 };
+use muster_proto::v1::ServerRoles;
+use muster_proto::v1::plan_step::Request as Step;
 use prost_types::Timestamp;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use super::section::{Cell, Filter, Section, Sections, column, optional};
 use crate::console::Outcome;
@@ -115,19 +117,22 @@ pub(in crate::console) async fn set_roles(visit: &Visit) -> Outcome {
     let current = bindings(visit).await?.remove(principal).unwrap_or_default();
     let checked = if current.is_empty() { "fleetViewer".to_owned() } else { current.join(",") };
     let subject = if principal.is_empty() { "PRINCIPAL" } else { principal };
-    let command = muster("auth set enterprise").argument(&checked).argument(subject);
     let others = current.iter().filter(|role| ROLES.iter().all(|(known, _)| known != role));
     let options: Vec<_> = ROLES.into_iter().chain(others.map(|role| (role.as_str(), ""))).collect();
 
     let entered = visit.all("roles").join(",");
     let roles = entered.split([',', ' ']).filter(|role| !["", "none"].contains(role));
     let roles: Vec<String> = roles.map(str::to_owned).collect();
-    let has_name = !principal.ends_with(':');
-    let is_planned = visit.is_post() && !principal.is_empty() && has_name;
+    let wanted = if visit.is_post() { roles.join(",") } else { checked.clone() };
+    let wanted = if wanted.is_empty() { "none" } else { &wanted };
+    let command = muster("auth set enterprise").argument(wanted).argument(subject);
+    let check = if visit.is_post() { check_roles(visit, principal, &roles).await } else { Ok(()) };
+    let is_planned = visit.is_post() && check.is_ok();
     let plan = if is_planned { plan_roles(principal, &current, &roles) } else { Plan::default() };
     let save = async {
-        if !has_name {
-            return Err(Status::invalid_argument("the principal has no name after the colon"));
+        // The denial of the change itself is audited, and names the right role.
+        if let Some(status) = check.err().filter(|status| status.code() != Code::PermissionDenied) {
+            return Err(status);
         }
         let now = if roles.is_empty() { "no role".to_owned() } else { roles.join(", ") };
         let request = ModifyRoleBindingRequest {
@@ -145,6 +150,14 @@ pub(in crate::console) async fn set_roles(visit: &Visit) -> Outcome {
         .with_plan(plan)
         .run("Set the roles", save)
         .await
+}
+
+async fn check_roles(visit: &Visit, principal: &str, roles: &[String]) -> Result<(), Status> {
+    if principal.ends_with(':') {
+        return Err(Status::invalid_argument("the principal has no name after the colon"));
+    }
+    let roles = ServerRoles { principal: principal.to_owned(), roles: roles.to_vec() };
+    Box::pin(Plan::request(visit, Step::SetRoles(roles))).await.map(drop)
 }
 
 fn plan_roles(principal: &str, old: &[String], new: &[String]) -> Plan {

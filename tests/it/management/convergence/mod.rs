@@ -140,10 +140,16 @@ impl World {
                 let (principals, roles) = (vec![principal], vec![role]);
                 let policy =
                     log::AccessPolicy { name, principals, roles, project, ..Default::default() };
-                self.commit(Kind::SetAccessPolicy(log::SetAccessPolicy { policy: Some(policy) }));
+                self.commit(Kind::SetAccessPolicy(log::SetAccessPolicy {
+                    policy: Some(policy),
+                    keep_newer: false,
+                }));
             }
             9 if self.policies.remove(&name).is_some() => {
-                self.commit(Kind::RemoveAccessPolicy(log::RemoveAccessPolicy { name }));
+                self.commit(Kind::RemoveAccessPolicy(log::RemoveAccessPolicy {
+                    name,
+                    keep_newer: false,
+                }));
             }
             10 if !project.is_empty() || !FOREIGN.contains(&(&principal, &role)) => {
                 let binding = self.pachd.bindings.get_mut(&project);
@@ -253,11 +259,14 @@ fn a_removal_does_not_wait_for_many_additions() {
         let principals = (0..users).map(|n| format!("user:{name}{n}@x.example")).collect();
         let (name, roles) = (name.to_owned(), vec!["debugger".to_owned()]);
         let policy = Some(log::AccessPolicy { name, principals, roles, ..Default::default() });
-        world().commit(Kind::SetAccessPolicy(log::SetAccessPolicy { policy }));
+        world().commit(Kind::SetAccessPolicy(log::SetAccessPolicy { policy, keep_newer: false }));
     }
     let (first, last) = ("user:few0@x.example", "user:s9@x.example");
     run_until(&|binding| binding.contains_key(first));
-    world().commit(Kind::RemoveAccessPolicy(log::RemoveAccessPolicy { name: "few".to_owned() }));
+    world().commit(Kind::RemoveAccessPolicy(log::RemoveAccessPolicy {
+        name: "few".to_owned(),
+        keep_newer: false,
+    }));
     run_until(&|binding| !binding.contains_key(first));
     assert!(!world().pachd.bindings[""].contains_key(last));
     run_until(&|binding| binding.contains_key(last));

@@ -1,5 +1,6 @@
 //! Changes of access policies. Each one shows its plan before it is confirmed.
 
+use muster_proto::v1::plan_step::Request as Step;
 use muster_proto::v1::{
     AccessPolicy, ConfirmPoliciesRequest, ListPoliciesRequest, PolicyPlan, RemovePolicyRequest,
     SetPolicyRequest,
@@ -161,7 +162,7 @@ async fn set(visit: &Visit, dry_run: bool) -> Result<PolicyPlan, Status> {
     if is_empty != (visit.get("scope") == "all") {
         return Err(Status::invalid_argument("either enter a selector, or choose all clusters"));
     }
-    let request = SetPolicyRequest { policy: Some(policy), dry_run };
+    let request = SetPolicyRequest { policy: Some(policy), dry_run, keep_newer: false };
     Ok(api(visit).set_policy(request).await?.into_inner())
 }
 
@@ -172,7 +173,8 @@ async fn save(visit: &Visit) -> Result<String, Status> {
 
 pub(in crate::console) async fn remove(visit: &Visit) -> Outcome {
     let name = visit.get("name");
-    let request = |dry_run| RemovePolicyRequest { name: name.to_owned(), dry_run };
+    let request =
+        |dry_run| RemovePolicyRequest { name: name.to_owned(), dry_run, keep_newer: false };
     let plan = api(visit).remove_policy(request(true)).await?.into_inner();
     if effects(&plan).is_confirmed(visit) {
         api(visit).remove_policy(request(false)).await?;
@@ -219,23 +221,18 @@ fn plan_page<'a>(visit: &'a Visit, title: &str, command: Command, plan: &PolicyP
 pub(in crate::console) async fn confirm(visit: &Visit) -> Outcome {
     let found = api(visit).list_policies(ListPoliciesRequest::default()).await?.into_inner();
     let clusters = count(total(found.newer_state.as_ref()), "cluster");
-    let policies = found.policies.iter().filter_map(|status| status.policy.as_ref());
-    let mut lines = vec!["Agents give up every policy that is not listed here".to_owned()];
-    lines.extend(policies.map(|policy| {
-        let fields = policy_fields(policy).into_iter().filter(|(_, value)| !value.is_empty());
-        let fields: Vec<_> = fields.map(|(name, value)| format!("{name}: {value}")).collect();
-        format!("Policy {} ({})", policy.name, fields.join("; "))
-    }));
-    Form::new(visit, "Confirm the policies", muster("fleet policy confirm"), PATH)
-        .effect(format!(
-            "In {clusters}, agents give up the policies from after the backup and apply the \
+    let mut form = Form::new(visit, "Confirm the policies", muster("fleet policy confirm"), PATH);
+    if visit.may("/muster.v1.Management/ConfirmPolicies") {
+        form = form.planned(Ok(Step::ConfirmPolicies(ConfirmPoliciesRequest {})));
+    }
+    form.effect(format!(
+        "In {clusters}, agents give up the policies from after the backup and apply the \
              restored ones. That can end roles, and bring back roles that were removed."
-        ))
-        .with_plan(Plan::of_lines(lines))
-        .destructive()
-        .run("Confirm the policies", async {
-            let confirmed = api(visit).confirm_policies(ConfirmPoliciesRequest {}).await;
-            confirmed.map(|_| "The policies are confirmed.".to_owned())
-        })
-        .await
+    ))
+    .destructive()
+    .run("Confirm the policies", async {
+        let confirmed = api(visit).confirm_policies(ConfirmPoliciesRequest {}).await;
+        confirmed.map(|_| "The policies are confirmed.".to_owned())
+    })
+    .await
 }

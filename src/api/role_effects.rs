@@ -1,0 +1,88 @@
+//! The roles that begin and end in one cluster between two states.
+
+use std::collections::BTreeMap;
+
+use muster_log::{AccessPolicy, BoundRole};
+use muster_proto::v1::{Effect, EffectKind};
+use muster_state::State;
+use muster_state::fleet::Cluster;
+use muster_state::management::restores::AgentPolicies::{Current, Newer, Unknown};
+
+use crate::effects::named;
+
+/// `old` is none if no policies were in force. `is_touched`: its attributes or one of its policies change.
+pub(crate) fn of_cluster(
+    id: &str,
+    (before, old): (&State, Option<&Cluster>),
+    (after, new): (&State, &Cluster),
+    is_touched: bool,
+) -> Vec<Effect> {
+    let of_server = || old.map(|old| policies(before, old)).unwrap_or_default();
+    let changes = |had: Vec<&AccessPolicy>| -> Vec<Effect> {
+        let has = policies(after, new);
+        let unmanaged = u64::from(after.management().clusters().report(id).is_none());
+        let begun = roles_only_in(EffectKind::RolesBegin, &has, &had).into_iter();
+        let roles = begun.chain(roles_only_in(EffectKind::RolesEnd, &had, &has));
+        roles.map(|effect| Effect { unmanaged, ..effect }).collect()
+    };
+    let adoption = || vec![named(EffectKind::NewerPoliciesEnd, "")];
+    match (before.agent_policies(id), after.agent_policies(id)) {
+        (Newer(roles), Current) => {
+            [changes(lost_policies(roles).iter().collect()), adoption()].concat()
+        }
+        (Unknown, Current) => [changes(of_server()), adoption()].concat(),
+        _ if !is_touched => Vec::new(),
+        (Newer(_), _) if !changes(of_server()).is_empty() => {
+            vec![named(EffectKind::NewerPoliciesStay, "")]
+        }
+        _ => changes(of_server()),
+    }
+}
+
+fn policies<'a>(state: &'a State, cluster: &Cluster) -> Vec<&'a AccessPolicy> {
+    state.management().policies().of(cluster).into_iter().map(|policy| &policy.definition).collect()
+}
+
+/// Policies without a name that grant what an agent has bound.
+fn lost_policies(roles: &[BoundRole]) -> Vec<AccessPolicy> {
+    let policy = |bound: &BoundRole| AccessPolicy {
+        principals: vec![bound.principal.clone()],
+        roles: vec![bound.role.clone()],
+        project: bound.project.clone(),
+        ..AccessPolicy::default()
+    };
+    roles.iter().filter(|bound| !bound.is_withdrawn).map(policy).collect()
+}
+
+/// What `policies` grant, and `others` do not.
+fn roles_only_in(
+    kind: EffectKind,
+    policies: &[&AccessPolicy],
+    others: &[&AccessPolicy],
+) -> Vec<Effect> {
+    let mut effects = Vec::new();
+    let is_shared = |policy: &AccessPolicy| others.iter().any(|other| std::ptr::eq(*other, policy));
+    for policy in policies.iter().filter(|policy| !is_shared(policy)) {
+        let mut by_roles = BTreeMap::<Vec<String>, Vec<String>>::new();
+        for principal in &policy.principals {
+            let mut roles = policy.roles.clone();
+            for other in others {
+                if other.project == policy.project
+                    && other.principals.binary_search(principal).is_ok()
+                {
+                    roles.retain(|role| !other.roles.contains(role));
+                }
+            }
+            if !roles.is_empty() {
+                by_roles.entry(roles).or_default().push(principal.clone());
+            }
+        }
+        effects.extend(by_roles.into_iter().map(|(roles, principals)| Effect {
+            principals,
+            roles,
+            project: policy.project.clone(),
+            ..named(kind, &policy.name)
+        }));
+    }
+    effects
+}

@@ -1,0 +1,67 @@
+//! After a restore, plans start from the policies that agents enforce, not from the restored ones.
+
+use super::administrator::Administrator;
+use crate::support::terminal::{OUTDATED, at_terminal};
+use crate::support::wait;
+
+const REPLACED: &str = "replace any that a restore has lost";
+
+fn set(name: &str, team: &str) -> String {
+    format!("fleet policy set {name} -l team={team} --principal group:{name} --role clusterAdmin")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_removed_role_returns_without_being_shown() {
+    let mut admin = Administrator::start().await;
+    let (pachd, mut agent) = admin.manage("a", 12, "--label team=hr").await;
+    let has_role = |name: &str| !pachd.roles("", &format!("group:{name}")).is_empty();
+    admin.ok(&format!("{} --yes", set("old", "hr")));
+    admin.wait_json("fleet describe a", "/management/policies_applied", true);
+    admin.ok("snapshot save saved.snap");
+    admin.ok("fleet policy remove old --yes");
+    admin.ok(&format!("{} --yes", set("new", "hr")));
+    admin.wait_json("fleet describe a", "/management/policies_applied", true);
+    agent.kill();
+    admin.replicas.kill(0);
+    admin.ok("snapshot restore saved.snap --data restored --name r0");
+    admin.replicas.set_data_folder(0, admin.cli.home().join("restored"));
+    admin.replicas.restart(0);
+
+    let unrelated = set("other", "none");
+    assert!(admin.ok(&format!("{unrelated} --dry-run")).contains(REPLACED), "before any report");
+    agent.launch();
+    admin.wait_json("fleet describe a", "/management/has_newer_state", true);
+    for command in [&unrelated, "fleet policy confirm"] {
+        let shown = at_terminal(&admin.cli, command, || "n");
+        for line in [
+            "Policy old grants clusterAdmin to group:old in 1 cluster: a",
+            "A lost policy no longer grants clusterAdmin to group:new in 1 cluster: a",
+            REPLACED,
+        ] {
+            assert!(shown.contains(line), "{shown}");
+        }
+    }
+    admin.fails("fleet label a team-", 0, "No roles change until");
+    let shown = at_terminal(&admin.cli, "fleet policy confirm", || {
+        admin.ok("fleet label a team=hr");
+        "y"
+    });
+    assert!(shown.contains(OUTDATED), "{shown}");
+
+    // The deletion comes last. Too many other steps precede it for the agent to miss them all.
+    let policy = |name: u8| {
+        format!("p{name}: {{selector: team=hr, principals: ['group:last'], roles: [repoReader]}}")
+    };
+    let policies: Vec<_> = (0..80).map(policy).collect();
+    admin.write("all.yaml", &format!("policies: {{{}}}", policies.join(", ")));
+    std::thread::scope(|scope| {
+        let cli = &admin.cli;
+        scope.spawn(|| cli.ok(&["apply", "-f", "all.yaml", "--prune", "--yes"]));
+        wait::until("the final roles", || {
+            let is_done = has_role("last") && !has_role("new");
+            assert!(!has_role("old"));
+            is_done.then_some(())
+        });
+    });
+    admin.wait_json("fleet describe a", "/management/has_newer_state", false);
+}
