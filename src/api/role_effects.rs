@@ -1,6 +1,6 @@
 //! The roles that begin and end in one cluster between two states.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use muster_log::{AccessPolicy, BoundRole};
 use muster_proto::v1::{Effect, EffectKind};
@@ -25,18 +25,23 @@ pub(crate) fn of_cluster(
         let roles = begun.chain(roles_only_in(EffectKind::RolesEnd, &had, &has));
         roles.map(|effect| Effect { unmanaged, ..effect }).collect()
     };
-    let adoption = || vec![named(EffectKind::NewerPoliciesEnd, "")];
-    match (before.agent_policies(id), after.agent_policies(id)) {
-        (Newer(roles), Current) => {
-            [changes(lost_policies(roles).iter().collect()), adoption()].concat()
+    let is_confirmed = after.management().unconfirmed_restore().is_none();
+    let adoption = is_confirmed.then(|| named(EffectKind::NewerPoliciesEnd, ""));
+    let delay =
+        |roles: &[Effect]| (!roles.is_empty()).then(|| named(EffectKind::NewerPoliciesStay, ""));
+    let (mut roles, warning) = match (before.agent_policies(id), after.agent_policies(id)) {
+        (Newer(bound), Current) => (changes(lost_policies(bound).iter().collect()), adoption),
+        (Unknown, Current) => (changes(of_server()), adoption),
+        _ if !is_touched => return Vec::new(),
+        (Newer(_), _) => (Vec::new(), delay(&changes(of_server()))),
+        (_, agent) => {
+            let roles = changes(of_server());
+            let warning = delay(&roles).filter(|_| matches!(agent, Unknown));
+            (roles, warning)
         }
-        (Unknown, Current) => [changes(of_server()), adoption()].concat(),
-        _ if !is_touched => Vec::new(),
-        (Newer(_), _) if !changes(of_server()).is_empty() => {
-            vec![named(EffectKind::NewerPoliciesStay, "")]
-        }
-        _ => changes(of_server()),
-    }
+    };
+    roles.extend(warning);
+    roles
 }
 
 fn policies<'a>(state: &'a State, cluster: &Cluster) -> Vec<&'a AccessPolicy> {
@@ -45,13 +50,17 @@ fn policies<'a>(state: &'a State, cluster: &Cluster) -> Vec<&'a AccessPolicy> {
 
 /// Policies without a name that grant what an agent has bound.
 fn lost_policies(roles: &[BoundRole]) -> Vec<AccessPolicy> {
-    let policy = |bound: &BoundRole| AccessPolicy {
-        principals: vec![bound.principal.clone()],
-        roles: vec![bound.role.clone()],
-        project: bound.project.clone(),
+    let mut by_role = BTreeMap::<_, BTreeSet<String>>::new();
+    for bound in roles.iter().filter(|bound| !bound.is_withdrawn) {
+        by_role.entry((&bound.project, &bound.role)).or_default().insert(bound.principal.clone());
+    }
+    let policies = by_role.into_iter().map(|((project, role), principals)| AccessPolicy {
+        principals: principals.into_iter().collect(),
+        roles: vec![role.clone()],
+        project: project.clone(),
         ..AccessPolicy::default()
-    };
-    roles.iter().filter(|bound| !bound.is_withdrawn).map(policy).collect()
+    });
+    policies.collect()
 }
 
 /// What `policies` grant, and `others` do not.

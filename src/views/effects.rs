@@ -113,7 +113,7 @@ fn line(effect: &Effect) -> String {
         EffectKind::MaintenanceEnds => format!("Maintenance {name} no longer covers"),
         EffectKind::MaintenanceShortens => format!("Maintenance {name} ends earlier for"),
         EffectKind::NewerPoliciesEnd => "Muster's policies replace any that a restore has lost, which can bring back removed roles, in".to_owned(),
-        EffectKind::NewerPoliciesStay => "No roles change until the restored policies are confirmed in".to_owned(),
+        EffectKind::NewerPoliciesStay => "Until the restored policies are confirmed, an agent with newer ones changes no roles in".to_owned(),
         EffectKind::RoutingBegins => format!("Receiver {name} gets the {incidents} of"),
         EffectKind::RoutingEnds => format!("Receiver {name} gets no new {incidents} of"),
         EffectKind::IncidentsBegin => format!("New {name} incidents open for"),

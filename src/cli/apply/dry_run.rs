@@ -114,6 +114,7 @@ fn step(change: &Change) -> Option<(&Change, PlanStep)> {
         Some(Request::RemovePolicy(request)) => Step::RemovePolicy(request),
         Some(Request::StartMaintenance(request)) => Step::StartMaintenance(request),
         Some(Request::EndMaintenance(request)) => Step::EndMaintenance(request),
+        Some(Request::ConfirmPolicies(request)) => Step::ConfirmPolicies(request),
         Some(Request::SetReceiver(request)) => Step::SetReceiver(request),
         Some(Request::RemoveReceiver(request)) => Step::RemoveReceiver(request),
         _ => return None,

@@ -18,6 +18,7 @@ mod plan;
 mod problem;
 mod report;
 mod request;
+mod restore;
 mod secret;
 mod yaml;
 mod yaml_tree;

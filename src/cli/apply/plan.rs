@@ -13,7 +13,7 @@ use super::kinds::{Context, Kind, Target, read_failure};
 use super::problem::{Problem, Problems};
 use super::request::{PARALLEL_REQUESTS, Request};
 use super::secret::HIDDEN;
-use super::{dry_run, narrowing};
+use super::{dry_run, narrowing, restore};
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
 use crate::fleet::effects;
@@ -152,6 +152,9 @@ impl Plan {
         let Planner { mut plan, mut problems, .. } = planner;
         // A replacement exists before its predecessor is deleted.
         plan.changes.sort_by_key(|change| (change.is_last, change.action == Action::Delete));
+        if document.policies.is_some() {
+            Box::pin(restore::add_confirmation(server, &mut plan.changes)).await?;
+        }
         plan.preparation = narrowing::prepare(&mut plan.changes, &clusters, &policies);
         let effects = dry_run::effects(server, document, &plan, &mut problems).await;
         problems.into_result()?;

@@ -6,13 +6,12 @@ use std::collections::BTreeMap;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use muster_pachyderm::{auth_v2, identity_v2};
 use muster_proto::v1;
-use muster_proto::v1::{ClusterFilter, EffectKind, SetAttributesRequest};
+use muster_proto::v1::{ClusterFilter, SetAttributesRequest};
 use muster_state::limits;
 use prost::Message as _;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
-use super::kinds::{Kind as _, Policy};
 use super::plan::{Change, Plan};
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
@@ -30,6 +29,8 @@ pub(super) enum Request {
     SetAttributes(SetAttributesRequest),
     SetPolicy(v1::SetPolicyRequest),
     RemovePolicy(v1::RemovePolicyRequest),
+    /// Until then, agents keep the policies that a restore has lost.
+    ConfirmPolicies(v1::ConfirmPoliciesRequest),
     SetReceiver(v1::SetReceiverRequest),
     RemoveReceiver(v1::RemoveReceiverRequest),
     StartMaintenance(v1::StartMaintenanceRequest),
@@ -48,10 +49,8 @@ pub(super) enum Request {
 pub(super) async fn send_all<'a>(server: &'a Server, plan: &'a Plan) -> Result<(), Failure> {
     let changes = &plan.changes;
     let done = &Cell::new(0);
-    // After a restore, agents must go from their own policies straight to the final ones.
-    let keep_newer = plan.effects.incomplete
-        || plan.effects.effects.iter().any(|effect| effect.kind() == EffectKind::NewerPoliciesEnd);
-    let last_policy = changes.iter().rposition(|change| change.kind == Policy::NOUN);
+    let mut requests = changes.iter().flat_map(|change| &change.requests);
+    let keep_newer = requests.any(|request| matches!(request, Request::ConfirmPolicies(_)));
     let send_batch = |batch: Vec<&'a Change>| async move {
         let Some(first) = batch.first() else { return Ok(()) };
         for request in &first.requests {
@@ -75,24 +74,10 @@ pub(super) async fn send_all<'a>(server: &'a Server, plan: &'a Plan) -> Result<(
     // Only the changes of clusters are independent of each other, and can be many.
     let of_clusters = stream::iter(batches(changes)).map(send_batch);
     of_clusters.buffer_unordered(PARALLEL_REQUESTS).try_collect::<()>().await?;
-    for (at, change) in
-        changes.iter().enumerate().filter(|(_, change)| attributes(change).is_none())
-    {
+    for change in changes.iter().filter(|change| attributes(change).is_none()) {
         send_batch(vec![change]).await?;
-        if keep_newer && last_policy == Some(at) {
-            Box::pin(confirm_policies(server)).await?;
-        }
     }
     Ok(())
-}
-
-async fn confirm_policies(server: &Server) -> Result<(), Failure> {
-    let confirmed =
-        server.call(server.management().confirm_policies(v1::ConfirmPoliciesRequest {})).await;
-    confirmed.map(drop).map_err(|status| {
-        request_failure(server, "cannot confirm the policies of", &status)
-            .hint("repeat the command, and then run muster fleet policy confirm")
-    })
 }
 
 pub(super) fn attributes(change: &Change) -> Option<&SetAttributesRequest> {
@@ -141,6 +126,7 @@ async fn send(
         Request::RemovePolicy(request) => {
             call!(management.remove_policy(v1::RemovePolicyRequest { keep_newer, ..request }))
         }
+        Request::ConfirmPolicies(request) => call!(management.confirm_policies(request)),
         Request::SetReceiver(request) => call!(notification.set(request)),
         Request::RemoveReceiver(request) => call!(notification.remove(request)),
         Request::StartMaintenance(request) => call!(fleet.start_maintenance(request)),

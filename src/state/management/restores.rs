@@ -18,7 +18,7 @@ use crate::{LogTime, State, limits};
 /// Which policies the agent of a cluster enforces.
 #[derive(Clone, Copy, Debug)]
 pub enum AgentPolicies<'a> {
-    /// It follows the server, or there is no agent.
+    /// It follows the server, or the cluster is not enrolled.
     Current,
     /// Those that a restore has lost. A long list of their roles is incomplete.
     Newer(&'a [BoundRole]),
@@ -27,6 +27,11 @@ pub enum AgentPolicies<'a> {
 }
 
 impl Management {
+    /// The last restore, until the policies are confirmed.
+    pub fn unconfirmed_restore(&self) -> Option<&LostTime> {
+        self.lost.last()
+    }
+
     /// The users that agents have reported as locked, and that were neither locked nor unlocked since.
     pub fn lost_locks(&self) -> BTreeSet<&str> {
         let reports = self.clusters.iter().filter_map(|cluster| cluster.report.as_ref());
@@ -87,16 +92,16 @@ impl State {
         // Beyond the limit, the last one grows: that only keeps more agents from changing anything.
         let merged = (lost.len() >= limits::LOST_TIMES_MAX).then(|| lost.pop_back()).flatten();
         let after_us = merged.map_or(after_us, |it| it.after_us);
-        lost.push_back(LostTime { after_us, until_us: self.time.0 });
+        lost.push_back(LostTime { after_us, until_us: self.time.0, has_deferred_changes: false });
     }
 
     pub fn agent_policies(&self, id: &str) -> AgentPolicies<'_> {
         let management = &self.management;
-        let (Some(lost), Some(report), Some(cluster)) =
-            (management.lost.last(), management.clusters.report(id), self.fleet.get(id))
-        else {
+        let Some(lost) = management.unconfirmed_restore() else { return AgentPolicies::Current };
+        let Some((row, cluster)) = management.clusters.get(id).zip(self.fleet.get(id)) else {
             return AgentPolicies::Current;
         };
+        let Some(report) = &row.report else { return AgentPolicies::Unknown };
         if report.has_newer_state && report.policies != version(management.policies.of(cluster)) {
             AgentPolicies::Newer(&report.bound_roles)
         } else if cluster.health.protection().is_none_or(|known| known.renewed_us < lost.until_us) {
@@ -109,9 +114,13 @@ impl State {
     /// Lets agents fetch the policies: all of them, or with `keep_newer` those that have no newer ones.
     pub(super) fn publish_policies(&mut self, keep_newer: bool) {
         self.management.next_revision(self.time);
-        if (keep_newer && self.has(Feature::KeptPolicies))
-            || std::mem::take(&mut self.management.lost).is_empty()
-        {
+        if keep_newer && self.has(Feature::KeptPolicies) {
+            if let Some(lost) = self.management.lost.back_mut() {
+                lost.has_deferred_changes = true;
+            }
+            return;
+        }
+        if std::mem::take(&mut self.management.lost).is_empty() {
             return;
         }
         for cluster in self.management.clusters.clone().iter() {

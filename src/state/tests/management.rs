@@ -667,15 +667,15 @@ fn from_level_4_agents_can_keep_newer_policies_during_changes() {
             );
             let backup = world.replica.state.clone();
             world.check("at=10 policy q for=group:b roles=repoReader as=root => done");
-            world.sync("c1");
+            world.news("c1");
             world.replica.state = backup;
             world.check(&format!(
                 "at=20 restore-state => restored at=30
                  {change} keep=yes as=root => done"
             ));
-            assert_eq!(world.sync("c1").policies.is_some(), level == 3, "{change}");
+            assert_eq!(world.news("c1").starts_with("policies"), level == 3, "{change}");
             world.check("policies-confirm as=root => done");
-            assert_eq!(world.sync("c1").policies.is_some(), level == 4, "{change}");
+            assert_eq!(world.news("c1").starts_with("policies"), level == 4, "{change}");
         }
     }
 }

@@ -1,13 +1,25 @@
 //! After a restore, plans start from the policies that agents enforce, not from the restored ones.
 
+use muster_proto::v1::RemovePolicyRequest;
+use muster_proto::v1::management_client::ManagementClient;
+
 use super::administrator::Administrator;
+use crate::support::auth::{ROOT_TOKEN, with_token};
 use crate::support::terminal::{OUTDATED, at_terminal};
+use crate::support::test_pachd::TestPachd;
 use crate::support::wait;
 
 const REPLACED: &str = "replace any that a restore has lost";
 
 fn set(name: &str, team: &str) -> String {
     format!("fleet policy set {name} -l team={team} --principal group:{name} --role clusterAdmin")
+}
+
+fn restore(admin: &mut Administrator) {
+    admin.replicas.kill(0);
+    admin.ok("snapshot restore saved.snap --data restored --name r0");
+    admin.replicas.set_data_folder(0, admin.cli.home().join("restored"));
+    admin.replicas.restart(0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -22,10 +34,7 @@ async fn no_removed_role_returns_without_being_shown() {
     admin.ok(&format!("{} --yes", set("new", "hr")));
     admin.wait_json("fleet describe a", "/management/policies_applied", true);
     agent.kill();
-    admin.replicas.kill(0);
-    admin.ok("snapshot restore saved.snap --data restored --name r0");
-    admin.replicas.set_data_folder(0, admin.cli.home().join("restored"));
-    admin.replicas.restart(0);
+    restore(&mut admin);
 
     let unrelated = set("other", "none");
     assert!(admin.ok(&format!("{unrelated} --dry-run")).contains(REPLACED), "before any report");
@@ -41,7 +50,10 @@ async fn no_removed_role_returns_without_being_shown() {
             assert!(shown.contains(line), "{shown}");
         }
     }
-    admin.fails("fleet label a team-", 0, "No roles change until");
+    admin.fails("fleet label a team-", 0, "changes no roles in 1 cluster: a");
+    admin.with_roles("fleetViewer", || {
+        admin.fails("fleet policy confirm --dry-run", 0, "no effects are shown");
+    });
     let shown = at_terminal(&admin.cli, "fleet policy confirm", || {
         admin.ok("fleet label a team=hr");
         "y"
@@ -64,4 +76,33 @@ async fn no_removed_role_returns_without_being_shown() {
         });
     });
     admin.wait_json("fleet describe a", "/management/has_newer_state", false);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_apply_is_finished_also_for_agents_that_the_backup_does_not_know() {
+    let (mut admin, pachd) = (Administrator::start().await, TestPachd::start(12).await);
+    admin.ok(&format!("fleet enroll a --cluster {} --label team=hr --yes", pachd.address));
+    admin.ok(&format!("{} --yes", set("old", "hr")));
+    admin.ok("snapshot save saved.snap");
+    restore(&mut admin);
+    assert!(admin.ok(&format!("{} --dry-run", set("other", "none"))).contains(REPLACED));
+    let plan = admin.ok("fleet label a team- --dry-run");
+    assert!(plan.contains("withdraws") && plan.contains("changes no roles"), "{plan}");
+
+    admin.write("none.yaml", "policies: {}");
+    assert!(admin.ok("apply -f none.yaml").contains("No changes"));
+    let apply = "apply -f none.yaml --prune --yes";
+    assert!(
+        admin.ok(&format!("{apply} --dry-run")).starts_with("- policy old\n~ restored policies")
+    );
+    let first_step =
+        RemovePolicyRequest { name: "old".to_owned(), dry_run: false, keep_newer: true };
+    let mut client = ManagementClient::new(admin.replicas.client(0).channel);
+    client.remove_policy(with_token(first_step, ROOT_TOKEN)).await.unwrap();
+    let repeated = admin.ok(apply);
+    assert!(
+        repeated.starts_with("~ restored policies") && repeated.contains(REPLACED),
+        "{repeated}"
+    );
+    assert!(admin.ok(apply).contains("No changes"));
 }

@@ -175,5 +175,12 @@ pub(super) fn list(
         }
     }
     let policies = statuses.into_values().collect();
-    Ok(ListPoliciesResponse { policies, newer_state, time: view.now.to_proto() })
+    let restore = view.state.management().unconfirmed_restore();
+    Ok(ListPoliciesResponse {
+        policies,
+        newer_state,
+        time: view.now.to_proto(),
+        unconfirmed: restore.is_some(),
+        has_deferred_changes: restore.is_some_and(|restore| restore.has_deferred_changes),
+    })
 }
