@@ -152,10 +152,10 @@ impl Plan {
         let Planner { mut plan, mut problems, .. } = planner;
         // A replacement exists before its predecessor is deleted.
         plan.changes.sort_by_key(|change| (change.is_last, change.action == Action::Delete));
-        if document.policies.is_some() {
-            Box::pin(restore::add_confirmation(server, &mut plan.changes)).await?;
-        }
         plan.preparation = narrowing::prepare(&mut plan.changes, &clusters, &policies);
+        if document.policies.is_some() {
+            Box::pin(restore::add_confirmation(server, &mut plan)).await?;
+        }
         let effects = dry_run::effects(server, document, &plan, &mut problems).await;
         problems.into_result()?;
         Ok(Plan { effects: effects?, ..plan })

@@ -49,20 +49,16 @@ pub(super) enum Request {
 pub(super) async fn send_all<'a>(server: &'a Server, plan: &'a Plan) -> Result<(), Failure> {
     let changes = &plan.changes;
     let done = &Cell::new(0);
-    let mut requests = changes.iter().flat_map(|change| &change.requests);
-    let keep_newer = requests.any(|request| matches!(request, Request::ConfirmPolicies(_)));
     let send_batch = |batch: Vec<&'a Change>| async move {
         let Some(first) = batch.first() else { return Ok(()) };
         for request in &first.requests {
-            Box::pin(send(server, request.clone(), &batch, keep_newer)).await.map_err(
-                |status| {
-                    let what = format!("cannot change the {} {} at", first.kind, first.name);
-                    let (done, all) = (done.get(), changes.len());
-                    request_failure(server, &what, &status).cause(format!(
-                        "{done} of {all} changes are confirmed: repeat the command for the others"
-                    ))
-                },
-            )?;
+            Box::pin(send(server, request.clone(), &batch)).await.map_err(|status| {
+                let what = format!("cannot change the {} {} at", first.kind, first.name);
+                let (done, all) = (done.get(), changes.len());
+                request_failure(server, &what, &status).cause(format!(
+                    "{done} of {all} changes are confirmed: repeat the command for the others"
+                ))
+            })?;
         }
         done.set(done.get() + batch.len());
         Ok::<(), Failure>(())
@@ -103,12 +99,7 @@ pub(super) fn batches(changes: &[Change]) -> Vec<Vec<&Change>> {
     batches.map(<[_]>::to_vec).collect()
 }
 
-async fn send(
-    server: &Server,
-    request: Request,
-    batch: &[&Change],
-    keep_newer: bool,
-) -> Result<(), Status> {
+async fn send(server: &Server, request: Request, batch: &[&Change]) -> Result<(), Status> {
     macro_rules! call {
         ($service:ident.$method:ident($request:expr)) => {
             Box::pin(server.call(server.$service().$method($request))).await.map(drop)
@@ -120,12 +111,8 @@ async fn send(
             request.filter = Some(ClusterFilter { ids, ..ClusterFilter::default() });
             call!(fleet.set_attributes(request))
         }
-        Request::SetPolicy(request) => {
-            call!(management.set_policy(v1::SetPolicyRequest { keep_newer, ..request }))
-        }
-        Request::RemovePolicy(request) => {
-            call!(management.remove_policy(v1::RemovePolicyRequest { keep_newer, ..request }))
-        }
+        Request::SetPolicy(request) => call!(management.set_policy(request)),
+        Request::RemovePolicy(request) => call!(management.remove_policy(request)),
         Request::ConfirmPolicies(request) => call!(management.confirm_policies(request)),
         Request::SetReceiver(request) => call!(notification.set(request)),
         Request::RemoveReceiver(request) => call!(notification.remove(request)),

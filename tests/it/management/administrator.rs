@@ -34,6 +34,14 @@ impl Administrator {
         Administrator { cli: root_cli(&replicas, 0), replicas }
     }
 
+    /// Replaces the replica with one that is restored from this file.
+    pub(super) fn restore(&mut self, snapshot: &str) {
+        self.replicas.kill(0);
+        self.ok(&format!("snapshot restore {snapshot} --data restored --name r0"));
+        self.replicas.set_data_folder(0, self.cli.home().join("restored"));
+        self.replicas.restart(0);
+    }
+
     pub(super) fn run(&self, line: &str) -> CommandOutput {
         self.cli.run(&words(line))
     }

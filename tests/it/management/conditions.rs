@@ -222,10 +222,7 @@ async fn repeating_an_enrollment_that_a_restore_has_lost_grants_no_removed_role(
     let (pachd, mut agent) = admin.manage("a", 12, "").await;
     admin.wait_json("fleet describe a", "/management/policies_applied", true);
     agent.kill();
-    admin.replicas.kill(0);
-    admin.ok("snapshot restore saved.snap --data restored --name r0");
-    admin.replicas.set_data_folder(0, admin.cli.home().join("restored"));
-    admin.replicas.restart(0);
+    admin.restore("saved.snap");
 
     admin
         .ok(&format!("{} --out new --cluster-token-file muster-a/root-token", enroll("a", &pachd)));

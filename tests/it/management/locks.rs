@@ -117,10 +117,7 @@ async fn locks_report_each_cluster_until_all_have_confirmed() {
 
 /// The snapshot is from before the lock of Bob.
 fn restore_loses_a_lock(admin: &mut Administrator) {
-    admin.replicas.kill(0);
-    admin.ok("snapshot restore saved.snap --data restored --name r0");
-    admin.replicas.set_data_folder(0, admin.cli.home().join("restored"));
-    admin.replicas.restart(0);
+    admin.restore("saved.snap");
     admin.wait_json("auth list-locks", "/lost", json!(["user:bob@x.example"]));
     admin.fails("auth list-locks", 0, "a restore has lost the locks of user:bob@x.example");
     assert!(admin.ok("fleet policy list").contains("a restore has lost are in force in"));

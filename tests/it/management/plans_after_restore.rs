@@ -15,13 +15,6 @@ fn set(name: &str, team: &str) -> String {
     format!("fleet policy set {name} -l team={team} --principal group:{name} --role clusterAdmin")
 }
 
-fn restore(admin: &mut Administrator) {
-    admin.replicas.kill(0);
-    admin.ok("snapshot restore saved.snap --data restored --name r0");
-    admin.replicas.set_data_folder(0, admin.cli.home().join("restored"));
-    admin.replicas.restart(0);
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn no_removed_role_returns_without_being_shown() {
     let mut admin = Administrator::start().await;
@@ -34,7 +27,7 @@ async fn no_removed_role_returns_without_being_shown() {
     admin.ok(&format!("{} --yes", set("new", "hr")));
     admin.wait_json("fleet describe a", "/management/policies_applied", true);
     agent.kill();
-    restore(&mut admin);
+    admin.restore("saved.snap");
 
     let unrelated = set("other", "none");
     assert!(admin.ok(&format!("{unrelated} --dry-run")).contains(REPLACED), "before any report");
@@ -84,7 +77,7 @@ async fn an_interrupted_apply_is_finished_also_for_agents_that_the_backup_does_n
     admin.ok(&format!("fleet enroll a --cluster {} --label team=hr --yes", pachd.address));
     admin.ok(&format!("{} --yes", set("old", "hr")));
     admin.ok("snapshot save saved.snap");
-    restore(&mut admin);
+    admin.restore("saved.snap");
     assert!(admin.ok(&format!("{} --dry-run", set("other", "none"))).contains(REPLACED));
     let plan = admin.ok("fleet label a team- --dry-run");
     assert!(plan.contains("withdraws") && plan.contains("changes no roles"), "{plan}");
