@@ -1,8 +1,9 @@
 use expect_test::{Expect, expect};
 use muster_log::command::Kind;
 use muster_log::{
-    BrowserSession, EndGrant, ForgetGrants, Grant, IssueCode, Person, PublishSigningKey,
-    RedeemCode, RefreshGrant, SigningKey, TokensRemoved, TurnSigningKeys, reply,
+    AccountId, BrowserSession, EndGrant, ForgetGrants, Grant, IssueCode, LeaseRefresh, Person,
+    PublishSigningKey, RecordRefusal, RedeemCode, RefreshGrant, SigningKey, TokensRemoved,
+    TurnSigningKeys, reply,
 };
 use muster_state::identity::grants;
 use muster_state::identity::keys::KeyRotationStep;
@@ -54,6 +55,16 @@ impl ScriptLine<'_> {
                 generation: self.number("with").unwrap_or(0),
                 client_id: self.text("client"),
                 person: self.grant().person.filter(|person| !person.email.is_empty()),
+            }),
+            "refresh-lease" => Kind::LeaseRefresh(LeaseRefresh {
+                grant_id: grant_id(&word),
+                generation: self.number("with").unwrap_or(0),
+                attempt: self.text("attempt").into(),
+                release: self.words.contains(&"release"),
+            }),
+            "refusal" => Kind::RecordRefusal(RecordRefusal {
+                account: Some(AccountId { connector_id: "ldap".to_owned(), user_id: word.clone() }),
+                email: word,
             }),
             "grant-end" => Kind::EndGrant(EndGrant {
                 grant_id: grant_id(&word),
@@ -642,4 +653,44 @@ fn an_earlier_id_token_does_not_give_a_removed_group_back() {
         assert_eq!(login(3, "at=30 iat=10 claim=dev,ops"), stale);
         assert_eq!(login(4, "at=40 iat=35 claim=dev,ops"), ["dev", "ops"]);
     }
+}
+
+#[test]
+fn one_request_at_a_time_may_refresh_a_grant() {
+    check(
+        "at=10 code-issue c client=app user=a
+         code-redeem c client=app attempt=1 refresh=9000
+         refresh-lease c with=1 attempt=first
+         refresh-lease c with=1 attempt=second
+         refresh-lease c with=1 attempt=first release
+         refresh-lease c with=1 attempt=second
+         at=1000 refresh-lease c with=1 attempt=third",
+        &expect![[r#"
+            done
+            granted a generation=1
+            done
+            rejected: GRANT_INVALID refresh_token
+            done
+            done
+            done
+        "#]],
+    );
+}
+
+#[test]
+fn a_refused_login_ends_the_browser_session_of_its_account() {
+    check(
+        "at=10 code-issue c client=app user=a session=s until=9000
+         refusal stranger
+         code-issue d client=app user=a session=s
+         at=20 refusal a
+         code-issue e client=app user=a session=s",
+        &expect![[r#"
+            done
+            done
+            done
+            done
+            rejected: GRANT_INVALID account
+        "#]],
+    );
 }

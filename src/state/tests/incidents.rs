@@ -378,3 +378,24 @@ fn an_occurrence_that_two_leaders_send_starts_once() {
     ];
     assert_eq!(maintenance_events(&replica), expected);
 }
+
+#[test]
+fn reports_of_replicas_open_and_resolve_incidents() {
+    let mut replica = ScriptReplica::default();
+    for (line, open) in [
+        ("at=100 outage start=10 end=20", 0),
+        ("server-event BACKUP_FAILED a severity=2", 1),
+        ("server-event BACKUP_FAILED b severity=2", 1),
+        ("server-event CERTIFICATE_EXPIRING a name=api severity=2", 2),
+        ("server-event CERTIFICATE_EXPIRING a name=api severity=3", 2),
+        ("server-event AUDIT_SINK_FAILED a severity=3", 3),
+        ("ack 1 note=known", 3),
+        ("server-event BACKUP_SUCCEEDED b name=first", 3),
+        ("server-event BACKUP_FAILED b", 2),
+        ("server-event AUDIT_SINK_FAILED b", 2),
+        ("server-event AUDIT_SINK_FAILED a", 1),
+    ] {
+        assert_eq!(replica.run_line(&format!("{line} as=internal")), "done", "{line}");
+        assert_eq!(replica.state.incidents().open().count(), open, "{line}");
+    }
+}

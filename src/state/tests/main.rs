@@ -19,6 +19,7 @@ mod license_server_link;
 mod management;
 mod monitoring;
 mod notifications;
+mod pinned_logs;
 mod protection;
 mod quarantine;
 mod random;
@@ -44,6 +45,8 @@ use muster_state::{LogTime, State, invariants, level, secret};
 use prost::Message as _;
 use prost_types::Timestamp;
 
+use self::pinned_logs::Recorder;
+
 /// Runs a script on an empty state and compares the output.
 fn check(script: &str, expected: &Expect) {
     let mut replica = ScriptReplica::default();
@@ -59,6 +62,7 @@ struct ScriptReplica {
     state: State,
     index: u64,
     now: u64,
+    recorder: Recorder,
 }
 
 impl Default for ScriptReplica {
@@ -71,7 +75,7 @@ impl ScriptReplica {
     fn at_level(level: u32) -> ScriptReplica {
         let mut state = State::default();
         state.raise_level(level);
-        ScriptReplica { state, index: 0, now: 0 }
+        ScriptReplica { state, index: 0, now: 0, recorder: Recorder::default() }
     }
 
     /// Executes one line: words and `key=value` pairs. `at=SECONDS` sets the clock.
@@ -99,7 +103,9 @@ impl ScriptReplica {
 
     fn apply(&mut self, command: &Command) -> Reply {
         self.index += 1;
-        let reply = self.state.apply(command, self.index, LogTime(self.now * 1_000_000));
+        let time = LogTime(self.now * 1_000_000);
+        self.recorder.command(command, self.index, time);
+        let reply = self.state.apply(command, self.index, time);
         assert_eq!(invariants::first_broken(&self.state), None, "{command:?}");
         reply
     }

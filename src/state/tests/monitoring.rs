@@ -6,7 +6,7 @@ use muster_log::command::Kind;
 use muster_log::{
     AcknowledgeIncidents, AgentReport, ConfigureMonitoring, DeclareOutage, EndMaintenance,
     EvaluateFleet, FleetEventKind, GroupMemberState, Label, MaintenanceWindow, NextOccurrence,
-    Outage, SetClusterAttributes, StartMaintenance,
+    Outage, RecordServerEvent, SetClusterAttributes, StartMaintenance,
 };
 use muster_state::monitoring::events::{kind_name, severity_name};
 use muster_state::monitoring::sentences::event_sentence;
@@ -68,6 +68,14 @@ impl ScriptLine<'_> {
                     duration_us: seconds("for").unwrap_or(0),
                     clusters: self.words[2..].iter().map(|id| (*id).to_owned()).collect(),
                 }),
+            }),
+            "server-event" => Kind::RecordServerEvent(RecordServerEvent {
+                kind: FleetEventKind::from_str_name(&format!("FLEET_EVENT_KIND_{}", self.word(1)))
+                    .unwrap()
+                    .into(),
+                replica: self.word(2),
+                name: self.text("name"),
+                severity: self.number("severity").unwrap_or(0).try_into().unwrap(),
             }),
             "ack" => Kind::AcknowledgeIncidents(AcknowledgeIncidents {
                 ids: self.words[1..].iter().map(|id| id.parse().unwrap()).collect(),

@@ -9,12 +9,14 @@ impl ScriptReplica {
     /// `restore-state [drop-tokens]`: makes the state the first one of a new group.
     pub(super) fn restore_state(&mut self, line: &ScriptLine<'_>) -> String {
         let index = self.index + INDEX_MARGIN;
-        self.state.restore(RestoreOptions {
+        let options = RestoreOptions {
             cause: RestoreCause::Snapshot,
             index,
             now: LogTime(self.now * 1_000_000),
             drop_tokens: line.words.contains(&"drop-tokens"),
-        });
+        };
+        self.recorder.restore(&options);
+        self.state.restore(options);
         self.index = index;
         format!("restored at={}", self.state.time().0 / 1_000_000)
     }

@@ -1,0 +1,78 @@
+//! The logs of each release give the replies and states that this release has computed. Otherwise
+//! replicas would differ after an upgrade. `tests/released/README.md` describes the files.
+
+mod coverage;
+mod log;
+mod recording;
+mod release;
+
+use std::collections::BTreeSet;
+
+use muster_hooks::{Mutant, activate_mutant};
+use muster_state::level;
+
+use self::coverage::Coverage;
+pub(crate) use self::recording::Recorder;
+use self::release::{PinnedLog, Release};
+
+/// The levels at which the log gives another digest than the pinned one.
+fn changed_levels(release: &Release, pinned: &PinnedLog, coverage: &mut Coverage) -> Vec<String> {
+    let mut changed = Vec::new();
+    for (position, &levels) in release.levels.iter().enumerate() {
+        let digest = pinned.log.replay(levels, |command, level, reply| {
+            // An upgrade has only half of the log at each level.
+            if levels.first == levels.last {
+                coverage.add(command, level, reply);
+            }
+        });
+        if digest != pinned.digests[position] {
+            changed.push(levels.to_string());
+        }
+    }
+    changed
+}
+
+#[test]
+fn logs_replay_identically_and_contain_every_command() {
+    let mut coverage = Coverage::default();
+    let mut levels = BTreeSet::new();
+    let mut differences = Vec::new();
+    for release in Release::read_all() {
+        levels.extend(release.levels.iter().map(|levels| levels.last));
+        for pinned in &release.logs {
+            let changed = changed_levels(&release, pinned, &mut coverage).join(", ");
+            if !changed.is_empty() {
+                differences.push(format!("{}: {} at {changed}", release.name, pinned.log.name));
+            }
+        }
+    }
+
+    assert!(
+        differences.is_empty(),
+        "a pinned rule has changed; if it is released, it needs a feature level: {differences:#?}"
+    );
+    assert!(levels.contains(&level::NEWEST), "run tests/released/pin-logs for the new level");
+    let gaps = coverage.gaps(&levels);
+    assert!(gaps.is_empty(), "add scripts, and run tests/released/pin-logs: {gaps:#?}");
+}
+
+#[test]
+#[cfg_attr(not(debug_assertions), ignore = "release builds have no mutants")]
+fn a_changed_rule_changes_a_digest() {
+    let releases = Release::read_all();
+    for mutant in [Mutant::ApplyUnchecked, Mutant::RequestForgotten] {
+        activate_mutant(Some(mutant));
+        let is_noticed = releases.iter().any(|release| {
+            let mut logs = release.logs.iter();
+            logs.any(|log| !changed_levels(release, log, &mut Coverage::default()).is_empty())
+        });
+        activate_mutant(None);
+        assert!(is_noticed, "{mutant:?}");
+    }
+}
+
+#[test]
+fn a_command_without_an_entry_is_named() {
+    let gaps = Coverage::default().gaps(&BTreeSet::from([level::NEWEST]));
+    assert!(gaps.contains(&"lock_user is never accepted".to_owned()), "{gaps:?}");
+}
