@@ -43,7 +43,8 @@ pub fn compile(mut builder: Builder, own: &[&str], lower: &[&str]) -> Result {
     files.sort();
     files.dedup();
     let mut set = protox::compile(&files, [ROOT])?;
-    fs::write(Path::new(&env::var("OUT_DIR")?).join("descriptors.bin"), set.encode_to_vec())?;
+    let out = PathBuf::from(env::var("OUT_DIR")?);
+    fs::write(out.join("descriptors.bin"), set.encode_to_vec())?;
     for file in &mut set.file {
         if lower.iter().any(|path| Path::new(file.name()).starts_with(path)) {
             file.service.clear();
@@ -61,7 +62,22 @@ pub fn compile(mut builder: Builder, own: &[&str], lower: &[&str]) -> Result {
             }
         }
     }
-    Ok(builder.compile_fds(set)?)
+    builder.compile_fds(set)?;
+    Ok(use_native_async_methods(&out)?)
+}
+
+/// Replaces tonic's `async_trait` in the traits of services. That macro gives each method lifetime
+/// bounds, with which the compiler proves again for every RPC that the whole state is `Send`.
+fn use_native_async_methods(folder: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.extension().is_some_and(|end| end == "rs") {
+            let code = fs::read_to_string(&path)?;
+            let attribute = "#[muster_proto_support::trait_variant::make(Send)]";
+            fs::write(&path, code.replace("#[async_trait]", attribute))?;
+        }
+    }
+    Ok(())
 }
 
 #[expect(clippy::print_stdout, reason = "cargo reads the output of build scripts")]

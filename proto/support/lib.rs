@@ -3,5 +3,7 @@
 mod codec;
 mod masked;
 
+pub use trait_variant;
+
 pub use self::codec::SmallBuffers;
 pub use self::masked::Hidden;

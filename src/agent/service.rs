@@ -13,7 +13,7 @@ use muster_pachyderm::enterprise_v2::{
     api_server as enterprise,
 };
 use muster_pachyderm::versionpb_v2::{Version, api_server as version};
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, Response, Status};
 
 use super::enterprise_state::{EnterpriseState, HeartbeatOutcome, INTERACTIVE_DIAL_TIMEOUT};
 use super::record::LicenseServerCredentials;
@@ -53,7 +53,6 @@ impl AgentService {
     }
 }
 
-#[async_trait]
 impl enterprise::Api for AgentService {
     async fn activate(
         &self,
@@ -130,7 +129,6 @@ impl enterprise::Api for AgentService {
     }
 }
 
-#[async_trait]
 impl admin::Api for AgentService {
     async fn inspect_cluster(
         &self,
@@ -145,7 +143,6 @@ impl admin::Api for AgentService {
     }
 }
 
-#[async_trait]
 impl version::Api for AgentService {
     async fn get_version(&self, _: Request<()>) -> Result<Response<Version>, Status> {
         Ok(Response::new(self.version.clone()))

@@ -16,7 +16,7 @@ use muster_pachyderm::license_v2::{
     ListUserClustersResponse, UpdateClusterRequest, UpdateClusterResponse,
 };
 use tonic::transport::Channel;
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, Response, Status};
 
 use super::*;
 
@@ -53,7 +53,6 @@ fn unimplemented_method<T>() -> MockResult<T> {
     Err(Status::unimplemented("not in these tests"))
 }
 
-#[async_trait]
 impl Api for MockLicenseServer {
     async fn heartbeat(&self, request: Request<HeartbeatRequest>) -> MockResult<HeartbeatResponse> {
         let mut state = self.state.lock().unwrap();

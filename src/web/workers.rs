@@ -7,11 +7,11 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use actix_service::IntoServiceFactory as _;
 use actix_web::body::{BodySize, BoxBody, MessageBody as _};
-use actix_web::dev::{Payload, RequestHead, Service as _};
+use actix_web::dev::{AppConfig, Payload, RequestHead, Service as _, ServiceFactory as _};
 use actix_web::error::PayloadError;
 use actix_web::http::header as actix_header;
-use actix_web::test::{TestRequest, init_service};
 use actix_web::web::ServiceConfig;
 use actix_web::{App, HttpMessage as _, HttpResponse};
 use bytes::Bytes;
@@ -104,15 +104,20 @@ impl Pages {
     }
 }
 
-/// actix-web exports the constructors of an application without a server, and of its requests, only
-/// in its module `test`.
+/// Translates the requests of hyper for an application of actix-web, which has no server of its own.
 async fn serve(routes: Routes, mut requests: mpsc::Receiver<PageRequest>) {
-    let app = init_service(App::new().configure(&*routes)).await;
+    let factory = App::new().configure(&*routes).into_factory();
+    let Ok(app) = factory.new_service(AppConfig::default()).await else {
+        // The supervisor notices the end of this thread, and stops the replica.
+        tracing::error!("cannot start the pages");
+        return;
+    };
+
     while let Some(PageRequest { request, has_tls, reply, counted }) = requests.recv().await {
         let (parts, body) = request.into_parts();
         let is_head = parts.method == Method::HEAD;
         let body = body.into_data_stream().map_err(|_| PayloadError::Incomplete(None));
-        let mut request = TestRequest::default().to_request();
+        let mut request = actix_http::Request::new();
         *request.payload() = Payload::Stream { payload: Box::pin(body) };
         if has_tls {
             request.extensions_mut().insert(Encrypted);

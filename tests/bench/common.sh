@@ -6,7 +6,7 @@
 [[ ${MUSTER:-} != */* ]] || MUSTER=$(realpath "$MUSTER")
 cd "$(dirname "${BASH_SOURCE[0]}")/../.." || exit
 muster=${MUSTER:-${CARGO_TARGET_DIR:-target}/dist/muster}
-[[ ${MUSTER:-} ]] || cargo build --profile dist --bin muster
+[[ ${MUSTER:-} ]] || cargo build --profile dist --package muster --bin muster
 
 # Data on a real disk: on tmpfs a sync costs nothing.
 umask 077

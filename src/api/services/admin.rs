@@ -15,7 +15,6 @@ pub(crate) struct AdminService {
     pub(crate) server: &'static ServerContext,
 }
 
-#[tonic::async_trait]
 impl Api for AdminService {
     async fn inspect_cluster(
         &self,

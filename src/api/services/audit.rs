@@ -25,7 +25,6 @@ pub(crate) struct AuditService {
     pub(crate) exports: StreamAdmission,
 }
 
-#[tonic::async_trait]
 impl audit_server::Audit for AuditService {
     async fn list(
         &self,

@@ -23,7 +23,6 @@ pub(crate) struct BackupService {
     pub(crate) admission: RequestAdmission,
 }
 
-#[tonic::async_trait]
 impl backup_server::Backup for BackupService {
     async fn list(
         &self,

@@ -21,7 +21,6 @@ pub(crate) struct ConsoleService {
     pub(crate) admission: RequestAdmission,
 }
 
-#[tonic::async_trait]
 impl console_server::Console for ConsoleService {
     async fn create_link(
         &self,

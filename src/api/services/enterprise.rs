@@ -55,7 +55,6 @@ impl EnterpriseService {
     }
 }
 
-#[tonic::async_trait]
 impl Api for EnterpriseService {
     async fn activate(
         &self,

@@ -34,7 +34,6 @@ pub(crate) struct IncidentService {
     pub(crate) admission: RequestAdmission,
 }
 
-#[tonic::async_trait]
 impl incident_server::Incident for IncidentService {
     async fn list(
         &self,

@@ -44,7 +44,6 @@ pub(crate) struct LicenseService {
     pub(crate) heartbeat_admission: RequestAdmission,
 }
 
-#[tonic::async_trait]
 impl Api for LicenseService {
     async fn activate(
         &self,

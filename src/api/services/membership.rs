@@ -84,7 +84,6 @@ impl MembershipService {
     }
 }
 
-#[tonic::async_trait]
 impl membership_server::Membership for MembershipService {
     async fn mint_join_token(
         &self,

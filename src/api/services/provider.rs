@@ -20,7 +20,6 @@ pub(crate) struct ProviderService {
 /// may wait for a timeout, and the operators have few.
 macro_rules! methods {
     ($($method:ident($request:ident) -> $response:ident: $handler:ident;)*) => {
-        #[tonic::async_trait]
         impl provider_server::Provider for ProviderService {
             $(async fn $method(&self, request: Request<v1::$request>) -> Result<Response<v1::$response>, Status> {
                 let (_permit, call) = self.identity.admission.admit(&request)?;

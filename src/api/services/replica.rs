@@ -256,7 +256,6 @@ fn expiry(expiry: muster_replica::Expiry) -> Expiry {
     Expiry { what: expiry.name.to_owned(), seconds_left: expiry.seconds_left }
 }
 
-#[tonic::async_trait]
 impl replica_server::Replica for ReplicaService {
     async fn status(
         &self,

@@ -17,7 +17,6 @@ pub(crate) struct RestoreService {
     pub(crate) admission: RequestAdmission,
 }
 
-#[tonic::async_trait]
 impl restore_server::Restore for RestoreService {
     async fn status(
         &self,

@@ -8,7 +8,6 @@ use tonic::{Request, Response, Status};
 #[derive(Clone, Debug)]
 pub(crate) struct VersionService(pub(crate) CompatVersion);
 
-#[tonic::async_trait]
 impl Api for VersionService {
     async fn get_version(&self, _request: Request<()>) -> Result<Response<Version>, Status> {
         Ok(Response::new(self.0.to_message()))

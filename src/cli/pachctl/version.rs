@@ -18,8 +18,8 @@ pub(crate) fn compatible_version() -> Version {
     Version { major: 2, minor: 11, micro: 6, ..Version::default() }
 }
 
-/// Print the compatible Pachyderm versions of client and server. `muster --version` prints
-/// Muster's own version.
+/// Print the compatible Pachyderm versions of client and server. Muster's own version goes to
+/// standard error; `muster --version` prints only that.
 #[derive(Debug, Args)]
 pub(crate) struct Show {
     /// Print only the version of the client.
@@ -64,6 +64,8 @@ pub(crate) async fn run(command: Show, mut invocation: Invocation) -> Result<(),
         });
     }
     if !command.raw.raw {
+        // Scripts for pachctl read standard output, so it has no row for Muster.
+        output::write_stderr_line(concat!("muster ", env!("CARGO_PKG_VERSION")));
         output::data(&format_row("COMPONENT", "VERSION"))?;
     }
     output::data(&show("pachctl", &client))?;

@@ -43,3 +43,25 @@ fn the_binary_does_not_enable_the_hooks_of_the_simulator() {
     let hooks = used.iter().find(|line| line.starts_with("muster-hooks ")).unwrap();
     assert!(hooks.ends_with("[]"), "{hooks}");
 }
+
+#[test]
+fn the_tests_reuse_the_build_of_the_demo() {
+    let tests = packages(&["--workspace"]);
+    let demo = packages(&["--edges=normal,no-proc-macro"]);
+    let compiled_again: Vec<_> = demo.difference(&tests).collect();
+    assert!(compiled_again.is_empty(), "the tests select other features: {compiled_again:#?}");
+}
+
+#[test]
+fn all_crates_of_the_shipped_binary_are_optimized() {
+    let manifest: toml::Table = include_str!("../../../Cargo.toml").parse().unwrap();
+    let overrides = |profile: &str| manifest["profile"][profile]["package"].as_table().unwrap();
+
+    let mut effective = overrides("release").clone();
+    effective.extend(overrides("dist").clone());
+    for (package, settings) in effective {
+        if let Some(level) = settings.get("opt-level") {
+            assert!(level.as_integer() >= Some(2), "add {package} to [profile.dist.package]");
+        }
+    }
+}

@@ -51,6 +51,7 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
     ),
     ("cluster/src", FORBIDDEN_READERS, "use muster-text to read files of users"),
     ("src", FORBIDDEN_READERS, "use muster-text to read files of users"),
+    ("src", &["actix_web::test", "actix_http::test"], "these helpers are only for tests"),
     ("src/cli", &["raft::"], "the command line is independent of the storage"),
     ("src/tools", &["raft::"], "the command line is independent of the storage"),
     ("src/api", WRITES, "send a message to an actor"),

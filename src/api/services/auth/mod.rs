@@ -84,7 +84,6 @@ macro_rules! admission {
 /// Implements each RPC: acquires a concurrency permit, reads the metadata and calls the handler.
 macro_rules! methods {
     ($($method:ident($request:ident) -> $response:ident: $handler:ident $(at $field:ident)?;)*) => {
-        #[tonic::async_trait]
         impl Api for AuthService {
             $(async fn $method(&self, request: Request<$request>) -> RpcResult<$response> {
                 let (_permit, call) = admission!(self $($field)?).admit(&request)?;

@@ -40,7 +40,6 @@ pub(crate) struct FleetService {
     pub(crate) watchers: StreamAdmission,
 }
 
-#[tonic::async_trait]
 impl fleet_server::Fleet for FleetService {
     async fn list(&self, request: Request<ListRequest>) -> Result<Response<ListResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;

@@ -97,7 +97,6 @@ fn setup_error(error: &ValidationError) -> Status {
 /// Implements each RPC: acquires a concurrency permit, reads the metadata and calls the handler.
 macro_rules! methods {
     ($($method:ident($request:ident) -> $response:ident: $handler:ident;)*) => {
-        #[tonic::async_trait]
         impl Api for IdentityService {
             $(async fn $method(&self, request: Request<$request>) -> RpcResult<$response> {
                 let (_permit, call) = self.admission.admit(&request)?;

@@ -37,7 +37,6 @@ pub(crate) struct AgentService {
     reports: Arc<Semaphore>,
 }
 
-#[tonic::async_trait]
 impl agent_server::Agent for AgentService {
     async fn sync(&self, request: Request<SyncRequest>) -> Result<Response<SyncResponse>, Status> {
         // Before the read, so that no change is missed.

@@ -58,7 +58,6 @@ macro_rules! methods {
         changes { $($change:ident($asked:ident) -> $done:ident: $handler:path $(, $of_change:path)?;)* }
         reads { $($read:ident($question:ident) -> $answer:ident: $reader:path $(, $of_read:path)?;)* }
     ) => {
-        #[tonic::async_trait]
         impl management_server::Management for ManagementService {
             $(async fn $change(&self, request: Request<$asked>) -> Result<Response<$done>, Status> {
                 let (_permit, call) = self.admission.admit(&request)?;

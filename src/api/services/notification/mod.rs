@@ -34,7 +34,6 @@ pub(crate) struct NotificationService {
     pub(crate) admission: RequestAdmission,
 }
 
-#[tonic::async_trait]
 impl notification_server::Notification for NotificationService {
     async fn list(
         &self,
