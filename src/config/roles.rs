@@ -1,50 +1,48 @@
-//! Parses a map from principals to lists of roles from Pachyderm's Helm chart: JSON, or YAML with
-//! block or flow lists. Principals contain colons, so the last colon of a line ends the key.
+//! Reads `AUTH_CLUSTER_RBAC` of Pachyderm's Helm chart: a map from principals to lists of roles, in
+//! YAML or JSON.
 
 use std::collections::BTreeMap;
 
-/// The map, sorted for JSON and in file order for YAML; `None` if it is invalid.
-pub(super) fn read(text: &str) -> Option<Vec<(String, Vec<String>)>> {
-    if text.trim_start().starts_with('{') {
-        let map: BTreeMap<String, Vec<String>> = serde_json::from_str(text).ok()?;
-        return Some(map.into_iter().collect());
-    }
-    let mut found: Vec<(String, Vec<String>)> = Vec::new();
-    for line in text.lines() {
-        let line = line.trim();
-        if line.is_empty() || line.starts_with('#') || line == "---" {
+use muster_text::yaml::{self, Booleans};
+
+type Bindings = Vec<(String, Vec<String>)>;
+
+/// Returns `None` if the text is no such map.
+pub(super) fn read(text: &str) -> Option<Bindings> {
+    read_each_entry(text).or_else(|| read_map(text))
+}
+
+/// Hand-written values may have uneven indentation or repeat a principal, which YAML does not allow
+/// in one map. So each principal is read as a map of its own, unless it needs the other lines.
+fn read_each_entry(text: &str) -> Option<Bindings> {
+    let mut entries: Vec<Vec<&str>> = Vec::new();
+    for line in text.lines().map(str::trim) {
+        if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        if let Some(role) = line.strip_prefix("- ") {
-            found.last_mut()?.1.push(scalar(role)?);
-        } else if let Some(key) = line.strip_suffix(':') {
-            found.push((scalar(key)?, Vec::new()));
+        if line.starts_with("- ") {
+            entries.last_mut()?.push(line);
         } else {
-            let (key, list) = line.rsplit_once(": ")?;
-            found.push((scalar(key)?, flow_list(list)?));
+            entries.push(vec![line]);
         }
     }
-    Some(found)
+
+    let mut bindings = Vec::new();
+    for lines in entries {
+        bindings.extend(read_map(&lines.join("\n"))?);
+    }
+    Some(bindings)
 }
 
-/// `[a, b]`
-fn flow_list(text: &str) -> Option<Vec<String>> {
-    let inner = text.trim().strip_prefix('[')?.strip_suffix(']')?.trim();
-    if inner.is_empty() {
+fn read_map(text: &str) -> Option<Bindings> {
+    let value = yaml::read(text, Booleans::Strict, &|_, _| true).ok()?;
+    if value.is_null() {
         return Some(Vec::new());
     }
-    inner.split(',').map(scalar).collect()
-}
 
-/// A plain or quoted string.
-fn scalar(text: &str) -> Option<String> {
-    let text = text.trim();
-    let unquoted = ['"', '\'']
-        .into_iter()
-        .find_map(|quote| text.strip_prefix(quote)?.strip_suffix(quote))
-        .unwrap_or(text);
-    let is_plain = !unquoted.is_empty() && !unquoted.contains(['"', '\'', '[', ']', '{', '}']);
-    is_plain.then(|| unquoted.to_owned())
+    // A principal without a value has no roles.
+    let map: BTreeMap<String, Option<Vec<String>>> = serde_json::from_value(value).ok()?;
+    Some(map.into_iter().map(|(principal, roles)| (principal, roles.unwrap_or_default())).collect())
 }
 
 #[cfg(test)]
@@ -64,11 +62,22 @@ mod tests {
             r#"{"user:a@b.c": ["clusterAdmin", "debugger"], "robot:r": ["robotUser"]}"#,
             "robot:r:\n- robotUser\nuser:a@b.c:\n  - clusterAdmin\n  - debugger\n",
             "# roles\n'robot:r': [robotUser]\n\"user:a@b.c\": [clusterAdmin, \"debugger\"]\n",
+            "robot:r: [robotUser] # why\nuser:a@b.c: # who\n- clusterAdmin # why\n- debugger\n",
+            "{robot:r: [robotUser],\n user:a@b.c: [clusterAdmin,\n  debugger]}",
+            "\u{feff}---\r\nrobot:r: [robotUser]\r\n\r\nuser:a@b.c: [clusterAdmin, debugger]\r\n",
+            "  robot:r:\n\t- robotUser\nuser:a@b.c:\n- clusterAdmin\n   - debugger\n",
         ] {
             assert_eq!(read(text), Some(map()), "{text}");
         }
         assert_eq!(read(""), Some(Vec::new()));
         assert_eq!(read("user:a: []"), Some(vec![("user:a".to_owned(), Vec::new())]));
+    }
+
+    #[test]
+    fn a_principal_may_be_repeated_or_have_no_value() {
+        let first = ("user:a".to_owned(), vec!["debugger".to_owned()]);
+        let second = ("user:a".to_owned(), Vec::new());
+        assert_eq!(read("user:a: [debugger]\nuser:a:\n"), Some(vec![first, second]));
     }
 
     #[test]
