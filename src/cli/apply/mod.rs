@@ -26,14 +26,15 @@ mod yaml_tree;
 use std::path::PathBuf;
 
 use clap::Args;
+use muster_proto::v1::EffectKind;
 
-use self::document::Document;
+use self::document::{Document, Section};
 pub(crate) use self::export::{ExportArgs, export};
 use self::plan::{Action, Plan};
 use crate::arguments::confirm;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
-use crate::fleet::effects;
+use crate::fleet::side_effects::SpelledOut;
 use crate::output::{self, Exit, Failure};
 
 /// Make the configuration of the server equal to that in files.
@@ -103,7 +104,9 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
     if command.dry_run || plan.changes.is_empty() {
         return Ok(());
     }
-    if let Some(question) = question(&plan).filter(|_| !command.yes) {
+    if !command.yes
+        && let Some(question) = question(&document, &plan)
+    {
         confirm::repeat_if_redirected(&report::text(&plan));
         let current = Box::pin(Plan::new(&server, &document, command.input.prune));
         plan = confirm::require_yes_to(question, current, |current| plan.is_same(current)).await?;
@@ -115,16 +118,26 @@ pub(crate) async fn apply(command: ApplyArgs, invocation: &Invocation) -> Result
     }
 }
 
-fn question(plan: &Plan) -> Option<&'static str> {
+fn question(document: &Document, plan: &Plan) -> Option<&'static str> {
     if plan.changes.iter().any(|change| change.action == Action::Delete || change.prunes) {
         return Some("--prune deletes what the files do not list, as shown");
     }
-    let is_harmless = !effects::may_exist(&plan.effects)
-        && plan.changes.len() == 1
-        && plan.changes.iter().all(|change| {
-            request::attributes(change).is_some_and(|request| request.muted.is_none())
-        });
-    (!is_harmless && confirm::is_interactive()).then_some("This will make the changes shown")
+
+    let mut attributes = plan.changes.iter().filter_map(request::attributes);
+    let mutes = attributes.any(|request| request.muted == Some(true));
+    let mut effects = plan.effects.effects.iter();
+    let starts_maintenance = effects.any(|effect| effect.kind() == EffectKind::MaintenanceBegins);
+    let spelled_out = SpelledOut {
+        policies: names(document.policies.as_ref()),
+        receivers: names(document.receivers.as_ref()),
+        maintenance: names(document.maintenance.as_ref()),
+        silences: mutes || starts_maintenance,
+    };
+    spelled_out.needs_answer(&plan.effects).then_some("This will make the changes shown")
+}
+
+fn names<K>(section: Option<&Section<K>>) -> Vec<String> {
+    section.iter().flat_map(|section| section.0.keys()).cloned().collect()
 }
 
 pub(crate) async fn diff(command: DiffArgs, invocation: &Invocation) -> Result<(), Failure> {

@@ -8,6 +8,7 @@ use muster_views::effects::clusters_text;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::side_effects::SpelledOut;
 use super::{effects, fleet_failure};
 use crate::arguments::confirm;
 use crate::client::connect::Server;
@@ -37,8 +38,7 @@ pub(super) struct Plan {
     /// The first ones, ordered by ID.
     pub(super) ids: Vec<String>,
     pub(super) effects: Effects,
-    /// It hides later incidents, even if it has no effect now.
-    pub(super) mutes: bool,
+    pub(super) spelled_out: SpelledOut,
 }
 
 impl Plan {
@@ -95,7 +95,8 @@ impl ChangeOptions {
                 request,
             ))
         });
-        let action = format!("{} {}", if plan.mutes { "mute" } else { "change" }, plan.text());
+        let verb = if request.muted == Some(true) { "mute" } else { "change" };
+        let action = format!("{verb} {}", plan.text());
         let (plan, request) = self.confirm(&action, (plan, request), current).await?;
         let changed = tokio::select! {
             // The signals are caught before the request is sent.
@@ -111,7 +112,7 @@ impl ChangeOptions {
         self.print("changed", &Plan { effects: plan.effects, ..changed })
     }
 
-    /// Shows the effects, and asks if there are any, or several clusters. `current` makes the plan
+    /// Shows the effects, and asks about side effects or several clusters. `current` makes the plan
     /// again. Returns the plan to carry out, with what it was made from.
     pub(super) async fn confirm<T>(
         &self,
@@ -120,8 +121,7 @@ impl ChangeOptions {
         current: impl Future<Output = Result<(Plan, T), Failure>>,
     ) -> Result<(Plan, T), Failure> {
         output::write_stderr(&effects::text(&plan.effects));
-        let has_effects = plan.mutes || effects::may_exist(&plan.effects);
-        let needs_answer = plan.clusters > 1 || (has_effects && confirm::is_interactive());
+        let needs_answer = plan.clusters > 1 || plan.spelled_out.needs_answer(&plan.effects);
         if self.yes || !needs_answer {
             return Ok((plan, basis));
         }
@@ -180,7 +180,13 @@ async fn interruption() -> Option<u8> {
 }
 
 async fn send(server: &Server, request: SetAttributesRequest) -> Result<Plan, Failure> {
-    let (is_dry_run, mutes) = (request.dry_run, request.muted == Some(true));
+    let is_dry_run = request.dry_run;
+    let spelled_out = if request.maintenance_until.is_some() {
+        SpelledOut::maintenance(&request.maintenance_name)
+    } else {
+        SpelledOut { silences: request.muted == Some(true), ..SpelledOut::default() }
+    };
+
     let response = server.call(server.fleet().set_attributes(request)).await;
     let response =
         response.map_err(|status| fleet_failure(server, "cannot change clusters of", &status))?;
@@ -188,7 +194,7 @@ async fn send(server: &Server, request: SetAttributesRequest) -> Result<Plan, Fa
         clusters: response.changed,
         ids: response.ids,
         effects: effects::of_response(response.effects, is_dry_run),
-        mutes,
+        spelled_out,
     })
 }
 

@@ -26,11 +26,6 @@ pub(crate) async fn plan(server: &Server, step: Step) -> Result<PlanResponse, St
     }
 }
 
-/// Also true if the server has not computed them.
-pub(crate) fn may_exist(effects: &Effects) -> bool {
-    !effects.effects.is_empty() || effects.digest.is_empty()
-}
-
 pub(crate) fn text(effects: &Effects) -> String {
     output::lines(
         muster_views::effects::lines(effects).iter().map(|line| format!("* {}", escape_line(line))),

@@ -15,6 +15,7 @@ use super::list::fetch_page;
 use super::maintenance_format::{format_windows, windows_json};
 use super::maintenance_times::Times;
 use super::set::{older_release, server_time};
+use super::side_effects::SpelledOut;
 use super::{effects, fleet_failure};
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
@@ -157,7 +158,9 @@ impl Start {
             // It would start the maintenance at once.
             return Err(older_release(server, "start a maintenance later"));
         }
-        Ok((Plan { clusters: preview.clusters, effects, ..first }, Window { request, preview }))
+        let spelled_out = SpelledOut::maintenance(&self.name);
+        let plan = Plan { clusters: preview.clusters, effects, spelled_out, ..first };
+        Ok((plan, Window { request, preview }))
     }
 
     async fn start_window(&self, server: &Server) -> Result<(), Failure> {
@@ -245,14 +248,11 @@ impl End {
         };
         let is_dry_run = self.options.dry_run;
         let request = EndMaintenanceRequest { name: name.clone(), delete_schedule: self.delete };
-        let (mut plan, mut summary) = plan_end(&server, request.clone()).await?;
+        let (plan, summary) = plan_end(&server, request.clone()).await?;
         let recurs = if is_dry_run {
             would_recur(&summary, &name, self.delete)?
         } else {
-            let current = Box::pin(plan_end(&server, request.clone()));
-            let verb = if self.delete { "end and delete" } else { "end" };
-            let action = format!("{verb} the maintenance {name}");
-            (plan, summary) = self.options.confirm(&action, (plan, summary), current).await?;
+            output::write_stderr(&effects::text(&plan.effects));
             let response = server.call(server.fleet().end_maintenance(request)).await;
             let response =
                 response.map_err(|status| {

@@ -29,6 +29,7 @@ mod rotate;
 pub(crate) mod sample;
 mod screen;
 mod set;
+pub(crate) mod side_effects;
 mod watch;
 
 use clap::Subcommand;

@@ -14,8 +14,9 @@ use tonic::Code;
 use super::policy_format::{
     confirmation_plan, describe, list_json, list_table, plan_json, plan_text, status_json,
 };
+use super::side_effects::SpelledOut;
 use super::{effects, fleet_failure, sample};
-use crate::arguments::confirm::{ConfirmOptions, is_interactive};
+use crate::arguments::confirm::ConfirmOptions;
 use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Format, Remote};
 use crate::output::{self, Failure};
@@ -142,7 +143,8 @@ async fn change(
         let samples = [&plan.added, &plan.removed, &plan.updated];
         let affected: u64 = samples.into_iter().map(|it| sample::total(it.as_ref())).sum();
         let largest = effects.effects.iter().map(|effect| effect.clusters).max();
-        if affected > 0 || (largest.is_some() && is_interactive()) {
+        let spelled_out = SpelledOut { policies: vec![name.to_owned()], ..SpelledOut::default() };
+        if affected > 0 || spelled_out.needs_answer(&effects) {
             let affected = affected.max(largest.unwrap_or_default());
             let question = format!("This changes who has access to {affected} cluster(s)");
             let is_same = |current: &PolicyPlan| {

@@ -1,4 +1,5 @@
-//! Shows what the change of a receiver does to the alerts of clusters, and asks first.
+//! Shows what the change of a receiver does to the alerts of clusters. It asks no question, because
+//! the arguments name the receiver and its clusters.
 
 use muster_proto::v1::plan_step::Request as Step;
 use serde_json::json;
@@ -28,7 +29,7 @@ impl Review<'_> {
     ) -> Result<bool, Failure> {
         let action = format!("{} the receiver {}", self.verb, self.name);
         let failure = |status| request_failure(server, &format!("cannot {action} at"), &status);
-        let mut plan = match effects::plan(server, self.step.clone()).await {
+        let mut plan = match effects::plan(server, self.step).await {
             // The audit log must show which change was denied.
             Err(status) if status.code() == Code::PermissionDenied && !options.dry_run => {
                 return Ok(true);
@@ -49,14 +50,6 @@ impl Review<'_> {
         let lines = note.unwrap_or_default() + &effects::text(&effects);
         if !options.dry_run {
             output::write_stderr(&lines);
-            if (!lines.is_empty() || effects::may_exist(&effects)) && is_interactive() {
-                let current = Box::pin(async {
-                    let plan = effects::plan(server, self.step).await.map_err(failure)?;
-                    Ok(plan.effects.unwrap_or_default())
-                });
-                let is_same = |current: &_| effects::are_same(&effects, current);
-                options.confirm(&format!("This will {action}"), "", current, is_same).await?;
-            }
             return Ok(true);
         }
         if let Some(refused) = plan.failures.pop() {

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::administrator::Administrator;
 use super::plans::with_clusters;
-use crate::support::terminal::{OUTDATED, at_terminal};
+use crate::support::terminal::{OUTDATED, at_terminal, unattended};
 use crate::support::test_pachd::TestPachd;
 use crate::support::wait;
 use crate::support::webhook_server::WebhookServer;
@@ -24,28 +24,17 @@ async fn a_person_confirms_only_the_effects_that_were_shown() {
     assert!(admin.listed("-l team").is_empty());
     at_terminal(&admin.cli, "apply -f all.csv", || "y");
     assert_eq!(admin.listed("-l team"), ["a"]);
-
-    // It gets the incidents of no cluster.
-    let hook = WebhookServer::start(|_| Some(200));
-    admin.ok(&format!("notification add watchdog dog {}", hook.url));
-    at_terminal(&admin.cli, "notification remove dog", || "n");
-    assert_eq!(admin.json("notification list")["receivers"][0]["name"], "dog");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_command_stops_if_its_effects_change_before_the_answer() {
     let admin = with_clusters(&[]).await;
-    let hook = WebhookServer::start(|_| Some(200));
     let policy = "fleet policy set hr -l team=hr --principal group:hr --role";
     admin.ok(&format!("{policy} repoReader"));
     let (join, leave) = ("fleet label b team=hr", "fleet label b team=other");
     for (command, meanwhile) in [
         ("fleet label a team=hr", format!("{policy} clusterAdmin").as_str()),
         (&format!("{policy} repoOwner"), join),
-        (&format!("notification add webhook hr {} --selector team=hr", hook.url), leave),
-        ("notification remove hr", join),
-        ("fleet maintenance start hr -l team=hr --for 1h", leave),
-        ("fleet maintenance end hr", join),
         ("fleet policy remove hr", leave),
     ] {
         assert_stops(&admin, command, &[meanwhile]);
@@ -86,15 +75,13 @@ async fn clusters_count_also_if_the_plan_does_not_name_them() {
         ["fleet label c201 team-", "fleet label c202 team=hr"],
         ["fleet label c202 team-", "fleet label c201 team=hr"],
     ];
-    admin.write(
-        "p.yaml",
-        "policies: {hr: {selector: team=hr, principals: ['group:hr'], roles: [repoReader]}}",
-    );
+    admin.ok("fleet policy set old -l team=hr --principal group:old --role repoReader --yes");
+    admin.write("p.yaml", "policies: {}");
     let commands = [
         "fleet set -l team=hr --mute",
         "fleet maintenance start hr -l team=hr --for 1h",
         "fleet policy set hr -l team=hr --principal group:hr --role repoReader",
-        "apply -f p.yaml",
+        "apply --prune -f p.yaml",
     ];
     for (command, swap) in commands.into_iter().zip(swaps.iter().cycle()) {
         assert_stops(&admin, command, swap);
@@ -111,16 +98,21 @@ async fn clusters_count_also_if_the_plan_does_not_name_them() {
 #[tokio::test(flavor = "multi_thread")]
 async fn apply_overwrites_only_what_it_has_shown() {
     let admin = Administrator::start().await;
-    admin.write("all.yaml", "role_bindings: {'user:ann': [fleetViewer]}");
-    assert_stops(&admin, "apply -f all.yaml", &["auth set enterprise licenseAdmin user:ann"]);
+    admin.ok("fleet policy set old --all --principal group:old --role repoReader --yes");
+    admin.write("all.yaml", "role_bindings: {'user:ann': [fleetViewer]}\npolicies: {}");
+    assert_stops(
+        &admin,
+        "apply --prune -f all.yaml",
+        &["auth set enterprise licenseAdmin user:ann"],
+    );
     assert_eq!(
         admin.json("diff -f all.yaml")["changes"][0]["fields"][0]["from"],
         json!(["licenseAdmin"])
     );
 
     admin.write("secret", "from-a-pipe");
-    admin.write("app.yaml", "clients: {app: {name: App, secret: {file: secret}}}");
-    at_terminal(&admin.cli, "apply -f app.yaml", || {
+    admin.write("app.yaml", "clients: {app: {name: App, secret: {file: secret}}}\npolicies: {}");
+    at_terminal(&admin.cli, "apply --prune -f app.yaml", || {
         admin.write("secret", "");
         "y"
     });
@@ -170,33 +162,60 @@ async fn an_answer_does_not_hold_for_a_replacement_with_the_same_name() {
     let (admin, hook) = (with_clusters(&[]).await, WebhookServer::start(|_| Some(200)));
     let add = |path| format!("notification add slack chat {}/{path} --replace", hook.url);
     admin.ok(&add("first"));
-    assert_stops(&admin, "notification remove chat", &[&add("second")]);
-    admin.ok("fleet maintenance start work -l team!=hr --for 1h --yes");
-    admin.write(
-        "work.yaml",
-        "maintenance: {work: {selector: team!=hr, schedule: 0 2 * * SAT, duration: 2h}}",
-    );
-    assert_stops(&admin, "fleet maintenance end work --delete", &["apply -f work.yaml"]);
-    admin.ok("diff -f work.yaml");
+    admin.write("none.yaml", "receivers: {}");
+    assert_stops(&admin, "apply --prune -f none.yaml", &[&add("second")]);
     for (name, clusters) in [("once", "-l team!=hr"), ("own", "a b")] {
-        let start = |time| format!("fleet maintenance start {name} {clusters} --for {time} --yes");
-        admin.ok(&start("1h"));
-        assert_stops(&admin, &format!("fleet maintenance end {name}"), &[&start("9h")]);
-        let plan = admin.ok(&format!("{} --dry-run", start("2h")));
+        let start = |time| format!("fleet maintenance start {name} {clusters} --for {time}");
+        admin.ok(&start("1h --yes"));
+        assert_stops(&admin, &start("2h"), &[&start("9h --yes")]);
+        let plan = admin.ok(&start("2h --dry-run"));
         assert!(plan.contains(&format!("Maintenance {name} ends earlier for")), "{plan}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_person_is_asked_before_muting_or_applying_to_several_clusters() {
+async fn a_script_at_a_terminal_is_not_asked_about_what_it_spells_out() {
     let admin = with_clusters(&[]).await;
-    admin.write("all.csv", "id,tier\na,test\nb,test\n");
-    for command in ["fleet set a --mute", "apply -f all.csv"] {
-        let before = admin.ok("export");
-        at_terminal(&admin.cli, command, || "n");
-        assert_eq!(admin.ok("export"), before);
-        admin.ok(command);
-        assert_ne!(admin.ok("export"), before);
+    let hook = WebhookServer::start(|_| Some(200));
+    admin.write("all.csv", "id,region\na,eu\nb,eu\n");
+    admin.write(
+        "all.yaml",
+        "policies: {hr: {selector: team=hr, principals: ['group:hr'], roles: [repoReader]}}\n\
+         clusters: {b: {labels: {team: hr}, muted: true}}\n\
+         role_bindings: {'user:ann': [fleetViewer]}",
+    );
+    for command in [
+        &format!("notification add slack chat {}", hook.url),
+        &format!("notification add slack chat {} --selector team=data --replace", hook.url),
+        "fleet label a team=data",
+        "fleet set a --tier production",
+        "fleet maintenance start upgrade a --for 30m",
+        "fleet maintenance end --cluster a",
+        "fleet maintenance start data -l team=data --for 30m",
+        "fleet maintenance end data",
+        "fleet set a --mute",
+        "apply -f all.csv",
+        "apply -f all.yaml",
+        "notification remove chat",
+    ] {
+        unattended(&admin.cli, command);
+    }
+    admin.ok("diff -f all.csv");
+    assert_eq!(admin.listed("-l team=hr"), ["b"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_label_that_takes_alerts_away_needs_an_answer() {
+    let admin = with_clusters(&[]).await;
+    let hook = WebhookServer::start(|_| Some(200));
+    admin.ok("fleet label a team=data");
+    admin.ok(&format!("notification add slack chat {} --selector team=data", hook.url));
+    admin.ok("fleet maintenance start move -l rack=7 --for 1h");
+
+    for (label, effect) in [("team=hr", "chat gets no new"), ("rack=7", "move covers")] {
+        let shown = at_terminal(&admin.cli, &format!("fleet label a {label}"), || "n");
+        assert!(shown.contains(effect), "{shown}");
+        assert!(admin.listed(&format!("-l {label}")).is_empty());
     }
 }
 
@@ -234,19 +253,6 @@ async fn durations_count_from_the_answer() {
         let found = admin.json(&format!("fleet {query}"));
         assert!(found.pointer(pointer).map(seconds) >= Some(answered + 3600), "{command}: {found}");
     }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_maintenance_that_starts_before_the_answer_is_not_called_cancelled() {
-    let admin = with_clusters(&[]).await;
-    let day = |days: i64| Timestamp { seconds: server_seconds(&admin) + days * 86_400, nanos: 0 };
-    let start = &format!("fleet maintenance start work -l team!=hr --until {} --yes", day(2));
-    admin.ok(&format!("{start} --at {}", day(1)));
-    let shown = at_terminal(&admin.cli, "fleet maintenance end work", || {
-        admin.ok(start);
-        "y"
-    });
-    assert!(shown.contains("ended the maintenance work"), "{shown}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

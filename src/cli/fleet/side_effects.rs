@@ -1,0 +1,43 @@
+//! The effects of a command that its arguments do not spell out. A command asks only about these,
+//! because a script that runs at a terminal cannot answer.
+
+use muster_proto::v1::{Effect, EffectKind, Effects};
+
+use crate::arguments::confirm;
+
+/// What the arguments of a command, or its files, say themselves.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct SpelledOut {
+    /// The names of the policies that it defines.
+    pub(crate) policies: Vec<String>,
+    pub(crate) receivers: Vec<String>,
+    pub(crate) maintenance: Vec<String>,
+    /// It mutes clusters or starts a maintenance, whose purpose is to end their alerts.
+    pub(crate) silences: bool,
+}
+
+impl SpelledOut {
+    pub(crate) fn maintenance(name: &str) -> SpelledOut {
+        SpelledOut { maintenance: vec![name.to_owned()], silences: true, ..SpelledOut::default() }
+    }
+
+    /// Whether a side effect changes roles or takes alerts away, and somebody can be asked.
+    pub(crate) fn needs_answer(&self, effects: &Effects) -> bool {
+        confirm::is_interactive() && effects.effects.iter().any(|effect| self.is_surprise(effect))
+    }
+
+    fn is_surprise(&self, effect: &Effect) -> bool {
+        match effect.kind() {
+            EffectKind::RolesBegin | EffectKind::RolesEnd => !self.policies.contains(&effect.name),
+            EffectKind::RoutingEnds => !self.receivers.contains(&effect.name),
+            EffectKind::MaintenanceBegins => !self.maintenance.contains(&effect.name),
+            EffectKind::IncidentsEnd => !self.silences,
+            EffectKind::NewerPoliciesEnd | EffectKind::Unspecified => true,
+            EffectKind::RoutingBegins
+            | EffectKind::MaintenanceEnds
+            | EffectKind::MaintenanceShortens
+            | EffectKind::IncidentsBegin
+            | EffectKind::NewerPoliciesStay => false,
+        }
+    }
+}
