@@ -32,4 +32,13 @@ jobs:
           init-shell: none
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
+      # The compiled dependencies. This action deletes everything else in target/ before it saves them.
+      - uses: Swatinem/rust-cache@v2
+        with:
+          cache-on-failure: true
+      # Caches are saved in reverse order, so this one is saved before that deletion.
+      - uses: actions/cache@v4
+        with:
+          path: target/released
+          key: released-${{ runner.arch }}-${{ hashFiles('tests/run', 'tests/released/build') }}
       - run: .ci/run

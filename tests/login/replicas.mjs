@@ -2,6 +2,7 @@
 // command line.
 
 import { spawn } from 'node:child_process';
+import dgram from 'node:dgram';
 import fs from 'node:fs';
 import http from 'node:http';
 import net from 'node:net';
@@ -27,19 +28,32 @@ export async function until(what, probe, timeoutMs = TIMEOUT_MS) {
   }
 }
 
-/// Ports without a listener, below the ephemeral range.
+/// Yields ports without a listener. It reserves them in blocks, as tests/it/support/ports.rs describes.
+async function* findUnusedPorts() {
+  for (let step = 0; step < 360; step += 1) {
+    const first = 12_000 + ((process.pid + step) % 360) * 50;
+    const isReserved = await new Promise((done) => {
+      const reservation = dgram.createSocket('udp4').unref();
+      reservation.once('error', () => done(false));
+      reservation.bind(first, '127.0.0.1', () => done(true));
+    });
+    if (!isReserved) continue;
+    for (let port = first + 1; port < first + 50; port += 1) {
+      const isFree = await new Promise((done) => {
+        const probe = net.createServer();
+        probe.once('error', () => done(false));
+        probe.listen(port, '127.0.0.1', () => probe.close(() => done(true)));
+      });
+      if (isFree) yield port;
+    }
+  }
+}
+
+const unusedPorts = findUnusedPorts();
+
 export async function freePorts(count) {
   const found = [];
-  let port = 12_000 + (process.pid * 37) % 15_000;
-  while (found.length < count) {
-    port += 1;
-    const free = await new Promise((done) => {
-      const probe = net.createServer();
-      probe.once('error', () => done(false));
-      probe.listen(port, '127.0.0.1', () => probe.close(() => done(true)));
-    });
-    if (free) found.push(port);
-  }
+  while (found.length < count) found.push((await unusedPorts.next()).value);
   return found;
 }
 

@@ -68,7 +68,7 @@ def tighten(document):
 
 def main(muster, examples="8", seed="1"):
     # The group takes the first three ports.
-    login, identity = (f"127.0.0.1:{port}" for port in free_ports(5)[3:])
+    login, identity = (f"127.0.0.1:{port}" for port in free_ports(2))
     flags = ("--login-listen", login, "--identity-listen", identity, "--no-rate-limits")
     with Group(muster, size=1, flags=flags) as group:
         api = f"http://{login}/api"

@@ -13,19 +13,35 @@ import urllib.request
 TIMEOUT_S = 90
 
 
+def unused_ports():
+    """Yields ports without a listener. It reserves them in blocks, as tests/it/support/ports.rs describes."""
+    reservations = []
+    for step in range(360):
+        first = 12_000 + (os.getpid() + step) % 360 * 50
+        reservation = socket.socket(type=socket.SOCK_DGRAM)
+        if not can_bind(reservation, first):
+            continue
+        reservations.append(reservation)
+        for port in range(first + 1, first + 50):
+            with socket.socket() as probe:
+                is_free = can_bind(probe, port)
+            if is_free:
+                yield port
+
+
+def can_bind(unbound, port):
+    try:
+        unbound.bind(("127.0.0.1", port))
+    except OSError:
+        return False
+    return True
+
+
+UNUSED_PORTS = unused_ports()
+
+
 def free_ports(count):
-    """Ports without a listener, below the ephemeral range."""
-    found = []
-    port = 12_000 + os.getpid() % 15_000
-    while len(found) < count:
-        port += 1
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        found.append(port)
-    return found
+    return [next(UNUSED_PORTS) for _ in range(count)]
 
 
 def until(what, probe):

@@ -39,3 +39,8 @@ text = manifest.read_text().replace("members = [", 'members = ["features", ', 1)
 profiles = re.findall(r"^(\[profile\.dev\.package\..*\])\n((?:.+\n)*)", Path("Cargo.toml").read_text(), re.MULTILINE)
 manifest.write_text(text + "".join(f"\n{title}\n{body}" for title, body in profiles if title not in text))
 shutil.copy("Cargo.lock", source)
+
+# Release 8638f01 has this unused dependency, for which cargo would compile tonic, tokio and rustls a second time.
+generator = source / "proto/generate/Cargo.toml"
+if generator.exists():
+    generator.write_text(generator.read_text().replace("muster-proto-support.workspace = true\n", ""))

@@ -29,10 +29,15 @@ const SECOND: Release = Release {
     feature_level: 2,
     refusal: "but this release supports only up to 2",
 };
-const PREVIOUS: Release = Release {
+const THIRD: Release = Release {
     commit: "8390cc7",
     feature_level: 3,
     refusal: "but this release supports only up to 3",
+};
+const PREVIOUS: Release = Release {
+    commit: "8638f01",
+    feature_level: 4,
+    refusal: "but this release supports only up to 4",
 };
 
 impl Release {
@@ -232,7 +237,7 @@ fn upgrade_run_stops_at_a_failed_command_and_needs_a_healthy_group() {
 }
 
 mod older_releases {
-    use super::{FIRST, SECOND, upgrade_by_hand, upgrade_with_upgrade_run};
+    use super::{FIRST, SECOND, THIRD, upgrade_by_hand, upgrade_with_upgrade_run};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn rolling_upgrade_from_the_first_release_loses_no_acknowledged_write() {
@@ -242,6 +247,11 @@ mod older_releases {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn rolling_upgrade_from_the_second_release_loses_no_acknowledged_write() {
         upgrade_by_hand(&SECOND).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn rolling_upgrade_from_the_third_release_loses_no_acknowledged_write() {
+        upgrade_by_hand(&THIRD).await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

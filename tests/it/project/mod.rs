@@ -5,3 +5,4 @@ mod forbidden_names;
 mod links;
 mod reference;
 mod requirements;
+mod runner;

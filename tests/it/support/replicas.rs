@@ -289,6 +289,7 @@ impl Replicas {
 
     /// Sends SIGKILL.
     pub(crate) fn kill(&mut self, at: usize) {
+        never_repeat();
         if let Some(mut process) = self.members[at].process.take() {
             process.kill();
         }
@@ -296,6 +297,7 @@ impl Replicas {
 
     /// Sends SIGTERM and waits for the exit.
     pub(crate) fn terminate(&mut self, at: usize) -> ExitStatus {
+        never_repeat();
         let mut process = self.members[at].process.take().unwrap();
         process.terminate()
     }
@@ -337,6 +339,7 @@ impl Replicas {
 
     /// Waits until all running replicas have applied the same index, and returns it.
     pub(crate) async fn wait_same_index(&self) -> u64 {
+        never_repeat();
         wait::until_ok("the same applied index on all replicas", || async {
             let mut applied = Vec::new();
             for at in (0..self.len()).filter(|at| self.is_running(*at)) {
@@ -380,6 +383,13 @@ impl Replicas {
         let made = command.output().unwrap();
         assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     }
+}
+
+/// The line by which `tests/runner` knows that a failure may be a lost write or unequal states.
+pub(crate) const NEVER_REPEAT: &str = "this test checks consistency, and is never repeated";
+
+fn never_repeat() {
+    eprintln!("{NEVER_REPEAT}");
 }
 
 /// The binary under test, with a clean environment.
