@@ -17,6 +17,7 @@ mod driver;
 mod durable;
 pub mod folder;
 pub mod group;
+pub mod impairment;
 pub mod log;
 pub mod members;
 pub mod net;

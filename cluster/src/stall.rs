@@ -7,7 +7,7 @@ use muster_hooks::mutant;
 use crate::core::Input;
 use crate::disk::DiskHealth;
 
-/// A leader whose disk stalls for this long transfers leadership.
+/// After this time, a disk counts as stalled, so that its leader yields.
 pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 /// If the transfer fails, the leader stops its ticks after this time, so that the remaining
 /// replicas elect a new one.
@@ -15,11 +15,33 @@ pub const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// A replica whose disk stalls for this long exits.
 pub const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// A healthy disk needs milliseconds for a write.
+const SLOW_WRITE: Duration = Duration::from_millis(500);
+/// So many writes in a row make a disk slow, or healthy again.
+const DECISIVE_WRITES: u8 = 4;
+
+/// Notices a disk that finishes its writes, but slowly.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct WriteSpeed {
+    is_slow: bool,
+    contradicting_writes: u8,
+}
+
+impl WriteSpeed {
+    pub(crate) fn is_slow_after(&mut self, write: Duration) -> bool {
+        let was_slow = write > SLOW_WRITE;
+        self.contradicting_writes += 1;
+        if was_slow == self.is_slow || self.contradicting_writes == DECISIVE_WRITES {
+            *self = WriteSpeed { is_slow: was_slow, contradicting_writes: 0 };
+        }
+        self.is_slow
+    }
+}
+
 /// Monitors the writes of one replica. All times are durations of a monotonic clock since the same
 /// instant.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StallMonitor {
-    last_transfer: Option<Duration>,
     last_check: Duration,
     /// Since when there was no long gap between two checks.
     running_since: Duration,
@@ -28,7 +50,6 @@ pub struct StallMonitor {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StallAction {
     Continue,
-    TransferLeadership,
     /// Stop the ticks of the core, so that it sends no more heartbeats as the leader.
     StopTicks,
     Exit,
@@ -44,40 +65,27 @@ impl StallMonitor {
         self.last_check = now;
         since.min(now.saturating_sub(self.running_since))
     }
+}
 
-    /// Call it at every tick. `stalled` is the result of [`StallMonitor::stall_duration`].
-    pub fn check(&mut self, now: Duration, stalled: Duration, leads: bool) -> StallAction {
+impl StallAction {
+    /// `stalled` is the result of [`StallMonitor::stall_duration`].
+    pub fn after(stalled: Duration, leads: bool) -> StallAction {
         if mutant!(HangUnnoticed) {
             return StallAction::Continue;
         }
         if stalled > EXIT_TIMEOUT {
             return StallAction::Exit;
         }
-        if !leads {
-            return StallAction::Continue;
-        }
-        if stalled > STEP_DOWN_TIMEOUT {
+        if leads && stalled > STEP_DOWN_TIMEOUT {
             return StallAction::StopTicks;
         }
-        let may_transfer =
-            self.last_transfer.is_none_or(|at| now.saturating_sub(at) > TRANSFER_TIMEOUT);
-        if stalled <= TRANSFER_TIMEOUT || !may_transfer {
-            return StallAction::Continue;
-        }
-        self.last_transfer = Some(now);
-        StallAction::TransferLeadership
+        StallAction::Continue
     }
-}
 
-impl StallAction {
-    /// The inputs of the core for one tick. The transfer comes after the tick, so that it uses the
-    /// disk health that the tick reported.
+    /// The inputs of the core for one tick.
     pub fn inputs(self, health: DiskHealth) -> Vec<Input> {
         match self {
             Self::Continue => vec![Input::Disk(health), Input::Tick],
-            Self::TransferLeadership => {
-                vec![Input::Disk(health), Input::Tick, Input::TransferLeadership { to: None }]
-            }
             Self::StopTicks | Self::Exit => Vec::new(),
         }
     }
@@ -94,19 +102,19 @@ mod tests {
     }
 
     #[test]
-    fn a_stalled_disk_transfers_leadership_and_finally_exits_the_process() {
-        let mut watch = StallMonitor::default();
-        assert_eq!(watch.check(at(1), at(1), true), StallAction::Continue);
-        assert_eq!(watch.check(at(3), at(2), true), StallAction::TransferLeadership);
-        assert_eq!(
-            watch.check(at(4), at(3), true),
-            StallAction::Continue,
-            "the transfer was just requested"
-        );
-        assert_eq!(watch.check(at(5), at(4), true), StallAction::TransferLeadership);
-        assert_eq!(watch.check(at(7), at(6), true), StallAction::StopTicks, "the transfer failed");
-        assert_eq!(watch.check(at(8), at(7), false), StallAction::Continue);
-        assert_eq!(watch.check(at(33), at(31), false), StallAction::Exit);
+    fn a_stalled_disk_ends_the_leadership_and_finally_the_process() {
+        assert_eq!(StallAction::after(at(4), true), StallAction::Continue);
+        assert_eq!(StallAction::after(at(6), true), StallAction::StopTicks);
+        assert_eq!(StallAction::after(at(7), false), StallAction::Continue);
+        assert_eq!(StallAction::after(at(31), false), StallAction::Exit);
+    }
+
+    #[test]
+    fn single_writes_do_not_decide_whether_a_disk_is_slow() {
+        let mut speed = WriteSpeed::default();
+        let seconds = [9, 0, 1, 1, 1, 1, 0, 1, 0, 0, 0, 0];
+        let slow = seconds.map(|seconds| u8::from(speed.is_slow_after(at(seconds))));
+        assert_eq!(slow, [0, 0, 0, 0, 0, 1, 1, 1, 1, 1, 1, 0]);
     }
 
     #[test]

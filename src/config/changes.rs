@@ -8,7 +8,7 @@ use super::definitions::SETTINGS;
 use super::settings::Settings;
 
 /// Settings that `serve::reload` applies to a running replica.
-pub(super) const RELOADABLE: [&str; 9] = [
+pub const RELOADABLE: [&str; 9] = [
     "no-rate-limits",
     "rate-limit",
     "trusted-proxy",

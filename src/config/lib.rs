@@ -15,10 +15,11 @@ mod resolved;
 mod roles;
 mod secret;
 mod settings;
+mod shared;
 mod values;
 
 pub use auth_config::{AuthConfig, OidcDocument};
-pub use changes::{ActiveSettings, ChangeEffect, SettingChange};
+pub use changes::{ActiveSettings, ChangeEffect, RELOADABLE, SettingChange};
 pub use compat_version::CompatVersion;
 pub use definitions::Flags;
 pub use identity::{

@@ -233,6 +233,8 @@ pub enum NotDone {
     Overloaded,
     #[error("this replica is shutting down")]
     Stopping,
+    #[error("the state of this replica differs from that of the majority")]
+    StateDiffers,
     /// The command does not fit into one log entry.
     #[error("the request is too large")]
     TooLarge,

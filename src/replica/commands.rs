@@ -43,7 +43,7 @@ reply_types! {
     CreateConnector, UpdateConnector, DeleteConnector, UpdateClient, DeleteClient, DeleteIdentity,
     BootstrapIdentity, PublishSigningKey, TurnSigningKeys, IssueCode, EndGrant, ForgetGrants,
     AcceptAssertion, CountWrongPassword, UnlockPassword, StartDeviceLogin, DenyDeviceLogin,
-    LeaseRefresh, RecordRefusal,
+    LeaseRefresh, RecordRefusal, RecordProblems, CompareStates,
     StartConsoleSession, EndConsoleSession,
     EvaluateFleet, ConfigureMonitoring, SetClusterAttributes, DeclareOutage, StartMaintenance,
     EndMaintenance, RecordServerEvent, AcknowledgeIncidents, SetReceiver, RemoveReceiver,

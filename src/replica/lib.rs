@@ -4,7 +4,7 @@ pub mod audit;
 mod call;
 mod code_cipher;
 mod commands;
-mod health;
+pub mod health;
 pub mod heartbeats;
 mod machine;
 mod proposer;
@@ -26,25 +26,23 @@ use muster_base::runtime::watchdog::RuntimeWatchdog;
 pub use muster_cluster::disk::DiskHealth;
 use muster_cluster::folder::Lineage;
 use muster_cluster::group::{Group, GroupMemberStatus, MembershipError, RaftRole};
+use muster_cluster::impairment::Impairment;
 use muster_cluster::members::MembershipCommand;
 use muster_cluster::types::{GroupId, ReplicaId, Timestamp};
-use muster_log::IncidentKind;
 use muster_state::restore::TIME_MARGIN_SECONDS;
-use muster_state::{State, fleet, license};
-use parking_lot::{Mutex, MutexGuard};
+use muster_state::{State, license};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 pub use self::call::{Call, CallError, CallOrigin, NotDone, ReadConsistency, ResponseIndex};
 pub use self::code_cipher::ActivationCodeCipher;
 pub use self::commands::Command;
-use self::health::LocalHealth;
-pub use self::health::{CLOCK_SKEW_MAX_MS, Problem};
+use self::health::{Findings, Problem, StateDigest};
 pub use self::machine::Machine;
 pub use self::proposer::{CommittedReply, Proposer};
 pub use self::reader::{Reader, StateRead};
 pub use self::retry::{ATTEMPT_TIMEOUT, RETRY_DELAY};
-use self::secret_counts::SecretCounts;
 
 /// The handle of this process's replica. Cheap to clone.
 #[derive(Clone)]
@@ -71,6 +69,7 @@ struct ReplicaFlags {
     has_ignored_backups: AtomicBool,
     expiries: Mutex<Vec<Expiry>>,
     api_watchdog: OnceLock<RuntimeWatchdog>,
+    health: Findings,
     supervisor: Supervisor,
 }
 
@@ -84,6 +83,10 @@ pub struct Expiry {
 }
 
 impl Expiry {
+    /// How long before the expiry it is reported.
+    pub const WARNING_SECONDS: i64 = 30 * 24 * 60 * 60;
+    pub const CRITICAL_SECONDS: i64 = 3 * 24 * 60 * 60;
+
     /// `now` is in seconds since the Unix epoch.
     pub fn of_license(state: &State, now: i64) -> Option<Expiry> {
         let end = license::effective_expiry(state.licensing().record()?)?;
@@ -129,6 +132,10 @@ pub struct ReplicaInfo {
     pub members: Vec<GroupMemberStatus>,
     /// The most important first.
     pub problems: Vec<Problem>,
+    /// Problems with which the group counts as healthy.
+    pub notices: Vec<Problem>,
+    pub unready_reason: Option<Problem>,
+    pub state_digest: Option<StateDigest>,
     /// The time of the voters' clocks, in microseconds since the Unix epoch, if the group's time
     /// may only jump there after an operator has accepted it.
     pub unaccepted_clock_us: Option<u64>,
@@ -164,6 +171,8 @@ impl Replica {
         let local = self.group.local();
         let id = status.me.to_string();
         let license = Expiry::of_license(&local.view, clock::to_message(self.time()).seconds);
+        let (notices, problems) =
+            self.problems().into_iter().partition(|found| self.is_notice(found));
         ReplicaInfo {
             id,
             name: self.identity.name.clone(),
@@ -183,13 +192,16 @@ impl Replica {
             license_undecryptable: self.code_cipher.is_undecryptable(&local.view),
             data_key: self.code_cipher.key_id(),
             quarantined: local.view.quarantine().is_active(),
-            problems: self.problems(),
+            problems,
+            notices,
+            unready_reason: self.unready_reason(),
+            state_digest: self.state_digest(),
             unaccepted_clock_us: status.unaccepted_clock.map(|clock| clock.0),
             feature_level: local.view.level(),
             election_timeout: status.election_timeout,
             heartbeat_interval: status.heartbeat_interval,
             api_port: self.identity.api_port,
-            expiries: self.expiries().iter().copied().chain(license).collect(),
+            expiries: self.certificate_expiries().into_iter().chain(license).collect(),
             members: status.members,
         }
     }
@@ -197,40 +209,6 @@ impl Replica {
     /// Includes the API's runtime in the problems. Only the first call has an effect.
     pub fn set_api_watchdog(&self, watchdog: RuntimeWatchdog) {
         self.flags.api_watchdog.get_or_init(|| watchdog);
-    }
-
-    /// All problems of this replica, the most important first.
-    pub fn problems(&self) -> Vec<Problem> {
-        self.evaluate_health(self.group.with_local(|state| self.code_cipher.count_secrets(state)))
-    }
-
-    fn evaluate_health(&self, secrets: SecretCounts) -> Vec<Problem> {
-        let api_tick_age =
-            self.flags.api_watchdog.get().map(|it| it.tick_age(std::time::Instant::now()));
-        let own = LocalHealth {
-            api_tick_age: api_tick_age.unwrap_or_default(),
-            is_draining: self.is_draining(),
-            restarted_task: self.flags.supervisor.recently_restarted(),
-            is_ready: self.flags.is_ready.load(Ordering::Relaxed),
-            license_undecryptable: self
-                .group
-                .with_local(|state| self.code_cipher.is_undecryptable(state)),
-            secrets,
-            clock_ahead_ms: self.clock_ahead(),
-            of_group: self.group.with_local(|state| self.group_problems(state)),
-        };
-        health::evaluate(&self.group.status(), own)
-    }
-
-    fn group_problems(&self, state: &State) -> [Option<Problem>; 3] {
-        let is_failing = state.incidents().find_open(IncidentKind::Backup, "").is_some();
-        let is_ignored = self.flags.has_ignored_backups.load(Ordering::Relaxed)
-            && state.fleet().iter().all(|(id, _)| id == fleet::OWN_ID);
-        [
-            state.is_unregistered().then_some(Problem::Unregistered),
-            is_failing.then_some(Problem::BackupsFailing),
-            is_ignored.then_some(Problem::BackupsIgnored),
-        ]
     }
 
     /// Sets whether this process has created an empty group although there are backups.
@@ -329,16 +307,18 @@ impl Replica {
     }
 
     pub fn set_expiries(&self, expiries: Vec<Expiry>) {
-        *self.expiries() = expiries;
+        *self.flags.expiries.lock() = expiries;
     }
 
-    fn expiries(&self) -> MutexGuard<'_, Vec<Expiry>> {
-        self.flags.expiries.lock()
+    pub fn certificate_expiries(&self) -> Vec<Expiry> {
+        self.flags.expiries.lock().clone()
     }
 
     /// Marks the replica as shutting down.
     pub fn set_draining(&self) {
         self.flags.is_draining.store(true, Ordering::Relaxed);
+        // Timers have stopped, and a sick successor must not give leadership back.
+        self.group.set_impairment(Impairment(u32::MAX));
     }
 
     /// Whether the process is shutting down, or the group is about to remove this replica.
@@ -372,12 +352,5 @@ impl Replica {
     pub fn is_live(&self) -> bool {
         let status = self.group.status();
         status.tick_age < TICK_AGE_MAX && !status.superseded
-    }
-
-    /// Why load balancers should not send clients to this replica.
-    pub fn unready_reason(&self) -> Option<Problem> {
-        // Counting the secrets reads all clients, and none of these problems makes it unready.
-        let problems = self.evaluate_health(SecretCounts::default());
-        problems.into_iter().find(|problem| problem.is_unready())
     }
 }

@@ -123,6 +123,7 @@ pub(crate) fn read_error(error: ReadError) -> CallError {
     CallError::NotDone(match error {
         ReadError::NoLeader | ReadError::Timeout => NotDone::NoLeader,
         ReadError::Overloaded => NotDone::Overloaded,
+        ReadError::Suspended => NotDone::StateDiffers,
         ReadError::Stopping => NotDone::Stopping,
     })
 }
@@ -131,6 +132,7 @@ fn not_done(reason: NotDoneReason) -> NotDone {
     match reason {
         NotDoneReason::NoLeader => NotDone::NoLeader,
         NotDoneReason::Overloaded => NotDone::Overloaded,
+        NotDoneReason::Suspended => NotDone::StateDiffers,
         NotDoneReason::Stopping => NotDone::Stopping,
         NotDoneReason::TooLarge => NotDone::TooLarge,
         NotDoneReason::DiskFull => NotDone::DiskFull,

@@ -74,6 +74,9 @@ impl Reader {
     /// As [`Reader::read_linearizable`], or [`CallError::Stale`] when the local state is older than
     /// allowed.
     pub async fn read(&self, call: &Call) -> Result<StateRead, CallError> {
+        if self.group.is_suspended() {
+            return Err(NotDone::StateDiffers.into());
+        }
         if call.consistency == ReadConsistency::Default && self.group.is_observer_only() {
             let max_age = OBSERVER_AGE_MAX.min(self.max_staleness);
             if let Some(age) = self.max_age().filter(|age| self.has_caught_up() && *age <= max_age)

@@ -80,6 +80,10 @@ fn not_done_status(reason: NotDone) -> Status {
         NotDone::NoLeader => {
             Status::unavailable("no quorum of replicas is reachable, nothing was done: retry later")
         }
+        NotDone::StateDiffers => Status::unavailable(
+            "the state of this replica differs from that of the majority, nothing was done: retry \
+             at another replica",
+        ),
         NotDone::Stopping => Status::unavailable(
             "this replica is shutting down, nothing was done: retry at another replica",
         ),

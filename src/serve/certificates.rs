@@ -10,6 +10,7 @@ use muster_cluster::net::PeerTls;
 use muster_config::Config;
 use muster_text::{TextError, pem};
 use tokio::signal::unix::Signal;
+use tokio::sync::watch;
 use x509_parser::parse_x509_certificate;
 
 /// Mounted Kubernetes secrets change without a signal.
@@ -23,7 +24,8 @@ struct ReloadableCertificate {
     listener: &'static str,
     /// The certificate first.
     files: Vec<PathBuf>,
-    loaded: Vec<String>,
+    /// The content of the files that is in use.
+    loaded: watch::Sender<Vec<String>>,
     target: TlsTarget,
 }
 
@@ -52,6 +54,12 @@ impl CertificateReloader {
         CertificateReloader { certificates: for_clients.chain(peers).collect() }
     }
 
+    /// The files that a listener uses, its certificate first; `None` without TLS.
+    pub(super) fn in_use(&self, listener: &str) -> Option<watch::Receiver<Vec<String>>> {
+        let found = self.certificates.iter().find(|certificate| certificate.listener == listener);
+        found.map(|certificate| certificate.loaded.subscribe())
+    }
+
     /// Reloads changed files; never returns.
     pub(super) async fn run(mut self, mut hangup: Signal) -> ! {
         let mut every = tokio::time::interval(CHECK_INTERVAL);
@@ -74,14 +82,14 @@ impl ReloadableCertificate {
         let files: Vec<PathBuf> = files.iter().map(|file| (*file).clone()).collect();
         let loaded = read_files(&files).unwrap_or_default();
         set_expiry_gauge(listener, loaded.first());
-        ReloadableCertificate { listener, files, loaded, target }
+        ReloadableCertificate { listener, files, loaded: watch::Sender::new(loaded), target }
     }
 
     /// Reloads the files if they changed. If they do not match because they are being written, the
     /// next check retries.
     fn reload_if_changed(&mut self) {
         let now = match read_files(&self.files) {
-            Ok(now) if now == self.loaded => return,
+            Ok(now) if now == *self.loaded.borrow() => return,
             Ok(now) => now,
             Err((file, error)) => {
                 return self.log_failure(&format!("cannot read {}: {error}", file.display()));
@@ -92,7 +100,7 @@ impl ReloadableCertificate {
                 tracing::info!(listener = self.listener, "certificate reloaded");
                 self.count_reload("ok");
                 set_expiry_gauge(self.listener, now.first());
-                self.loaded = now;
+                self.loaded.send_replace(now);
             }
             Err(reason) => self.log_failure(&reason),
         }

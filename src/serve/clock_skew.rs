@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use muster_replica::{CLOCK_SKEW_MAX_MS, Replica};
+use muster_replica::Replica;
+use muster_replica::health::CLOCK_SKEW_MAX_MS;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 

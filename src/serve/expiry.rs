@@ -1,49 +1,45 @@
 //! Reports certificates and licenses that expire soon, in the log, the replica's status and incidents.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use muster_base::runtime::clock::{Clock as _, SystemClock, to_message};
 use muster_config::Config;
-use muster_log::{FleetEventKind, Severity};
-use muster_replica::Expiry;
-use muster_server::actors::monitor::ServerEvent;
+use muster_replica::health::{Check, Problem, ProblemKind};
+use muster_replica::{Expiry, Replica};
 use muster_server::context::ServerContext;
 use muster_text::pem;
 use rustls::pki_types::CertificateDer;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use x509_parser::parse_x509_certificate;
 
 use super::ServeError;
+use super::certificates::CertificateReloader;
 
-const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Between two log lines about the same expiry.
 const REMINDER_INTERVAL: Duration = Duration::from_hours(24);
-/// How many seconds before the expiry it is reported.
-const WARNING_SECONDS: i64 = 30 * 24 * 60 * 60;
-const CRITICAL_SECONDS: i64 = 3 * 24 * 60 * 60;
 
 const API_CERTIFICATE: &str = "the API certificate";
 const SHARED_CERTIFICATE: &str = "the shared port's certificate";
 const PEER_CERTIFICATE: &str = "the peer certificate";
 
-/// The certificates with their names in log messages.
+/// The certificates in use, with their names in log messages.
 #[derive(Clone)]
 pub(super) struct ExpiryMonitor {
-    certificates: Vec<(&'static str, PathBuf)>,
+    certificates: Vec<(&'static str, watch::Receiver<Vec<String>>)>,
     logged: BTreeMap<&'static str, (bool, Instant)>,
 }
 
 impl ExpiryMonitor {
-    pub(super) fn new(config: &Config) -> ExpiryMonitor {
-        let api = config.api_tls.as_ref().map(|files| (API_CERTIFICATE, files.cert.clone()));
-        let shared = config.shared_tls.as_ref().map(|it| (SHARED_CERTIFICATE, it.cert.clone()));
-        let peer = config.peer_tls.as_ref().map(|files| (PEER_CERTIFICATE, files.cert.clone()));
-        ExpiryMonitor {
-            certificates: api.into_iter().chain(shared).chain(peer).collect(),
-            logged: BTreeMap::new(),
-        }
+    pub(super) fn new(reloader: &CertificateReloader) -> ExpiryMonitor {
+        let names =
+            [("api", API_CERTIFICATE), ("shared", SHARED_CERTIFICATE), ("peer", PEER_CERTIFICATE)];
+        let in_use = names
+            .into_iter()
+            .filter_map(|(listener, name)| Some((name, reloader.in_use(listener)?)));
+        ExpiryMonitor { certificates: in_use.collect(), logged: BTreeMap::new() }
     }
 
     /// Checks regularly; never returns.
@@ -51,24 +47,28 @@ impl ExpiryMonitor {
         let mut every = tokio::time::interval(CHECK_INTERVAL);
         loop {
             every.tick().await;
+            self.report(&server.replica);
+
             let now = to_message(server.replica.time()).seconds;
-            let mut expiries = self.certificates(now);
-            server.replica.set_expiries(expiries.clone());
+            let mut expiries = server.replica.certificate_expiries();
             expiries.extend(server.reader.with_local(|state| Expiry::of_license(state, now)));
             self.log(&expiries);
-            for name in [API_CERTIFICATE, SHARED_CERTIFICATE, PEER_CERTIFICATE] {
-                let severity =
-                    match expiries.iter().find(|it| it.name == name).map(|it| it.seconds_left) {
-                        Some(..=CRITICAL_SECONDS) => Severity::Critical,
-                        Some(..=WARNING_SECONDS) => Severity::Warning,
-                        // Its file is being replaced.
-                        None if self.certificates.iter().any(|it| it.0 == name) => continue,
-                        Some(_) | None => Severity::None,
-                    };
-                let kind = FleetEventKind::CertificateExpiring;
-                server.monitor.notify(ServerEvent { kind, name: name.to_owned(), severity });
-            }
         }
+    }
+
+    pub(super) fn report(&self, replica: &Replica) {
+        let expiries = self.certificates(to_message(replica.time()).seconds);
+        let expired = expiries.iter().filter(|expiry| expiry.seconds_left <= 0);
+        let problems = expired.map(|Expiry { name, .. }| {
+            let kind = if *name == PEER_CERTIFICATE {
+                ProblemKind::PeerCertificateExpired
+            } else {
+                ProblemKind::CertificateExpired
+            };
+            Problem::new(kind, format!("{name} has expired: renew it"))
+        });
+        replica.report(Check::Certificates, problems);
+        replica.set_expiries(expiries);
     }
 
     /// Checks the certificates once at the start, as the group may not start without valid ones.
@@ -79,18 +79,17 @@ impl ExpiryMonitor {
 
     /// Ignores certificates that cannot be parsed: the TLS library reports their errors.
     fn certificates(&self, now: i64) -> Vec<Expiry> {
-        let expiry = |(name, path): &(&'static str, PathBuf)| {
-            let content = std::fs::read(path).ok()?;
-            let seconds_left = earliest_expiry(&content)? - now;
-            Some(Expiry { name, seconds_left })
-        };
-        self.certificates.iter().filter_map(expiry).collect()
+        let expiries = self.certificates.iter().filter_map(|(name, files)| {
+            let end = earliest_expiry(files.borrow().first()?.as_bytes())?;
+            Some(Expiry { name, seconds_left: end - now })
+        });
+        expiries.collect()
     }
 
     fn log(&mut self, expiries: &[Expiry]) {
         for Expiry { name, seconds_left } in expiries {
             let has_ended = *seconds_left <= 0;
-            if *seconds_left > WARNING_SECONDS {
+            if *seconds_left > Expiry::WARNING_SECONDS {
                 self.logged.remove(name);
                 continue;
             }

@@ -36,6 +36,7 @@ use muster_cluster::group::GroupExit;
 use muster_config::{Config, Settings};
 use muster_fleet::gauges;
 use muster_fleet::gauges::FleetScanner;
+use muster_replica::health::Check;
 use muster_replica::{ActivationCodeCipher, Reader, Replica};
 use muster_server::actors::audit::{AuditActor, Auditor};
 use muster_server::actors::backup::BackupActor;
@@ -43,7 +44,7 @@ use muster_server::actors::heartbeat::{HeartbeatActor, Heartbeats};
 use muster_server::actors::identity::IdentityActor;
 use muster_server::actors::license::LicenseActor;
 use muster_server::actors::management::ManagementActor;
-use muster_server::actors::monitor::{MonitorActor, ServerEvent};
+use muster_server::actors::monitor::MonitorActor;
 use muster_server::actors::notifier::NotifierActor;
 use muster_server::actors::session::SessionActor;
 use muster_server::audit_sink::SinkThread;
@@ -186,6 +187,7 @@ async fn start(
     let replica =
         Replica::new(group, joined.identity, cipher, drain_delay, port, supervisor.clone());
     replica.set_ignored_backups(has_ignored_backups);
+    resources.expiry.report(&replica);
     replica.set_status_response(muster_api::report);
     ops.joined_group(replica.clone(), reader.clone());
     let login_address = clients.login.as_ref().map(TcpListener::local_addr).transpose()?;
@@ -200,6 +202,8 @@ async fn start(
         notifier: Mailbox::default(),
         backup: Mailbox::default(),
         config,
+        heartbeat_grace: live.heartbeat_grace.subscribe(),
+        shared_settings: live.shared.subscribe(),
         replica,
         reader,
         limits: live.limits.clone(),
@@ -213,10 +217,10 @@ async fn start(
         management_revision: tokio::sync::watch::Sender::default(),
         stopping: CancellationToken::new(),
     }));
-    start_actors(server, resources.trust_roots, &live).await?;
+    start_actors(server, resources.trust_roots).await?;
 
     if audit_sink.is_none() {
-        server.monitor.notify(ServerEvent::audit_file(false));
+        server.replica.report(Check::AuditFile, None);
     }
     let audit_sink =
         audit_sink.map(|it| it.start(server, supervisor.guard("audit-file"))).transpose()?;
@@ -252,10 +256,9 @@ fn start_tasks(
 async fn start_actors(
     server: &'static ServerContext,
     trust_roots: TrustRoots,
-    live: &LiveSettings,
 ) -> std::io::Result<()> {
-    let (supervisor, roots, grace) =
-        (&server.supervisor, Arc::new(trust_roots), live.heartbeat_grace.subscribe());
+    let supervisor = &server.supervisor;
+    let roots = Arc::new(trust_roots);
     server
         .license
         .start(supervisor, Restartable, move || LicenseActor::new(server, Arc::clone(&roots)))
@@ -264,14 +267,13 @@ async fn start_actors(
     server.heartbeats.mailbox.start(supervisor, Essential, || HeartbeatActor::new(server)).await?;
     server.identity.start(supervisor, Restartable, || IdentityActor::new(server)).await?;
     server.auditor.mailbox.start(supervisor, Essential, || AuditActor::new(server)).await?;
-    server
-        .monitor
-        .start(supervisor, Restartable, move || MonitorActor::new(server, grace.clone()))
-        .await?;
+    server.monitor.start(supervisor, Restartable, || MonitorActor::new(server)).await?;
     server.management.start(supervisor, Restartable, || ManagementActor::new(server)).await?;
     server.notifier.start(supervisor, Restartable, || NotifierActor::new(server)).await?;
     if let Some(options) = &server.config.backups {
         server.backup.start(supervisor, Restartable, || BackupActor::new(server, options)).await?;
+    } else {
+        server.replica.report(Check::Backups, None);
     }
     Ok(())
 }

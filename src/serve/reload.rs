@@ -7,7 +7,8 @@ use std::time::Duration;
 use muster_base::net::rate_limits::RateLimits;
 use muster_base::runtime::telemetry::{LogControl, RELOAD_TARGET};
 use muster_base::secrets::entropy;
-use muster_config::{ActiveSettings, ChangeEffect, Config, SettingChange, Settings};
+use muster_config::{ActiveSettings, ChangeEffect, Config, RELOADABLE, SettingChange, Settings};
+use muster_replica::health::SharedSettings;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::signal::unix::Signal;
 use tokio::sync::watch;
@@ -24,6 +25,7 @@ pub(super) struct LiveSettings {
     pub(super) log: LogControl,
     pub(super) limits: RateLimits,
     pub(super) heartbeat_grace: watch::Sender<Duration>,
+    pub(super) shared: watch::Sender<SharedSettings>,
     pub(super) drain_delay: watch::Sender<Duration>,
     pub(super) drain_timeout: watch::Sender<Duration>,
     active: Mutex<ActiveSettings>,
@@ -37,6 +39,7 @@ impl LiveSettings {
             log,
             limits: RateLimits::new(&config.rate_rules, config.address_rules.clone(), seed),
             heartbeat_grace: watch::Sender::new(config.heartbeat_grace),
+            shared: watch::Sender::new(config.shared_settings()),
             drain_delay: watch::Sender::new(config.drain_delay),
             drain_timeout: watch::Sender::new(config.drain_timeout),
             active: Mutex::new(ActiveSettings::new(settings)),
@@ -56,6 +59,9 @@ impl LiveSettings {
         }
         // The only step that can fail comes first.
         self.log.set_level(&config.log.level).map_err(|error| vec![error.to_string()])?;
+        let mut reloaded = config.shared_settings();
+        reloaded.retain(|name, _| RELOADABLE.contains(&name.as_str()));
+        self.shared.send_modify(|shared| shared.extend(reloaded));
         self.limits.reconfigure(&config.rate_rules, config.address_rules);
         self.heartbeat_grace.send_replace(config.heartbeat_grace);
         self.drain_delay.send_replace(config.drain_delay);

@@ -49,7 +49,13 @@ impl Resources {
         let notifications = NotificationSender::new(&roots, config.data_key.clone());
         let notifications = notifications.map(|sender| sender.with_console(console));
         let peer_tls = startup::load_peer_tls(config)?;
-        let mut expiry = ExpiryMonitor::new(config);
+        let certificates = CertificateReloader::new(
+            config,
+            api_tls.as_ref(),
+            shared_tls.as_ref(),
+            peer_tls.as_ref(),
+        );
+        let mut expiry = ExpiryMonitor::new(&certificates);
         expiry.check_certificates();
         if let Some(problem) =
             peer_tls.as_ref().and_then(|tls| startup::peer_certificate_problem(config, tls))
@@ -61,12 +67,7 @@ impl Resources {
             relying_party,
             connectors: startup::connector_options(config, roots),
             notifications: notifications.map_err(ServeError::RelyingParty)?,
-            certificates: CertificateReloader::new(
-                config,
-                api_tls.as_ref(),
-                shared_tls.as_ref(),
-                peer_tls.as_ref(),
-            ),
+            certificates,
             expiry,
         };
         let api = startup::listen("grpc-listen", config.grpc_listen)?;

@@ -25,10 +25,10 @@ use std::time::Duration;
 use muster_base::runtime::supervisor::TaskGuard;
 use muster_cluster::folder::sync_parent;
 use muster_replica::audit::line::AuditLine;
+use muster_replica::health::{Check, Problem, ProblemKind};
 use muster_state::audit::AuditLog;
 use muster_state::audit::chain::ChainLink;
 
-use crate::actors::monitor::ServerEvent;
 use crate::context::ServerContext;
 
 /// How often the state is checked for new records.
@@ -123,14 +123,13 @@ impl Sink {
     ) -> io::Result<SinkThread> {
         let (stop, stopped) = mpsc::channel();
         let thread = thread::Builder::new().name("audit file".to_owned()).spawn(move || {
-            let (_guard, mut reported) = (guard, None);
+            let _guard = guard;
             loop {
                 let wait = self.poll(server);
-                if reported != Some(self.failing)
-                    && server.monitor.notify(ServerEvent::audit_file(self.failing))
-                {
-                    reported = Some(self.failing);
-                }
+                let text = "it cannot write its audit file: see its log, and check that disk";
+                let problem =
+                    self.failing.then(|| Problem::new(ProblemKind::AuditFileFailing, text));
+                server.replica.report(Check::AuditFile, problem);
                 if stopped.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
                     break;
                 }

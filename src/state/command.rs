@@ -237,6 +237,8 @@ commands![
     EndMaintenance,
     RecordServerEvent,
     AcknowledgeIncidents,
+    RecordProblems,
+    CompareStates,
     SetReceiver,
     RemoveReceiver,
     RetryDeliveries,

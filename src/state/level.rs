@@ -10,7 +10,7 @@ use crate::{State, rejection};
 /// The level of a group whose log has no entry that sets one.
 pub const OLDEST: u32 = 1;
 
-pub const NEWEST: u32 = 4;
+pub const NEWEST: u32 = 5;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
@@ -63,6 +63,10 @@ pub enum Feature {
     ExactDowntimes,
     /// A change of a policy can leave agents the policies that a restore has lost.
     KeptPolicies,
+    /// Problems of replicas are incidents, and replicas compare their states.
+    ReplicaProblems,
+    /// Mail that was skipped for a refused recipient is repeated once it may be accepted.
+    RepeatedMail,
 }
 
 impl Feature {
@@ -90,6 +94,7 @@ impl Feature {
             | Self::SeparateDeliveries
             | Self::ExactDowntimes
             | Self::KeptPolicies => 4,
+            Self::ReplicaProblems | Self::RepeatedMail => 5,
         }
     }
 }

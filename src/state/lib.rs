@@ -9,6 +9,7 @@ pub mod audit;
 pub mod auth;
 mod clock_reset;
 pub mod command;
+mod comparison;
 pub mod enterprise;
 pub mod fleet;
 pub mod idempotency;
@@ -32,6 +33,8 @@ pub mod secret;
 pub mod server_info;
 pub mod snapshot;
 pub mod time;
+
+use std::sync::Arc;
 
 use muster_hooks::mutant;
 use muster_log::command::Kind;
@@ -71,6 +74,8 @@ pub struct State {
     audit: AuditLog,
     receivers: Receivers,
     management: Management,
+    /// It is not stored, and no rule depends on it.
+    to_compare: Option<Arc<State>>,
 }
 
 impl Default for State {
@@ -90,6 +95,7 @@ impl Default for State {
             audit: AuditLog::default(),
             receivers: Receivers::default(),
             management: Management::default(),
+            to_compare: None,
         }
     }
 }
@@ -106,6 +112,7 @@ impl State {
     pub fn apply(&mut self, command: &Command, index: u64, time: LogTime) -> Reply {
         self.index = index;
         self.time = self.time.max(time);
+        self.release_compared_state();
         self.fleet.start_entry(index, self.time);
         let at = self.entry();
         // Before the command is executed: it may revoke the caller's token.

@@ -21,7 +21,7 @@ from secrets_script import keep_installations_apart, renew_with_all_names
 from upgrade_check import check_a_group_that_it_cannot_reach, check_before_the_first_sync, check_during_a_dns_outage
 
 RELEASED = os.environ.get("MUSTER_TEST_RELEASED")
-RELEASED_LEVEL, LEVEL = 4, 4
+RELEASED_LEVEL, LEVEL = 4, 5
 
 
 def upgrade_and_drain(node):

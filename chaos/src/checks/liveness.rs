@@ -5,6 +5,7 @@
 
 use muster_cluster::core::Input;
 
+use crate::checks::sick_replicas::has_sick_replicas;
 use crate::checks::{Violation, require};
 use crate::simulation::event_queue::{MILLIS, Micros, SECONDS};
 use crate::simulation::lifecycle::ELECTION_TICKS;
@@ -41,6 +42,9 @@ impl Simulation {
         self.plan.clients.limited_pause_max = limit;
         self.await_preferred_leader(self.election_time(1))?;
         self.remove_leader_preference();
+        if has_sick_replicas(self.plan.seed) {
+            self.await_healthiest_leader(self.election_time(1))?;
+        }
         self.check_stable_term()?;
         self.check_equal_states()
     }

@@ -17,6 +17,7 @@ pub(crate) mod oracle;
 pub(crate) mod peer_messages;
 pub(crate) mod placement;
 mod reference_model;
+pub(crate) mod sick_replicas;
 pub(crate) mod state_equality;
 pub(crate) mod visible_state;
 pub(crate) mod votes;

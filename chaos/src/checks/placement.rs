@@ -74,10 +74,9 @@ impl Simulation {
         let process = |node: NodeIndex| self.replicas.get(node)?.process.as_ref();
         let core = &process(*self.quorum.first()?)?.core;
         let (record, leader) = (core.record(), core.status().leadership.leader?);
-        // A voter with a wrong clock would give leadership away again.
-        let has_right_clocks =
-            self.replicas.iter().all(|it| it.clock_offset == 0 && it.clock_drift == 0);
-        if record.leader_preference.interval_us > 10 * SECONDS || !has_right_clocks {
+        let impairment =
+            |node: NodeIndex| self.replicas.get(node).map(|replica| replica.impairment);
+        if record.leader_preference.interval_us > 10 * SECONDS {
             return None;
         }
         self.quorum.iter().copied().find(|node| {
@@ -85,6 +84,7 @@ impl Simulation {
             core.conf().voters.contains(&id)
                 && record.preference_rank(id) == 0
                 && record.preference_rank(leader) > 0
+                && impairment(*node) <= impairment(node_of(leader))
         })
     }
 }

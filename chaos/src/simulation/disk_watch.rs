@@ -31,7 +31,7 @@ impl Simulation {
         let stalled = process.stall.stall_duration(uptime, hangs);
         let leads = process.leadership.role == RaftRole::Leader;
         let (low, full) = (process.is_disk_low, process.is_disk_full);
-        let advice = process.stall.check(uptime, stalled, leads);
+        let advice = StallAction::after(stalled, leads);
         let is_tolerated = hangs.min(Duration::from_micros(awake)) <= EXIT_TIMEOUT;
         require(is_tolerated || advice == StallAction::Exit, "WAT-1", || {
             format!("replica {node} runs although a write has been hanging for {hangs:?}")

@@ -81,7 +81,10 @@ impl Simulation {
         let jitter = self.rng.work.between(0, self.plan.tick / 10);
         let after = self.true_duration(node, self.plan.tick + jitter);
         self.schedule_process_event(node, after, ProcessEvent::Tick);
-        let inputs = self.check_stalled_write(node)?;
+        let mut inputs = self.check_stalled_write(node)?;
+        if !inputs.is_empty() {
+            inputs.insert(0, self.reported_problems(node));
+        }
         let now = self.now();
         self.trace.add_event(now, &[2, node as u64]);
         self.send_inputs(node, inputs)

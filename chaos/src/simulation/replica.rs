@@ -7,6 +7,7 @@ use bytes::Bytes;
 use muster_cluster::client_sessions::{Envelope, ReplicatedState};
 use muster_cluster::core::{Core, Input, Leadership, Proposal};
 use muster_cluster::disk::{DiskSpace, DiskSpaceMonitor};
+use muster_cluster::impairment::Impairment;
 use muster_cluster::log::{EntryId, FileLog, LogBatch, LogEntry};
 use muster_cluster::pending::{
     AdmittedProposal, PendingProposals, PendingRequests, ProposalResult,
@@ -50,6 +51,8 @@ pub(crate) struct Replica {
     pub(crate) stalled_until: Micros,
     /// Each write takes an additional second.
     pub(crate) has_slow_disk: bool,
+    /// The problems that its application reports.
+    pub(crate) impairment: Impairment,
     /// Number of further crashes right after the start.
     pub(crate) crashes_left: u64,
     pub(crate) is_paused: bool,
@@ -75,6 +78,7 @@ impl Replica {
             clock_drift,
             stalled_until: 0,
             has_slow_disk: false,
+            impairment: Impairment::NONE,
             crashes_left: 0,
             is_paused: false,
             resumed_at: 0,

@@ -7,6 +7,7 @@ use crate::checks::election::Election;
 use crate::checks::membership::MembershipChecks;
 use crate::checks::oracle::Oracle;
 use crate::checks::placement::PlacementChecks;
+use crate::checks::sick_replicas::has_sick_replicas;
 use crate::checks::state_equality::StateEquality;
 use crate::checks::votes::Votes;
 use crate::checks::{Violation, require};
@@ -45,6 +46,7 @@ pub(crate) enum Event {
     CheckDiskCopy,
     ChangeMembership,
     ConfigureRegions,
+    ChangeProblems,
 }
 
 #[derive(Debug)]
@@ -89,6 +91,7 @@ pub(crate) struct RandomStreams {
     pub(crate) disk_faults: SeededRng,
     pub(crate) files: SeededRng,
     pub(super) regions: SeededRng,
+    pub(crate) problems: SeededRng,
 }
 
 impl RandomStreams {
@@ -107,6 +110,7 @@ impl RandomStreams {
             disk_faults: stream("trouble"),
             files: stream("files"),
             regions: stream("regions"),
+            problems: stream("problems"),
         }
     }
 }
@@ -225,6 +229,9 @@ impl Simulation {
         if self.plan.regions.is_enabled() {
             self.events.schedule_after(SECONDS, Event::ConfigureRegions);
         }
+        if has_sick_replicas(self.plan.seed) {
+            self.events.schedule_after(SECONDS, Event::ChangeProblems);
+        }
         self.events.schedule_after(self.plan.tick, Event::CheckDiskCopy);
         self.run_until(self.plan.fault_duration)?;
         self.check_liveness()
@@ -270,6 +277,10 @@ impl Simulation {
             Event::CheckDiskCopy => self.check_disk_copy(),
             Event::ConfigureRegions => {
                 self.configure_regions();
+                Ok(())
+            }
+            Event::ChangeProblems => {
+                self.change_problems();
                 Ok(())
             }
             Event::ChangeMembership => {

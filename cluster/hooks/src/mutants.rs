@@ -135,6 +135,8 @@ mutants! {
     MoveIntervalIgnored,
     /// Leadership moves to a preferred region right after a voter was lost or has returned.
     MoveWhileDisturbed,
+    /// A leader with a problem also yields to a voter that is no healthier.
+    YieldToAnyone,
     /// A replica rejects a heartbeat of a cluster that its local state does not have.
     RejectFromLocalState,
     // The queues in front of the log.

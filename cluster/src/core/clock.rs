@@ -28,7 +28,7 @@ const STEP_DELAY: u64 = 600 * SECOND;
 const MAX_STEP: u64 = 7 * MAX_SLEW_OFFSET;
 /// A clock that was never set shows a time shortly after the epoch.
 const MAX_UNSET_CLOCK: u64 = 365 * MAX_SLEW_OFFSET;
-/// A clock that differs from the majority by more than this is wrong.
+/// The voters' clocks are ahead of log time if they differ from it by more than this.
 const MAX_CLOCK_OFFSET: u64 = SECOND;
 
 /// The wall clock of another replica, and the local monotonic clock when it was received.
@@ -173,58 +173,6 @@ impl GroupClock {
         let is_majority = clocks.len() > facts.voters.len() / 2;
         clocks.get(clocks.len().saturating_sub(1) / 2).copied().filter(|_| is_majority)
     }
-
-    /// Whether this machine's clock is wrong: a majority of the voters agrees on another time, and
-    /// none of them with this clock. Otherwise two voters could pass leadership back and forth.
-    pub(super) fn is_own_clock_wrong(&self, facts: ClockContext<'_>, now: ClockReading) -> bool {
-        self.majority_time(facts, now).is_some_and(|agreed| {
-            !self.other_clocks(facts, now).any(|it| is_near(it, agreed) && is_near(it, now.wall.0))
-        })
-    }
-
-    pub(super) fn is_clock_correct(
-        &self,
-        member: ReplicaId,
-        facts: ClockContext<'_>,
-        now: ClockReading,
-    ) -> bool {
-        let shown = self.peer_clocks.get(&member).map(|reading| reading.now(now.monotonic));
-        self.majority_time(facts, now)
-            .zip(shown)
-            .is_some_and(|(agreed, shown)| is_near(agreed, shown))
-    }
-
-    /// Whether a member's clock is correct, or no majority says otherwise.
-    pub(super) fn may_clock_be_correct(
-        &self,
-        member: ReplicaId,
-        facts: ClockContext<'_>,
-        now: ClockReading,
-    ) -> bool {
-        self.majority_time(facts, now).is_none() || self.is_clock_correct(member, facts, now)
-    }
-
-    fn other_clocks(
-        &self,
-        facts: ClockContext<'_>,
-        now: ClockReading,
-    ) -> impl Iterator<Item = u64> {
-        let others = facts.voters.iter().filter(move |id| **id != facts.me);
-        others.filter_map(|id| self.peer_clocks.get(id)).map(move |it| it.now(now.monotonic))
-    }
-
-    /// The time that a majority of the voters agrees on, not counting this replica.
-    fn majority_time(&self, facts: ClockContext<'_>, now: ClockReading) -> Option<u64> {
-        let mut clocks: Vec<u64> = self.other_clocks(facts, now).collect();
-        clocks.sort_unstable();
-        let median = *clocks.get(clocks.len().saturating_sub(1) / 2)?;
-        let agree = clocks.iter().filter(|clock| is_near(**clock, median)).count();
-        (agree > facts.voters.len() / 2).then_some(median)
-    }
-}
-
-fn is_near(a: u64, b: u64) -> bool {
-    a.abs_diff(b) <= MAX_CLOCK_OFFSET
 }
 
 /// Whether log time may step to `clock`. An empty log may step to any time.
@@ -328,27 +276,5 @@ mod tests {
         let mut leader = Leader::new();
         assert_eq!(leader.at(0, [days(30); 3]), 0, "a large step requires an operator");
         assert_eq!(leader.clock.unaccepted(), Some(Timestamp(START + 30 * DAY)));
-    }
-
-    #[test]
-    fn a_clock_is_wrong_if_the_majority_agrees_on_another_time() {
-        let mut clock = GroupClock::default();
-        let now = ClockReading { wall: Timestamp(START + 5 * SECOND), monotonic: 0 };
-        let (me, voters) = (ReplicaId(1), [1, 2, 3].map(ReplicaId));
-        let (newest, accepted) = (Timestamp(0), Timestamp(0));
-        let facts = ClockContext {
-            me,
-            voters: &voters,
-            newest_timestamp: newest,
-            accepted_until: accepted,
-            had_time_to_report: true,
-        };
-        clock.set_peer_clock(ReplicaId(2), Timestamp(START), now);
-        assert!(!clock.is_own_clock_wrong(facts, now), "no majority");
-        clock.set_peer_clock(ReplicaId(3), Timestamp(START + SECOND / 2), now);
-        assert!(clock.is_own_clock_wrong(facts, now));
-        assert!(clock.is_clock_correct(ReplicaId(3), facts, now));
-        clock.set_peer_clock(ReplicaId(3), Timestamp(START + 3 * SECOND), now);
-        assert!(!clock.is_own_clock_wrong(facts, now), "the other two disagree");
     }
 }

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::message::{Kind, PeerMessage};
 use crate::disk::DiskHealth;
+use crate::impairment::Impairment;
 use crate::log::{EntryId, LogBatch, LogEntry};
 use crate::members::{Conf, GroupRecord, MembershipOutcome};
 use crate::net::Lane;
@@ -17,6 +18,8 @@ pub enum Input {
     Tick,
     /// Health of the disk; healthy until this input reports otherwise.
     Disk(DiskHealth),
+    /// The weight of the problems that the application knows; none until this input reports some.
+    Impairment(Impairment),
     /// A message from an authenticated peer.
     Received {
         from: ReplicaId,

@@ -2,16 +2,29 @@
 
 use std::cmp::Reverse;
 
-use raft::StateRole;
+use muster_hooks::mutant;
+use raft::{INVALID_ID, StateRole};
 
 use super::message::{Kind, MemberHealthReport, TransferLeaderRequest};
 use super::{Core, Output};
 use crate::disk::DiskHealth;
+use crate::impairment::Impairment;
 use crate::types::ReplicaId;
 
-/// Election timeouts between two attempts to leave a full disk or a wrong clock. Raft drops all
+/// Election timeouts between two attempts to yield leadership. Raft drops all
 /// proposals during an attempt, which takes one timeout if it fails.
 const RETRY_TIMEOUTS: u64 = 4;
+/// Election timeouts for which entries may wait for their commit before the leader steps down.
+const STUCK_TIMEOUTS: u64 = 8;
+/// Election timeouts that the other voters then get for an election among themselves.
+const ABSTENTION_TIMEOUTS: u64 = 6;
+
+/// The leader's commit index, and the tick since which later entries have waited.
+#[derive(Clone, Copy)]
+pub(super) struct PendingCommit {
+    index: u64,
+    since: u64,
+}
 
 impl Core {
     pub(super) fn transfer_leadership(&mut self, to: Option<ReplicaId>, out: &mut Vec<Output>) {
@@ -30,9 +43,13 @@ impl Core {
         }
     }
 
-    /// Transfers leadership if this replica's disk is full or its clock is wrong, and a voter without
-    /// that problem can take over. Returns whether a transfer has started.
-    pub(super) fn transfer_from_faulty_leader(&mut self) -> bool {
+    /// Transfers leadership if a less impaired voter can take over. Returns whether a transfer has
+    /// started.
+    pub(super) fn yield_to_healthier_voter(&mut self) -> bool {
+        let own = self.own_impairment();
+        if own == Impairment::NONE {
+            return false;
+        }
         // Before that, not all voters have reported their health.
         let is_stable = self.ticks_as_leader() > self.election_ticks();
         if !is_stable
@@ -41,21 +58,48 @@ impl Core {
         {
             return false;
         }
-        let to = self.successor_with_disk_space().or_else(|| self.successor_with_correct_clock());
-        let Some(to) = to else { return false };
+
+        let is_healthier = |id| {
+            self.reported_impairment(id).is_some_and(|other| other < own || mutant!(YieldToAnyone))
+        };
+        let Some(to) = self.successor(|id| is_healthier(id) && self.can_take_over(id)) else {
+            return false;
+        };
         self.controller.next_transfer_tick = self.ticks + RETRY_TIMEOUTS * self.election_ticks();
         self.node.transfer_leader(to.0);
         true
     }
 
-    /// `None` unless this replica's disk is full.
-    fn successor_with_disk_space(&self) -> Option<ReplicaId> {
-        if self.disk != DiskHealth::Full {
-            return None;
+    /// Steps down if heartbeats reach a majority but entries do not, as when large packets are lost.
+    /// A transfer cannot help then, because the successor would need those entries. Returns whether
+    /// this replica has stepped down.
+    pub(super) fn step_down_if_stuck(&mut self) -> bool {
+        let log = &self.node.raft.raft_log;
+        let pending = &mut self.controller.pending_commit;
+        pending.take_if(|pending| pending.index != log.committed);
+        if log.committed == log.last_index() {
+            return false;
         }
-        let has_space =
-            |id| matches!(self.reported_disk(id), Some(DiskHealth::Healthy | DiskHealth::Low));
-        self.successor(|id| has_space(id) && self.can_take_over(id))
+        let since =
+            pending.get_or_insert(PendingCommit { index: log.committed, since: self.ticks }).since;
+        if self.ticks - since < STUCK_TIMEOUTS * self.election_ticks() {
+            return false;
+        }
+
+        // A leader that still serves reads is better than none.
+        let can_elect = |id| {
+            let disk = self.controller.health_report(id).map(MemberHealthReport::disk);
+            self.is_in_contact(id) && disk.is_some_and(|disk| disk != DiskHealth::Stalled)
+        };
+        if !self.membership.conf.is_quorum(|id| id != self.config.me && can_elect(id)) {
+            return false;
+        }
+
+        // With the longest log, this replica would win the next election.
+        self.abstains_until = self.ticks + ABSTENTION_TIMEOUTS * self.election_ticks();
+        let term = self.node.raft.term;
+        self.node.raft.become_follower(term, INVALID_ID);
+        true
     }
 
     /// Whether a voter keeps up, and would not return leadership because it is being removed.
@@ -66,21 +110,21 @@ impl Core {
             && self.replication_problem(id, self.proposals.newest_timestamp()).is_none()
     }
 
-    pub(super) fn reported_disk(&self, id: ReplicaId) -> Option<DiskHealth> {
-        self.controller.health_report(id).map(MemberHealthReport::disk)
+    pub(super) fn own_impairment(&self) -> Impairment {
+        self.impairment.max(Impairment::of_disk(self.disk))
     }
 
-    /// The best voter among those that are active and accepted by `may`: one that keeps up in the
-    /// most preferred region, or else one with the best disk and the longest log.
+    pub(super) fn reported_impairment(&self, id: ReplicaId) -> Option<Impairment> {
+        self.controller.health_report(id).map(MemberHealthReport::impairment)
+    }
+
+    /// The least impaired voter among those that are active and accepted by `may`. Among equals, it is
+    /// one that keeps up in the most preferred region, or else the one with the longest log.
     pub(super) fn successor(&self, may: impl Fn(ReplicaId) -> bool) -> Option<ReplicaId> {
         let raft = &self.node.raft;
         let others = self.membership.conf.voters.iter().copied().filter(|id| *id != self.config.me);
         let matched = |id: ReplicaId| raft.prs().get(id.0).map_or(0, |peer| peer.matched);
-        let disk_rank = |id: ReplicaId| match self.reported_disk(id) {
-            None | Some(DiskHealth::Healthy) => 0,
-            Some(DiskHealth::Low | DiskHealth::Unknown) => 1,
-            Some(DiskHealth::Full | DiskHealth::Stalled) => 2,
-        };
+        let impairment = |id: ReplicaId| self.reported_impairment(id).unwrap_or_default();
         let record = &self.membership.record;
         let rank = |id: ReplicaId| {
             let keeps_up = self.readiness_problem(id, self.proposals.newest_timestamp()).is_none();
@@ -91,7 +135,7 @@ impl Core {
             }
         };
         let candidates = others.filter(|id| self.is_active(*id) && may(*id));
-        candidates.max_by_key(|id| (Reverse((rank(*id), disk_rank(*id))), matched(*id), id.0))
+        candidates.max_by_key(|id| (Reverse((impairment(*id), rank(*id))), matched(*id), id.0))
     }
 
     /// Whether a member responds to this leader. The flag of raft-rs is not sufficient: it is

@@ -5,7 +5,6 @@ use raft::StateRole;
 use super::clock::ClockContext;
 use super::message::{Kind, LogTimeUpdate};
 use super::{Core, Output};
-use crate::disk::DiskHealth;
 use crate::types::{ReplicaId, Timestamp};
 
 /// Heartbeat intervals within which all members have reported their clocks, except old releases.
@@ -63,25 +62,5 @@ impl Core {
         // A new leader has received no messages yet.
         (self.ticks_without_leader_contact, self.missing_entries) =
             (told.ticks_since_contact.unwrap_or(0), told.missing_entries);
-    }
-
-    /// Whether a voter would keep leadership with its clock.
-    pub(super) fn would_keep_leadership(&self, id: ReplicaId) -> bool {
-        let voters: Vec<ReplicaId> = self.membership.conf.voters.iter().copied().collect();
-        self.clock.may_clock_be_correct(id, self.clock_context(&voters), self.now)
-    }
-
-    /// `None` unless this machine's clock is wrong.
-    pub(super) fn successor_with_correct_clock(&self) -> Option<ReplicaId> {
-        let voters: Vec<ReplicaId> = self.membership.conf.voters.iter().copied().collect();
-        let facts = self.clock_context(&voters);
-        if !self.clock.is_known() || !self.clock.is_own_clock_wrong(facts, self.now) {
-            return None;
-        }
-        self.successor(|id| {
-            self.reported_disk(id) == Some(DiskHealth::Healthy)
-                && self.clock.is_clock_correct(id, facts, self.now)
-                && self.can_take_over(id)
-        })
     }
 }

@@ -12,6 +12,7 @@ use protobuf::Message as _;
 use raft::StateRole;
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
+use super::leadership_transfer::PendingCommit;
 use super::message::MemberHealthReport;
 use super::placement::PlacementController;
 use super::promotion::NotReady;
@@ -43,6 +44,7 @@ pub(super) struct MembershipController {
     /// The last upgrade may still be pending before this tick.
     next_upgrade_tick: u64,
     pub(super) next_transfer_tick: u64,
+    pub(super) pending_commit: Option<PendingCommit>,
     reconnected_at: BTreeMap<ReplicaId, u64>,
     pub(super) placement: PlacementController,
 }
@@ -87,7 +89,7 @@ impl Core {
         }
         self.update_observers(now);
         self.observe_voters(now);
-        if self.transfer_from_faulty_leader() || !self.clock.is_known() {
+        if self.step_down_if_stuck() || self.yield_to_healthier_voter() || !self.clock.is_known() {
             return;
         }
         let raft = &self.node.raft;

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use prost::Message as _;
 
 use crate::disk::DiskHealth;
+use crate::impairment::Impairment;
 use crate::members::{Formats, Placement};
 use crate::snapshot::SnapshotMeta;
 use crate::types::{GroupId, ReplicaId, Timestamp};
@@ -259,6 +260,9 @@ pub struct MemberHealthReport {
     /// A majority of the voters responds to it.
     #[prost(bool, tag = "7")]
     pub reaches_quorum: bool,
+    /// [`Impairment`], as the application has set it.
+    #[prost(uint32, tag = "8")]
+    pub impairment: u32,
 }
 
 impl MemberHealthReport {
@@ -276,6 +280,10 @@ impl MemberHealthReport {
 
     pub fn formats(self) -> Formats {
         Formats { group: self.group_format, state: self.state_format }
+    }
+
+    pub fn impairment(self) -> Impairment {
+        Impairment(self.impairment).max(Impairment::of_disk(self.disk()))
     }
 
     pub fn disk(self) -> DiskHealth {

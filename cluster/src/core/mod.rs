@@ -79,6 +79,7 @@ pub use timers::TimeoutTicks;
 
 use crate::client_sessions;
 use crate::disk::DiskHealth;
+use crate::impairment::Impairment;
 use crate::log::LoadedLog;
 pub use crate::members::Formats;
 use crate::members::StoredConf;
@@ -156,6 +157,9 @@ pub struct Core {
     last_contacts: BTreeMap<ReplicaId, u64>,
     suspected_leader: Option<ReplicaId>,
     disk: DiskHealth,
+    impairment: Impairment,
+    /// A leader that has stepped down does not campaign before this tick.
+    abstains_until: u64,
     dropped_messages: u64,
     clock: GroupClock,
     now: ClockReading,
@@ -213,6 +217,8 @@ impl Core {
             last_contacts: BTreeMap::new(),
             suspected_leader: None,
             disk: DiskHealth::Healthy,
+            impairment: Impairment::NONE,
+            abstains_until: 0,
             dropped_messages: 0,
             clock: GroupClock::default(),
             now: ClockReading::default(),
@@ -269,6 +275,7 @@ impl Core {
             }
             Input::Tick => self.tick(out),
             Input::Disk(health) => self.disk = health,
+            Input::Impairment(impairment) => self.impairment = impairment,
             Input::Received { from, payload } => self.handle_payload(from, payload, out)?,
             Input::PeerUp(peer) => {
                 self.controller.reconnected_at(peer, self.ticks);
@@ -377,6 +384,7 @@ impl Core {
     /// not applied yet.
     fn cannot_campaign(&self) -> bool {
         self.snapshots.installing()
+            || self.ticks < self.abstains_until
             || self.node.raft.raft_log.applied() + 1 < self.node.store().first()
             || (self.is_only_voter() && !self.writes.is_empty())
     }

@@ -76,7 +76,7 @@ impl Core {
         record.preference_rank(id) < record.preference_rank(self.config.me)
             && self.readiness_problem(id, now).is_none()
             && self.controller.health_report(id).is_some_and(|report| report.reaches_quorum)
-            && self.would_keep_leadership(id)
+            && self.reported_impairment(id).is_some_and(|other| other <= self.own_impairment())
     }
 
     /// The voter in the best region, if it has been able to take over for long enough, and no voter

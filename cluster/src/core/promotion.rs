@@ -128,6 +128,7 @@ impl Core {
             is_observer_only: self.config.placement.is_observer_only,
             round_trip_us: self.longest_round_trip(),
             reaches_quorum: self.config.probe_ticks > 0 && self.reaches_quorum(),
+            impairment: self.impairment.0,
             ..MemberHealthReport::new(self.supported_formats(), self.disk, self.now.wall)
         };
         out.push(Output::control(to, Kind::HealthReport(report)));

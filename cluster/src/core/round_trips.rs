@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::message::{Kind, Pong};
 use super::{Core, Output};
+use crate::impairment::Impairment;
 use crate::members::MembershipCommand;
 use crate::types::ReplicaId;
 
@@ -71,7 +72,10 @@ impl Core {
     }
 
     pub(super) fn handle_ping(&self, from: ReplicaId, sent_us: u64, out: &mut Vec<Output>) {
-        let pong = Pong { sent_us, applied: self.snapshots.applied_index() };
+        // Peers request snapshots by this index. The state of a replica that cannot serve may be wrong.
+        let can_serve = self.impairment < Impairment::FAILS_ALL_REQUESTS;
+        let applied = if can_serve { self.snapshots.applied_index() } else { 0 };
+        let pong = Pong { sent_us, applied };
         out.push(Output::control(from, Kind::Pong(pong)));
     }
 

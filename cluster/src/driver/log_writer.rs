@@ -10,6 +10,7 @@ use crate::disk::{DiskSpaceMonitor, DiskSpaceState, DiskThresholds};
 use crate::folder::DataFolder;
 use crate::group::StartError;
 use crate::log::{EntryId, LogBatch, LogStore};
+use crate::stall::WriteSpeed;
 use crate::state_machine::StateMachine;
 
 const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -50,6 +51,7 @@ impl<M: StateMachine> LogWriter<M> {
     /// Writes until all senders are dropped. All queued batches become one write and one sync.
     pub(crate) fn run(mut self) -> Result<(), StartError> {
         let mut checked: Option<Instant> = None;
+        let mut speed = WriteSpeed::default();
         loop {
             if checked.is_none_or(|at| at.elapsed() >= DISK_CHECK_INTERVAL) {
                 self.check_disk().map_err(StartError::DiskSpace)?;
@@ -83,6 +85,8 @@ impl<M: StateMachine> LogWriter<M> {
                 self.log.write(&batches)?;
                 metrics::histogram!("muster_raft_fsync_duration_seconds")
                     .record(start.elapsed().as_secs_f64());
+                let is_slow = speed.is_slow_after(start.elapsed());
+                self.shared.disk_slow.store(is_slow, Ordering::Relaxed);
                 self.shared.submit([Input::Persisted { number }]);
             }
             if let Some(through) = compact {

@@ -199,7 +199,7 @@ impl<M: StateMachine> Runner<M> {
         let since = self.writes.front().map_or(Duration::ZERO, |(_, began)| now - *began);
         let stalled = self.stall.stall_duration(now - self.start, since);
         let leads = self.shared.leadership.borrow().role == RaftRole::Leader;
-        let advice = self.stall.check(now - self.start, stalled, leads);
+        let advice = StallAction::after(stalled, leads);
         if advice != self.stall_action && advice != StallAction::Continue {
             tracing::warn!(?advice, "slow disk: write-ahead log sync took {stalled:?}");
         }

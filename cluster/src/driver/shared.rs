@@ -14,6 +14,7 @@ use super::inbox::Inbox;
 use super::runner::Runner;
 use super::scheduling::CoreLock;
 use crate::core::{CoreStatus, Input, Leadership};
+use crate::group::health::Bulletins;
 use crate::group::{PublishedState, SaveError, SavedSnapshot, StartError, leaving};
 use crate::members::GroupRecord;
 use crate::net::{Lane, MemberList, PeerEvents};
@@ -58,6 +59,10 @@ pub(crate) struct ReplicaShared<M: StateMachine> {
     pub(crate) disk_full: AtomicBool,
     /// The disk is too full for commands that add data.
     pub(crate) disk_low: AtomicBool,
+    pub(crate) disk_slow: AtomicBool,
+    /// The application distrusts its state, so reads and commands are rejected.
+    pub(crate) suspended: AtomicBool,
+    pub(crate) bulletins: Bulletins,
     /// Free disk space in bytes.
     pub(crate) disk_free: AtomicU64,
     pub(crate) exit: ExitNotifier,
@@ -143,6 +148,9 @@ impl<M: StateMachine> PeerEvents for PeerEventHandler<M> {
     fn received(&self, from: ReplicaId, _lane: Lane, payload: Bytes) {
         if let Some(until) = leaving::decode(&payload, Instant::now()) {
             self.0.set_leaving_until(Some(until));
+            return;
+        }
+        if self.0.bulletins.receive(from, &payload) {
             return;
         }
         if !self.0.inbox.put_message(from, payload) {

@@ -22,6 +22,7 @@ use super::{JOB_QUEUE_CAPACITY, addresses};
 use crate::client_sessions::ReplicatedState;
 use crate::core::{APPEND_WINDOW_BYTES, Core, CoreConfig, Input, Leadership, reconcile};
 use crate::folder::DataFolder;
+use crate::group::health::Bulletins;
 use crate::group::{GroupExit, GroupInner, GroupOptions, PublishedState, StartError};
 use crate::log::{FileLog, LogStore};
 use crate::members::GroupRecord;
@@ -110,6 +111,9 @@ pub(crate) async fn start<M: StateMachine>(
         leaderless: AtomicBool::new(false),
         disk_full: AtomicBool::new(false),
         disk_low: AtomicBool::new(false),
+        disk_slow: AtomicBool::new(false),
+        suspended: AtomicBool::new(false),
+        bulletins: Bulletins::default(),
         disk_free: AtomicU64::new(u64::MAX),
         exit: ending,
         status_report: OnceLock::new(),

@@ -89,6 +89,8 @@ pub enum ProposeError {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotDone {
+    #[error("the replica is suspended")]
+    Suspended,
     /// There is no known leader; a majority of replicas may be unavailable.
     #[error("no leader")]
     NoLeader,
@@ -117,6 +119,8 @@ pub enum MayBeDone {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
+    #[error("the replica is suspended")]
+    Suspended,
     #[error("no leader")]
     NoLeader,
     #[error("timed out")]

@@ -27,6 +27,7 @@ use crate::snapshot::SnapshotMeta;
 use crate::state_machine::StateMachine;
 use crate::types::{GroupMember, ReplicaId, RequestId, Timestamp};
 mod errors;
+pub(crate) mod health;
 pub(crate) mod leaving;
 mod membership;
 mod peer_status;
@@ -105,6 +106,7 @@ pub struct PublishedState<V> {
 }
 
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct GroupStatus {
     pub me: ReplicaId,
     pub role: RaftRole,
@@ -117,6 +119,8 @@ pub struct GroupStatus {
     /// Free disk space in bytes.
     pub disk_free: u64,
     pub disk: DiskHealth,
+    /// Several writes in a row have taken long.
+    pub is_disk_slow: bool,
     /// Time since the last tick of the core.
     pub tick_age: Duration,
     /// Time since the last contact with a leader; `None` if there was none.
@@ -268,6 +272,9 @@ impl<M: StateMachine> Group<M> {
         if shared.leaderless.load(Ordering::Relaxed) {
             return Err(ProposeError::NotDone(NotDone::NoLeader));
         }
+        if self.is_suspended() {
+            return Err(ProposeError::NotDone(NotDone::Suspended));
+        }
         // A follower forwards the command, and its own log will receive the entry too.
         let leads = shared.leadership.borrow().role == RaftRole::Leader;
         if leads && shared.disk_full.load(Ordering::Relaxed) {
@@ -327,6 +334,9 @@ impl<M: StateMachine> Group<M> {
         let shared = &self.inner.shared;
         if shared.leaderless.load(Ordering::Relaxed) {
             return Err(ReadError::NoLeader);
+        }
+        if self.is_suspended() {
+            return Err(ReadError::Suspended);
         }
         let (ticket, response) = shared.reads.add().map_err(|error| match error {
             AddRequestError::TooMany => ReadError::Overloaded,
@@ -391,6 +401,7 @@ impl<M: StateMachine> Group<M> {
             log_bytes: record.core.log_bytes,
             disk_free: shared.disk_free.load(Ordering::Relaxed),
             disk: record.core.disk,
+            is_disk_slow: shared.disk_slow.load(Ordering::Relaxed),
             tick_age,
             leader_age: record.last_leader_contact.map(|heard| heard.elapsed()),
             members,

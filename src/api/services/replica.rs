@@ -12,8 +12,8 @@ use muster_cluster::types::ReplicaId;
 use muster_proto::v1::{
     DiagnosticsRequest, DiagnosticsResponse, Disk, Expiry, GroupStatus, GroupStatusRequest,
     LeaderPreference, MemberStatus, RaftTimeouts, ReencryptedSecrets, ReplicaStatus, Report, Role,
-    SaveSnapshotRequest, SaveSnapshotResponse, SecretLeft, SnapshotChunk, StatusRequest,
-    TransferLeaderRequest, TransferLeaderResponse, replica_server,
+    SaveSnapshotRequest, SaveSnapshotResponse, SecretLeft, SnapshotChunk, StateDigest,
+    StatusRequest, TransferLeaderRequest, TransferLeaderResponse, replica_server,
 };
 use muster_replica::{Call, CallOrigin, DiskHealth, Replica, ReplicaInfo};
 use muster_server::actors::identity::ReencryptSecrets;
@@ -238,9 +238,17 @@ fn replica_status(info: ReplicaInfo) -> ReplicaStatus {
         license_closed: info.license_undecryptable,
         data_key: info.data_key,
         api_port: info.api_port.into(),
-        unready: info.problems.iter().any(|problem| problem.is_unready()),
+        unready: info.unready_reason.is_some(),
+        notices: info.notices.iter().map(ToString::to_string).collect(),
+        state_digest: info
+            .state_digest
+            .map(|digest| StateDigest { index: digest.index, sha256: hex::encode(digest.sha256) }),
         problems: info.problems.iter().map(ToString::to_string).collect(),
-        problem_labels: info.problems.iter().map(|problem| problem.label().to_owned()).collect(),
+        problem_labels: info
+            .problems
+            .iter()
+            .map(|problem| problem.kind.label().to_owned())
+            .collect(),
         feature_level: info.feature_level,
         timeouts: Some(RaftTimeouts {
             election_ms: millis(info.election_timeout),

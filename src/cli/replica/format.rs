@@ -212,6 +212,8 @@ fn status_json(status: &ReplicaStatus) -> Value {
         "quarantined": status.quarantined,
         "ready": !status.unready,
         "problems": status.problems,
+        "notices": status.notices,
+        "state_digest": status.state_digest.as_ref().map(|digest| json!({"index": digest.index, "sha256": digest.sha256})),
         "feature_level": status.feature_level,
         "round_trips_us": round_trips.collect::<serde_json::Map<String, Value>>(),
     })

@@ -11,7 +11,7 @@ use muster_log::{
     DeliveredUpdate, FailedDelivery, Incident, ReceiverKind, ReceiverRecord, ReceiverSettings,
     RecordDeliveries, Severity,
 };
-use muster_state::incidents::{IncidentExt as _, Recipient};
+use muster_state::incidents::{IncidentExt as _, Recipient, UpdateExt as _};
 use muster_state::level::Feature;
 use muster_state::notifications::{Route, name_of};
 use muster_state::{LogTime, State, limits};
@@ -203,7 +203,7 @@ impl Dispatcher {
         }
         if settings.kind() == ReceiverKind::Watchdog {
             let reported = state.fleet().monitoring().outages().available_until();
-            let is_alive = !is_over(reported.0, REPORT_AGE_MAX);
+            let is_alive = !is_over(reported.0, REPORT_AGE_MAX) && !has_unheard_alarm(state);
             return is_alive.then(|| Delivery::repetition(vec![Message::SignOfLife]));
         }
         let ignored = state.incidents().open().filter(|it| {
@@ -297,6 +297,8 @@ impl Dispatcher {
         refusal: Option<&SendError>,
         now: LogTime,
     ) -> RecordDeliveries {
+        let is_undeliverable = state.has(Feature::RepeatedMail)
+            && matches!(refusal, Some(SendError::Undeliverable(_)));
         let overtaken = delivery.overtakes.iter().map(|cover| (cover, Some(OVERTAKEN)));
         let covered = delivery.covers.iter().map(|cover| (cover, refusal.map(SendError::text)));
         let (mut updates, mut settled, mut failed) = (BTreeMap::new(), Vec::new(), Vec::new());
@@ -323,6 +325,7 @@ impl Dispatcher {
                     attempts: self.retries.get(subject).attempts + 1,
                     next_us: 0,
                     error,
+                    is_undeliverable,
                 });
             }
             self.retries.remove(subject);
@@ -384,6 +387,7 @@ impl Dispatcher {
                 attempts: retry.attempts,
                 next_us: retry.next.0,
                 error: error.text().to_owned(),
+                is_undeliverable: false,
             })
         });
         record.failed = failed.take(limits::FAILED_DELIVERIES_MAX).collect();
@@ -400,6 +404,18 @@ impl Dispatcher {
             ..RecordDeliveries::default()
         }
     }
+}
+
+/// Whether a critical incident has reached none of its receivers. An acknowledgement shows that
+/// somebody knows it anyway.
+fn has_unheard_alarm(state: &State) -> bool {
+    state.incidents().open().any(|incident| {
+        if incident.severity() != Severity::Critical || incident.acknowledgement().is_some() {
+            return false;
+        }
+        let alarm = incident.updates.iter().rfind(|update| update.is_start());
+        alarm.is_some_and(|alarm| alarm.addressed != 0 && !alarm.has_reached_anybody())
+    })
 }
 
 fn kind_of(receiver: &ReceiverRecord) -> ReceiverKind {

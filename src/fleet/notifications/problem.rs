@@ -27,7 +27,7 @@ const CHECK_NETWORK: &str =
     "Check the network between these clusters and Muster, and its load balancer.";
 
 #[rustfmt::skip]
-const PROBLEMS: [(Kind, &str, &str, &str); 21] = [
+const PROBLEMS: [(Kind, &str, &str, &str); 23] = [
     (Kind::ClusterMissing, "MusterClusterMissing", "missing", CHECK_CLUSTER),
     (Kind::ClusterLost, "MusterClusterLost", "lost", CHECK_CLUSTER),
     (Kind::ClusterSilent, "MusterClusterSilent", "never heard", "Finish the installation of the cluster, or delete its registration."),
@@ -40,6 +40,8 @@ const PROBLEMS: [(Kind, &str, &str, &str); 21] = [
     (Kind::FleetDisrupted, "MusterFleetDisrupted", "fleet disrupted", CHECK_NETWORK),
     (Kind::RegionDisconnected, "MusterRegionDisconnected", "region disconnected", "Check the replicas of the region, and the network between the regions."),
     (Kind::MemberUnreachable, "MusterReplicaUnreachable", "replica unreachable", "Start the replica, or replace it, before another one fails."),
+    (Kind::ReplicaProblem, "MusterReplicaProblem", "replica problem", "Apply the remedy that the problem names, then check muster replica list."),
+    (Kind::ConnectorFailing, "MusterConnectorFailing", "connector failing", "Read the error in muster idp list-connector, and repair the connector or its identity provider."),
     (Kind::LicenseExpiring, "MusterLicenseExpiring", "license expiring", RENEW_LICENSE),
     (Kind::LicenseExpired, "MusterLicenseExpired", "license expired", RENEW_LICENSE),
     (Kind::ServerUnregistered, "MusterUnregistered", "not registered", "Activate the license again with muster license activate."),

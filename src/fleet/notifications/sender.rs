@@ -13,7 +13,7 @@ use muster_base::secrets::data_key::DataKey;
 use muster_base::secrets::entropy;
 use muster_log::{ReceiverKind, ReceiverRecord, ReceiverSettings};
 use muster_replica::receiver_url;
-use muster_state::notifications::{bit_of, name_of};
+use muster_state::notifications::{bit_of, name_of, urls_of};
 use muster_state::{LogTime, State, limits};
 use reqwest::header::{
     AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue, RETRY_AFTER,
@@ -43,6 +43,7 @@ const REASON_BYTES_MAX: usize = 4096;
 /// For an HTTP request with its response. Standard Webhooks recommends 15 to 30 seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 const TEST_MAIL_TIMEOUT: Duration = Duration::from_secs(20);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sends messages to receivers. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -118,6 +119,25 @@ impl NotificationSender {
         });
         let errors = futures::future::join_all(results).await;
         masked.into_iter().zip(errors).map(|(url, error)| TestResult { url, error }).collect()
+    }
+
+    /// Whether this replica reaches any server of the receiver. It sends no message and no credential.
+    pub async fn reaches(&self, receiver: &ReceiverRecord) -> bool {
+        let probes = urls_of(receiver).iter().map(async |stored| {
+            let url = receiver_url::decrypt(name_of(receiver), stored, self.data_key()).ok()?;
+            let url = Url::parse(&url).ok()?;
+            tokio::time::timeout(PROBE_TIMEOUT, self.reaches_server(&url)).await.ok()
+        });
+        futures::future::join_all(probes).await.contains(&Some(true))
+    }
+
+    async fn reaches_server(&self, url: &Url) -> bool {
+        if smtp::is_server_url(url) {
+            return self.smtp.reaches(url).await;
+        }
+        // A request, because the way may lead through a proxy. Any response will do.
+        let Ok(origin) = Url::parse(&url.origin().ascii_serialization()) else { return false };
+        self.http.send(Method::OPTIONS, origin, HeaderMap::new(), Vec::new()).await.is_ok()
     }
 
     fn target<'a>(

@@ -63,6 +63,10 @@ fn host(url: &Url) -> &str {
     url.host_str().unwrap_or_default().trim_matches(['[', ']'])
 }
 
+fn port(url: &Url) -> u16 {
+    url.port().unwrap_or(if url.scheme() == "smtps" { 465 } else { 587 })
+}
+
 impl SmtpClient {
     pub(super) fn new(tls: &ClientTlsOptions) -> Result<SmtpClient, String> {
         Ok(SmtpClient { tls: Arc::new(tls.client_config()?), dns: DnsCache::default() })
@@ -93,6 +97,12 @@ impl SmtpClient {
         Ok(())
     }
 
+    /// Whether the server accepts a connection. Its greeting may take much longer.
+    pub(super) async fn reaches(&self, url: &Url) -> bool {
+        let Ok(addresses) = self.dns.resolve(host(url)).await else { return false };
+        outbound::connect(&addresses, port(url)).await.is_ok()
+    }
+
     /// Only a server on loopback may lack TLS. Without a login, its certificate need not be valid either.
     async fn connect(
         &self,
@@ -100,10 +110,9 @@ impl SmtpClient {
         is_anonymous: bool,
     ) -> Result<AsyncSmtpConnection, SendError> {
         let starts_with_tls = url.scheme() == "smtps";
-        let port = url.port().unwrap_or(if starts_with_tls { 465 } else { 587 });
         let addresses = self.dns.resolve(host(url)).await.map_err(|it| not_connected(&it))?;
         let open = async || {
-            within(CONNECT_TIMEOUT, outbound::connect(&addresses, port))
+            within(CONNECT_TIMEOUT, outbound::connect(&addresses, port(url)))
                 .await?
                 .map_err(|error| not_connected(&error))
         };

@@ -2,7 +2,8 @@
 //! ones. It runs only if a schedule is set.
 //!
 //! Messages: none besides its timer.
-//! Timers: on the leader, the check whether a backup is due.
+//! Timers: the check whether a backup is due. A former leader whose backups have failed keeps trying,
+//! because nothing else would show that they work again.
 
 use std::time::Duration;
 
@@ -15,16 +16,18 @@ use muster_base::runtime::backoff::Backoff;
 use muster_base::runtime::supervisor;
 use muster_base::runtime::telemetry::to_f64;
 use muster_cluster::types::{GroupId, Timestamp};
+use muster_replica::health::{Check, Problem, ProblemKind};
 use tokio::time::{Instant, timeout};
 
 use super::ENTRY_TIMEOUT;
-use super::monitor::ServerEvent;
+use super::monitor::BackupWritten;
 use crate::context::ServerContext;
 use crate::context::mailbox::{On, ReplicaActor};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// For one backup with its verification; a network file system can block forever.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(30);
+const LISTING_TIME_MAX: Duration = Duration::from_secs(20);
 /// Credentials without the permission to delete fail after every backup.
 const DELETION_LOG_INTERVAL: Duration = Duration::from_hours(1);
 const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
@@ -78,7 +81,6 @@ impl ReplicaActor for BackupActor {
         metrics::counter!("muster_backups_total").absolute(0);
         // Until the store was read, the last scheduled backup counts as missing.
         set_due(options.schedule.up_to(self.backups.now()));
-        // On all replicas, because a former leader must forget its failures.
         server.backup.every((CHECK_INTERVAL, On::AllReplicas), BackUpIfDue, server, context);
     }
 }
@@ -88,7 +90,17 @@ impl Handler<BackUpIfDue> for BackupActor {
 
     fn handle(&mut self, _: BackUpIfDue, _: &mut Self::Context) -> Self::Result {
         let (backups, mut known) = (self.backups, self.known);
-        let is_due = backups.server.replica.is_leader() && !backups.is_current(known.verified);
+        let replica = &backups.server.replica;
+        let has_failed = replica
+            .is_failing(Check::Backups)
+            .unwrap_or_else(|| replica.has_incident(&unwritable()));
+        let is_due = has_failed || (replica.is_leader() && !backups.is_current(known.verified));
+        if !has_failed && !replica.is_leader() && !replica.has_incident(&unwritable()) {
+            // At its next election, an old success would end the incident of the previous leader.
+            replica.forget(Check::Backups);
+        } else if !is_due {
+            replica.report(Check::Backups, None);
+        }
         self.retry = self.retry.filter(|_| is_due);
         if !is_due || self.retry.is_some_and(|(at, _)| Instant::now() < at) {
             return Box::pin(actix::fut::ready(()));
@@ -103,7 +115,7 @@ impl Handler<BackUpIfDue> for BackupActor {
                 None => this.retry = None,
                 Some(Ok(Ok(()))) => {
                     this.retry = None;
-                    this.backups.server.monitor.notify(ServerEvent::backups(false));
+                    this.backups.server.replica.report(Check::Backups, None);
                 }
                 Some(Ok(Err(error))) => this.fail(&error),
                 Some(Err(_)) => {
@@ -123,9 +135,10 @@ impl BackupActor {
         let Backups { server, options } = self.backups;
         metrics::counter!("muster_backup_failures_total", "operation" => "backup").increment(1);
         tracing::error!(destination = %options.destination, %error, "backup failed, will retry");
-        server.monitor.notify(ServerEvent::backups(true));
+        server.replica.report(Check::Backups, [unwritable()]);
         let mut delays = self.retry.map_or(RETRY_DELAYS, |(_, delays)| delays);
-        self.retry = Some((Instant::now() + delays.next_delay(), delays));
+        let delay = delays.next_delay().min(6 * server.delays().retry());
+        self.retry = Some((Instant::now() + delay, delays));
     }
 }
 
@@ -138,10 +151,8 @@ impl Backups {
 
     /// Writes the backup that is due, if any.
     async fn back_up(&self, known: &mut Known) -> Result<(), BackupError> {
-        let BackupOptions { destination, schedule, .. } = self.options;
-        let store = supervisor::blocking(|| BackupStore::create(destination)).await?;
-        let store = store.with_keys(self.server.config.backup_keys.clone());
-        let mut backups = self.own_backups(&store).await?;
+        let schedule = &self.options.schedule;
+        let (store, mut backups) = self.open().await?;
         let newest = backups.last().map(|it| (it.name, it.written));
         let mut due = schedule.due(newest.map(|(name, _)| name.seconds), self.now());
         // The previous leader may have stopped between writing and verifying it.
@@ -166,6 +177,25 @@ impl Backups {
         }
         self.delete_expired(&store, &backups, known).await;
         Ok(())
+    }
+
+    /// Opens and lists the destination. If that hangs, it is a problem long before the attempt ends.
+    async fn open(&self) -> Result<(BackupStore, Vec<StoredBackup>), BackupError> {
+        let destination = &self.options.destination;
+        let mut opening = Box::pin(async {
+            let store = supervisor::blocking(|| BackupStore::create(destination)).await?;
+            let store = store.with_keys(self.server.config.backup_keys.clone());
+            let backups = self.own_backups(&store).await?;
+            Ok((store, backups))
+        });
+        if let Ok(opened) = timeout(LISTING_TIME_MAX, &mut opening).await {
+            return opened;
+        }
+
+        // Another attempt would only block another thread.
+        tracing::error!(%destination, "backup failed so far: the destination does not respond");
+        self.server.replica.report(Check::Backups, [unwritable()]);
+        opening.await
     }
 
     /// The time in the name of a backup that replaces an unusable one that keeps its name. A
@@ -205,7 +235,7 @@ impl Backups {
             let destination = &self.options.destination;
             let key = self.server.config.backup_keys.id().map(tracing::field::display);
             tracing::info!(%name, %destination, bytes, key, "backup written and verified");
-            self.server.monitor.notify(ServerEvent::new_backup(name.to_string()));
+            self.server.monitor.notify(BackupWritten(name.to_string()));
         }
         Ok(StoredBackup { name, bytes, written })
     }
@@ -286,6 +316,12 @@ impl Backups {
     fn now(&self) -> i64 {
         whole_seconds(self.server.replica.time())
     }
+}
+
+fn unwritable() -> Problem {
+    let text = "it cannot write backups: see \"backup failed\" in its log, and check its access to \
+                the destination";
+    Problem::new(ProblemKind::BackupsUnwritable, text)
 }
 
 fn set_due(seconds: Option<i64>) {

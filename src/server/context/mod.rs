@@ -3,6 +3,7 @@
 pub mod mailbox;
 
 use std::fmt;
+use std::time::Duration;
 
 use muster_base::net::rate_limits::RateLimits;
 use muster_base::runtime::supervisor::Supervisor;
@@ -11,6 +12,7 @@ use muster_config::Config;
 use muster_fleet::notifications::NotificationSender;
 use muster_identity::connectors::ConnectorOptions;
 use muster_identity::oidc_client::RelyingParty;
+use muster_replica::health::{Delays, SharedSettings};
 use muster_replica::{Reader, Replica};
 use muster_state::LogTime;
 use tokio::sync::watch;
@@ -44,6 +46,9 @@ pub struct ServerContext {
 
     /// The settings at the start. A reload does not change them.
     pub config: Config,
+    /// The least time without heartbeats before a cluster is LATE. The group uses the leader's.
+    pub heartbeat_grace: watch::Receiver<Duration>,
+    pub shared_settings: watch::Receiver<SharedSettings>,
     pub replica: Replica,
     pub reader: Reader,
     pub limits: RateLimits,
@@ -65,6 +70,10 @@ impl ServerContext {
     /// The group's time, by which licenses and tokens expire.
     pub fn now(&self) -> LogTime {
         LogTime(self.replica.time().0)
+    }
+
+    pub fn delays(&self) -> Delays {
+        Delays::new(*self.heartbeat_grace.borrow())
     }
 
     pub fn data_key(&self) -> Option<&DataKey> {

@@ -7,6 +7,7 @@ use futures::future::join_all;
 use muster_identity::connectors::{CheckReport, ConnectorOptions};
 use muster_identity::validation::callback_url;
 use muster_log as log;
+use muster_replica::health::{Check, Problem, ProblemKind};
 use muster_state::{LogTime, State};
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -21,6 +22,8 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub struct CheckResult {
     /// What failed and why; none if the connector works.
     pub error: Option<String>,
+    /// The failure affects all users.
+    prevents_logins: bool,
     pub checked: LogTime,
     /// In seconds since the Unix epoch.
     pub certificate_expires_at: Option<u64>,
@@ -30,9 +33,27 @@ struct Entry {
     version: i64,
     /// Of the last check, or since when the connector is known.
     since: Instant,
-    /// Whether a login has contradicted the result.
+    /// Whether a login or a peer has contradicted the result.
     is_doubted: bool,
+    /// The peers at which the connector fails.
+    failing_peers: usize,
     result: Option<CheckResult>,
+}
+
+impl Entry {
+    fn has_worked(&self) -> bool {
+        self.result.as_ref().is_some_and(|result| result.error.is_none())
+    }
+}
+
+/// The error stays out of it, because it can name hosts and accounts of the directory.
+fn failing(connector: &str) -> Problem {
+    Problem::about(ProblemKind::ConnectorFailing, connector, |id| {
+        format!(
+            "logins through the connector {id} fail: see \"connector fails\" in the log, and check \
+             the connector and the route to its identity provider"
+        )
+    })
 }
 
 pub struct ConnectorStates {
@@ -56,6 +77,7 @@ impl ConnectorStates {
         let failed = report.steps.iter().find_map(|it| Some((&it.action, it.error.as_ref()?)));
         let result = (!report.steps.is_empty()).then(|| CheckResult {
             error: failed.map(|(action, error)| format!("cannot {action}: {error}")),
+            prevents_logins: failed.is_some() && !report.has_only_sample_failed,
             checked: now,
             certificate_expires_at: report.certificate_expires_at,
         });
@@ -65,9 +87,43 @@ impl ConnectorStates {
             (Some(_), None) => tracing::info!(id = connector.id, "connector works again"),
             _ => (),
         }
-        let entry =
-            Entry { version: connector.version, since: Instant::now(), is_doubted: false, result };
-        self.entries.lock().insert(connector.id.clone(), entry);
+
+        let mut entries = self.entries.lock();
+        let previous = entries.get(&connector.id);
+        let entry = Entry {
+            version: connector.version,
+            since: Instant::now(),
+            // One more check follows soon, so that a moment's failure has no consequences.
+            is_doubted: error.is_some() && previous.is_some_and(Entry::has_worked),
+            failing_peers: previous.map_or(0, |previous| previous.failing_peers),
+            result,
+        };
+        entries.insert(connector.id.clone(), entry);
+    }
+
+    /// Reports the connectors through which nobody can sign in here. A connector that begins or ceases
+    /// to fail elsewhere is checked soon, which shows whether the cause is a replica or the provider.
+    pub fn report_problems(&self, server: &ServerContext) {
+        // Without periodic checks, nothing would end a problem.
+        if server.config.connector_check_interval.is_zero() {
+            return;
+        }
+        let peers = server.replica.peers();
+        let mut problems = Vec::new();
+        let mut entries = self.entries.lock();
+        for (id, entry) in entries.iter_mut() {
+            let problem = failing(id);
+            let failing_peers = peers.iter().filter(|peer| peer.has(&problem)).count();
+            if std::mem::replace(&mut entry.failing_peers, failing_peers) != failing_peers {
+                entry.is_doubted = true;
+            }
+            match &entry.result {
+                Some(result) if result.prevents_logins => problems.push(problem),
+                None if server.replica.has_incident(&problem) => entry.is_doubted = true,
+                Some(_) | None => (),
+            }
+        }
+        server.replica.report(Check::Connectors, problems);
     }
 
     /// A login that contradicts the last result brings the next check forward.
@@ -98,7 +154,7 @@ impl ConnectorStates {
         entries.retain(|id, entry| stored.get(id).is_some_and(|it| it.version == entry.version));
         let due = stored.iter().filter(|connector| {
             let (version, since) = (connector.version, Instant::now());
-            let new = Entry { version, since, is_doubted: false, result: None };
+            let new = Entry { version, since, is_doubted: false, failing_peers: 0, result: None };
             let entry = entries.entry(connector.id.clone()).or_insert(new);
             let wait = if entry.is_doubted { RECHECK_INTERVAL.min(interval) } else { interval };
             !interval.is_zero() && entry.since.elapsed() >= wait

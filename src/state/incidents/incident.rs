@@ -16,6 +16,9 @@ pub trait UpdateExt {
 
     /// Whether it is an opening or an escalation.
     fn is_start(&self) -> bool;
+
+    /// Whether a receiver, or one of its recipients, has accepted it.
+    fn has_reached_anybody(&self) -> bool;
 }
 
 impl UpdateExt for IncidentUpdate {
@@ -25,6 +28,13 @@ impl UpdateExt for IncidentUpdate {
 
     fn is_start(&self) -> bool {
         matches!(self.change(), IncidentChange::Opened | IncidentChange::Escalated)
+    }
+
+    fn has_reached_anybody(&self) -> bool {
+        // A receiver that has accepted it completely needs no record of its progress.
+        let recorded = self.progress.iter().fold(0, |bits, progress| bits | progress.receiver);
+        let completed = self.addressed & !self.pending & !recorded;
+        completed != 0 || self.progress.iter().any(|progress| progress.accepted != 0)
     }
 }
 

@@ -36,6 +36,9 @@ impl ReplicatedCommand for EvaluateFleet {
         }
 
         let now = state.time;
+        if self.term != state.fleet.monitoring.outages.term() {
+            state.repeat_undeliverable_mail();
+        }
         state.fleet.report_available(self.term, now);
         state.fleet.monitoring.excuse_disconnected_regions(now);
         if !self.members.is_empty() {

@@ -27,6 +27,7 @@ mod maintenance_by_id;
 mod occurrences;
 pub mod outages;
 pub(crate) mod protection;
+mod replica_problems;
 pub mod selector;
 mod selector_index;
 pub mod sentences;

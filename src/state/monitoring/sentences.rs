@@ -162,6 +162,9 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         }
         Kind::AuditSinkFailed => format!("replica {subject} cannot write its audit file"),
         Kind::ReceiverFailing => format!("receiver {subject} misses notifications{because}"),
+        Kind::ReplicaProblem if subject.is_empty() => format!("all replicas{because}"),
+        Kind::ReplicaProblem => format!("replica {subject}{because}"),
+        Kind::ConnectorFailing => format!("nobody can sign in through the connector {subject}"),
         Kind::IncidentAcknowledged => {
             let by = if principal.is_empty() { String::new() } else { format!(" by {principal}") };
             format!("incident {incident} ({}) was acknowledged{by}{because}", topic(event))

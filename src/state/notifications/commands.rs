@@ -255,7 +255,14 @@ impl ReplicatedCommand for RecordDeliveries {
         if self.has_repeated {
             receiver.repeated_us = state.time.0;
         }
-        state.receivers.insert(with_view(&whole, self.recipient, receiver));
+
+        let is_accepted = self.result.as_ref().is_some_and(|result| result.error.is_empty());
+        let accepts_again = is_accepted && state.has_undeliverable_mail(&receiver);
+        let mut whole = with_view(&whole, self.recipient, receiver);
+        if accepts_again {
+            state.repeat_skipped(&mut whole);
+        }
+        state.receivers.insert(whole);
         // So that no reader sees a disabled receiver without its incident.
         if self.disable && state.has(Feature::Incidents) {
             state.evaluate_receivers();

@@ -70,6 +70,22 @@ impl State {
         if is_critical { Severity::Critical } else { Severity::Warning }
     }
 
+    /// Whether mail was skipped because the server refused its recipient.
+    pub(super) fn has_undeliverable_mail(&self, receiver: &ReceiverRecord) -> bool {
+        self.has(Feature::RepeatedMail) && receiver.failed.iter().any(|mail| mail.is_undeliverable)
+    }
+
+    /// For a new leader: a mail server that denies relaying may have refused only the previous one.
+    pub(crate) fn repeat_undeliverable_mail(&mut self) {
+        for receiver in self.receivers.clone().iter() {
+            if self.has_undeliverable_mail(receiver) {
+                let mut receiver = ReceiverRecord::clone(receiver);
+                self.repeat_skipped(&mut receiver);
+                self.receivers.insert(receiver);
+            }
+        }
+    }
+
     /// If anything is repeated, the receiver counts as failing until it has accepted that.
     pub(super) fn repeat_skipped(&mut self, receiver: &mut ReceiverRecord) {
         if receiver.skipped_us == 0 {

@@ -23,6 +23,7 @@ mod pinned_logs;
 mod protection;
 mod quarantine;
 mod random;
+mod replica_problems;
 mod revocations;
 mod sign_ins;
 mod snapshot;

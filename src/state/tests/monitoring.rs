@@ -4,9 +4,10 @@ use expect_test::{Expect, expect};
 use muster_fleet::recurrence::next_occurrences;
 use muster_log::command::Kind;
 use muster_log::{
-    AcknowledgeIncidents, AgentReport, ConfigureMonitoring, DeclareOutage, EndMaintenance,
-    EvaluateFleet, FleetEventKind, GroupMemberState, Label, MaintenanceWindow, NextOccurrence,
-    Outage, RecordServerEvent, SetClusterAttributes, StartMaintenance,
+    AcknowledgeIncidents, AgentReport, CompareStates, ConfigureMonitoring, DeclareOutage,
+    EndMaintenance, EvaluateFleet, FleetEventKind, GroupMemberState, Label, LastingProblem,
+    MaintenanceWindow, NextOccurrence, Outage, RecordProblems, RecordServerEvent,
+    SetClusterAttributes, StartMaintenance,
 };
 use muster_state::monitoring::events::{kind_name, severity_name};
 use muster_state::monitoring::sentences::event_sentence;
@@ -76,6 +77,19 @@ impl ScriptLine<'_> {
                 replica: self.word(2),
                 name: self.text("name"),
                 severity: self.number("severity").unwrap_or(0).try_into().unwrap(),
+            }),
+            "compare-states" => Kind::CompareStates(CompareStates {}),
+            "problems" => Kind::RecordProblems(RecordProblems {
+                lasting: Vec::from_iter(text("lasting").map(|subject| LastingProblem {
+                    subject,
+                    replica: self.text("replica"),
+                    label: "label".to_owned(),
+                    text: "repair it".to_owned(),
+                    severity: self.number("severity").unwrap_or(2).try_into().unwrap(),
+                    connector: self.text("connector"),
+                })),
+                ended: Vec::from_iter(text("ended")),
+                removed: Vec::from_iter(text("removed")),
             }),
             "ack" => Kind::AcknowledgeIncidents(AcknowledgeIncidents {
                 ids: self.words[1..].iter().map(|id| id.parse().unwrap()).collect(),

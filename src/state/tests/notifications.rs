@@ -90,6 +90,7 @@ fn failed(text: &str) -> FailedDelivery {
         attempts: 1,
         next_us: next.parse::<u64>().unwrap() * 1_000_000,
         error: "HTTP status 500".to_owned(),
+        is_undeliverable: false,
     }
 }
 

@@ -1,14 +1,11 @@
 //! `muster demo --once`: kills the leader under load and checks that no acknowledged write was
 //! lost.
 
-use std::fs;
-use std::path::Path;
 use std::time::Duration;
 
 use muster_cli::output;
 use muster_cli::output::Failure;
-use muster_proto::v1::SaveSnapshotRequest;
-use sha2::{Digest, Sha256};
+use muster_proto::v1::{ReplicaStatus, StateDigest, StatusRequest};
 use tokio::time::{Instant, sleep};
 
 use super::replicas::Replicas;
@@ -20,8 +17,9 @@ const HEARTBEATS: u64 = 300;
 /// Each heartbeat waits for the disks of the replicas, which is slow on an overloaded machine.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(2);
 const POLL: Duration = Duration::from_millis(10);
-/// The comparison is repeated if another entry is applied between two snapshots.
+/// The replicas of the demo compare their states every few seconds.
 const COMPARISON_TIMEOUT: Duration = Duration::from_mins(1);
+const COMPARISON_POLL: Duration = Duration::from_millis(200);
 
 /// Runs the test; `until` is the expiration date of the license.
 pub(super) async fn run(
@@ -83,8 +81,8 @@ pub(super) async fn run(
         &format!("{acknowledged} acknowledged ({before} before the kill), {lost_beats} lost"),
     )?;
     print_row("clusters", &format!("{} registered, {lost_registrations} lost", fleet.len()))?;
-    let (index, hash) = compare_states(replicas).await?;
-    print_row("state", &format!("identical on all replicas at index {index}: sha256 {hash}"))?;
+    let StateDigest { index, sha256 } = next_comparison(replicas).await?;
+    print_row("state", &format!("identical on all replicas at index {index}: sha256 {sha256}"))?;
     if lost_beats + lost_registrations > 0 {
         return Err(Failure::new("acknowledged writes were lost"));
     }
@@ -107,44 +105,38 @@ async fn wait_for_heartbeats(
     Ok(())
 }
 
-/// The index at which all replicas have the same state, and the hash of their snapshots.
-async fn compare_states(replicas: &mut Replicas) -> Result<(u64, String), Failure> {
+/// Waits until the replicas have compared states that contain all writes so far.
+async fn next_comparison(replicas: &Replicas) -> Result<StateDigest, Failure> {
+    let written = statuses(replicas).await?.iter().map(|status| status.applied_index).max();
     let end = Instant::now() + COMPARISON_TIMEOUT;
-    loop {
-        replicas.wait_for_equal_index().await?;
-        // All at the same time: each request is audited, which appends a log entry.
-        let states = replicas.clients().into_iter().map(async |mut client| {
-            let saved = client.save_snapshot(SaveSnapshotRequest {}).await.map_err(|status| {
-                Failure::new("a replica cannot save a snapshot").cause(status.message())
-            })?;
-            let saved = saved.into_inner();
-            Ok::<_, Failure>((saved.index, hash(Path::new(&saved.path))?))
-        });
-        let states = futures::future::try_join_all(states).await?;
-        let failure = |what: &str| Failure::new(what).cause(format!("{states:?}"));
-        if let [first, rest @ ..] = states.as_slice()
-            && rest.iter().all(|(index, _)| *index == first.0)
+    while Instant::now() < end {
+        let digests: Option<Vec<StateDigest>> =
+            statuses(replicas).await?.into_iter().map(|status| status.state_digest).collect();
+        if let Some([first, others @ ..]) = digests.as_deref()
+            && Some(first.index) >= written
+            && others.iter().all(|other| other.index == first.index)
         {
-            return if rest.iter().all(|other| other == first) {
-                Ok(first.clone())
-            } else {
-                Err(failure("the replicas' states differ"))
-            };
+            if others.iter().any(|other| other != first) {
+                return Err(
+                    Failure::new("the replicas' states differ").cause(format!("{digests:?}"))
+                );
+            }
+            return Ok(first.clone());
         }
-        if Instant::now() >= end {
-            return Err(failure("the replicas did not reach the same index"));
-        }
+        sleep(COMPARISON_POLL).await;
     }
+    Err(Failure::new("the replicas did not compare their states"))
 }
 
-fn hash(snapshot: &Path) -> Result<String, Failure> {
-    let unreadable = |error: &dyn std::error::Error| {
-        Failure::new(format!("cannot read the snapshot {}", snapshot.display()))
-            .cause(error.to_string())
-    };
-    muster_cluster::snapshot::inspect(snapshot).map_err(|error| unreadable(&error))?;
-    let bytes = fs::read(snapshot).map_err(|error| unreadable(&error))?;
-    Ok(hex::encode(Sha256::digest(bytes)))
+async fn statuses(replicas: &Replicas) -> Result<Vec<ReplicaStatus>, Failure> {
+    let mut statuses = Vec::new();
+    for mut client in replicas.clients() {
+        let response = client.status(StatusRequest {}).await.map_err(|status| {
+            Failure::new("a replica does not report its status").cause(status.message())
+        })?;
+        statuses.push(response.into_inner());
+    }
+    Ok(statuses)
 }
 
 fn print_row(what: &str, text: &str) -> Result<(), Failure> {

@@ -5,7 +5,7 @@ mod layout;
 use std::collections::BTreeSet;
 
 use muster_proto::v1::{
-    Disk, Expiry, GroupHealth, GroupStatus, HealthLevel, ReplicaStatus, Report, Role,
+    Expiry, GroupHealth, GroupStatus, HealthLevel, ReplicaStatus, Report, Role,
 };
 use muster_text::format_duration;
 
@@ -15,8 +15,17 @@ const LAG_MAX: u64 = 10_000;
 /// A notice is given this many seconds before something expires.
 const EXPIRY_NOTICE_SECONDS: i64 = 30 * 24 * 60 * 60;
 
-/// The problems that all replicas report, and that are listed once.
-const OF_GROUP: [&str; 2] = ["unregistered", "backups_failing"];
+/// Problems that concern the whole group, and are listed without the name of a replica.
+const OF_GROUP: [&str; 4] = ["unregistered", "backups_failing", "time_behind", "states_disagree"];
+/// Problems that are described here from the statuses of all replicas, which tell more.
+const DESCRIBED_HERE: [&str; 6] = [
+    "draining",
+    "no_leader",
+    "lagging",
+    "secrets_closed",
+    "certificate_expired",
+    "peer_certificate_expired",
+];
 
 /// The license in [`Expiry`].
 const LICENSE: &str = "the license";
@@ -44,13 +53,12 @@ pub fn evaluate(group: &GroupStatus) -> GroupHealth {
     }
     for report in &group.replicas {
         problems.extend(replica_problem(report, leader));
-        problems.extend(disk_problem(report));
-        problems.extend(reported_problems(report));
     }
+    problems.extend(named(group, own_problems));
     problems.extend(license_key_problems(group));
     problems.extend(leader.into_iter().flat_map(group_problems));
-    problems.extend(leader.and_then(unaccepted_clock_problem));
     let (expired, mut notices) = expiries(group);
+    notices.extend(named(group, |status| status.notices.iter().collect()));
     notices.extend(layout::warnings(group));
     problems.extend(expired);
     if leader.is_some_and(|leader| leader.quarantined) {
@@ -89,7 +97,9 @@ fn count(items: impl Iterator) -> u32 {
 
 /// Whether a replica responds to clients, and can also acknowledge entries.
 fn is_available(report: &Report) -> bool {
-    let is_cut_off = |label: &String| matches!(label.as_str(), "superseded" | "unheard");
+    let is_cut_off = |label: &String| {
+        matches!(label.as_str(), "superseded" | "unheard" | "log_stuck" | "state_differs")
+    };
     report.status.as_ref().is_some_and(|status| !status.problem_labels.iter().any(is_cut_off))
 }
 
@@ -112,22 +122,24 @@ fn replica_problem(report: &Report, leader: Option<&ReplicaStatus>) -> Option<St
     (lag > LAG_MAX).then(|| format!("{name} is {lag} entries behind"))
 }
 
-/// The problems that a replica reports, except those that are evaluated here for the whole group.
-fn reported_problems(report: &Report) -> Vec<String> {
-    const EVALUATED_HERE: [&str; 7] = [
-        "draining",
-        "no_leader",
-        "lagging",
-        "secrets_closed",
-        "disk_full",
-        "disk_low",
-        "disk_hangs",
-    ];
-    let problems = report.status.iter().flat_map(|it| it.problem_labels.iter().zip(&it.problems));
-    problems
-        .filter(|(label, _)| !EVALUATED_HERE.iter().chain(&OF_GROUP).any(|known| known == label))
-        .map(|(_, problem)| format!("{}: {problem}", report.name))
-        .collect()
+fn own_problems(status: &ReplicaStatus) -> Vec<&String> {
+    let is_own = |label: &str| !DESCRIBED_HERE.contains(&label) && !OF_GROUP.contains(&label);
+    let problems = status.problem_labels.iter().zip(&status.problems);
+    problems.filter(|(label, _)| is_own(label)).map(|(_, text)| text).collect()
+}
+
+/// Each text of the replicas once, after the names of those that report it.
+fn named(group: &GroupStatus, texts: fn(&ReplicaStatus) -> Vec<&String>) -> Vec<String> {
+    let mut lines: Vec<(&String, Vec<&str>)> = Vec::new();
+    for report in &group.replicas {
+        for text in report.status.iter().flat_map(texts) {
+            match lines.iter_mut().find(|(known, _)| *known == text) {
+                Some((_, names)) => names.push(&report.name),
+                None => lines.push((text, vec![&report.name])),
+            }
+        }
+    }
+    lines.iter().map(|(text, names)| format!("{}: {text}", names.join(", "))).collect()
 }
 
 fn group_problems(leader: &ReplicaStatus) -> impl Iterator<Item = String> {
@@ -135,24 +147,6 @@ fn group_problems(leader: &ReplicaStatus) -> impl Iterator<Item = String> {
     problems
         .filter(|(label, _)| OF_GROUP.contains(&label.as_str()))
         .map(|(_, problem)| problem.clone())
-}
-
-fn unaccepted_clock_problem(leader: &ReplicaStatus) -> Option<String> {
-    let clock = leader.held_clock.as_ref()?;
-    Some(format!(
-        "the clocks of the voters say {clock}, more than a week ahead of the group's time: if they \
-         are right, run muster replica configure --accept-clock with a time shortly after that"
-    ))
-}
-
-fn disk_problem(report: &Report) -> Option<String> {
-    let name = &report.name;
-    match report.status.as_ref()?.disk() {
-        Disk::Unspecified | Disk::Sound => None,
-        Disk::Low => Some(format!("the disk of {name} is low on free space: free some space")),
-        Disk::Full => Some(format!("the disk of {name} is full: free some space")),
-        Disk::Hangs => Some(format!("the disk of {name} hangs")),
-    }
 }
 
 /// What has expired, and what will within [`EXPIRY_NOTICE_SECONDS`]. The license, which all
@@ -201,9 +195,8 @@ fn license_key_problems(group: &GroupStatus) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
-    use muster_replica::Problem;
+    use muster_proto::v1::Disk;
+    use muster_replica::health::ProblemKind;
 
     use super::*;
 
@@ -236,10 +229,10 @@ mod tests {
     }
 
     /// A follower of `a` with a problem.
-    fn report_with(name: &str, problem: Problem) -> Report {
+    fn report_with(name: &str, problem: ProblemKind) -> Report {
         let mut report = report(name, Some("a"));
         let status = report.status.as_mut().unwrap();
-        status.problems = vec![problem.to_string()];
+        status.problems = vec![format!("{problem:?}")];
         status.problem_labels = vec![problem.label().to_owned()];
         report
     }
@@ -286,48 +279,41 @@ mod tests {
 
     #[test]
     fn a_voter_that_the_leader_does_not_hear_is_no_reserve() {
-        for problem in [Problem::Superseded, Problem::NoMessagesAtLeader(Duration::from_secs(4))] {
+        for problem in [ProblemKind::Superseded, ProblemKind::Unheard, ProblemKind::LogStuck] {
             let third = report_with("c", problem);
             let health =
                 evaluate(&group(vec![report("a", Some("a")), report("b", Some("a")), third]));
             assert_eq!(health.level(), HealthLevel::Degraded);
-            assert_eq!((health.responding, health.tolerated_failures()), (3, 0), "{problem}");
+            assert_eq!((health.responding, health.tolerated_failures()), (3, 0), "{problem:?}");
         }
     }
 
     #[test]
-    fn problems_that_are_evaluated_for_the_group_are_not_repeated() {
-        for (problem, is_repeated) in [
-            (Problem::Draining, false),
-            (Problem::NoLeader, false),
-            (Problem::Lagging(20_000), false),
-            (Problem::LicenseUndecryptable, false),
-            (Problem::DiskFull, false),
-            (Problem::DiskLow, false),
-            (Problem::DiskStalled, false),
-            (Problem::BackupsFailing, false),
-            (Problem::SecretsUndecryptable(2), true),
-            (Problem::ClockSkew(5_000), true),
+    fn each_problem_is_listed_once_with_the_replicas_that_have_it() {
+        for (kind, expected) in [
+            (ProblemKind::DiskLow, "a, c: DiskLow"),
+            (ProblemKind::BackupsFailing, "BackupsFailing"),
+            (ProblemKind::TimeBehind, "TimeBehind"),
         ] {
-            let expected = Vec::from_iter(is_repeated.then(|| format!("b: {problem}")));
-            assert_eq!(reported_problems(&report_with("b", problem)), expected);
+            let replicas =
+                vec![report_with("a", kind), report("b", Some("a")), report_with("c", kind)];
+            assert_eq!(
+                health_and_problems(replicas),
+                (HealthLevel::Degraded, vec![expected.to_owned()])
+            );
+        }
+        for label in OF_GROUP.iter().chain(&DESCRIBED_HERE) {
+            assert!(ProblemKind::ALL.iter().any(|kind| kind.label() == *label), "{label}");
         }
     }
 
     #[test]
-    fn disk_problems_degrade_the_group() {
-        let with = |disk: Disk| {
-            let mut observer = report("b", Some("a"));
-            observer.voter = false;
-            observer.status.as_mut().unwrap().set_disk(disk);
-            health_and_problems(vec![report("a", Some("a")), observer])
-        };
-        assert_eq!(with(Disk::Unspecified).0, HealthLevel::Healthy, "an older release");
-        for (disk, is) in [(Disk::Low, "is low"), (Disk::Full, "is full"), (Disk::Hangs, "hangs")] {
-            let (health, problems) = with(disk);
-            assert_eq!(health, HealthLevel::Degraded);
-            assert!(problems[0].starts_with(&format!("the disk of b {is}")), "{problems:?}");
-        }
+    fn a_notice_does_not_degrade_the_group() {
+        let mut leader = report("a", Some("a"));
+        leader.status.as_mut().unwrap().notices = vec!["settings differ".to_owned()];
+        let health = evaluate(&group(vec![leader]));
+        assert_eq!(health.level(), HealthLevel::Healthy);
+        assert_eq!(health.notices, ["a: settings differ"]);
     }
 
     #[test]

@@ -3,7 +3,8 @@
 use metrics::gauge;
 use muster_base::runtime::telemetry::to_f64;
 use muster_fleet::gauges::FleetGauges;
-use muster_replica::{Problem, Reader};
+use muster_replica::Reader;
+use muster_replica::health::{Problem, ProblemKind};
 use muster_state::State;
 use muster_state::license::effective_expiry;
 use muster_state::notifications::queue_len;
@@ -23,9 +24,10 @@ pub(super) fn update_gauges(reader: &Reader, fleet: &FleetGauges) {
 
 /// Sets one gauge per kind of problem, including those that do not exist.
 pub(super) fn set_problems(problems: &[Problem]) {
-    for label in Problem::LABELS {
-        let exists = problems.iter().any(|problem| problem.label() == *label);
-        gauge!("muster_replica_problem", "problem" => *label).set(f64::from(u8::from(exists)));
+    for kind in ProblemKind::ALL {
+        let exists = problems.iter().any(|problem| problem.kind == *kind);
+        gauge!("muster_replica_problem", "problem" => kind.label())
+            .set(f64::from(u8::from(exists)));
     }
 }
 

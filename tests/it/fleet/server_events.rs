@@ -33,13 +33,20 @@ async fn problems_of_backups_certificates_and_the_audit_file_are_events() {
     fs::write(&backups, "not a folder").unwrap();
     let to = format!("--backup-to={}", backups.display());
     let flags = ["--backup-schedule=0 0 29 2 *", &to, "--audit-file=/dev/full"];
-    let replicas = Replicas::start_with(1, Setup { peer_tls: true, ..Setup::with_flags(&flags) });
-    let client = replicas.client(0);
-    client.activate(&code()).await.unwrap();
+    let mut replicas = Replicas::prepare(1, Setup { peer_tls: true, ..Setup::with_flags(&flags) });
+    let file = replicas.folder().join("tls/r0/peer.crt");
+    let renewed = fs::read(&file).unwrap();
+    let key = KeyPair::generate().unwrap();
     let mut certificate = CertificateParams::default();
     certificate.not_after = OffsetDateTime::now_utc() + Duration::days(5);
-    let certificate = certificate.self_signed(&KeyPair::generate().unwrap()).unwrap();
-    fs::write(replicas.folder().join("tls/r0/peer.crt"), certificate.pem()).unwrap();
+    fs::write(&file, certificate.self_signed(&key).unwrap().pem()).unwrap();
+    fs::write(file.with_extension("key"), key.serialize_pem()).unwrap();
+    replicas.launch(0);
+    replicas.wait_ready();
+    // Without its key, the new certificate is not used.
+    fs::write(&file, renewed).unwrap();
+    let client = replicas.client(0);
+    client.activate(&code()).await.unwrap();
 
     assert_eq!(
         events(&client, "AuditSinkFailed").await,
@@ -56,7 +63,7 @@ async fn problems_of_backups_certificates_and_the_audit_file_are_events() {
     let written = events(&client, "BackupSucceeded").await;
     let name = fs::read_dir(&backups).unwrap().next().unwrap().unwrap().file_name();
     assert_eq!(written, [format!(": replica r0 wrote the backup {}", name.display())]);
-    // Last, as the delays between the retries would grow during the ten seconds of this check.
+    assert!(client.status().await.unwrap().expiries[0].seconds_left < 6 * 86_400);
     assert_eq!(
         events(&client, "CertificateExpiring").await,
         ["warning: the peer certificate of replica r0 expires soon or has expired: renew it"]

@@ -143,7 +143,7 @@ fn files_of(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 /// Debian's libfaketime, which changes the wall clock of a process, but not its timers.
-fn faketime() -> Option<PathBuf> {
+pub(super) fn faketime() -> Option<PathBuf> {
     let folders = ["x86_64-linux-gnu", "aarch64-linux-gnu"];
     let found = folders
         .iter()
@@ -156,7 +156,7 @@ fn faketime() -> Option<PathBuf> {
 }
 
 /// The process reads the offset of its clock from the file, in seconds.
-fn clock_environment(library: &Path, offset: &Path) -> Vec<(String, String)> {
+pub(super) fn clock_environment(library: &Path, offset: &Path) -> Vec<(String, String)> {
     let env = [
         ("LD_PRELOAD", library.display().to_string()),
         ("FAKETIME_TIMESTAMP_FILE", offset.display().to_string()),

@@ -8,5 +8,6 @@ mod health;
 mod membership;
 mod regions;
 mod restart_settings;
+mod sick_replica;
 mod stale_reads;
 mod upgrade;

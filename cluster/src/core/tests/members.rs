@@ -385,7 +385,7 @@ fn only_members_may_propose() {
 }
 
 #[test]
-fn a_leader_with_a_wrong_clock_transfers_leadership_and_does_not_change_log_time() {
+fn a_leader_with_a_wrong_clock_does_not_change_log_time() {
     const YEAR: i64 = 365 * 86_400 * 1_000_000;
     for off in [YEAR, -YEAR, 5_000_000] {
         let mut group = TestGroup::new(3, NO_SNAPSHOTS);
@@ -398,11 +398,6 @@ fn a_leader_with_a_wrong_clock_transfers_leadership_and_does_not_change_log_time
         group.write(leader, "with a wrong clock");
         let time = group.replicas[&leader].state.time().0;
         assert!(time.abs_diff(group.now) < 1_000_000, "{off}: {time} at {}", group.now);
-        group.until("another leader", |group| group.leader().is_some_and(|now| now != leader));
-        for _ in 0..100 {
-            group.tick();
-        }
-        assert_ne!(group.leader(), Some(leader), "it does not become leader again");
     }
 }
 
@@ -720,22 +715,9 @@ fn a_leader_finds_a_successor_with_a_healthy_disk_at_every_tick() {
         for _ in 0..ticks {
             group.tick();
         }
-        group.step(leader, StallAction::TransferLeadership.inputs(DiskHealth::Stalled));
+        group.step(leader, StallAction::Continue.inputs(DiskHealth::Stalled));
         group.run();
         assert_eq!(group.leader(), Some(others[0]), "after {ticks} ticks");
-    }
-}
-
-#[test]
-fn a_leader_stays_if_its_clock_agrees_with_one_of_the_majority() {
-    let mut group = TestGroup::new(3, NO_SNAPSHOTS);
-    let leader = group.elect();
-    let others: Vec<_> = group.running().into_iter().filter(|id| *id != leader).collect();
-    // The first offset is also what the delay of messages looks like, from either side.
-    group.clock_offsets.extend([(others[0], -50_000), (others[1], -1_020_000)]);
-    for _ in 0..100 {
-        group.tick();
-        assert_eq!(group.leader(), Some(leader));
     }
 }
 

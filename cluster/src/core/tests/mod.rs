@@ -6,6 +6,7 @@ mod members;
 mod raft_rs;
 mod regions;
 mod scenarios;
+mod sick_leader;
 mod test_group;
 
 use super::{Core, CoreConfig, Input, MembershipPolicy, Output, SnapshotPolicy};

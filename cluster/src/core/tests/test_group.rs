@@ -133,6 +133,8 @@ pub(super) struct TestGroup {
     /// The disk health of replicas; healthy by default.
     pub(super) health: BTreeMap<ReplicaId, DiskHealth>,
     pub(super) disconnected: BTreeSet<ReplicaId>,
+    /// Replicas whose large messages are lost.
+    pub(super) small_mtu: BTreeSet<ReplicaId>,
     /// Offsets of the wall clocks in microseconds.
     pub(super) clock_offsets: BTreeMap<ReplicaId, i64>,
     pub(super) stalled: BTreeSet<ReplicaId>,
@@ -169,6 +171,7 @@ impl TestGroup {
             formats: BTreeMap::new(),
             health: BTreeMap::new(),
             disconnected: BTreeSet::new(),
+            small_mtu: BTreeSet::new(),
             clock_offsets: BTreeMap::new(),
             stalled: BTreeSet::new(),
             snapshots_sent: 0,
@@ -367,6 +370,8 @@ impl TestGroup {
         let disk = self.disks.get_mut(&id).unwrap();
         match output {
             Output::Persist { number, batch } => replica.writes.push_back((number, batch)),
+            Output::Send { payload, .. }
+                if self.small_mtu.contains(&id) && payload.len() > 1_400 => {}
             Output::Send { to, payload, .. } => self.deliver(id, to, payload),
             Output::Apply { entries } => apply(replica, id, disk.incarnation, &entries),
             Output::Install { meta } => {

@@ -36,7 +36,7 @@ pub(super) struct FullCheck {
 enum Subject {
     User(String),
     Searches,
-    BaseEntries,
+    Access,
 }
 
 impl LdapConnector {
@@ -50,7 +50,7 @@ impl LdapConnector {
         let subject = match (user, &recent) {
             (Some(login), _) => Subject::User(login.to_owned()),
             (None, None) => Subject::Searches,
-            (None, Some(_)) => Subject::BaseEntries,
+            (None, Some(_)) => Subject::Access,
         };
         let (settings, own_restrictions) = (Arc::clone(&self.settings), restrictions.clone());
         let checked = run_with_timeout(async move {
@@ -95,22 +95,60 @@ async fn run_checks(
             return Some(());
         }
         Subject::Searches => {
-            let action = format!("search users in {users_dn}");
-            report.record(action, check_users(&mut connection, settings).await)?;
-            if let Some(groups) = &settings.groups {
-                let action = format!("search groups in {}", groups.search.base_dn);
-                report.record(action, check_groups(&mut connection, groups).await)?;
+            if check_searches(&mut connection, settings, report).await.is_none() {
+                let access =
+                    check_access(&mut connection, settings, &mut CheckReport::default()).await;
+                report.has_only_sample_failed = access.is_some();
             }
         }
-        Subject::BaseEntries => {
-            let groups_dn = settings.groups.as_ref().map(|groups| &groups.search.base_dn);
-            for dn in [Some(users_dn), groups_dn].into_iter().flatten() {
-                report.record(format!("read {dn}"), connection.read(dn, "objectClass").await)?;
-            }
-        }
+        Subject::Access => check_access(&mut connection, settings, report).await?,
     }
     connection.close().await;
     Some(())
+}
+
+async fn check_searches(
+    connection: &mut LdapConnection,
+    settings: &LdapSettings,
+    report: &mut CheckReport,
+) -> Option<()> {
+    let action = format!("search users in {}", settings.users.search.base_dn);
+    report.record(action, check_users(connection, settings).await)?;
+    if let Some(groups) = &settings.groups {
+        let action = format!("search groups in {}", groups.search.base_dn);
+        report.record(action, check_groups(connection, groups).await)?;
+    }
+    Some(())
+}
+
+/// The cheap check of what every login needs: the base entries, and one readable user.
+async fn check_access(
+    connection: &mut LdapConnection,
+    settings: &LdapSettings,
+    report: &mut CheckReport,
+) -> Option<()> {
+    let users_dn = &settings.users.search.base_dn;
+    let groups_dn = settings.groups.as_ref().map(|groups| &groups.search.base_dn);
+    for dn in [Some(users_dn), groups_dn].into_iter().flatten() {
+        report.record(format!("read {dn}"), connection.read(dn, "objectClass").await)?;
+    }
+    report.record(format!("read a user in {users_dn}"), read_any_user(connection, settings).await)
+}
+
+async fn read_any_user(
+    connection: &mut LdapConnection,
+    settings: &LdapSettings,
+) -> Result<(), ConnectorError> {
+    let users = &settings.users;
+    for login in &users.login_attributes {
+        let filter = users.search.filter(&presence_condition(login));
+        let attributes = std::slice::from_ref(login);
+        let (found, _) = connection.sample(&users.search, &filter, attributes, 1).await?;
+        if !found.is_empty() {
+            return Ok(());
+        }
+    }
+    Err(ConnectorError::InvalidConfig("the search account can read no user".to_owned()))
 }
 
 /// Tries all servers. The steps are those of the first one that works, or else of the first one

@@ -31,6 +31,7 @@ impl Handler<CheckConnectors> for IdentityActor {
         let server = self.server;
         let run = async move {
             server.connector_states.check_due(server).await;
+            server.connector_states.report_problems(server);
             let state = server.reader.local();
             replaced_series::replace(Source::Connectors, || set_gauges(server, &state));
             if !server.replica.is_leader() || !state.has(Feature::Incidents) {

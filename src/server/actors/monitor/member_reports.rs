@@ -1,8 +1,10 @@
 //! Decides when the leader reports a change of the replicas to fleet monitoring.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use muster_cluster::group::GroupStatus;
+use muster_cluster::types::ReplicaId;
 use muster_log::GroupMemberState;
 use tokio::time::Instant;
 
@@ -15,13 +17,25 @@ const SETTLE_TIME: Duration = Duration::from_secs(3);
 /// The view of the leader of one term.
 pub(super) struct MemberReports {
     leading_since: Instant,
+    /// When each replica was last known to answer.
+    answered: BTreeMap<ReplicaId, Instant>,
     /// The replicas, and since when they are like this.
     observed: (Vec<GroupMemberState>, Instant),
 }
 
 impl MemberReports {
     pub(super) fn new(now: Instant) -> MemberReports {
-        MemberReports { leading_since: now, observed: (Vec::new(), now) }
+        MemberReports { leading_since: now, answered: BTreeMap::new(), observed: (Vec::new(), now) }
+    }
+
+    /// Only answers count, because a replica whose port is closed still sends requests for votes.
+    fn note_answers(&mut self, status: &GroupStatus, now: Instant) {
+        for member in status.members.iter().filter(|member| member.round_trip.is_some()) {
+            let contact = member.contact_age.and_then(|age| now.checked_sub(age));
+            if let Some(at) = contact.filter(|at| *at >= self.leading_since) {
+                self.answered.insert(member.member.id, at);
+            }
+        }
     }
 
     /// The replicas of the group, ordered by ID, if they differ from the `reported` ones.
@@ -32,14 +46,16 @@ impl MemberReports {
         now: Instant,
     ) -> Vec<GroupMemberState> {
         let leading = now - self.leading_since;
+        self.note_answers(&status, now);
+        let silence_max = CONTACT_AGE_MAX.max(2 * status.election_timeout);
         let members = status.members.into_iter().map(|it| {
             let id = it.member.id.to_string();
             // A new leader has not waited for the replica yet.
             let was_unreachable = reported.iter().any(|old| old.id == id && old.unreachable);
-            let unreachable = match it.contact_age.filter(|age| *age <= leading) {
+            let unreachable = match self.answered.get(&it.member.id) {
                 _ if it.member.id == status.me => false,
-                Some(age) => age > CONTACT_AGE_MAX,
-                None => was_unreachable || leading > CONTACT_AGE_MAX,
+                Some(at) => now - *at > silence_max,
+                None => was_unreachable || leading > silence_max,
             };
             let (name, region) = (it.member.name, it.placement.region);
             GroupMemberState { id, name, votes: it.is_voter, unreachable, region }

@@ -1,12 +1,14 @@
 //! The monitor actor owns the health of the clusters, their attributes and maintenance windows, and
 //! the events and incidents of the fleet.
 //!
-//! Messages: [`ServerEvent`], and the commands that set attributes, start and end maintenance, declare
+//! Messages: [`BackupWritten`], and the commands that set attributes, start and end maintenance, declare
 //! an outage and acknowledge incidents.
-//! Timers: the write of this replica's problems; on the leader, the evaluation of the clusters that are due,
+//! Timers: the checks of this replica's health and state; on the leader, the incidents about replicas, and
+//! the evaluation of the clusters that are due,
 //! which also reports that the group is available, and starts and ends maintenance windows.
 
 mod member_reports;
+mod replica_health;
 mod server_events;
 
 use std::time::Duration;
@@ -18,12 +20,12 @@ use muster_fleet::recurrence::next_occurrences;
 use muster_fleet::schedule::EvaluationSchedule;
 use muster_log::{ConfigureMonitoring, EvaluateFleet, Internal};
 use muster_replica::{CallError, Command};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use self::member_reports::MemberReports;
-pub use self::server_events::ServerEvent;
-use self::server_events::{Reports, WriteEvents};
+use self::replica_health::{Compare, ReplicaHealth, UpdateIncidents, WatchHealth};
+pub use self::server_events::BackupWritten;
+use self::server_events::{ServerEvents, WriteEvents};
 use super::{ENTRY_TIMEOUT, own_call};
 use crate::context::ServerContext;
 use crate::context::mailbox::{On, ReplicaActor};
@@ -35,11 +37,10 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 pub struct MonitorActor {
     server: &'static ServerContext,
-    /// The least time without heartbeats before a cluster is LATE. The group uses the leader's.
-    grace: watch::Receiver<Duration>,
     /// `None` while this replica does not lead, and during an evaluation.
     leadership: Option<Leadership>,
-    reports: Reports,
+    events: ServerEvents,
+    health: ReplicaHealth,
 }
 
 /// What the leader of one term knows.
@@ -58,8 +59,13 @@ accept_commands!(MonitorActor: SetClusterAttributes, StartMaintenance, EndMainte
 struct Evaluate;
 
 impl MonitorActor {
-    pub fn new(server: &'static ServerContext, grace: watch::Receiver<Duration>) -> MonitorActor {
-        MonitorActor { server, grace, leadership: None, reports: Reports::default() }
+    pub fn new(server: &'static ServerContext) -> MonitorActor {
+        MonitorActor {
+            server,
+            leadership: None,
+            events: ServerEvents::default(),
+            health: ReplicaHealth::default(),
+        }
     }
 }
 
@@ -74,6 +80,9 @@ impl ReplicaActor for MonitorActor {
         // On all replicas, because a former leader must free its schedule.
         self.server.monitor.every((TICK, On::AllReplicas), Evaluate, self.server, context);
         self.server.monitor.every((TICK, On::AllReplicas), WriteEvents, self.server, context);
+        self.server.monitor.every((TICK, On::AllReplicas), WatchHealth, self.server, context);
+        self.server.monitor.every((TICK, On::AllReplicas), UpdateIncidents, self.server, context);
+        self.server.monitor.every((TICK, On::AllReplicas), Compare, self.server, context);
     }
 }
 
@@ -81,7 +90,8 @@ impl Handler<Evaluate> for MonitorActor {
     type Result = ResponseActFuture<Self, ()>;
 
     fn handle(&mut self, _: Evaluate, _: &mut Self::Context) -> Self::Result {
-        let (server, grace) = (self.server, *self.grace.borrow());
+        let server = self.server;
+        let grace = *server.heartbeat_grace.borrow();
         let term = server.replica.group().status().term;
         let known = self.leadership.take().filter(|it| it.term == term);
         if !server.replica.is_leader() {

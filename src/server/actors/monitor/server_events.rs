@@ -1,11 +1,10 @@
-//! Proposes what only one replica knows of: its problems, such as a failed backup, and its backups.
-
-use std::collections::BTreeMap;
+//! Proposes the events that have types of their own: about backups, the audit file and certificates.
 
 use actix::fut::ActorFutureExt as _;
 use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
-use muster_log::{FleetEventKind, Internal, RecordServerEvent, Severity};
-use muster_replica::CallError;
+use muster_log::{FleetEventKind, IncidentKind, Internal, RecordServerEvent, Severity};
+use muster_replica::health::Check;
+use muster_replica::{CallError, Expiry, Replica};
 use muster_state::State;
 use muster_state::incidents::IncidentExt as _;
 use muster_state::level::Feature;
@@ -15,54 +14,27 @@ use super::MonitorActor;
 use crate::actors::own_call;
 use crate::context::ServerContext;
 
-/// The current condition of backups, the audit file or a certificate, or a new backup. The actor
-/// keeps the last report of each, and corrects the incident whenever it differs.
-#[derive(Clone, Debug, Message, PartialEq, Eq)]
+/// This replica has written the backup with this name.
+#[derive(Message)]
 #[rtype(result = "()")]
-pub struct ServerEvent {
-    pub kind: FleetEventKind,
-    /// Of the certificate or backup.
-    pub name: String,
-    /// None if there is no problem.
-    pub severity: Severity,
-}
-
-impl ServerEvent {
-    pub fn backups(is_failing: bool) -> ServerEvent {
-        let severity = if is_failing { Severity::Warning } else { Severity::None };
-        ServerEvent { kind: FleetEventKind::BackupFailed, name: String::new(), severity }
-    }
-
-    pub fn audit_file(is_failing: bool) -> ServerEvent {
-        let severity = if is_failing { Severity::Critical } else { Severity::None };
-        ServerEvent { kind: FleetEventKind::AuditSinkFailed, name: String::new(), severity }
-    }
-
-    pub fn new_backup(name: String) -> ServerEvent {
-        ServerEvent { kind: FleetEventKind::BackupSucceeded, name, severity: Severity::None }
-    }
-
-    fn key(&self) -> (FleetEventKind, String) {
-        let is_certificate = self.kind == FleetEventKind::CertificateExpiring;
-        (self.kind, if is_certificate { self.name.clone() } else { String::new() })
-    }
-}
+pub struct BackupWritten(pub String);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct WriteEvents;
 
-/// The last report of each kind, and whether it was recorded.
 #[derive(Default)]
-pub(super) struct Reports(BTreeMap<(FleetEventKind, String), (ServerEvent, bool)>);
+pub(super) struct ServerEvents {
+    last_backup: Option<String>,
+    /// The current events that the log has. Without an incident, the state does not show that.
+    recorded: Vec<RecordServerEvent>,
+}
 
-impl Handler<ServerEvent> for MonitorActor {
+impl Handler<BackupWritten> for MonitorActor {
     type Result = ();
 
-    fn handle(&mut self, event: ServerEvent, _: &mut Self::Context) {
-        if self.reports.0.get(&event.key()).is_none_or(|(known, _)| *known != event) {
-            self.reports.0.insert(event.key(), (event, false));
-        }
+    fn handle(&mut self, BackupWritten(name): BackupWritten, _: &mut Self::Context) {
+        self.events.last_backup = Some(name);
     }
 }
 
@@ -70,60 +42,97 @@ impl Handler<WriteEvents> for MonitorActor {
     type Result = ResponseActFuture<Self, ()>;
 
     fn handle(&mut self, _: WriteEvents, _: &mut Self::Context) -> Self::Result {
-        let server = self.server;
-        if server.config.backups.is_none() {
-            let report = ServerEvent::backups(false);
-            self.reports.0.insert(report.key(), (report, true));
-        }
-        // Only the leader knows whether backups work.
-        if !server.replica.is_leader() {
-            self.reports.0.remove(&ServerEvent::backups(false).key());
-        }
-        let due = server.reader.with_local(|state| {
-            let reports = self.reports.0.values();
-            let due = reports
-                .filter(|(it, is_recorded)| is_due(&command(server, it), *is_recorded, state));
-            due.map(|(event, _)| event.clone()).collect()
-        });
-        Box::pin(write(server, due).into_actor(self).map(|written, this, _| {
-            for (event, is_recorded) in this.reports.0.values_mut() {
-                *is_recorded |= written.contains(event);
-            }
+        let state = self.server.reader.local();
+        let mut events = self.events.current(&self.server.replica, &state);
+        self.events.recorded.retain(|recorded| events.contains(recorded));
+        events.retain(|event| self.events.is_due(event, &state));
+
+        let writing = write(self.server, events).into_actor(self);
+        Box::pin(writing.map(|written, this, _| {
+            this.events.recorded.retain(|recorded| !written.contains(recorded));
+            this.events.recorded.extend(written);
         }))
     }
 }
 
-fn command(server: &ServerContext, event: &ServerEvent) -> RecordServerEvent {
-    RecordServerEvent {
-        kind: event.kind.into(),
-        replica: server.replica.name().to_owned(),
-        name: event.name.clone(),
-        severity: event.severity.into(),
+impl ServerEvents {
+    /// An event without a severity ends its incident.
+    fn current(&self, replica: &Replica, state: &State) -> Vec<RecordServerEvent> {
+        let mut events = Vec::new();
+        let mut add = |kind: FleetEventKind, name: &str, severity: Severity| {
+            events.push(RecordServerEvent {
+                kind: kind.into(),
+                replica: replica.name().to_owned(),
+                name: name.to_owned(),
+                severity: severity.into(),
+            });
+        };
+
+        if let Some(name) = &self.last_backup {
+            add(FleetEventKind::BackupSucceeded, name, Severity::None);
+        }
+        // The group's backups work if those of its leader do.
+        if replica.is_leader()
+            && let Some(is_failing) = replica.is_failing(Check::Backups)
+        {
+            let severity = if is_failing { Severity::Warning } else { Severity::None };
+            add(FleetEventKind::BackupFailed, "", severity);
+        }
+        if let Some(is_failing) = replica.is_failing(Check::AuditFile) {
+            let severity = if is_failing { Severity::Critical } else { Severity::None };
+            add(FleetEventKind::AuditSinkFailed, "", severity);
+        }
+
+        let certificates = replica.certificate_expiries();
+        for certificate in &certificates {
+            add(FleetEventKind::CertificateExpiring, certificate.name, urgency(certificate));
+        }
+        for incident in state.incidents().open_of(IncidentKind::Certificate) {
+            let problem = incident.problem();
+            let is_in_use = certificates.iter().any(|used| used.name == problem.current);
+            if problem.subject == replica.name() && !is_in_use {
+                add(FleetEventKind::CertificateExpiring, &problem.current, Severity::None);
+            }
+        }
+        events
+    }
+
+    fn is_due(&self, event: &RecordServerEvent, state: &State) -> bool {
+        // Replicas of the first release do not know the command.
+        if !state.has(Feature::FleetMonitoring) {
+            return false;
+        }
+        let is_recorded = self.recorded.contains(event);
+        match server_incident(event) {
+            None => !is_recorded,
+            Some((kind, subject)) if state.has(Feature::Incidents) => {
+                let open = state.incidents().find_open(kind, &subject);
+                open.map_or(Severity::None, |open| open.severity()) != event.severity()
+            }
+            Some(_) => !is_recorded && event.severity() != Severity::None,
+        }
     }
 }
 
-fn is_due(report: &RecordServerEvent, is_recorded: bool, state: &State) -> bool {
-    match server_incident(report) {
-        // Replicas of the first release do not know the command.
-        _ if !state.has(Feature::FleetMonitoring) => false,
-        None => !is_recorded,
-        Some((kind, subject)) if state.has(Feature::Incidents) => {
-            let known = state.incidents().find_open(kind, &subject).map(|it| it.severity());
-            known.unwrap_or_default() != report.severity()
-        }
-        Some(_) => !is_recorded && report.severity() != Severity::None,
+fn urgency(certificate: &Expiry) -> Severity {
+    if certificate.seconds_left <= Expiry::CRITICAL_SECONDS {
+        Severity::Critical
+    } else if certificate.seconds_left <= Expiry::WARNING_SECONDS {
+        Severity::Warning
+    } else {
+        Severity::None
     }
 }
 
 /// Returns the events that need no repetition.
-async fn write(server: &ServerContext, events: Vec<ServerEvent>) -> Vec<ServerEvent> {
+async fn write(server: &ServerContext, events: Vec<RecordServerEvent>) -> Vec<RecordServerEvent> {
     let mut written = Vec::new();
     for event in events {
         let call = own_call(Internal::LicenseServer);
-        match server.proposer().execute(call, command(server, &event)).await {
+        match server.proposer().execute(call, event.clone()).await {
             Ok(()) => (),
             Err(CallError::NotDone(_) | CallError::MayBeDone) => break,
-            Err(error) => tracing::warn!(%error, kind = ?event.kind, "cannot record an event"),
+            Err(error) => tracing::warn!(%error, kind = ?event.kind(), "cannot record an event"),
         }
         written.push(event);
     }

@@ -16,6 +16,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::receiver_checks::Attempted;
 use crate::actors::{ENTRY_TIMEOUT, own_call};
 use crate::context::ServerContext;
 
@@ -117,6 +118,7 @@ impl DeliveryTask {
             let now = self.server.now();
             let record = self.dispatcher.finish((&state, &receiver), delivery, &result, now);
             self.record(&receiver, Some(record)).await;
+            self.server.notifier.notify(Attempted { target: self.target.clone(), result });
             if self.dispatcher.is_paused(&receiver, now) || started.elapsed() > PLAN_TIME {
                 break;
             }

@@ -2,9 +2,10 @@
 //!
 //! Messages: the commands `SetReceiver`, `RemoveReceiver` and `RetryDeliveries`.
 //! Timers: on the leader, it keeps one task running for each receiver and recipient, so that a slow one
-//! delays no other.
+//! delays no other. On all replicas, it probes the receivers that some replica cannot reach.
 
 mod delivery;
+mod receiver_checks;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 use self::delivery::{DeliveryTask, Target};
+use self::receiver_checks::{CheckReceivers, ReceiverChecks};
 use super::{ENTRY_TIMEOUT, own_call};
 use crate::context::ServerContext;
 use crate::context::mailbox::{On, ReplicaActor};
@@ -39,6 +41,7 @@ pub struct NotifierActor {
     /// The term in which this replica leads, once its state has the previous leader's deliveries.
     term: Option<u64>,
     deliveries: BTreeMap<Target, AbortOnDropHandle<()>>,
+    checks: ReceiverChecks,
 }
 
 accept_commands!(NotifierActor: SetReceiver, RemoveReceiver, RetryDeliveries);
@@ -57,6 +60,7 @@ impl ReplicaActor for NotifierActor {
     fn start_timers(&self, context: &mut Self::Context) {
         // On all replicas, because a former leader must stop its deliveries.
         self.server.notifier.every((TICK, On::AllReplicas), UpdateDeliveries, self.server, context);
+        self.server.notifier.every((TICK, On::AllReplicas), CheckReceivers, self.server, context);
     }
 }
 
@@ -89,7 +93,12 @@ impl Handler<UpdateDeliveries> for NotifierActor {
 
 impl NotifierActor {
     pub fn new(server: &'static ServerContext) -> NotifierActor {
-        NotifierActor { server, term: None, deliveries: BTreeMap::new() }
+        NotifierActor {
+            server,
+            term: None,
+            deliveries: BTreeMap::new(),
+            checks: ReceiverChecks::default(),
+        }
     }
 
     /// Starts the tasks of new receivers, and stops those of removed ones.

@@ -1,0 +1,91 @@
+//! What the application says about the health of its replica, to the core and to the peers.
+//!
+//! A *bulletin* is opaque here. It passes neither the log nor the core, so it also arrives from a
+//! replica that can commit nothing.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::Group;
+use crate::core::Input;
+use crate::impairment::Impairment;
+use crate::net::Lane;
+use crate::state_machine::StateMachine;
+use crate::types::ReplicaId;
+
+/// A bulletin must be repeated within this time.
+const BULLETIN_LIFETIME: Duration = Duration::from_secs(5);
+/// The protobuf key of field 101 with wire type LEN.
+const KEY: [u8; 2] = [0xaa, 0x06];
+
+/// Older releases ignore it, as a [`crate::core::message::PeerMessage`] of an unknown kind.
+#[derive(Clone, PartialEq, prost::Message)]
+struct BulletinMessage {
+    #[prost(bytes = "bytes", optional, tag = "101")]
+    content: Option<Bytes>,
+}
+
+struct Received {
+    content: Bytes,
+    at: Instant,
+}
+
+/// The last bulletin of each peer.
+#[derive(Default)]
+pub(crate) struct Bulletins(Mutex<BTreeMap<ReplicaId, Received>>);
+
+impl Bulletins {
+    /// Returns false if the payload is another message.
+    pub(crate) fn receive(&self, from: ReplicaId, payload: &Bytes) -> bool {
+        if !payload.starts_with(&KEY) {
+            return false;
+        }
+        // Decoding a slice copies the content, which would otherwise keep the connection's buffer.
+        if let Ok(BulletinMessage { content: Some(content) }) = BulletinMessage::decode(&**payload)
+        {
+            self.current().insert(from, Received { content, at: Instant::now() });
+        }
+        true
+    }
+
+    fn current(&self) -> MutexGuard<'_, BTreeMap<ReplicaId, Received>> {
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.retain(|_, received| received.at.elapsed() < BULLETIN_LIFETIME);
+        all
+    }
+}
+
+impl<M: StateMachine> Group<M> {
+    /// Sends a bulletin to all connected members. It must be small, as it shares its connection with
+    /// Raft's heartbeats.
+    pub fn publish_bulletin(&self, content: Bytes) {
+        let payload = Bytes::from(BulletinMessage { content: Some(content) }.encode_to_vec());
+        for id in self.record().members.keys().filter(|id| **id != self.inner.shared.me) {
+            let _repeated_soon = self.inner.peers.send(*id, Lane::Control, payload.clone());
+        }
+    }
+
+    /// The bulletin that a peer has sent within the last seconds.
+    pub fn bulletin_of(&self, peer: ReplicaId) -> Option<Bytes> {
+        let all = self.inner.shared.bulletins.current();
+        all.get(&peer).map(|received| received.content.clone())
+    }
+
+    pub fn set_impairment(&self, impairment: Impairment) {
+        self.inner.shared.inbox.push(Input::Impairment(impairment));
+    }
+
+    /// A suspended replica rejects reads and commands. It still votes and stores the log.
+    pub fn set_suspended(&self, is_suspended: bool) {
+        self.inner.shared.suspended.store(is_suspended, Ordering::Relaxed);
+    }
+
+    pub fn is_suspended(&self) -> bool {
+        self.inner.shared.suspended.load(Ordering::Relaxed)
+    }
+}

@@ -1,0 +1,177 @@
+//! The problems that follow directly from the status and the state of this replica.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use muster_base::runtime::clock;
+use muster_cluster::disk::DiskHealth;
+use muster_cluster::group::GroupStatus;
+use muster_log::IncidentKind;
+use muster_state::{State, fleet};
+
+use super::{MemberHealth, Problem, ProblemKind as Kind};
+use crate::Replica;
+
+/// An election must not remove all endpoints from the load balancer.
+const LEADERLESS_MAX: Duration = Duration::from_secs(15);
+const UNHEARD_MAX: Duration = Duration::from_secs(3);
+const API_TICK_AGE_MAX: Duration = Duration::from_secs(5);
+const LAG_MAX: u64 = 10_000;
+/// The maximum difference between this machine's clock and the group's time, in milliseconds.
+pub const CLOCK_SKEW_MAX_MS: i64 = 1_000;
+
+impl Replica {
+    pub(super) fn process_problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        if self.is_draining() {
+            problems.push(Problem::new(Kind::Draining, "draining"));
+        }
+        if !self.flags.is_ready.load(Ordering::Relaxed) {
+            problems.push(Problem::new(Kind::Starting, "starting"));
+        }
+
+        let watchdog = self.flags.api_watchdog.get();
+        let blocked =
+            watchdog.map_or(Duration::ZERO, |api| api.tick_age(std::time::Instant::now()));
+        if blocked > API_TICK_AGE_MAX {
+            let seconds = blocked.as_secs();
+            let text = format!(
+                "the API has been blocked for {seconds} s: check the CPU load, or restart this replica"
+            );
+            problems.push(Problem::new(Kind::ApiBlocked, text));
+        }
+        if let Some(task) = self.flags.supervisor.recently_restarted() {
+            let text =
+                format!("the task {task} panicked and was restarted: report the panic in the log");
+            problems.push(Problem::new(Kind::TaskRestarted, text));
+        }
+        problems
+    }
+
+    pub(super) fn state_problems(&self, state: &State) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        if self.code_cipher.is_undecryptable(state) {
+            let text = "stored secrets cannot be decrypted: give this replica the --data-key-file \
+                        with which the group has stored them";
+            problems.push(Problem::new(Kind::LicenseUndecryptable, text));
+        }
+        if state.is_unregistered() {
+            let text = "Muster lacks its own registration, so it refuses all users except \
+                        administrators: run muster license activate";
+            problems.push(Problem::new(Kind::Unregistered, text));
+        }
+
+        if state.incidents().find_open(IncidentKind::Backup, "").is_some() {
+            let text =
+                "the scheduled backup was not written: see \"backup failed\" in the leader's log";
+            problems.push(Problem::new(Kind::BackupsFailing, text));
+        }
+        let has_ignored = self.flags.has_ignored_backups.load(Ordering::Relaxed);
+        if has_ignored && state.fleet().iter().all(|(id, _)| id == fleet::OWN_ID) {
+            let text = "the group was created empty although there are backups: to restore one, \
+                        start again with empty data folders and --restore";
+            problems.push(Problem::new(Kind::BackupsIgnored, text));
+        }
+        problems
+    }
+
+    /// It reads all clients, so probes use an earlier result.
+    pub(super) fn secret_problems(&self) -> Vec<Problem> {
+        let counts = self.group.with_local(|state| self.code_cipher.count_secrets(state));
+        let mut problems = Vec::new();
+        if counts.unreadable > 0 {
+            let text = format!(
+                "stored secrets cannot be decrypted: {} of the login, connectors, clients and \
+                 receivers; give this replica their data key as a --previous-data-key-file, or set \
+                 them again",
+                counts.unreadable
+            );
+            problems.push(Problem::new(Kind::SecretsUndecryptable, text));
+        }
+        if counts.previous > 0 {
+            let text = format!(
+                "secrets encrypted with a previous data key: {}; run muster data-key reencrypt",
+                counts.previous
+            );
+            problems.push(Problem::new(Kind::PreviousKeyUsed, text));
+        }
+        problems
+    }
+
+    pub(super) fn clock_problem(
+        &self,
+        status: &GroupStatus,
+        peers: &[MemberHealth],
+    ) -> Option<Problem> {
+        if let Some(clocks) = status.unaccepted_clock {
+            let text = format!(
+                "the clocks of the voters say {}, more than a week ahead of the group's time, so \
+                 new ID tokens have already expired: if the clocks are right, run muster replica \
+                 configure --accept-clock with a time shortly after the present",
+                prost_types::Timestamp { nanos: 0, ..clock::to_message(clocks) }
+            );
+            return Some(Problem::new(Kind::TimeBehind, text));
+        }
+
+        let ahead_ms = self.clock_ahead();
+        let is_group_behind = peers.iter().any(|peer| peer.has_kind(Kind::TimeBehind));
+        if ahead_ms.abs() <= CLOCK_SKEW_MAX_MS || is_group_behind {
+            return None;
+        }
+        let seconds = ahead_ms.unsigned_abs() / 1000;
+        let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
+        let text = format!(
+            "the machine's clock is {seconds} s {direction} the group's time: correct the clock"
+        );
+        Some(Problem::new(Kind::ClockSkew, text))
+    }
+}
+
+pub(super) fn contact_problems(status: &GroupStatus) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    if status.superseded {
+        let text = "superseded: a copy of the data folder was started later, so peers reject this \
+                    process; stop the copy and restart this replica";
+        problems.push(Problem::new(Kind::Superseded, text));
+    }
+
+    let leads = status.leader == Some(status.me);
+    let has_leader = leads || status.leader_age.is_some_and(|age| age <= LEADERLESS_MAX);
+    if !has_leader {
+        problems.push(Problem::new(Kind::NoLeader, "no leader"));
+    } else if status.time_since_leader_contact > UNHEARD_MAX {
+        let text = format!(
+            "the leader has received nothing from this replica for {} s: check the network from \
+             here to the leader",
+            status.time_since_leader_contact.as_secs()
+        );
+        problems.push(Problem::new(Kind::Unheard, text));
+    }
+
+    let lag = status.missing_entries.max(status.commit.saturating_sub(status.applied));
+    if lag > LAG_MAX {
+        let text = format!("lagging: {lag} entries behind the leader; check its disk and network");
+        problems.push(Problem::new(Kind::Lagging, text));
+    }
+    problems
+}
+
+pub(super) fn disk_problems(status: &GroupStatus) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    if status.disk == DiskHealth::Full {
+        problems.push(Problem::new(Kind::DiskFull, "disk full: free some space"));
+    } else if status.disk == DiskHealth::Low {
+        problems.push(Problem::new(Kind::DiskLow, "little free disk space: free some space"));
+    }
+
+    // A very slow disk seems to stall during each write, which must not toggle the readiness.
+    if status.is_disk_slow {
+        let text = "the disk needs more than half a second for each write: check its load, or use \
+                    a faster one";
+        problems.push(Problem::new(Kind::DiskSlow, text));
+    } else if status.disk == DiskHealth::Stalled {
+        let text = "the disk does not finish its writes: check the disk";
+        problems.push(Problem::new(Kind::DiskStalled, text));
+    }
+    problems
+}

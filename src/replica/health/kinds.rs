@@ -1,0 +1,135 @@
+//! The table of all kinds of problems, and of what follows from each.
+
+use muster_cluster::impairment::Impairment;
+
+/// Whether load balancers should use a replica with the problem.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Readiness {
+    Ready,
+    /// Some requests fail. Peers take them over only if that leaves a majority in service.
+    UnreadyIfMostServe,
+    /// Most requests fail, but the replica is better than none.
+    UnreadyIfAnyServes,
+    Unready,
+}
+
+/// How the operator learns of the problem.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Alarm {
+    /// The status mentions it, and the group counts as healthy.
+    Notice,
+    /// The group is degraded. The problem is intended, or an incident of another kind covers it.
+    Status,
+    Warning,
+    /// A warning after a longer time, because the problem often ends by itself.
+    LateWarning,
+    /// If all replicas have it, the cause is at the destination, which has its own incident.
+    WarningUnlessAll,
+    /// A warning, which is critical if all replicas have the problem.
+    Outage,
+    Critical,
+    /// One critical incident for the group, whichever replicas report it.
+    GroupCritical,
+}
+
+pub(super) struct Rule {
+    label: &'static str,
+    pub(super) readiness: Readiness,
+    pub(super) impairment: Impairment,
+    pub(super) alarm: Alarm,
+}
+
+macro_rules! kinds {
+    ($($(#[$doc:meta])* $kind:ident: $label:literal, $readiness:ident, $impairment:ident, $alarm:ident;)+) => {
+        /// The most important kind is the smallest.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum ProblemKind {
+            $($(#[$doc])* $kind,)+
+        }
+
+        impl ProblemKind {
+            pub const ALL: &[ProblemKind] = &[$(ProblemKind::$kind,)+];
+
+            pub(super) fn rule(self) -> Rule {
+                match self {
+                    $(ProblemKind::$kind => Rule {
+                        label: $label,
+                        readiness: Readiness::$readiness,
+                        impairment: Impairment::$impairment,
+                        alarm: Alarm::$alarm,
+                    },)+
+                }
+            }
+        }
+    };
+}
+
+// A replica that lacks contact or entries needs no impairment: Raft does not let it take over.
+kinds! {
+    Draining: "draining", Unready, FAILS_ALL_REQUESTS, Status;
+    StateDiffers: "state_differs", Unready, FAILS_ALL_REQUESTS, Critical;
+    /// Nothing was committed since the start.
+    Starting: "starting", Unready, NONE, Status;
+    /// Peers reject this process, because a copy of its data folder was started later.
+    Superseded: "superseded", Unready, NONE, Status;
+    ApiBlocked: "api_blocked", Unready, FAILS_SOME_REQUESTS, Outage;
+    NoLeader: "no_leader", Unready, NONE, Status;
+    /// The leader receives nothing from this replica.
+    Unheard: "unheard", Unready, NONE, Status;
+    Lagging: "lagging", Unready, NONE, Warning;
+    LogStuck: "log_stuck", UnreadyIfAnyServes, FAILS_SOME_REQUESTS, Warning;
+    LicenseUndecryptable: "secrets_closed", UnreadyIfAnyServes, FAILS_ALL_REQUESTS, Outage;
+    /// Clients refuse a certificate that is in use.
+    CertificateExpired: "certificate_expired", UnreadyIfAnyServes, MINOR, Status;
+    DiskStalled: "disk_hangs", UnreadyIfAnyServes, DELAYS_REQUESTS, Warning;
+    /// States differ, and none of them has a majority.
+    StatesDisagree: "states_disagree", Ready, NONE, GroupCritical;
+    /// The group's time waits until an operator accepts the clocks. Only the leader knows it.
+    TimeBehind: "time_behind", Ready, NONE, GroupCritical;
+    SecretsUndecryptable: "other_secrets_closed", UnreadyIfMostServe, FAILS_TASK, Warning;
+    PreviousKeyUsed: "previous_key_used", Ready, NONE, Status;
+    DiskFull: "disk_full", Ready, FAILS_ALL_REQUESTS, Outage;
+    DiskLow: "disk_low", Ready, FAILS_SOME_REQUESTS, Outage;
+    DiskSlow: "disk_slow", UnreadyIfMostServe, DELAYS_REQUESTS, Warning;
+    ConnectorFailing: "connector_failing", UnreadyIfMostServe, MINOR, Outage;
+    ReceiverUnreachable: "receiver_unreachable", Ready, FAILS_TASK, WarningUnlessAll;
+    /// A receiver has accepted nothing from this replica as the leader, nor from a later leader.
+    DeliveriesFailing: "deliveries_failing", Ready, FAILS_TASK, Notice;
+    /// This replica's last attempt to write a backup has failed.
+    BackupsUnwritable: "backups_unwritable", Ready, FAILS_TASK, WarningUnlessAll;
+    /// Other voters have a schedule for backups, and this one has none.
+    BackupsUnscheduled: "backups_unscheduled", Ready, FAILS_TASK, Notice;
+    SettingsDiffer: "settings_differ", Ready, MINOR, Warning;
+    /// Settings differ, but not for longer than a rolling change takes.
+    SettingsChanging: "settings_changing", Ready, MINOR, Notice;
+    PeerCertificateExpired: "peer_certificate_expired", Ready, MINOR, Status;
+    AuditFileFailing: "audit_file_failing", Ready, MINOR, Status;
+    ClockSkew: "clock_off", Ready, MINOR, LateWarning;
+    TaskRestarted: "task_restarted", Ready, MINOR, Warning;
+    /// The group refuses users for lack of its own registration.
+    Unregistered: "unregistered", Ready, NONE, Status;
+    /// No replica has written the last scheduled backup.
+    BackupsFailing: "backups_failing", Ready, NONE, Status;
+    /// This process has created an empty group although there are backups.
+    BackupsIgnored: "backups_ignored", Ready, NONE, Status;
+}
+
+impl ProblemKind {
+    /// Its name in metrics, in the API and between replicas.
+    pub fn label(self) -> &'static str {
+        self.rule().label
+    }
+
+    /// Its name in the subject of an incident. Degrees of one problem share an incident.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "most problems have one degree")]
+    pub(super) fn topic(self) -> &'static str {
+        match self {
+            Self::DiskFull | Self::DiskLow => "disk_space",
+            Self::DiskStalled | Self::DiskSlow => "disk_speed",
+            Self::LicenseUndecryptable | Self::SecretsUndecryptable => "data_key",
+            Self::Lagging | Self::LogStuck => "replication",
+            Self::SettingsDiffer | Self::SettingsChanging => "settings",
+            other => other.label(),
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! What replicas tell each other about their health.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message as _;
+
+use super::kinds::Readiness;
+use super::{Problem, ProblemKind};
+
+/// A digest of each setting that all voters should share, by its name. Zero means "not set".
+pub type SharedSettings = BTreeMap<String, u32>;
+
+/// The digest of a replica's state at a log entry.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct StateDigest {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    #[prost(bytes = "vec", tag = "2")]
+    pub sha256: Vec<u8>,
+    /// The release that has computed it.
+    #[prost(string, tag = "3")]
+    pub version: String,
+}
+
+/// A member of the group, as far as this replica knows it.
+#[derive(Clone, Debug, Default)]
+pub struct MemberHealth {
+    pub(super) name: String,
+    pub(super) is_voter: bool,
+    /// It answers this replica's messages.
+    pub(super) responds: bool,
+    /// Without a recent bulletin, the following fields are empty.
+    pub(super) has_reported: bool,
+    pub(super) problems: Vec<Problem>,
+    pub(super) settings: SharedSettings,
+    pub(super) digest: Option<StateDigest>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct Bulletin {
+    #[prost(message, repeated, tag = "1")]
+    problems: Vec<ReportedProblem>,
+    #[prost(btree_map = "string, fixed32", tag = "2")]
+    settings: SharedSettings,
+    #[prost(message, optional, tag = "3")]
+    digest: Option<StateDigest>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+struct ReportedProblem {
+    #[prost(string, tag = "1")]
+    label: String,
+    #[prost(string, tag = "2")]
+    object: String,
+    #[prost(string, tag = "3")]
+    text: String,
+}
+
+impl MemberHealth {
+    pub(super) fn bulletin(&self) -> Bytes {
+        let problems = self.problems.iter().map(|problem| ReportedProblem {
+            label: problem.kind.label().to_owned(),
+            object: problem.object.clone(),
+            text: problem.text.clone(),
+        });
+        let bulletin = Bulletin {
+            problems: problems.collect(),
+            settings: self.settings.clone(),
+            digest: self.digest.clone(),
+        };
+        bulletin.encode_to_vec().into()
+    }
+
+    /// Problems that only a newer release knows are left out.
+    pub(super) fn read_bulletin(&mut self, encoded: Bytes) {
+        let Ok(bulletin) = Bulletin::decode(encoded) else { return };
+        self.has_reported = true;
+        self.settings = bulletin.settings;
+        self.digest = bulletin.digest;
+        for ReportedProblem { label, object, text } in bulletin.problems {
+            if let Some(&kind) = ProblemKind::ALL.iter().find(|kind| kind.label() == label) {
+                self.problems.push(Problem { kind, object, text });
+            }
+        }
+    }
+
+    pub fn has(&self, problem: &Problem) -> bool {
+        self.problems.iter().any(|own| own.is_same(problem))
+    }
+
+    pub(super) fn has_kind(&self, kind: ProblemKind) -> bool {
+        self.problems.iter().any(|problem| problem.kind == kind)
+    }
+
+    /// Whether it can take over clients. An older release, which reports nothing, counts as healthy.
+    pub(super) fn serves(&self) -> bool {
+        let is_disabling = |problem: &Problem| {
+            matches!(
+                problem.kind.rule().readiness,
+                Readiness::Unready | Readiness::UnreadyIfAnyServes
+            )
+        };
+        self.responds && !self.problems.iter().any(is_disabling)
+    }
+
+    /// Whether it has compared no state since its start, and could do that now.
+    pub fn awaits_comparison(&self) -> bool {
+        let is_behind = self.has_kind(ProblemKind::LogStuck) || self.has_kind(ProblemKind::Lagging);
+        self.responds && self.has_reported && self.digest.is_none() && !is_behind
+    }
+
+    #[cfg(test)]
+    pub(super) fn voter(name: &str, kinds: &[ProblemKind]) -> MemberHealth {
+        MemberHealth {
+            name: name.to_owned(),
+            is_voter: true,
+            responds: true,
+            has_reported: true,
+            problems: kinds.iter().map(|kind| Problem::new(*kind, "text")).collect(),
+            ..MemberHealth::default()
+        }
+    }
+}
+
+/// Whether more than half of the voters among the `members` meet a condition.
+pub(super) fn most_voters(members: &[MemberHealth], meets: impl Fn(&MemberHealth) -> bool) -> bool {
+    let voters = members.iter().filter(|member| member.is_voter);
+    voters.clone().filter(|voter| meets(voter)).count() > voters.count() / 2
+}

@@ -1,0 +1,152 @@
+//! The one list of a replica's problems, and what follows from it.
+//!
+//! ```text
+//! status, state ───┐              ┌─► readiness
+//! checks of actors ┼─► problems ──┼─► impairment ─► choice of the leader
+//! peers' bulletins ┘              ├─► bulletin ───► peers ─► incidents, by the leader
+//!                                 └─► status, console, metrics
+//! ```
+//!
+//! `kinds.rs` has one row for each kind of problem.
+
+mod delays;
+mod detection;
+mod incidents;
+mod kinds;
+mod leadership;
+mod member;
+mod problem;
+mod readiness;
+mod settings;
+mod states;
+mod watch;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use muster_log::IncidentKind;
+use parking_lot::Mutex;
+
+pub use self::delays::Delays;
+pub use self::detection::CLOCK_SKEW_MAX_MS;
+pub use self::incidents::ProblemIncidents;
+use self::kinds::Alarm;
+pub use self::kinds::ProblemKind;
+pub use self::member::{MemberHealth, SharedSettings, StateDigest};
+pub use self::problem::Problem;
+pub use self::watch::HealthWatch;
+use crate::Replica;
+
+/// The status of a replica must fit into 12 KiB, also if all connectors and receivers fail.
+const PROBLEMS_PER_CHECK_MAX: usize = 12;
+
+/// A part of the replica that looks for problems at its own pace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Check {
+    AuditFile,
+    Backups,
+    Certificates,
+    Connectors,
+    Log,
+    Receivers,
+    Secrets,
+    Settings,
+    State,
+}
+
+#[derive(Default)]
+pub(crate) struct Findings {
+    problems: Mutex<BTreeMap<Check, Vec<Problem>>>,
+    digest: Mutex<Option<StateDigest>>,
+    is_outdone: AtomicBool,
+}
+
+impl Replica {
+    /// Replaces the problems that a check has found.
+    pub fn report(&self, check: Check, problems: impl IntoIterator<Item = Problem>) {
+        let problems = problems.into_iter().take(PROBLEMS_PER_CHECK_MAX).collect();
+        self.flags.health.problems.lock().insert(check, problems);
+    }
+
+    /// Discards a result that is out of date.
+    pub fn forget(&self, check: Check) {
+        self.flags.health.problems.lock().remove(&check);
+    }
+
+    /// `None` if the check has no result.
+    pub fn is_failing(&self, check: Check) -> Option<bool> {
+        self.flags.health.problems.lock().get(&check).map(|problems| !problems.is_empty())
+    }
+
+    /// All problems of this replica, the most important first.
+    pub fn problems(&self) -> Vec<Problem> {
+        self.report(Check::Secrets, self.secret_problems());
+        self.known_problems(&self.peers())
+    }
+
+    fn known_problems(&self, peers: &[MemberHealth]) -> Vec<Problem> {
+        let status = self.group.status();
+        let mut problems = self.process_problems();
+        problems.extend(detection::contact_problems(&status));
+        problems.extend(detection::disk_problems(&status));
+        problems.extend(self.clock_problem(&status, peers));
+        problems.extend(self.group.with_local(|state| self.state_problems(state)));
+        problems.extend(self.flags.health.problems.lock().values().flatten().cloned());
+        problems.sort();
+        problems
+    }
+
+    /// Why load balancers should not send clients to this replica.
+    pub fn unready_reason(&self) -> Option<Problem> {
+        let peers = self.peers();
+        let is_outdone = self.flags.health.is_outdone.load(Ordering::Relaxed);
+        readiness::unready_reason(&self.known_problems(&peers), &peers, is_outdone)
+    }
+
+    /// Whether the group counts as healthy despite the problem.
+    pub(crate) fn is_notice(&self, problem: &Problem) -> bool {
+        let alarm = problem.kind.rule().alarm;
+        if alarm == Alarm::WarningUnlessAll {
+            let peers = self.peers();
+            let mut voters = peers.iter().filter(|peer| peer.is_voter && peer.has_reported);
+            return voters.all(|voter| voter.has(problem));
+        }
+        alarm == Alarm::Notice
+    }
+
+    /// All other members of the group.
+    pub fn peers(&self) -> Vec<MemberHealth> {
+        let status = self.group.status();
+        let mut peers = Vec::new();
+        for other in status.members.into_iter().filter(|other| other.member.id != status.me) {
+            let mut peer = MemberHealth {
+                name: other.member.name,
+                is_voter: other.is_voter,
+                responds: other.round_trip.is_some() || status.leader == Some(other.member.id),
+                ..MemberHealth::default()
+            };
+            if let Some(bulletin) = self.group.bulletin_of(other.member.id) {
+                peer.read_bulletin(bulletin);
+            }
+            peers.push(peer);
+        }
+        peers
+    }
+
+    /// Whether an open incident says that this replica has the problem, which it forgets at a restart.
+    pub fn has_incident(&self, problem: &Problem) -> bool {
+        let subjects = [problem.subject(Some(self.name())), problem.subject(None)];
+        self.group.with_local(|state| {
+            let open = |subject| state.incidents().find_open(IncidentKind::ReplicaProblem, subject);
+            subjects.iter().any(|subject| open(subject).is_some())
+        })
+    }
+
+    pub fn state_digest(&self) -> Option<StateDigest> {
+        self.flags.health.digest.lock().clone()
+    }
+
+    pub fn set_state_digest(&self, digest: StateDigest) {
+        *self.flags.health.digest.lock() = Some(digest);
+    }
+}

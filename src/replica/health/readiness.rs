@@ -1,0 +1,83 @@
+//! Whether a replica leaves its clients to its peers. It does so only if they can do better, so a
+//! problem that all replicas have leaves all of them in service.
+
+use super::Problem;
+use super::kinds::Readiness;
+use super::member::{MemberHealth, most_voters};
+
+/// The first problem that makes the replica unready. `is_outdone` says whether [`most_do_better`]
+/// has held for some time.
+pub(super) fn unready_reason(
+    problems: &[Problem],
+    peers: &[MemberHealth],
+    is_outdone: bool,
+) -> Option<Problem> {
+    let reason = problems.iter().find(|problem| match problem.kind.rule().readiness {
+        Readiness::Ready => false,
+        Readiness::UnreadyIfMostServe => is_outdone,
+        Readiness::UnreadyIfAnyServes => peers.iter().any(|peer| peer.is_voter && peer.serves()),
+        Readiness::Unready => true,
+    });
+    reason.cloned()
+}
+
+/// Whether a majority of the voters serves everything that `own` serves, and more.
+pub(super) fn most_do_better(own: &MemberHealth, members: &[MemberHealth]) -> bool {
+    most_voters(members, |voter| {
+        voter.has_reported
+            && voter.serves()
+            && partial_failures(voter).all(|problem| own.has(problem))
+            && partial_failures(own).any(|problem| !voter.has(problem))
+    })
+}
+
+fn partial_failures(member: &MemberHealth) -> impl Iterator<Item = &Problem> {
+    let problems = member.problems.iter();
+    problems.filter(|problem| problem.kind.rule().readiness == Readiness::UnreadyIfMostServe)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::health::ProblemKind::{self, ConnectorFailing, DiskSlow, LicenseUndecryptable};
+
+    fn ready(group: &[&[ProblemKind]]) -> Vec<bool> {
+        let members: Vec<_> = group.iter().map(|kinds| MemberHealth::voter("r", kinds)).collect();
+        let is_ready = |at| {
+            let mut peers = members.clone();
+            let own = peers.remove(at);
+            unready_reason(&own.problems, &peers, most_do_better(&own, &members)).is_none()
+        };
+        (0..members.len()).map(is_ready).collect()
+    }
+
+    #[test]
+    fn a_replica_steps_aside_for_peers_that_do_better() {
+        assert_eq!(ready(&[&[ConnectorFailing], &[], &[]]), [false, true, true]);
+        assert_eq!(ready(&[&[ConnectorFailing], &[ConnectorFailing], &[]]), [true; 3]);
+        assert_eq!(
+            ready(&[&[ConnectorFailing, DiskSlow], &[DiskSlow], &[DiskSlow]]),
+            [false, true, true]
+        );
+        assert_eq!(
+            ready(&[&[LicenseUndecryptable], &[LicenseUndecryptable], &[DiskSlow]]),
+            [false, false, true]
+        );
+    }
+
+    #[test]
+    fn no_combination_of_problems_takes_all_working_replicas_out_of_service() {
+        let all = ProblemKind::ALL.iter().copied();
+        let kinds: Vec<_> =
+            all.filter(|kind| kind.rule().readiness != Readiness::Unready).collect();
+        for &a in &kinds {
+            assert_eq!(ready(&[&[a]]), [true], "{a:?}");
+            assert_eq!(ready(&[&[a], &[a], &[a]]), [true; 3], "{a:?}");
+            for &b in &kinds {
+                for &c in ProblemKind::ALL {
+                    assert!(ready(&[&[a], &[b], &[c]]).contains(&true), "{a:?} {b:?} {c:?}");
+                }
+            }
+        }
+    }
+}

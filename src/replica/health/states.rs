@@ -1,0 +1,95 @@
+//! Judges the state of a replica by the digests of its peers.
+
+use super::member::{MemberHealth, StateDigest, most_voters};
+use super::{Problem, ProblemKind};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Equal,
+    DiffersFromMajority,
+    NoMajority,
+}
+
+impl Verdict {
+    /// `None` while the digests decide nothing; the previous verdict then stands.
+    pub(super) fn of(own: &StateDigest, members: &[MemberHealth]) -> Option<Verdict> {
+        let has_majority = |wanted: &StateDigest| {
+            most_voters(members, |voter| {
+                voter.digest.as_ref().is_some_and(|digest| digest.sha256 == wanted.sha256)
+            })
+        };
+        if has_majority(own) {
+            return Some(Verdict::Equal);
+        }
+
+        // Another release may encode an equal state differently, so only this release contradicts.
+        let voters = members.iter().filter(|member| member.is_voter && member.has_reported);
+        let digests = voters.clone().filter_map(|voter| voter.digest.as_ref());
+        let current = digests.filter(|digest| digest.index == own.index);
+        let mut contradicting = current
+            .clone()
+            .filter(|digest| digest.version == own.version && digest.sha256 != own.sha256);
+        if contradicting.clone().any(has_majority) {
+            return Some(Verdict::DiffersFromMajority);
+        }
+
+        let have_all_finished = current.count() == voters.count();
+        (have_all_finished && contradicting.next().is_some()).then_some(Verdict::NoMajority)
+    }
+
+    pub(super) fn problem(self) -> Option<Problem> {
+        match self {
+            Verdict::Equal => None,
+            Verdict::DiffersFromMajority => Some(Problem::new(
+                ProblemKind::StateDiffers,
+                "its state differs from that of the majority, so it has stopped serving: keep its \
+                 data folder for a bug report, and replace the replica as after a lost disk",
+            )),
+            Verdict::NoMajority => Some(Problem::new(
+                ProblemKind::StatesDisagree,
+                "the states of the replicas differ, and none has a majority: start any missing \
+                 voters, or else keep the data folders for a bug report and restore a backup",
+            )),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Verdict::{DiffersFromMajority, Equal, NoMajority};
+    use super::*;
+
+    /// Each word is a voter: its index, its state and its release, or `-` if it is down.
+    fn verdict_of_first(voters: &str) -> Option<Verdict> {
+        let voter = |word: &str| {
+            let mut voter = MemberHealth::voter("r", &[]);
+            if let &[index, state, release] = word.as_bytes() {
+                let version = release.to_string();
+                voter.digest =
+                    Some(StateDigest { index: index.into(), sha256: vec![index, state], version });
+            }
+            MemberHealth { has_reported: voter.digest.is_some(), ..voter }
+        };
+        let members: Vec<_> = voters.split(' ').map(voter).collect();
+        Verdict::of(members[0].digest.as_ref().unwrap(), &members)
+    }
+
+    #[test]
+    fn only_a_majority_at_the_same_entry_overrules_a_replica() {
+        for (voters, expected) in [
+            ("7aX 7aX 7bX", Some(Equal)),
+            ("7aX 7aY -", Some(Equal)),
+            ("7bX 7aX 7aX", Some(DiffersFromMajority)),
+            ("7bX 7aX 7aY", Some(DiffersFromMajority)),
+            ("7bX 7aY 7aY", None),
+            ("7bX 8aX 8aX", None),
+            ("7bX 7aX 6aX", None),
+            ("7bX 7aX -", Some(NoMajority)),
+            ("7aX 7bX 7cX", Some(NoMajority)),
+            ("7aX 7bX 7bX - -", Some(NoMajority)),
+            ("7aX - -", None),
+        ] {
+            assert_eq!(verdict_of_first(voters), expected, "{voters}");
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! The log entry at which replicas compare their states.
+
+use std::sync::Arc;
+
+use muster_log::{CompareStates, Rejection, reply};
+
+use crate::State;
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
+
+/// The replica takes the copy within this time. While it exists, changed rows need memory twice.
+const COPY_SECONDS: u64 = 10;
+
+impl ReplicatedCommand for CompareStates {
+    const ACCESS: AccessRule = AccessRule::Internal;
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        None
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::ReplicaProblems)?;
+
+        state.to_compare = Some(Arc::new(State { to_compare: None, ..state.clone() }));
+        Ok(DONE)
+    }
+}
+
+impl State {
+    /// The state as of a recent [`CompareStates`]. Hashing it there would delay all later entries.
+    pub fn to_compare(&self) -> Option<Arc<State>> {
+        self.to_compare.clone()
+    }
+
+    pub(crate) fn release_compared_state(&mut self) {
+        let now = self.time;
+        self.to_compare.take_if(|copy| copy.time.plus_seconds(COPY_SECONDS) < now);
+    }
+}

@@ -1,0 +1,70 @@
+//! Incidents about the problems of replicas. The leader decides which problems last, and supplies
+//! their texts, so a new kind of problem needs no feature level.
+
+use muster_log::{
+    FleetEvent, FleetEventKind, IncidentKind, LastingProblem, RecordProblems, Rejection, reply,
+};
+
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::incidents::{closure, resolution};
+use crate::level::Feature;
+use crate::{State, limits, rejection};
+
+const KIND: IncidentKind = IncidentKind::ReplicaProblem;
+
+impl ReplicatedCommand for RecordProblems {
+    const ACCESS: AccessRule = AccessRule::Internal;
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        None
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::ReplicaProblems)?;
+        if self.lasting.len() > limits::INCIDENTS_PER_COMMAND_MAX {
+            return Err(rejection::too_many("incidents", limits::INCIDENTS_PER_COMMAND_MAX));
+        }
+        for LastingProblem { subject, replica, label, text, connector, .. } in &self.lasting {
+            for field in [subject, replica, label, text, connector] {
+                limits::check_text("problem", field, limits::TEXT_BYTES_MAX)?;
+            }
+        }
+
+        let monitoring = &mut state.fleet.monitoring;
+        for subject in &self.ended {
+            if let Some(incident) = monitoring.incidents.find_open(KIND, subject) {
+                let end = resolution(incident, "the problem has ended");
+                monitoring.resolve(KIND, subject, end);
+            }
+        }
+        for subject in &self.removed {
+            if let Some(incident) = monitoring.incidents.find_open(KIND, subject) {
+                let end = closure(incident, "deleted", "the replica was removed");
+                monitoring.resolve(KIND, subject, end);
+            }
+        }
+        for problem in &self.lasting {
+            monitoring.raise(KIND, &problem.subject, opening(problem), None);
+        }
+        Ok(DONE)
+    }
+}
+
+fn opening(problem: &LastingProblem) -> FleetEvent {
+    let mut event = FleetEvent {
+        kind: FleetEventKind::ReplicaProblem.into(),
+        subject: problem.replica.clone(),
+        current: problem.label.clone(),
+        reason: problem.text.clone(),
+        severity: problem.severity().into(),
+        ..FleetEvent::default()
+    };
+    if !problem.connector.is_empty() {
+        event.set_kind(FleetEventKind::ConnectorFailing);
+        event.subject.clone_from(&problem.connector);
+    }
+    event
+}
