@@ -15,15 +15,15 @@ pub(super) fn read(text: &str) -> Option<Bindings> {
 /// Hand-written values may have uneven indentation or repeat a principal, which YAML does not allow
 /// in one map. So each principal is read as a map of its own, unless it needs the other lines.
 fn read_each_entry(text: &str) -> Option<Bindings> {
-    let mut entries: Vec<Vec<&str>> = Vec::new();
+    let mut entries: Vec<Vec<String>> = Vec::new();
     for line in text.lines().map(str::trim) {
-        if line.is_empty() || line.starts_with('#') {
+        if line.is_empty() || line.starts_with('#') || line == "---" {
             continue;
         }
         if line.starts_with("- ") {
-            entries.last_mut()?.push(line);
+            entries.last_mut()?.push(line.to_owned());
         } else {
-            entries.push(vec![line]);
+            entries.push(vec![quote_principal(line)]);
         }
     }
 
@@ -32,6 +32,18 @@ fn read_each_entry(text: &str) -> Option<Bindings> {
         bindings.extend(read_map(&lines.join("\n"))?);
     }
     Some(bindings)
+}
+
+/// The name of a group may contain `: ` or ` #`, at which YAML would end a key without quotes.
+fn quote_principal(line: &str) -> String {
+    let before_roles = line.split_once('[').map_or(line, |(start, _)| start);
+    let Some(principal) = before_roles.trim_end().strip_suffix(':') else {
+        return line.to_owned();
+    };
+    if principal.contains(['"', '\'', '{']) {
+        return line.to_owned();
+    }
+    line.replacen(principal, &format!("'{}'", principal.trim_end()), 1)
 }
 
 fn read_map(text: &str) -> Option<Bindings> {
@@ -78,6 +90,15 @@ mod tests {
         let first = ("user:a".to_owned(), vec!["debugger".to_owned()]);
         let second = ("user:a".to_owned(), Vec::new());
         assert_eq!(read("user:a: [debugger]\nuser:a:\n"), Some(vec![first, second]));
+    }
+
+    #[test]
+    fn a_principal_needs_no_quotes() {
+        for principal in ["group:Team #1", "group:Data: EU", "group:R&D, Berlin"] {
+            let expected = Some(vec![(principal.to_owned(), vec!["debugger".to_owned()])]);
+            assert_eq!(read(&format!("{principal}:  [debugger]")), expected);
+            assert_eq!(read(&format!("---\n{principal}:\n- debugger")), expected);
+        }
     }
 
     #[test]
