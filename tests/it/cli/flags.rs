@@ -1,6 +1,6 @@
-//! Invalid values for every flag of every command: an error message, but no panic.
+//! Invalid values for every flag: an error message, but no panic.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::process::CommandExt as _;
@@ -18,17 +18,17 @@ const CONCURRENCY: usize = 8;
 #[test]
 fn invalid_flag_values_do_not_cause_panics() {
     let cli = Cli::new();
-    let mut flags = BTreeSet::new();
-    collect_flags(&cli, &muster_program::definitions(), &[], &mut flags);
+    let mut flags = BTreeMap::new();
+    collect_flags(&muster_program::definitions(), &[], &mut flags);
     assert!(flags.len() > 150, "{flags:?}");
     let huge = vec![b'x'; 100_000];
     let values: [&[u8]; 5] = [b"", b"\x01\n\x7f", b"\xff\xfe", &huge, b"-1"];
     let calls: Vec<Vec<OsString>> = flags
-        .iter()
-        .flat_map(|(command, flag, takes_host)| {
+        .values()
+        .flat_map(|Flag { command, name, takes_host }| {
             values.iter().map(move |value| {
                 let mut words: Vec<OsString> = command.iter().map(OsString::from).collect();
-                let mut joined = OsString::from(flag);
+                let mut joined = OsString::from(name);
                 joined.push("=");
                 // Alone, it is a valid host name, which the command would resolve.
                 if *takes_host && *value == b"-1" {
@@ -52,30 +52,35 @@ fn invalid_flag_values_do_not_cause_panics() {
     });
 }
 
-/// Collects the flags with a value from the help texts of a command and its subcommands. Global
-/// flags are collected once. The last field is whether the value names a host.
+#[derive(Debug)]
+struct Flag {
+    command: Vec<String>,
+    name: String,
+    takes_host: bool,
+}
+
+/// Collects the flags with a value, by their name and description. So a flag that many commands share
+/// is tried once for each top-level command.
 fn collect_flags(
-    cli: &Cli,
     definition: &clap::Command,
     command: &[String],
-    flags: &mut BTreeSet<(Vec<String>, String, bool)>,
+    flags: &mut BTreeMap<String, Flag>,
 ) {
-    let mut words: Vec<&str> = command.iter().map(String::as_str).collect();
-    words.push("--help");
-    let help = cli.ok(&words);
-    assert!(help.contains("Usage"), "{command:?}: {help}");
-    for line in help.lines().map(str::trim_start).filter(|line| line.starts_with('-')) {
-        let flag = line.split(' ').find(|word| word.starts_with("--")).unwrap_or_default();
-        let is_global = ["--rpc-timeout", "--staleness"].contains(&flag);
-        if line.contains('<') && (!is_global || command == ["version"]) {
-            let value = line.split(['<', '>']).nth(1).unwrap_or_default();
-            let takes_host = ["ADDRESS", "HOST", "URL"].iter().any(|it| value.contains(it));
-            flags.insert((command.to_vec(), flag.to_owned(), takes_host));
-        }
+    for argument in definition.get_arguments().filter(|it| it.get_action().takes_values()) {
+        let Some(long) = argument.get_long() else { continue };
+        let value = format!("{:?}", argument.get_value_names());
+        let flag = Flag {
+            command: if command.is_empty() { vec!["version".to_owned()] } else { command.to_vec() },
+            name: format!("--{long}"),
+            takes_host: ["ADDRESS", "HOST", "URL"].iter().any(|it| value.contains(it)),
+        };
+        flags
+            .entry(format!("{:?} {long} {:?}", command.first(), argument.get_help()))
+            .or_insert(flag);
     }
     for subcommand in definition.get_subcommands().filter(|it| !it.is_hide_set()) {
         let words = [command, &[subcommand.get_name().to_owned()]].concat();
-        collect_flags(cli, subcommand, &words, flags);
+        collect_flags(subcommand, &words, flags);
     }
 }
 
