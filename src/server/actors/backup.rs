@@ -91,6 +91,11 @@ impl Handler<BackUpIfDue> for BackupActor {
     fn handle(&mut self, _: BackUpIfDue, _: &mut Self::Context) -> Self::Result {
         let (backups, mut known) = (self.backups, self.known);
         let replica = &backups.server.replica;
+        // The machine's own clock may be wrong, and must neither name nor expire a backup.
+        if replica.group().time().is_none() {
+            return Box::pin(actix::fut::ready(()));
+        }
+
         let has_failed = replica
             .is_failing(Check::Backups)
             .unwrap_or_else(|| replica.has_incident(&unwritable()));
