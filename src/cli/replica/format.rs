@@ -332,7 +332,6 @@ mod tests {
             d     learner   ok      d   3     20000    11   32ms     low   0.1.0    -     d:31659       -       -
             2 of 3 voters respond, quorum 2, can lose 0: degraded
               c does not respond: no connection
-              the disk of d is low on free space: free some space
               d does not vote yet: its disk is low on free space: free some space
         "#]]
         .assert_eq(&members_table(&three()));

@@ -30,7 +30,13 @@ fn problems_open_and_end_incidents() {
     );
     let events = replica.state.fleet().monitoring().events().after(0);
     let sentences: Vec<String> = events.map(|event| event_sentence(event)).collect();
-    expect![[""]].assert_eq(&sentences.join("\n"));
+    expect![[r#"
+        replica a: repair it
+        all replicas: repair it
+        nobody can sign in through the connector company
+        incident 2 (ReplicaProblem) is resolved after 10s: the problem has ended
+        incident 1 (ReplicaProblem a) ends without a recovery after 10s: the replica was removed"#]]
+    .assert_eq(&sentences.join("\n"));
 }
 
 #[test]

@@ -16,6 +16,7 @@ use super::wait;
 
 #[derive(Clone, Debug)]
 pub(crate) struct ReceivedRequest {
+    method: String,
     pub(crate) path: String,
     /// By name in lower case.
     pub(crate) headers: BTreeMap<String, String>,
@@ -132,6 +133,12 @@ impl WebhookServer {
     fn serve(&self, mut stream: TcpStream) {
         let mut reader = BufReader::new(stream.try_clone().unwrap());
         while let Some(request) = read_request(&mut reader) {
+            // A replica checks whether it reaches the server, which is no message.
+            if request.method == "OPTIONS" {
+                drop(stream.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n"));
+                return;
+            }
+
             let mut state = self.state.lock().unwrap();
             let response = (state.respond)(&request);
             state.requests.push((request, response.as_ref().map(|it| it.status)));
@@ -163,6 +170,7 @@ fn read_request(reader: &mut BufReader<TcpStream>) -> Option<ReceivedRequest> {
         }
         lines.push(line.trim_end().to_owned());
     }
+    let method = lines.first()?.split(' ').next()?.to_owned();
     let path = lines.first()?.split(' ').nth(1)?.to_owned();
     let headers = lines.iter().filter_map(|line| line.split_once(": "));
     let headers: BTreeMap<String, String> =
@@ -170,5 +178,5 @@ fn read_request(reader: &mut BufReader<TcpStream>) -> Option<ReceivedRequest> {
     let length = headers.get("content-length").map_or(0, |length| length.parse().unwrap());
     let mut body = vec![0; length];
     reader.read_exact(&mut body).ok()?;
-    Some(ReceivedRequest { path, headers, text: String::from_utf8(body).unwrap() })
+    Some(ReceivedRequest { method, path, headers, text: String::from_utf8(body).unwrap() })
 }

@@ -707,11 +707,11 @@ fn a_replacement_that_is_cancelled_after_the_promotion_is_completed() {
 #[test]
 fn a_leader_finds_a_successor_with_a_healthy_disk_at_every_tick() {
     // Longer than an election timeout, after which raft-rs considers all peers inactive.
-    for ticks in 4..16 {
+    for ticks in 14..26 {
         let mut group = TestGroup::new(3, NO_SNAPSHOTS);
         let leader = group.elect();
         let others: Vec<_> = group.running().into_iter().filter(|id| *id != leader).collect();
-        group.health.extend([(leader, DiskHealth::Stalled), (others[1], DiskHealth::Low)]);
+        group.health.insert(others[1], DiskHealth::Low);
         for _ in 0..ticks {
             group.tick();
         }

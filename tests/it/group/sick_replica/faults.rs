@@ -13,6 +13,8 @@ use crate::support::ports;
 
 /// The address of a cluster, in which [`alter_snapshot`] changes a letter.
 pub(super) const ALTERED_ADDRESS: &str = "grpc://altered.example";
+/// The disk is slow while the folder of the fault has this file.
+pub(super) const SLOW_SYNC_FILE: &str = "slow";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
@@ -51,7 +53,7 @@ impl Fault {
                     .arg(&library)
                     .arg(source);
                 assert!(compiler.status().unwrap().success());
-                command.env("LD_PRELOAD", library)
+                command.env("LD_PRELOAD", library).env("SLOW_SYNC_FILE", write(SLOW_SYNC_FILE, ""))
             }
             Fault::WrongClock => {
                 command.envs(clock_environment(&faketime().unwrap(), &write("offset", "+7200")))

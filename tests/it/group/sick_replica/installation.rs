@@ -1,7 +1,7 @@
 //! Three replicas with logins, a receiver and backups, used as through a load balancer.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use muster_proto::v1::SaveSnapshotRequest;
 use serde_json::json;
 use tonic::Code;
 
-use super::faults::{ALTERED_ADDRESS, Fault, alter_snapshot};
+use super::faults::{ALTERED_ADDRESS, Fault, SLOW_SYNC_FILE, alter_snapshot};
 use crate::group::disk_and_clock::faketime;
 use crate::support::auth::{ROOT_TOKEN, activate_auth, leader, root_cli, with_token};
 use crate::support::cli::Cli;
@@ -145,7 +145,7 @@ impl Installation {
             alter_snapshot(Path::new(&saved.path).parent().unwrap(), b"xyz"[at]);
         }
 
-        let folder = self.replicas.folder().join(format!("fault-{at}"));
+        let folder = self.fault_folder(at);
         fs::create_dir(&folder).unwrap();
         let mut command = self.command(at);
         self.fault.inject(&mut command, &folder);
@@ -154,6 +154,10 @@ impl Installation {
             let has = |label| self.has_problem(at, label);
             (has("starting") == Some(false) || has("state_differs")?).then_some(())
         });
+    }
+
+    fn fault_folder(&self, at: usize) -> PathBuf {
+        self.replicas.folder().join(format!("fault-{at}"))
     }
 
     fn has_problem(&self, at: usize, label: &str) -> Option<bool> {
@@ -167,8 +171,16 @@ impl Installation {
 
     /// A sick replica may give it away again at once.
     pub(super) fn offer_leadership(&self, at: usize) {
+        // A slow replica loses every election, because its log is behind.
+        let slow_sync = self.fault_folder(at).join(SLOW_SYNC_FILE);
+        let was_slow = fs::remove_file(&slow_sync).is_ok();
+
         let arguments = ["replica", "transfer-leader", "--to", &self.replicas.replica(at).name];
         wait::until("a transfer", || (self.admin.run(&arguments).code == 0).then_some(()));
+
+        if was_slow {
+            fs::write(slow_sync, "").unwrap();
+        }
     }
 
     pub(super) fn settled_leader(&self) -> usize {

@@ -7,6 +7,7 @@ mod installation;
 use self::faults::Fault;
 use self::installation::Installation;
 use self::installation::Service::{self, Alarm, Backup, Heartbeat, Login};
+use crate::support::wait;
 
 const EVERYTHING: &[Service] = &[Heartbeat, Login, Alarm, Backup];
 
@@ -43,7 +44,7 @@ async fn check(case: &Case) {
 
     group.offer_leadership(0);
     group.require(EVERYTHING).await;
-    assert_ne!(group.settled_leader(), 0);
+    wait::until("the sick leader to yield", || (group.settled_leader() != 0).then_some(()));
 
     group.sicken(1).await;
     group.sicken(2).await;

@@ -1,7 +1,10 @@
-/* Preloaded into a replica: each sync of its log takes 0.6 seconds. */
+/* Preloaded into a replica: while the file SLOW_SYNC_FILE exists, each sync of its log takes 0.6 seconds. */
+#include <stdlib.h>
 #include <unistd.h>
 
 int fdatasync(int file) {
-    usleep(600000);
+    if (access(getenv("SLOW_SYNC_FILE"), F_OK) == 0) {
+        usleep(600000);
+    }
     return fsync(file);
 }
