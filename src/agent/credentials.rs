@@ -1,13 +1,14 @@
 //! The file that `muster fleet enroll` writes for the agent of a managed cluster.
 
 use muster_base::net::address::Address;
+use muster_base::net::failover::KnownReplicas;
 use muster_text::parse_error;
 use serde::{Deserialize, Serialize};
 
 /// The principal with which the agent administers its cluster.
 pub const ROBOT: &str = "robot:muster-agent";
 
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentCredentials {
     /// `[scheme://]host[:port]` at which the agent reaches Muster.
     pub server: String,
@@ -20,6 +21,15 @@ pub struct AgentCredentials {
     /// The address at which pachd reaches Muster; empty if it is `server`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub license_server: String,
+    /// Further addresses of Muster that the administrator has given.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub other_servers: Vec<String>,
+    /// The replicas at the time of the enrollment, until the agent has learnt the current ones.
+    #[serde(default, skip_serializing_if = "KnownReplicas::is_empty")]
+    pub replicas: KnownReplicas,
+    /// Muster's private CA in PEM; empty for those of the system.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub ca_cert: String,
 }
 
 impl std::fmt::Debug for AgentCredentials {
@@ -44,6 +54,11 @@ impl AgentCredentials {
             return Err(format!("`{name}` is empty"));
         }
         server.parse::<Address>().map_err(|error| format!("`server`: {}", error.reason()))?;
+        for other in &credentials.other_servers {
+            other
+                .parse::<Address>()
+                .map_err(|error| format!("`other_servers`: {}", error.reason()))?;
+        }
         Ok(credentials)
     }
 }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use muster_base::net::dial::TrustedCertificates;
 use muster_base::runtime::clock::Clock;
 use muster_base::runtime::{clock, supervisor};
 use muster_pachyderm::enterprise_v2::State;
@@ -16,6 +15,7 @@ use tracing::{error, info, warn};
 use super::heartbeat::{self, AcceptedHeartbeat};
 use super::record::{AgentRecord, LicenseServerCredentials, RecordError, RecordFile};
 use super::report::{HeartbeatContent, ReportSettings};
+use super::server_dialer::ServerDialer;
 
 /// The connection timeout while a caller waits.
 pub(super) const INTERACTIVE_DIAL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,7 +32,7 @@ pub(super) struct EnterpriseState {
     /// Notified when the license server changes, to send a heartbeat immediately.
     pub(super) license_server_changed: Notify,
     clock: Arc<dyn Clock>,
-    roots: TrustedCertificates,
+    dialer: ServerDialer,
     report: ReportSettings,
 }
 
@@ -53,7 +53,7 @@ impl EnterpriseState {
         file: RecordFile,
         record: AgentRecord,
         clock: Arc<dyn Clock>,
-        roots: TrustedCertificates,
+        dialer: ServerDialer,
         report: ReportSettings,
     ) -> Self {
         EnterpriseState {
@@ -62,7 +62,7 @@ impl EnterpriseState {
             change_lock: Mutex::new(()),
             license_server_changed: Notify::new(),
             clock,
-            roots,
+            dialer,
             report,
         }
     }
@@ -86,7 +86,7 @@ impl EnterpriseState {
     ) -> Result<(), Status> {
         let content = self.heartbeat_content().await;
         let AcceptedHeartbeat { license, .. } =
-            heartbeat::send(&credentials, content, &self.roots, INTERACTIVE_DIAL_TIMEOUT).await?;
+            heartbeat::send(&credentials, content, &self.dialer, INTERACTIVE_DIAL_TIMEOUT).await?;
         let now = self.clock.now().0;
         info!(
             id = %credentials.id,
@@ -124,7 +124,7 @@ impl EnterpriseState {
             return Ok(HeartbeatOutcome::NotActivated);
         };
         let content = self.heartbeat_content().await;
-        let result = heartbeat::send(&credentials, content, &self.roots, dial_timeout).await;
+        let result = heartbeat::send(&credentials, content, &self.dialer, dial_timeout).await;
         let now = self.clock.now().0;
         // Ignore the response if the license server was changed in the meantime.
         let is_current = move |record: &AgentRecord| record.tie.as_ref() == Some(&credentials);

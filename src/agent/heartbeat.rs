@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use muster_base::net::address::{Address, AddressError};
-use muster_base::net::dial;
-use muster_base::net::dial::{DIAL_TIMEOUT, MESSAGE_BYTES_MAX, TrustedCertificates};
+use muster_base::net::dial::{DIAL_TIMEOUT, MESSAGE_BYTES_MAX};
 use muster_base::secrets::entropy;
 use muster_pachyderm::enterprise_v2::LicenseRecord;
 use muster_pachyderm::license_v2::HeartbeatRequest;
@@ -15,6 +13,7 @@ use tonic::{Request, Status};
 use super::enterprise_state::{EnterpriseState, HeartbeatOutcome};
 use super::record::LicenseServerCredentials;
 use super::report::HeartbeatContent;
+use super::server_dialer::ServerDialer;
 
 /// The timeout for a heartbeat, including the connection.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(1);
@@ -43,17 +42,11 @@ pub(super) struct AcceptedHeartbeat {
 pub(super) async fn send(
     credentials: &LicenseServerCredentials,
     content: HeartbeatContent,
-    roots: &TrustedCertificates,
+    dialer: &ServerDialer,
     dial_timeout: Duration,
 ) -> Result<AcceptedHeartbeat, Status> {
-    let address: Address = credentials.license_server.parse().map_err(|error: AddressError| {
-        let reason = error.reason();
-        Status::invalid_argument(format!("could not parse the pachd address: {reason}"))
-    })?;
     let attempt = async {
-        let channel = dial::connect(&address, roots, dial_timeout, |_| {})
-            .await
-            .map_err(|error| Status::unavailable(error.to_string()))?;
+        let channel = dialer.connect(&credentials.license_server, dial_timeout).await?;
         let HeartbeatContent { version, auth_enabled, report } = content;
         let mut request = Request::new(HeartbeatRequest {
             id: credentials.id.clone(),

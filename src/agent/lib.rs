@@ -14,6 +14,7 @@ mod pachd;
 mod record;
 mod registration;
 mod report;
+mod server_dialer;
 mod service;
 
 use std::fs::File;
@@ -43,6 +44,7 @@ use record::{AgentRecord, LicenseServerCredentials, RecordFile};
 use registration::Registrar;
 pub use registration::{AgentRegistration, LicenseServerToken};
 use report::ReportSettings;
+use server_dialer::ServerDialer;
 use service::AgentService;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -122,13 +124,14 @@ impl Agent {
             file.write(&record)?;
             record
         };
+        let dialer = ServerDialer::new(&options);
         let mut manager = None;
         if let (Some(credentials), Some(pachd)) = (options.credentials.clone(), &options.pachd) {
             let AgentCredentials { server, id, secret, .. } = credentials.clone();
             record.tie = Some(LicenseServerCredentials { license_server: server, id, secret });
             let (path, clock) = (&options.record, Arc::clone(&clock));
             let lock = file.lock()?;
-            manager = Some((Manager::open(credentials, path, &options.roots, pachd, clock)?, lock));
+            manager = Some((Manager::open(credentials, path, dialer.clone(), pachd, clock)?, lock));
         }
         let deployment_id =
             options.deployment_id.clone().unwrap_or_else(|| record.deployment_id.clone());
@@ -140,8 +143,7 @@ impl Agent {
             report: AgentReport { interval, ..options.attributes.clone() },
             pachd: options.pachd.clone(),
         };
-        let enterprise_state =
-            Arc::new(EnterpriseState::new(file, record, clock, options.roots.clone(), report));
+        let enterprise_state = Arc::new(EnterpriseState::new(file, record, clock, dialer, report));
         Ok(Agent { listener, address, options, enterprise_state, deployment_id, manager })
     }
 

@@ -3,8 +3,6 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use muster_base::net::address::Address;
-use muster_base::net::dial;
 use muster_base::net::dial::DIAL_TIMEOUT;
 use muster_base::net::metadata::{TOKEN, WARNINGS};
 use muster_base::runtime::backoff::Backoff;
@@ -21,6 +19,7 @@ use super::enterprise_state::EnterpriseState;
 use super::heartbeat::random_fraction;
 use super::pachd::PachdIdentity;
 use super::record::LicenseServerCredentials;
+use super::server_dialer::ServerDialer;
 
 /// The token for the license server.
 #[derive(Clone)]
@@ -148,12 +147,8 @@ impl Registrar<'_> {
     /// pachd.
     async fn register(&self, secret: &str, is_secret_new: bool) -> Result<(), Status> {
         let registration = self.registration;
-        let address: Address = registration.server.parse().map_err(|error| {
-            Status::invalid_argument(format!("could not parse the pachd address: {error}"))
-        })?;
-        let channel = dial::connect(&address, &self.options.roots, DIAL_TIMEOUT, |_| {})
-            .await
-            .map_err(|error| Status::unavailable(error.to_string()))?;
+        let dialer = ServerDialer::new(self.options);
+        let channel = dialer.connect(&registration.server, DIAL_TIMEOUT).await?;
         let PachdIdentity { deployment_id, may_be_registered } = self.identity().await;
         let mut license = ApiClient::new(channel);
         let add = AddClusterRequest {

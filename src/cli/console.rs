@@ -27,7 +27,7 @@ impl Console {
         let link = link.map_err(|status| {
             request_failure(&server, "cannot get a link to the console from", &status)
         })?;
-        let url = url(&server.address, &link);
+        let url = url(server.replica_address(), &link);
         output::data(&format!("{url}\n"))?;
         if !self.no_browser && !open_browser(&url).await {
             output::write_stderr_line("No browser could be started: open this link yourself.");

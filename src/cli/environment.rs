@@ -24,6 +24,8 @@ pub struct Environment {
     pub pach_enterprise_context: Option<String>,
     /// `PACHD_ADDRESS`: overrides the address of every context.
     pub pachd_address: Option<String>,
+    /// `MUSTER_ADDRESS`, for the commands that only change contexts.
+    pub muster_address: Option<String>,
     /// `PACH_CA_CERTS`: files or folders of PEM certificates, comma separated.
     pub pach_ca_certs: Option<String>,
     /// `DEX_TOKEN`: an ID token to log in with if the context has no session token. Secret.
@@ -57,6 +59,7 @@ impl Environment {
             pach_context: text("PACH_CONTEXT"),
             pach_enterprise_context: text("PACH_ENTERPRISE_CONTEXT"),
             pachd_address: text("PACHD_ADDRESS"),
+            muster_address: text("MUSTER_ADDRESS"),
             pach_ca_certs: text("PACH_CA_CERTS"),
             dex_token: text("DEX_TOKEN").map(|token| without_line_break(&token).to_owned()),
             ignore_version_skew: text("PACHYDERM_IGNORE_VERSION_SKEW").is_some(),

@@ -14,6 +14,7 @@ mod health;
 mod incident;
 pub mod key_files;
 pub mod license_authority;
+mod login;
 mod notification;
 pub mod output;
 mod pachctl;
@@ -44,6 +45,9 @@ pub enum Command {
     #[command(subcommand)]
     Config(contexts::Config),
     Connect(create_context::Connect),
+    Login(login::Login),
+    Logout(login::Logout),
+    Whoami(login::Whoami),
     Version(version::Show),
     #[command(subcommand)]
     Inspect(inspect::Inspect),
@@ -81,6 +85,9 @@ pub fn run(command: Command, invocation: Invocation) -> Result<(), Failure> {
         Command::Enterprise(command) => block_on(enterprise::run(command, &invocation)),
         Command::Config(command) => block_on(contexts::run(command, &invocation)),
         Command::Connect(command) => create_context::connect(&command, &invocation.environment),
+        Command::Login(command) => block_on(command.run(&invocation)),
+        Command::Logout(command) => block_on(command.run(&invocation)),
+        Command::Whoami(command) => block_on(command.run(&invocation)),
         Command::Version(command) => block_on(version::run(command, invocation)),
         Command::Inspect(command) => block_on(inspect::run(command, &invocation)),
         Command::Tls(command) => tls::run(&command),

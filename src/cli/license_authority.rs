@@ -11,11 +11,13 @@ use muster_base::runtime::clock;
 use muster_base::runtime::clock::{Clock, SystemClock};
 use muster_text::file_name;
 use prost_types::Timestamp;
+use serde_json::{Value, json};
 use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 use time::{Date, OffsetDateTime};
 
 use super::output::{self, Failure};
+use crate::arguments::shown::Shown;
 use crate::format::go_format;
 use crate::format::table::{or_dash, properties};
 
@@ -70,6 +72,8 @@ pub(crate) struct Inspect {
     /// Do not trust Pachyderm's public key.
     #[arg(long)]
     no_default_license_key: bool,
+    #[command(flatten)]
+    shown: Shown,
 }
 
 impl LicenseAuthority {
@@ -171,7 +175,8 @@ impl Inspect {
             .inspect(&code)
             .map_err(|error| Failure::new("invalid activation code").caused_by(&error))?;
         let now = clock::to_message(SystemClock.now());
-        output::data(&format_inspection(&inspection, &now))?;
+        self.shown
+            .print(&format_inspection(&inspection, &now), &inspection_json(&inspection, &now))?;
         // The code is verified only if keys are given.
         if self.license_public_keys.is_empty() {
             return Ok(());
@@ -199,6 +204,19 @@ impl Inspect {
         // Mail programs insert line breaks.
         Ok(code.split_whitespace().collect())
     }
+}
+
+/// Values that are untrusted or unreadable are null.
+fn inspection_json(inspection: &Inspection, now: &Timestamp) -> Value {
+    let claims = inspection.claims.as_ref().ok();
+    json!({
+        "signed_by": inspection.signed_by.as_ref().ok(),
+        "expires": claims.map(|claims| claims.expiry.to_string()),
+        "expired": claims.map(|claims| claims.is_expired(now)),
+        "customer": claims.map(|claims| &claims.customer),
+        "max_clusters": claims.and_then(|claims| claims.max_clusters),
+        "grace_days": claims.and_then(|claims| claims.grace_days),
+    })
 }
 
 fn format_inspection(inspection: &Inspection, now: &Timestamp) -> String {

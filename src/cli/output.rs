@@ -49,6 +49,7 @@ pub struct Failure {
     message: String,
     causes: Vec<String>,
     hint: Option<String>,
+    is_hint_for_scripts: bool,
     is_pachctl_format: bool,
     no_response: bool,
 }
@@ -61,6 +62,7 @@ impl Failure {
             message: what.into(),
             causes: Vec::new(),
             hint: None,
+            is_hint_for_scripts: true,
             is_pachctl_format: false,
             no_response: false,
         }
@@ -68,7 +70,7 @@ impl Failure {
 
     /// A failure in pachctl's format, which scripts match: the text without a prefix.
     pub fn pachctl(what: impl Into<String>) -> Self {
-        Failure { is_pachctl_format: true, ..Failure::new(what) }
+        Failure { is_pachctl_format: true, is_hint_for_scripts: false, ..Failure::new(what) }
     }
 
     /// Adds an error and its sources as causes.
@@ -103,6 +105,12 @@ impl Failure {
     pub fn hint(mut self, text: impl Into<String>) -> Self {
         self.hint = Some(text.into());
         self
+    }
+
+    /// A hint that also follows a failure in pachctl's format if standard error is no terminal.
+    #[must_use]
+    pub fn next_step(self, text: impl Into<String>) -> Self {
+        Failure { is_hint_for_scripts: true, ..self.hint(text) }
     }
 
     #[must_use]
@@ -163,7 +171,9 @@ impl Failure {
             }
             text
         };
-        if let Some(hint) = self.hint.as_ref().filter(|_| to_terminal || !self.is_pachctl_format) {
+        if let Some(hint) = &self.hint
+            && (to_terminal || self.is_hint_for_scripts)
+        {
             let _ = writeln!(text, "  try:   {hint}");
         }
         text

@@ -26,7 +26,7 @@ pub(crate) enum Restore {
 #[derive(Debug, Args)]
 pub(crate) struct Confirm {
     /// Confirm even if unknown clusters send heartbeats.
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
     remote: Remote,
@@ -55,7 +55,7 @@ async fn fetch_status(server: &Server) -> Result<RestoreStatus, Failure> {
 
 impl Confirm {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let server = self.remote.connect(invocation).await?;
+        let server = self.remote.connect_for_plan(invocation).await?;
         let mut before = fetch_status(&server).await?;
         let strays = before.strays.len();
         if strays > 0 && !self.yes {

@@ -25,7 +25,6 @@ use super::replica::health::{
 };
 use crate::client::connect::{Invocation, Server, with_timeout};
 use crate::client::group_wait::wait_for_group;
-use crate::client::other_replicas;
 use crate::client::remote::{Format, Remote, request_failure};
 use crate::format::relative_time::milliseconds_between;
 use crate::format::table::properties;
@@ -68,7 +67,6 @@ impl ShowStatus {
             Ok(group) => group,
             Err(status) => return self.show_without_group(&server, &status).await,
         };
-        other_replicas::remember(invocation, &server, &group).await;
         let health = health_of(&group);
         if health.level() == HealthLevel::Down {
             server.allow_staleness(STALENESS_MAX);

@@ -1,6 +1,6 @@
 //! `muster completion SHELL`.
 
-use clap::{Args, CommandFactory, ValueEnum};
+use clap::{Args, ValueEnum};
 use clap_complete::Shell;
 use muster_cli::output;
 use muster_cli::output::Failure;
@@ -33,7 +33,7 @@ fn script(shell: ShellName) -> String {
         ShellName::Fish => Shell::Fish,
     };
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut super::Cli::command(), "muster", &mut script);
+    clap_complete::generate(shell, &mut crate::definitions(), "muster", &mut script);
     String::from_utf8_lossy(&script).into_owned()
 }
 
@@ -50,6 +50,6 @@ mod tests {
 
     #[test]
     fn command_definitions_are_valid() {
-        super::super::Cli::command().debug_assert();
+        crate::definitions().debug_assert();
     }
 }

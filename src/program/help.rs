@@ -1,24 +1,29 @@
-//! The help of the program, which lists the commands by subject.
+//! The help of the program, which lists the commands by task.
 
 use std::fmt::Write as _;
 
-use clap::{Command, Subcommand as _};
+use clap::Command;
 
 /// The headings of `muster --help`, each with its commands.
 pub const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
     ("Run Muster", &["demo", "serve", "agent"]),
-    ("Connect to a server", &["connect", "console", "config", "version", "inspect"]),
-    ("License and fleet", &["license", "enterprise", "fleet", "incident", "notification"]),
-    ("Users and access", &["auth", "idp", "audit"]),
-    ("Configuration as files", &["apply", "diff", "export"]),
-    ("Replicas", &["status", "health", "replica", "upgrade", "tls", "data-key"]),
-    ("Backup, recovery and migration", &["snapshot", "backup", "restore", "recover", "migrate"]),
+    (
+        "Connect to a server",
+        &["login", "logout", "whoami", "connect", "console", "config", "version", "inspect"],
+    ),
+    (
+        "License, enroll and monitor clusters",
+        &["license", "enterprise", "fleet", "incident", "notification"],
+    ),
+    ("Manage users and their access", &["auth", "idp", "audit"]),
+    ("Configure with files", &["apply", "diff", "export"]),
+    ("Operate the replicas", &["status", "health", "replica", "upgrade", "tls", "data-key"]),
+    ("Back up, recover and migrate", &["snapshot", "backup", "restore", "recover", "migrate"]),
     ("Tools", &["bench", "debug", "completion", "man"]),
 ];
 
 /// clap has only one heading for all subcommands, so the template contains the list itself.
-pub(crate) fn template() -> String {
-    let program = crate::Command::augment_subcommands(Command::new("muster"));
+pub(crate) fn template(program: &Command) -> String {
     let width = program.get_subcommands().map(|it| it.get_name().len()).max().unwrap_or(0);
     let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
     for (heading, names) in COMMAND_GROUPS {

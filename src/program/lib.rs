@@ -2,16 +2,19 @@
 
 mod bool_flags;
 mod completion;
+mod examples;
 pub mod help;
 mod man;
+mod server_flags;
 mod usage_error;
 
 use std::env;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, CommandFactory as _, Parser, Subcommand};
+use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use muster_cli::client::connect::Invocation;
+use muster_cli::client::connection::Connection;
 use muster_cli::environment::Environment;
 use muster_cli::output::{self, Failure};
 use muster_config::Flags;
@@ -22,7 +25,7 @@ pub use self::help::COMMAND_GROUPS;
 
 /// An enterprise server for fleets of Pachyderm clusters, and its command line.
 #[derive(Debug, Parser)]
-#[command(name = "muster", version, arg_required_else_help = true, help_template = help::template())]
+#[command(name = "muster", version, arg_required_else_help = true)]
 struct Cli {
     #[command(flatten)]
     global: GlobalArgs,
@@ -44,12 +47,12 @@ struct GlobalArgs {
     no_color: bool,
     /// Time limit for connecting and all requests together, such as `10s` (0: no limit).
     #[arg(long, global = true, value_name = "DURATION", value_parser = go_duration::parse)]
-    #[arg(help_heading = CLIENT_OPTIONS)]
+    #[arg(hide_short_help = true, help_heading = CLIENT_OPTIONS)]
     rpc_timeout: Option<Duration>,
     /// Allow stale reads of the license and the fleet from a replica whose state is at most this
     /// old, such as `10s`. They need no quorum, and the age of the response is printed.
     #[arg(long, global = true, value_name = "DURATION", value_parser = go_duration::parse)]
-    #[arg(help_heading = CLIENT_OPTIONS)]
+    #[arg(hide_short_help = true, help_heading = CLIENT_OPTIONS)]
     staleness: Option<Duration>,
 }
 
@@ -70,29 +73,47 @@ pub type Serve = fn(Flags) -> Result<(), Failure>;
 
 /// The definitions of all commands and flags.
 pub fn definitions() -> clap::Command {
-    Cli::command()
+    let program = Cli::command().mut_subcommands(|command| complete(command, ""));
+    let template = help::template(&program);
+    program.help_template(template)
+}
+
+/// Adds what is defined for many commands in one place.
+fn complete(command: clap::Command, parent: &str) -> clap::Command {
+    let path = format!("{parent} {}", command.get_name());
+    let path = path.trim_start();
+    if command.has_subcommands() {
+        return command.mut_subcommands(|inner| complete(inner, path));
+    }
+    examples::add(server_flags::add(command, path), path)
+}
+
+fn parse() -> Result<(Cli, Connection), clap::Error> {
+    let arguments = bool_flags::normalize(definitions, env::args_os().collect());
+    let matches = definitions().try_get_matches_from(arguments)?;
+    Ok((Cli::from_arg_matches(&matches)?, server_flags::read(&matches)?))
 }
 
 pub fn main(serve: Serve) -> ExitCode {
-    let arguments = bool_flags::normalize(Cli::command, env::args_os().collect());
-    let cli = match Cli::try_parse_from(arguments) {
-        Ok(cli) => cli,
+    let (cli, connection) = match parse() {
+        Ok(parsed) => parsed,
         Err(error) => {
             let arguments: Vec<String> =
                 env::args_os().skip(1).map(|it| it.to_string_lossy().into_owned()).collect();
-            return usage_error::report(&error, Cli::command(), &arguments);
+            return usage_error::report(&error, definitions(), &arguments);
         }
     };
-    output::report(run(cli, serve))
+    output::report(run(cli, connection, serve))
 }
 
-fn run(cli: Cli, serve: Serve) -> Result<(), Failure> {
+fn run(cli: Cli, connection: Connection, serve: Serve) -> Result<(), Failure> {
     let limit = cli.global.rpc_timeout.filter(|limit| !limit.is_zero());
     let invocation = Invocation {
         environment: Environment::from_process(),
         deadline: limit.map(|limit| Instant::now() + limit),
         staleness: cli.global.staleness,
         verbose: cli.global.verbose,
+        connection,
     };
     match cli.command {
         Command::Client(command) => muster_cli::run(*command, invocation),

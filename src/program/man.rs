@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use clap::{Args, Command, CommandFactory as _};
+use clap::{Args, Command};
 use muster_cli::output;
 use muster_cli::output::Failure;
 
@@ -16,7 +16,7 @@ pub(crate) struct Man {
 }
 
 pub(crate) fn run(Man { folder }: &Man) -> Result<(), Failure> {
-    let mut program = super::Cli::command().disable_help_subcommand(true);
+    let mut program = crate::definitions().disable_help_subcommand(true);
     program.build();
     let written = fs::create_dir_all(folder).and_then(|()| write_pages(&program, folder));
     let count = written.map_err(|error| {

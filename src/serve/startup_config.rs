@@ -93,13 +93,21 @@ async fn apply_stored_config(server: &'static ServerContext) {
         apply("the OIDC configuration", attempt).await;
     }
     if let Some(roles) = &environment.cluster_roles {
+        if roles.iter().flat_map(|(_, roles)| roles).any(|role| role == "fleetViewer") {
+            wait_for_feature(server, Feature::FleetViewer).await;
+        }
         apply("the cluster role bindings", || apply_role_bindings(server, roles)).await;
     }
     if must_repeat {
-        while !has_client_settings() {
-            tokio::time::sleep(UPGRADE_POLL_INTERVAL).await;
-        }
+        wait_for_feature(server, Feature::SignInRecords).await;
         apply("the identity provider", || apply_identity_config(server)).await;
+    }
+}
+
+/// A new group starts at the first feature level, too.
+async fn wait_for_feature(server: &ServerContext, feature: Feature) {
+    while !server.reader.local().has(feature) {
+        tokio::time::sleep(UPGRADE_POLL_INTERVAL).await;
     }
 }
 

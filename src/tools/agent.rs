@@ -99,7 +99,8 @@ pub(crate) struct AgentArgs {
     /// Allow plaintext on addresses other than loopback.
     #[arg(long)]
     insecure: bool,
-    /// PEM file of the CA certificates to trust for the enterprise server instead of the system's.
+    /// PEM file of the CA certificates to trust for the enterprise server. Default: those in
+    /// `--credentials`, or else the system's.
     #[arg(long, env = "MUSTER_AGENT_CA_CERT", value_name = "FILE")]
     ca_cert: Option<PathBuf>,
     /// Pachyderm version to report to the enterprise server, unless that of `--cluster` is known.
@@ -108,8 +109,8 @@ pub(crate) struct AgentArgs {
     /// Deployment ID of the cluster. Default: that of `--cluster`, or generated once and stored.
     #[arg(long, env = "CLUSTER_DEPLOYMENT_ID", value_name = "ID")]
     deployment_id: Option<String>,
-    /// Register with this enterprise server at startup. The token is read from the environment
-    /// variable `ENTERPRISE_SERVER_TOKEN`, the shared secret from `ENTERPRISE_SECRET`.
+    /// Register with this enterprise server at startup; separate addresses of its replicas by commas.
+    /// The token is read from the variable `ENTERPRISE_SERVER_TOKEN`, the shared secret from `ENTERPRISE_SECRET`.
     #[arg(long, env = "ENTERPRISE_SERVER_ADDRESS", value_name = "ADDRESS")]
     enterprise_server: Option<String>,
     /// File with the token for the enterprise server, instead of the variable; read again for each
@@ -209,6 +210,7 @@ impl AgentArgs {
         let (credentials, token) =
             self.credentials.as_deref().map(read_credentials).transpose()?.unzip();
         let pachd = self.pachd(token)?;
+        let roots = self.server_roots(credentials.as_ref())?;
         let tls = match (&self.tls_cert, &self.tls_key) {
             (Some(certificate), Some(key)) => {
                 let certificate = read_pem(certificate, pem::certificates_as_pem)?;
@@ -228,9 +230,24 @@ impl AgentArgs {
             attributes,
             pachd,
             deployment_id: self.deployment_id,
-            roots: read_roots(self.ca_cert.as_deref())?,
+            roots,
             registration,
             credentials,
+        })
+    }
+
+    fn server_roots(
+        &self,
+        credentials: Option<&AgentCredentials>,
+    ) -> Result<TrustedCertificates, Failure> {
+        let enrolled = credentials.map_or("", |credentials| &credentials.ca_cert);
+        if self.ca_cert.is_some() || enrolled.is_empty() {
+            return read_roots(self.ca_cert.as_deref());
+        }
+        TrustedCertificates::from_pem(enrolled).map_err(|error| {
+            Failure::new("cannot read `ca_cert` in the credentials")
+                .caused_by(&error)
+                .exit(Exit::InvalidConfig)
         })
     }
 

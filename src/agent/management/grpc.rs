@@ -4,9 +4,9 @@ use std::error::Error as _;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use muster_base::net::address::{Address, AddressError};
 use muster_base::net::dial;
-use muster_base::net::dial::{MESSAGE_BYTES_MAX, TrustedCertificates};
+use muster_base::net::dial::MESSAGE_BYTES_MAX;
+use muster_base::net::failover::ServerChannel;
 use muster_base::net::metadata::TOKEN;
 use muster_pachyderm::admin_v2::InspectClusterRequest;
 use muster_pachyderm::admin_v2::api_client::ApiClient as AdminClient;
@@ -20,58 +20,68 @@ use muster_pachyderm::enterprise_v2::{
 use muster_types::v1::agent_client::AgentClient;
 use muster_types::v1::{SubmitSecretsRequest, SyncRequest, SyncResponse};
 use parking_lot::Mutex;
-use tonic::metadata::{Ascii, MetadataValue};
-use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
 
 use super::{Binding, Cluster, Server, WAIT};
-use crate::pachd::{is_database_error, no_database, shows_active_auth};
+use crate::pachd::{Pachd, is_database_error, no_database, shows_active_auth};
+use crate::server_dialer::ServerDialer;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// For a request, in addition to the time that it asks the server to wait.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Opened on demand, and again after a failure, so that another replica can take over.
+/// Opened on demand, and again after a failure.
 pub(super) struct Connection {
     address: String,
-    roots: TrustedCertificates,
-    token: Option<MetadataValue<Ascii>>,
-    channel: Mutex<Option<Channel>>,
+    peer: Peer,
+    channel: Mutex<Option<ServerChannel>>,
+}
+
+enum Peer {
+    Muster(ServerDialer),
+    Pachd(Pachd),
 }
 
 impl Connection {
-    pub(super) fn new(
-        address: String,
-        roots: TrustedCertificates,
-        token: Option<MetadataValue<Ascii>>,
-    ) -> Connection {
-        Connection { address, roots, token, channel: Mutex::new(None) }
+    pub(super) fn to_muster(address: String, dialer: ServerDialer) -> Connection {
+        Connection { address, peer: Peer::Muster(dialer), channel: Mutex::new(None) }
     }
 
-    async fn channel(&self) -> Result<Channel, Status> {
+    pub(super) fn to_pachd(pachd: Pachd) -> Connection {
+        let address = pachd.address.to_string();
+        Connection { address, peer: Peer::Pachd(pachd), channel: Mutex::new(None) }
+    }
+
+    async fn channel(&self) -> Result<ServerChannel, Status> {
         let open = self.channel.lock().clone();
         if let Some(channel) = open {
             return Ok(channel);
         }
-        let invalid = |error: AddressError| Status::invalid_argument(error.reason());
-        let address: Address = self.address.parse().map_err(invalid)?;
-        let channel = dial::connect(&address, &self.roots, DIAL_TIMEOUT, |_| {})
-            .await
-            .map_err(|error| Status::unavailable(error.to_string()))?;
+
+        let channel = match &self.peer {
+            Peer::Muster(dialer) => dialer.connect(&self.address, TIMEOUT).await?,
+            Peer::Pachd(pachd) => {
+                let channel =
+                    dial::connect(&pachd.address, &pachd.roots, DIAL_TIMEOUT, |_| {}).await;
+                ServerChannel::fixed(
+                    channel.map_err(|error| Status::unavailable(error.to_string()))?,
+                )
+            }
+        };
         *self.channel.lock() = Some(channel.clone());
         Ok(channel)
     }
 
     fn request<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
-        if let Some(token) = &self.token {
+        if let Peer::Pachd(Pachd { token: Some(token), .. }) = &self.peer {
             request.metadata_mut().insert(TOKEN, token.clone());
         }
         request
     }
 
-    async fn auth(&self) -> Result<AuthClient<Channel>, Status> {
+    async fn auth(&self) -> Result<AuthClient<ServerChannel>, Status> {
         Ok(AuthClient::new(self.channel().await?).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 

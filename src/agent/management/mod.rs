@@ -21,7 +21,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 pub use interfaces::{Cluster, RecordStore, Server};
-use muster_base::net::dial::TrustedCertificates;
 use muster_base::runtime::clock::Clock;
 use muster_base::runtime::supervisor;
 use muster_types::v1::{ClusterObservation, SyncReport, SyncRequest};
@@ -34,6 +33,7 @@ use tracing::{info, warn};
 
 use super::pachd::{PROBLEM_BYTES_MAX, limit_text};
 use super::record::RecordFile;
+use super::server_dialer::ServerDialer;
 use super::{AgentCredentials, Pachd, RecordError};
 
 /// The longest wait that the server allows.
@@ -132,15 +132,14 @@ impl Manager {
     pub(super) fn open(
         credentials: AgentCredentials,
         license_record: &Path,
-        roots: &TrustedCertificates,
+        dialer: ServerDialer,
         pachd: &Pachd,
         clock: Arc<dyn Clock>,
     ) -> Result<Manager, RecordError> {
         let file = RecordFile::new(license_record.with_extension("management.json"));
         let record = file.read()?.unwrap_or_default();
-        let server = grpc::Connection::new(credentials.server.clone(), roots.clone(), None);
-        let token = pachd.token.clone();
-        let cluster = grpc::Connection::new(pachd.address.to_string(), pachd.roots.clone(), token);
+        let server = grpc::Connection::to_muster(credentials.server.clone(), dialer);
+        let cluster = grpc::Connection::to_pachd(pachd.clone());
         Ok(Manager::new(
             credentials,
             record,

@@ -1,5 +1,8 @@
 //! `admin_v2.API`: the first call of every client. It never fails and works without a leader.
 
+use std::time::Duration;
+
+use muster_base::net::failover::{DISCOVER, Discovery};
 use muster_config::CompatVersion;
 use muster_pachyderm::admin_v2::api_server::Api;
 use muster_pachyderm::admin_v2::{ClusterInfo, InspectClusterRequest, WebResource};
@@ -8,11 +11,28 @@ use muster_server::context::ServerContext;
 use muster_state::license::is_in_grace;
 use muster_state::server_info::ServerInfo;
 use muster_state::{LogTime, State};
+use tokio::time::Instant;
 use tonic::{Request, Response, Status};
+
+/// How long a client that looks for a replica waits to learn that this one has no quorum.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone)]
 pub(crate) struct AdminService {
     pub(crate) server: &'static ServerContext,
+}
+
+impl AdminService {
+    async fn discovery(&self) -> Discovery {
+        let replica = &self.server.replica;
+        let read = self.server.reader.read_linearizable(Instant::now() + QUORUM_TIMEOUT).await;
+        Discovery {
+            group: replica.group_id().to_string(),
+            has_quorum: read.is_ok(),
+            is_ready: replica.unready_reason().is_none(),
+            replicas: replica.api_addresses(),
+        }
+    }
 }
 
 impl Api for AdminService {
@@ -22,19 +42,24 @@ impl Api for AdminService {
     ) -> Result<Response<ClusterInfo>, Status> {
         let state = self.server.reader.local();
         let server = state.server();
-        let client = request.into_inner().client_version;
-        Ok(Response::new(ClusterInfo {
+        let client = request.get_ref().client_version.as_ref();
+        let mut response = Response::new(ClusterInfo {
             id: server.cluster_id.clone(),
             deployment_id: deployment_id(server),
             warnings_ok: true,
-            warnings: version_warning(client.as_ref(), &self.server.config.compat_version)
+            warnings: version_warning(client, &self.server.config.compat_version)
                 .into_iter()
                 .chain(grace_warning(&state, self.server.now()))
                 .collect(),
             // Empty: this server has no archives and no pipelines.
             web_resources: Some(WebResource::default()),
             ..ClusterInfo::default()
-        }))
+        });
+
+        if request.metadata().contains_key(DISCOVER) {
+            self.discovery().await.insert_into(response.metadata_mut());
+        }
+        Ok(response)
     }
 }
 

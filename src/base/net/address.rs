@@ -3,6 +3,7 @@
 //! `grpc` (default) and `http` are plaintext, `grpcs` and `https` are TLS, `unix` is a socket file.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::str::FromStr;
 
 /// The default port, also for TLS.
@@ -64,6 +65,13 @@ impl AddressError {
 impl Address {
     pub fn is_secured(&self) -> bool {
         matches!(self, Address::Tcp { secured: true, .. })
+    }
+
+    /// Whether it names this machine, wherever it is used.
+    pub fn is_local(&self) -> bool {
+        let Address::Tcp { host, .. } = self else { return true };
+        let is_local_ip = |ip: IpAddr| ip.is_loopback() || ip.is_unspecified();
+        host == "localhost" || host.parse().is_ok_and(is_local_ip)
     }
 
     /// The URI for an HTTP/2 client: `http://…`, `https://…` or `unix:…`.

@@ -1,6 +1,7 @@
 //! Opens gRPC connections to Pachyderm and Muster servers like Pachyderm's own clients: one
 //! connection, TLS according to the address, messages up to 20 MiB.
 
+use std::collections::VecDeque;
 use std::error::Error as _;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -11,6 +12,7 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use muster_cluster::net::tcp;
 use muster_text::pem::{self, PemError};
+use parking_lot::Mutex;
 use tokio::net::{TcpStream, lookup_host};
 use tonic::codegen::http::Uri;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
@@ -27,6 +29,12 @@ pub const DIAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The timeout for one address of a host name. The next address is tried earlier, in parallel.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A frozen server is noticed after twice this time. pachd allows a ping every 5 seconds.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+
+/// More than the IP addresses that a client of one group uses.
+const USED_SOCKETS_MAX: usize = 64;
 
 /// The certificate authorities that are trusted to sign a server's certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,6 +67,8 @@ impl TrustedCertificates {
 
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
+    #[error("no address is given")]
+    NoAddress,
     /// The address or the trusted certificates are invalid.
     #[error("cannot dial {address}: {reason}")]
     InvalidOptions { address: Address, reason: String },
@@ -84,12 +94,48 @@ impl DialError {
             DialError::InvalidOptions { reason, .. }
             | DialError::Untrusted { reason, .. }
             | DialError::TimedOut { reason, .. } => reason,
+            DialError::NoAddress => "no address is given",
         }
+    }
+
+    /// Whether another attempt would fail in the same way.
+    pub(super) fn is_permanent(&self) -> bool {
+        !matches!(self, DialError::TimedOut { .. })
     }
 }
 
 /// The reason of a timeout before which no attempt has failed.
 pub const NO_RESPONSE: &str = "no response";
+/// The reason if a connection without TLS was accepted, but broke at its first request.
+pub const CLOSED_PLAINTEXT: &str =
+    "the server closed the connection, as it does if it requires grpcs://";
+
+/// The IP addresses to which a client has connected, the most recent last. Clones share the list.
+#[derive(Clone, Debug, Default)]
+pub struct UsedSockets(Arc<Mutex<VecDeque<SocketAddr>>>);
+
+impl UsedSockets {
+    /// So each further connection to a host name tries another of its addresses first.
+    fn move_to_the_end(&self, sockets: &mut [SocketAddr]) {
+        let used = self.0.lock();
+        sockets.sort_by_key(|socket| used.iter().rposition(|used| used == socket));
+    }
+
+    fn add(&self, socket: SocketAddr) {
+        let mut used = self.0.lock();
+        if used.len() == USED_SOCKETS_MAX {
+            used.pop_front();
+        }
+        used.push_back(socket);
+    }
+}
+
+/// Chooses among the IP addresses of a host.
+#[derive(Clone)]
+pub(super) struct Route {
+    pub(super) is_allowed: fn(IpAddr) -> bool,
+    pub(super) used: UsedSockets,
+}
 
 /// Connects within `limit` and retries while the server does not listen. Calls `on_failure` with
 /// the error of each failed attempt.
@@ -116,33 +162,16 @@ async fn connect_if(
     limit: Duration,
     on_failure: impl Fn(&str),
 ) -> Result<Channel, DialError> {
-    let connector = service_fn(move |uri| open_tcp(uri, is_allowed));
-    let endpoint = endpoint(address, roots)?;
+    let route = Route { is_allowed, used: UsedSockets::default() };
     let mut reason = NO_RESPONSE.to_owned();
     let attempts = async {
         let mut pause = Duration::from_millis(100);
         loop {
-            let attempt = match address {
-                Address::Tcp { .. } => endpoint.connect_with_connector(connector).await,
-                Address::Unix { .. } => endpoint.connect().await,
-            };
-            match attempt {
-                Ok(channel) => return Ok(channel),
-                Err(error) if is_certificate_error(&error) => {
-                    let (address, reason) = (address.clone(), root_cause(&error));
-                    return Err(DialError::Untrusted { address, reason });
-                }
-                Err(error) => {
-                    reason = root_cause(&error);
-                    if reason == outbound::BLOCKED {
-                        return Err(DialError::InvalidOptions {
-                            address: address.clone(),
-                            reason: root_cause(&error),
-                        });
-                    }
-                    on_failure(&reason);
-                }
+            match connect_once(address, roots, route.clone()).await {
+                Err(error) if !error.is_permanent() => error.reason().clone_into(&mut reason),
+                result => return result,
             }
+            on_failure(&reason);
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(Duration::from_secs(1));
         }
@@ -153,26 +182,55 @@ async fn connect_if(
     }
 }
 
+pub(super) async fn connect_once(
+    address: &Address,
+    roots: &TrustedCertificates,
+    route: Route,
+) -> Result<Channel, DialError> {
+    let endpoint = endpoint(address, roots)?;
+    let connector = service_fn(move |uri| open_tcp(uri, route.clone()));
+    let attempt = match address {
+        Address::Tcp { .. } => endpoint.connect_with_connector(connector).await,
+        Address::Unix { .. } => endpoint.connect().await,
+    };
+
+    attempt.map_err(|error| {
+        let address = address.clone();
+        let reason = root_cause(&error);
+        if is_certificate_error(&error) {
+            DialError::Untrusted { address, reason }
+        } else if reason == outbound::BLOCKED {
+            DialError::InvalidOptions { address, reason }
+        } else {
+            DialError::TimedOut { address, reason }
+        }
+    })
+}
+
 /// Opens a TCP connection to a host. Tries all addresses of its name, so that an unreachable one
 /// does not prevent the connection. Fails with the error of the last address.
 pub async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {
-    tcp_if(|_| true, host, port).await
+    tcp_by(&Route { is_allowed: |_| true, used: UsedSockets::default() }, host, port).await
 }
 
-async fn tcp_if(is_allowed: fn(IpAddr) -> bool, host: &str, port: u16) -> io::Result<TcpStream> {
+async fn tcp_by(route: &Route, host: &str, port: u16) -> io::Result<TcpStream> {
     let addresses = lookup_host((host, port)).await?;
-    let addresses: Vec<SocketAddr> = addresses.filter(|it| is_allowed(it.ip())).collect();
+    let mut addresses: Vec<SocketAddr> =
+        addresses.filter(|it| (route.is_allowed)(it.ip())).collect();
     if addresses.is_empty() {
         return Err(io::Error::new(io::ErrorKind::PermissionDenied, outbound::BLOCKED));
     }
+
+    route.used.move_to_the_end(&mut addresses);
     let stream = tcp::connect(&addresses, tcp::NEXT_ADDRESS_AFTER, ADDRESS_TIMEOUT).await?;
+    route.used.add(stream.peer_addr()?);
     stream.set_nodelay(true)?;
     Ok(stream)
 }
 
-async fn open_tcp(uri: Uri, is_allowed: fn(IpAddr) -> bool) -> io::Result<TokioIo<TcpStream>> {
+async fn open_tcp(uri: Uri, route: Route) -> io::Result<TokioIo<TcpStream>> {
     let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
-    tcp_if(is_allowed, host, uri.port_u16().unwrap_or(DEFAULT_PORT)).await.map(TokioIo::new)
+    tcp_by(&route, host, uri.port_u16().unwrap_or(DEFAULT_PORT)).await.map(TokioIo::new)
 }
 
 fn endpoint(address: &Address, roots: &TrustedCertificates) -> Result<Endpoint, DialError> {
@@ -183,8 +241,8 @@ fn endpoint(address: &Address, roots: &TrustedCertificates) -> Result<Endpoint, 
     let mut endpoint = Endpoint::from_shared(address.uri())
         .and_then(|endpoint| endpoint.user_agent(concat!("muster/", env!("CARGO_PKG_VERSION"))))
         .map_err(unusable)?
-        .http2_keep_alive_interval(Duration::from_secs(20))
-        .keep_alive_timeout(Duration::from_secs(20))
+        .http2_keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_INTERVAL)
         .keep_alive_while_idle(true);
     if let Address::Tcp { host, secured: true, .. } = address {
         let tls = ClientTlsConfig::new().domain_name(host);
@@ -255,6 +313,18 @@ mod tests {
         let connected = connect_if(|it| !it.is_loopback(), &address, &roots, DIAL_TIMEOUT, retried);
         assert_eq!(connected.await.unwrap_err().reason(), outbound::BLOCKED);
         assert_eq!(listener.accept().unwrap_err().kind(), io::ErrorKind::WouldBlock);
+    }
+
+    #[test]
+    fn connections_take_turns_among_the_addresses_of_a_host() {
+        let used = UsedSockets::default();
+        let ports = [(); 4].map(|()| {
+            let mut sockets = [1, 2, 3].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+            used.move_to_the_end(&mut sockets);
+            used.add(sockets[0]);
+            sockets[0].port()
+        });
+        assert_eq!(ports, [1, 2, 3, 1]);
     }
 
     #[test]

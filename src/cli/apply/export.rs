@@ -28,8 +28,17 @@ pub(crate) struct ExportArgs {
     /// Print the JSON Schema of the files instead. Needs no server.
     #[arg(long, conflicts_with = "sections")]
     schema: bool,
+    /// Output format.
+    #[arg(short, long, value_name = "FORMAT", default_value = "yaml")]
+    output: Format,
     #[command(flatten)]
     connection: Connection,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Format {
+    Yaml,
+    Json,
 }
 
 pub(crate) async fn export(command: ExportArgs, invocation: &Invocation) -> Result<(), Failure> {
@@ -47,6 +56,10 @@ pub(crate) async fn export(command: ExportArgs, invocation: &Invocation) -> Resu
         command.section::<Connector>(&server).await?,
         command.section::<Client>(&server).await?,
     ];
+    if command.output == Format::Json {
+        let members: Vec<String> = sections.into_iter().filter(|it| !it.is_empty()).collect();
+        return output::data(&format!("{{\n  {}\n}}\n", members.join(",\n").replace('\n', "\n  ")));
+    }
     output::data(&sections.concat())
 }
 
@@ -70,6 +83,15 @@ impl ExportArgs {
         };
         let entries = all.iter().map(|(name, stored)| (name, K::exported(stored)));
         let entries: Vec<(&String, K)> = entries.filter(|(_, entry)| !entry.is_blank()).collect();
+        if self.output == Format::Json {
+            let json =
+                serde_json::to_string_pretty(&BTreeMap::from_iter(entries)).map_err(|error| {
+                    Failure::new("cannot format the output as JSON")
+                        .caused_by(&error)
+                        .exit(Exit::Internal)
+                })?;
+            return Ok(format!("\"{}\": {json}", K::SECTION));
+        }
         if entries.is_empty() {
             return Ok(format!("{}: {{}}\n", K::SECTION));
         }

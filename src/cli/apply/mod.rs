@@ -49,7 +49,7 @@ pub(crate) struct ApplyArgs {
     #[arg(long)]
     dry_run: bool,
     /// Do not ask for confirmation. Without a terminal, only deletions need it.
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
 }
 
@@ -85,7 +85,7 @@ impl Input {
         if self.prune && !self.recursive {
             files::warn_about_subdirectories(&self.file);
         }
-        let server = self.remote.connect(invocation).await?;
+        let server = self.remote.connect_for_plan(invocation).await?;
         let plan = Box::pin(Plan::new(&server, &document, self.prune)).await?;
         Ok((server, document, plan))
     }

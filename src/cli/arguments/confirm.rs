@@ -16,7 +16,7 @@ pub(crate) struct ConfirmOptions {
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Do not ask for confirmation.
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
     pub(crate) remote: Remote,

@@ -2,3 +2,4 @@
 
 pub mod confirm;
 pub(crate) mod past_time;
+pub(crate) mod shown;

@@ -1,23 +1,18 @@
-//! Connections to servers, opened as pachctl does: choose the context, connect, inspect the
-//! cluster.
+//! A connection to a server, with the clients of its services.
 
 use std::future::Future;
-use std::io::{self, IsTerminal};
-use std::net::IpAddr;
 use std::time::Duration;
 
 use muster_base::net::address::Address;
-use muster_base::net::dial;
-use muster_base::net::dial::{DIAL_TIMEOUT, DialError, MESSAGE_BYTES_MAX, TrustedCertificates};
+use muster_base::net::dial::{MESSAGE_BYTES_MAX, TrustedCertificates};
+use muster_base::net::failover::{Found, KnownReplicas, ServerChannel};
 use muster_base::net::metadata::{TOKEN, WARNINGS};
+use muster_pachyderm::admin_v2::ClusterInfo;
 use muster_pachyderm::admin_v2::api_client::ApiClient as AdminClient;
-use muster_pachyderm::admin_v2::{ClusterInfo, InspectClusterRequest};
-use muster_pachyderm::auth_v2::AuthenticateRequest;
 use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
 use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
 use muster_pachyderm::identity_v2::api_client::ApiClient as IdentityClient;
 use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
-use muster_pachyderm::pfs_v2::Project;
 use muster_pachyderm::versionpb_v2::api_client::ApiClient as VersionClient;
 use muster_proto::v1::audit_client::AuditClient;
 use muster_proto::v1::console_client::ConsoleClient;
@@ -35,22 +30,18 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
-use super::failures::is_auth_inactive;
-use super::remote::CONNECT_TIMEOUT;
-use super::target::{Target, target};
+use super::connection::{Connection, Source};
+use super::dial;
+use super::target::Target;
 use crate::environment::Environment;
-use crate::format::go_format;
 use crate::output::{self, Failure};
-use crate::pachctl::config::{ConfigError, ConfigFile, ContextKind, NamedContext};
-use crate::pachctl::context::Context;
-use crate::pachctl::version::compatible_version;
+use crate::pachctl::config::NamedContext;
 
 /// Settings that apply to the whole command.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Invocation {
     pub environment: Environment,
     /// The deadline for connecting and all requests together.
@@ -58,15 +49,34 @@ pub struct Invocation {
     /// The maximum staleness of reads; none: linearizable reads.
     pub staleness: Option<Duration>,
     pub verbose: bool,
+    /// The server of a command that Muster shares with pachctl.
+    pub connection: Connection,
+}
+
+impl Invocation {
+    /// For the second server of a command, which its flags do not name.
+    pub(crate) fn without_server_flags(&self) -> Invocation {
+        Invocation { connection: self.connection.clone().without(Source::Flag), ..self.clone() }
+    }
+
+    /// For a server that only the contexts name.
+    pub(crate) fn with_contexts_only(&self) -> Invocation {
+        Invocation { connection: Connection::default(), ..self.clone() }
+    }
 }
 
 #[derive(Debug)]
 pub struct Server {
+    /// As the user gave it, also if another replica answers.
     pub address: Address,
+    pub(crate) given: Vec<Address>,
     pub roots: TrustedCertificates,
+    /// Its name is empty if no context belongs to this server.
     pub context: NamedContext,
     pub info: ClusterInfo,
-    channel: Channel,
+    /// The first answer; `None` for a connection to exactly one address.
+    pub(super) found: Option<Found>,
+    channel: ServerChannel,
     metadata: RequestMetadata,
 }
 
@@ -100,83 +110,32 @@ fn staleness_value(max: Duration) -> Option<MetadataValue<Ascii>> {
     format!("{}ms", max.as_millis()).parse().ok()
 }
 
-pub(crate) type AuthorizedChannel = InterceptedService<Channel, RequestMetadata>;
+pub(crate) type AuthorizedChannel = InterceptedService<ServerChannel, RequestMetadata>;
 
 impl Server {
-    /// Connects to the server of a context, with all requests that pachctl sends before those of
-    /// the command. Errors lack the prefix of [`Server::open`].
-    pub(crate) async fn open_bare(
-        invocation: &Invocation,
-        which: ContextKind,
-    ) -> Result<Self, Failure> {
-        Server::open_with(invocation, which, |failure| failure).await
-    }
-
-    /// Like `open_bare`, with the prefix `could not connect` that most commands print.
-    pub async fn open(invocation: &Invocation, which: ContextKind) -> Result<Self, Failure> {
-        Server::open_with(invocation, which, |failure| failure.context("could not connect")).await
-    }
-
-    async fn open_with(
-        invocation: &Invocation,
-        which: ContextKind,
-        wrap: impl Fn(Failure) -> Failure,
-    ) -> Result<Self, Failure> {
-        let file = ConfigFile::load(&invocation.environment)?;
-        file.select(ContextKind::Active, &invocation.environment)?;
-        let context = file.select(which, &invocation.environment)?;
-        let target = target(&context, &invocation.environment)?;
-        let channel = dial(invocation, &target, DIAL_TIMEOUT)
-            .await
-            .map_err(|error| wrap(pachctl_connect_failure(&error, &target.address)))?;
-        let mut server = Server::new(invocation, context, target, channel)?;
-        server.exchange_id_token(&invocation.environment).await?;
-        server.info = server.inspect_cluster(which).await.map_err(wrap)?;
-        server.print_warnings(&invocation.environment);
-        server.store_deployment_id(&invocation.environment)?;
-        if which == ContextKind::Enterprise {
-            output::write_stderr_line(&format!(
-                "Using enterprise context: {}",
-                server.context.name
-            ));
+    pub(super) fn new(invocation: &Invocation, target: Target, channel: ServerChannel) -> Server {
+        Server {
+            given: vec![target.address.clone()],
+            address: target.address,
+            roots: target.roots,
+            context: NamedContext::default(),
+            info: ClusterInfo::default(),
+            found: None,
+            channel,
+            metadata: RequestMetadata {
+                token: None,
+                deadline: invocation.deadline,
+                staleness: invocation.staleness.and_then(staleness_value),
+            },
         }
-        Ok(server)
     }
 
-    /// Connects to the server of the enterprise context for Muster's own services: without further
-    /// requests, and without changes to the context.
-    pub(crate) async fn open_enterprise_context(
-        invocation: &Invocation,
-        limit: Duration,
-    ) -> Result<Self, Failure> {
-        let file = ConfigFile::load(&invocation.environment)?;
-        let context = file.select(ContextKind::Enterprise, &invocation.environment)?;
-        let target = target(&context, &invocation.environment)?;
-        let channel = dial(invocation, &target, limit).await.map_err(|error| {
-            let failure = connect_failure(&error);
-            match error {
-                DialError::TimedOut { .. } => failure.hint(format!(
-                    "the context {} has one replica's address only, and the others may be running: \
-                     use --address A,B,C",
-                    context.name
-                )),
-                DialError::InvalidOptions { .. } | DialError::Untrusted { .. } => failure,
-            }
-        })?;
-        Server::new(invocation, context, target, channel)
-    }
-
-    /// Like [`Server::open_enterprise_context`], for an address that is in no context.
-    pub(crate) async fn open_address(
+    /// Connects to exactly this replica, without a token.
+    pub(super) async fn open_replica(
         invocation: &Invocation,
         target: Target,
-        context: Context,
-        limit: Duration,
     ) -> Result<Self, Failure> {
-        let context = NamedContext { name: target.address.to_string(), context };
-        let channel =
-            dial(invocation, &target, limit).await.map_err(|error| connect_failure(&error))?;
-        Server::new(invocation, context, target, channel)
+        dial::exactly(invocation, target).await.map_err(|error| dial::failure(&error, None))
     }
 
     /// Connects to a pachd, without a token and without further requests.
@@ -184,49 +143,95 @@ impl Server {
         invocation: &Invocation,
         target: Target,
     ) -> Result<Self, Failure> {
-        let channel = dial(invocation, &target, CONNECT_TIMEOUT).await.map_err(|error| {
+        dial::exactly(invocation, target).await.map_err(|error| {
             let hint = "check --cluster, and --cluster-ca-cert for a private CA";
             Failure::new("cannot reach pachd").caused_by(&error).hint(hint)
-        })?;
-        let context =
-            NamedContext { name: target.address.to_string(), context: Context::default() };
-        Server::new(invocation, context, target, channel)
+        })
     }
 
-    fn new(
-        invocation: &Invocation,
-        context: NamedContext,
-        target: Target,
-        channel: Channel,
-    ) -> Result<Self, Failure> {
-        if invocation.verbose {
-            output::write_stderr_line(&format!(
-                "connected to {} (context {})",
-                target.address, context.name
-            ));
-        }
-        let token = match context.context.session_token.as_str() {
-            "" => None,
-            token => Some(token.parse().map_err(|_| {
-                Failure::pachctl(format!(
-                    "the session_token of context {} is invalid",
-                    context.name
-                ))
+    /// Sends the token of the context with all further requests.
+    pub(crate) fn use_context(&mut self, context: NamedContext) -> Result<(), Failure> {
+        self.set_token(&context.context.session_token).map_err(|_| {
+            Failure::pachctl(format!("the session_token of context {} is invalid", context.name))
                 .hint("it must contain only visible ASCII characters")
-            })?),
-        };
-        Ok(Server {
-            address: target.address,
-            roots: target.roots,
-            context,
-            info: ClusterInfo::default(),
-            channel,
-            metadata: RequestMetadata {
-                token,
-                deadline: invocation.deadline,
-                staleness: invocation.staleness.and_then(staleness_value),
-            },
-        })
+        })?;
+        self.context = context;
+        Ok(())
+    }
+
+    pub(crate) fn has_context(&self) -> bool {
+        !self.context.name.is_empty()
+    }
+
+    /// Sends further requests through another connection to the same group.
+    pub(super) fn continue_over(&mut self, other: Server) {
+        self.channel = other.channel;
+        self.found = other.found;
+    }
+
+    /// Keeps all further requests at the replica that has answered first.
+    pub fn stay_at_replica(&mut self) {
+        if let Some(found) = &self.found {
+            self.channel = ServerChannel::fixed(found.channel.clone());
+        }
+    }
+
+    /// The address at which the server has answered.
+    pub fn replica_address(&self) -> &Address {
+        self.found.as_ref().map_or(&self.address, |found| &found.address)
+    }
+
+    pub(super) fn has_failed_over(&self) -> bool {
+        self.found
+            .as_ref()
+            .is_some_and(|found| found.is_after_failure && found.address != self.address)
+    }
+
+    pub(crate) fn server_id(&self) -> &str {
+        self.found.as_ref().map_or("", |found| &found.server_id)
+    }
+
+    fn group(&self) -> Option<&str> {
+        Some(&self.found.as_ref()?.discovery.as_ref()?.group)
+    }
+
+    /// False for a pachd, and for a release that does not tell its replicas.
+    pub(crate) fn is_muster(&self) -> bool {
+        self.group().is_some()
+    }
+
+    pub(crate) fn is_same_group(&self, other: &Server) -> bool {
+        match (self.group(), other.group()) {
+            (Some(own), Some(other)) => own == other,
+            _ => !self.server_id().is_empty() && self.server_id() == other.server_id(),
+        }
+    }
+
+    pub(crate) fn known_replicas(&self) -> KnownReplicas {
+        self.found.as_ref().map(|found| found.known.clone()).unwrap_or_default()
+    }
+
+    /// Such as `grpcs://muster.example:31650 (context production)`.
+    pub fn name(&self) -> String {
+        if self.has_context() {
+            return format!("{} (context {})", self.address, self.context.name);
+        }
+        self.address.to_string()
+    }
+
+    /// Names the server above a plan or a question.
+    pub fn announce(&self) {
+        output::write_stderr_line(&format!("server: {}", self.name()));
+    }
+
+    /// Confirms a change for which pachctl prints nothing.
+    pub(crate) fn confirm(&self, change: &str) {
+        output::write_stderr_line(&format!("{change} at {}.", self.address));
+    }
+
+    /// The token that requests carry, or an empty string.
+    pub fn token(&self) -> &str {
+        self.metadata.token.as_ref().and_then(|token| token.to_str().ok()).unwrap_or_default()
     }
 
     /// Allows stale reads in all further requests, as `--staleness` does.
@@ -257,6 +262,10 @@ impl Server {
 
     /// Uses another token than the context's for all further requests.
     pub fn set_token(&mut self, token: &str) -> Result<(), Failure> {
+        if token.is_empty() {
+            self.metadata.token = None;
+            return Ok(());
+        }
         let token = token.parse().map_err(|_| {
             Failure::pachctl("the token is invalid")
                 .hint("it must contain only visible ASCII characters")
@@ -271,7 +280,7 @@ impl Server {
     }
 
     /// A client without the caller's metadata, as pachctl requests the version.
-    pub fn version(&self) -> VersionClient<Channel> {
+    pub fn version(&self) -> VersionClient<ServerChannel> {
         VersionClient::new(self.channel.clone())
     }
 
@@ -362,209 +371,6 @@ impl Server {
             }
         }
         Ok(response.into_inner())
-    }
-
-    /// Exchanges the ID token of the environment for a session token if the context has none. After
-    /// a failure the command continues without a token.
-    async fn exchange_id_token(&mut self, environment: &Environment) -> Result<(), Failure> {
-        let Some(id_token) =
-            environment.dex_token.clone().filter(|_| self.metadata.token.is_none())
-        else {
-            return Ok(());
-        };
-        let request = AuthenticateRequest { id_token, ..AuthenticateRequest::default() };
-        match self.call(self.auth().authenticate(request)).await {
-            Ok(response) => {
-                self.set_token(&response.pach_token)?;
-                self.context.context.session_token.clone_from(&response.pach_token);
-                self.update_context(environment, |context| {
-                    context.session_token = response.pach_token;
-                })
-            }
-            Err(status) if is_auth_inactive(&status) => Ok(()),
-            Err(status) => {
-                output::write_stderr_line(&format!(
-                    "cannot log in with DEX_TOKEN: {}",
-                    go_format::rpc_error(&status)
-                ));
-                Ok(())
-            }
-        }
-    }
-
-    /// Inspects the cluster, and retries without the project if the server denies access to it.
-    async fn inspect_cluster(&self, which: ContextKind) -> Result<ClusterInfo, Failure> {
-        let project = match which {
-            ContextKind::Active => self.context.context.project.clone(),
-            ContextKind::Enterprise => String::new(),
-        };
-        let mut request = InspectClusterRequest {
-            client_version: Some(compatible_version()),
-            current_project: Some(Project { name: project.clone() }),
-        };
-        let mut response = self.inspect(request.clone()).await;
-        if let Err(status) = &response
-            && matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
-        {
-            output::write_stderr_line(&format!(
-                "error checking for project {project:?}: failed to inspect cluster: {}; \
-                 retrying without project check",
-                go_format::rpc_error(status)
-            ));
-            request.current_project = None;
-            response = self.inspect(request).await;
-        }
-        response.map_err(|status| {
-            let failure = Failure::pachctl(format!(
-                "could not get cluster ID: failed to inspect cluster: {}",
-                go_format::rpc_error(&status)
-            ));
-            if status.code() == Code::Unimplemented {
-                return failure.hint("is this the gRPC port of a Pachyderm 2.x server or Muster?");
-            }
-            failure
-        })
-    }
-
-    async fn inspect(&self, request: InspectClusterRequest) -> Result<ClusterInfo, Status> {
-        self.call(self.admin().inspect_cluster(request)).await
-    }
-
-    /// The server's deployment ID, requested again as pachctl does in `enterprise register`.
-    pub async fn deployment_id(&self) -> Result<String, Status> {
-        let request = InspectClusterRequest {
-            client_version: Some(compatible_version()),
-            current_project: None,
-        };
-        Ok(self.inspect(request).await?.deployment_id)
-    }
-
-    fn print_warnings(&self, environment: &Environment) {
-        if !environment.ignore_version_skew {
-            if self.info.warnings_ok {
-                for warning in &self.info.warnings {
-                    output::write_stderr_line(warning);
-                }
-            } else {
-                output::write_stderr_line(
-                    "WARNING: The pachyderm server you're connected to is too old to validate \
-                     compatibility with this client; please use a client of its own version.",
-                );
-            }
-        }
-        if self.info.paused && !environment.ignore_paused_mode {
-            output::write_stderr_line(
-                "The server is paused; most commands will fail until it is unpaused.",
-            );
-        }
-    }
-
-    /// Stores the deployment ID in a context that has none.
-    fn store_deployment_id(&self, environment: &Environment) -> Result<(), Failure> {
-        let is_known = !self.context.context.cluster_deployment_id.is_empty();
-        if is_known || self.info.deployment_id.is_empty() {
-            return Ok(());
-        }
-        let id = self.info.deployment_id.clone();
-        self.update_context(environment, |context| context.cluster_deployment_id = id)
-    }
-
-    /// Changes the stored context, unless the server's address is from the environment.
-    fn update_context(
-        &self,
-        environment: &Environment,
-        change: impl FnOnce(&mut Context),
-    ) -> Result<(), Failure> {
-        if environment.pachd_address.is_some() {
-            return Ok(());
-        }
-        let mut file = ConfigFile::load_to_change(environment)?;
-        let Some(mut context) = file.context(&self.context.name) else { return Ok(()) };
-        change(&mut context);
-        file.set_context(&self.context.name, &context);
-        match file.save() {
-            // The file may be mounted read-only, for example from a Kubernetes secret.
-            Err(error @ (ConfigError::Unwritable { .. } | ConfigError::NoFolder { .. })) => {
-                output::write_stderr_line(&format!(
-                    "cannot update the context {}: {error}",
-                    self.context.name
-                ));
-                Ok(())
-            }
-            saved => Ok(saved?),
-        }
-    }
-}
-
-/// The additional time of a lookup if the first name server does not respond, see resolv.conf(5).
-const NAME_SERVER_TIMEOUT: Duration = Duration::from_secs(5);
-
-fn needs_name_resolution(address: &Address) -> bool {
-    match address {
-        Address::Tcp { host, .. } => host != "localhost" && host.parse::<IpAddr>().is_err(),
-        Address::Unix { .. } => false,
-    }
-}
-
-async fn dial(
-    invocation: &Invocation,
-    target: &Target,
-    limit: Duration,
-) -> Result<Channel, DialError> {
-    let remaining = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
-    let limit =
-        if needs_name_resolution(&target.address) { limit + NAME_SERVER_TIMEOUT } else { limit };
-    let limit = invocation.deadline.map_or(limit, |deadline| remaining(deadline).min(limit));
-    dial::connect(&target.address, &target.roots, limit, retry_printer()).await
-}
-
-/// The failure to connect, for Muster's own commands.
-fn connect_failure(error: &DialError) -> Failure {
-    let failure = Failure::new("cannot reach the replica").caused_by(error).no_response();
-    match error {
-        DialError::TimedOut { .. } => failure.hint("use another replica with --address"),
-        DialError::Untrusted { reason, .. } => {
-            failure.hint(tls_hint(reason).unwrap_or("set --ca-cert to the server's CA certificate"))
-        }
-        DialError::InvalidOptions { .. } => failure,
-    }
-}
-
-/// The remedy for a failed handshake whose cause is not an unknown CA, by the text of rustls.
-fn tls_hint(reason: &str) -> Option<&'static str> {
-    if reason.contains("InvalidContentType") {
-        Some("the server does not seem to use TLS: use grpc:// in the address")
-    } else if reason.contains("certificate expired") || reason.contains("certificate: Expired") {
-        Some("renew the server's certificate, or correct this machine's clock")
-    } else {
-        None
-    }
-}
-
-/// Prints once, and only to a terminal, why the connection takes long.
-fn retry_printer() -> impl Fn(&str) {
-    let is_printed = std::cell::Cell::new(false);
-    move |reason| {
-        if !is_printed.replace(true) && io::stderr().is_terminal() {
-            output::write_stderr_line(&format!("waiting for the server: {reason}"));
-        }
-    }
-}
-
-fn pachctl_connect_failure(error: &DialError, address: &Address) -> Failure {
-    const ADD_CA: &str = "muster config update context NAME --server-cas \
-                          \"$(base64 -w0 ca.pem)\" adds the CA certificate";
-    let (address, last) = (address.to_string(), error.reason());
-    let failure = |cause: &str| {
-        Failure::pachctl(format!("could not connect to pachd at {address:?}: {cause}"))
-    };
-    match error {
-        DialError::TimedOut { .. } => failure("context deadline exceeded")
-            .hint(format!("check the address and that the server is running; last error: {last}")),
-        DialError::Untrusted { reason, .. } => {
-            failure(last).hint(tls_hint(reason).unwrap_or(ADD_CA))
-        }
-        DialError::InvalidOptions { .. } => failure(last),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Failed requests in pachctl's two formats, with hints that are printed to a terminal only.
 
+use muster_state::auth::roles::ROLES;
 use tonic::{Code, Status};
 
 use crate::format::go_format;
@@ -24,8 +25,28 @@ pub fn is_auth_inactive(status: &Status) -> bool {
 fn with_hint(failure: Failure, status: &Status) -> Failure {
     match hint(status) {
         Some(hint) => failure.hint(hint),
-        None => failure,
+        None => with_next_step(failure, status),
     }
+}
+
+/// Adds the remedy for a mistake that newcomers often make.
+pub(super) fn with_next_step(failure: Failure, status: &Status) -> Failure {
+    let text = status.message();
+    if text.contains("unknown role") {
+        // A role of Muster's own is unknown in a policy for clusters.
+        let others =
+            ROLES.iter().map(|role| role.name).filter(|name| !text.contains(&format!("{name:?}")));
+        let roles = others.collect::<Vec<_>>().join(", ");
+        return failure.next_step(format!("one of these roles: {roles}"));
+    }
+    if text.starts_with("new config version is")
+        && let Some((_, expected)) = text.split_once("expected ")
+    {
+        return failure.next_step(format!(
+            "write \"version: {expected}\" into the connector's file, beside its id"
+        ));
+    }
+    failure
 }
 
 fn hint(status: &Status) -> Option<&'static str> {
@@ -34,7 +55,6 @@ fn hint(status: &Status) -> Option<&'static str> {
         ("cluster ID is not unique", "use muster license update-cluster, or delete-cluster first"),
         ("enterprise license is not valid", "muster license activate"),
         ("cluster does not have enterprise features enabled", "muster enterprise register"),
-        ("new config version is", "set version to that of muster idp get-connector plus one"),
         (
             "disabled when the license key is configured via environment",
             "change the server's LICENSE_KEY instead",

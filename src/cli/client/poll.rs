@@ -6,7 +6,7 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::connect::{Invocation, Server, with_timeout};
-use super::remote::{Connection, request_failure};
+use super::remote::request_failure;
 use crate::output::Failure;
 
 /// The first pause is short, as most agents respond at once. Each request searches the fleet.
@@ -16,7 +16,6 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) struct Poll<'a> {
-    pub(crate) connection: &'a Connection,
     pub(crate) invocation: &'a Invocation,
     pub(crate) limit: Duration,
     /// The start of a failure, such as `cannot get the lock from`.
@@ -27,7 +26,7 @@ impl Poll<'_> {
     /// Returns the first response that `is_done` accepts, or the last one after the limit.
     pub(crate) async fn until<T>(
         &self,
-        mut server: Server,
+        server: Server,
         fetch: impl AsyncFn(&Server) -> Result<T, Status>,
         is_done: impl Fn(&T) -> bool,
     ) -> Result<T, Failure> {
@@ -38,14 +37,10 @@ impl Poll<'_> {
             let is_over = is_late || started.elapsed() >= self.limit;
             match response {
                 Ok(response) if is_over || is_done(&response) => return Ok(response),
-                Ok(_) => (),
                 Err(status) if is_over || !is_temporary(&status) => {
                     return Err(request_failure(&server, self.failure, &status));
                 }
-                Err(_) => {
-                    let other = self.connection.connect_to_other(self.invocation, &server.address);
-                    server = other.await.unwrap_or(server);
-                }
+                Ok(_) | Err(_) => (),
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);

@@ -11,10 +11,11 @@ use muster_base::net::dial::TrustedCertificates;
 use muster_text::TextError;
 use muster_text::pem::{self, PemError};
 
+use super::dial::known_replicas;
 use crate::environment::Environment;
 use crate::format::go_format;
 use crate::output::{self, Failure};
-use crate::pachctl::config::NamedContext;
+use crate::pachctl::config::{ConfigFile, NamedContext};
 use crate::pachctl::context::Context;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -23,11 +24,31 @@ pub struct Target {
     pub roots: TrustedCertificates,
 }
 
+impl Context {
+    /// Whether it names no server, like that of a new configuration file.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.pachd_address.is_empty()
+            && self.cluster_name.is_empty()
+            && self.port_forwarders.is_empty()
+    }
+}
+
+impl NamedContext {
+    /// False if it is known, without a request, that this context names a Muster or nothing.
+    pub(crate) fn may_be_for_pachd(&self, file: &ConfigFile, environment: &Environment) -> bool {
+        let address = self.context.pachd_address.parse::<Address>();
+        let was_muster = address.is_ok_and(|address| {
+            !address.is_local() && known_replicas(environment, &address).is_some()
+        });
+        let is_enterprise = file.active_enterprise_context() == Some(self.name.as_str());
+        !self.context.is_blank() && !was_muster && !is_enterprise
+    }
+}
+
 /// The target of a context. The environment takes precedence.
 pub(crate) fn target(named: &NamedContext, environment: &Environment) -> Result<Target, Failure> {
     if let Some(text) = &environment.pachd_address {
         let address = parse("could not parse 'PACHD_ADDRESS'", text)?;
-        note_token_for_another_server(named, &address);
         let roots = match &environment.pach_ca_certs {
             None => TrustedCertificates::System,
             Some(_) if !address.is_secured() => {
@@ -52,7 +73,10 @@ pub(crate) fn target(named: &NamedContext, environment: &Environment) -> Result<
 }
 
 /// `PACHD_ADDRESS` changes the server but not the token, as in pachctl.
-fn note_token_for_another_server(NamedContext { name, context }: &NamedContext, address: &Address) {
+pub(super) fn warn_of_token_for_another_server(
+    NamedContext { name, context }: &NamedContext,
+    address: &Address,
+) {
     let is_same = context.pachd_address.parse::<Address>().is_ok_and(|own| own == *address);
     if !context.session_token.is_empty() && !is_same {
         output::write_stderr_line(&format!(
@@ -62,7 +86,9 @@ fn note_token_for_another_server(NamedContext { name, context }: &NamedContext, 
     }
 }
 
-fn context_target(NamedContext { name, context }: &NamedContext) -> Result<Target, Failure> {
+pub(crate) fn context_target(
+    NamedContext { name, context }: &NamedContext,
+) -> Result<Target, Failure> {
     if !context.pachd_address.is_empty() || !context.server_cas.is_empty() {
         let address =
             parse("could not parse the active context's pachd address", &context.pachd_address)?;
@@ -73,6 +99,12 @@ fn context_target(NamedContext { name, context }: &NamedContext) -> Result<Targe
     {
         let address = Address::Tcp { host: "localhost".to_owned(), port, secured: false };
         return Ok(Target { address, roots: TrustedCertificates::System });
+    }
+    if context.is_blank() {
+        return Err(Failure::pachctl(format!(
+            "no server is chosen: context {name:?} has no pachd_address"
+        ))
+        .next_step("muster login HOST:PORT, adding --ca-cert FILE for a private CA"));
     }
     Err(Failure::pachctl(format!(
         "context {name:?} has no pachd_address, and Muster does not forward Kubernetes ports"

@@ -25,7 +25,7 @@ pub(super) struct ChangeOptions {
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Do not ask for confirmation.
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
     pub(super) remote: Remote,

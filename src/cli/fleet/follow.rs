@@ -3,7 +3,6 @@
 use std::ops::ControlFlow;
 use std::time::Duration;
 
-use muster_base::net::address::Address;
 use muster_base::runtime::backoff::Backoff;
 use muster_base::secrets::entropy;
 use muster_text::escape::escape;
@@ -70,12 +69,12 @@ async fn receive_all(
         }
         if received {
             delays = RETRY_DELAYS;
-            let (address, reason) = (&server.address, escape(status.message()));
+            let (address, reason) = (server.replica_address(), escape(status.message()));
             output::write_stderr_line(&format!(
                 "warning: the stream of {address} has ended, reconnecting: {reason}"
             ));
         }
-        server = reconnect(connection, invocation, &server.address, &mut delays).await?;
+        server = reconnect(connection, invocation, &mut delays).await?;
     }
 }
 
@@ -111,13 +110,12 @@ async fn receive_stream(
 async fn reconnect(
     connection: &Connection,
     invocation: &Invocation,
-    failed: &Address,
     delays: &mut Backoff,
 ) -> Result<Server, Failure> {
     let mut is_reported = false;
     loop {
         sleep(random_part(delays.next_delay())).await;
-        match connection.connect_to_other(invocation, failed).await {
+        match connection.connect(invocation).await {
             Err(failure) if failure.is_no_response() => {
                 if !is_reported {
                     output::write_stderr_line(&format!("{}, retrying", failure.text()));

@@ -26,7 +26,7 @@ impl Label {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let (ids, changes) = split_words(&self.words)?;
         let filter = Some(targets(ids, self.filter.to_message())?);
-        let server = self.options.remote.connect(invocation).await?;
+        let server = self.options.remote.connect_for_plan(invocation).await?;
         for key in &changes.remove_labels {
             warn_if_reported(&server, filter.clone().unwrap_or_default(), key).await;
         }

@@ -91,7 +91,7 @@ impl Maintenance {
 
 impl Start {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let server = self.options.remote.connect(invocation).await?;
+        let server = self.options.remote.connect_for_plan(invocation).await?;
         if self.ids.is_empty() {
             return self.start_window(&server).await;
         }
@@ -236,7 +236,7 @@ async fn matching(server: &Server, filter: ClusterFilter) -> Result<(Plan, Times
 
 impl End {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let server = self.options.remote.connect(invocation).await?;
+        let server = self.options.remote.connect_for_plan(invocation).await?;
         let Some(name) = self.name else {
             warn_of_windows(&server, &fetch_summary(&server).await?, &self.cluster).await?;
             let request = SetAttributesRequest {

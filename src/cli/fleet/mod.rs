@@ -4,6 +4,7 @@ mod access;
 mod change;
 pub(crate) mod cluster;
 mod csv;
+mod delete;
 mod describe;
 pub(crate) mod effects;
 mod enroll;
@@ -30,6 +31,7 @@ pub(crate) mod sample;
 mod screen;
 mod set;
 pub(crate) mod side_effects;
+pub(crate) mod single_replica;
 mod watch;
 
 use clap::Subcommand;
@@ -69,6 +71,8 @@ pub(crate) enum Fleet {
     ///
     /// It shows a plan first, deletes nothing, and can be repeated after any failure.
     Enroll(Box<enroll::Enroll>),
+    /// Delete a cluster with its OIDC clients, after showing a plan.
+    Delete(Box<delete::Delete>),
     /// Manage short-lived tokens that allow only enrolling clusters.
     #[command(subcommand)]
     EnrollmentToken(enrollment_token::EnrollmentTokens),
@@ -94,6 +98,7 @@ pub(crate) async fn run(command: Fleet, invocation: &Invocation) -> Result<(), F
         Fleet::Outage(command) => command.run(invocation).await,
         Fleet::Events(command) => command.run(invocation).await,
         Fleet::Enroll(command) => Box::pin(command.run(invocation)).await,
+        Fleet::Delete(command) => Box::pin(command.run(invocation)).await,
         Fleet::EnrollmentToken(command) => Box::pin(command.run(invocation)).await,
         Fleet::Policy(command) => Box::pin(command.run(invocation)).await,
         Fleet::Access(command) => command.run(invocation).await,

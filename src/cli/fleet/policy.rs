@@ -133,7 +133,7 @@ async fn change(
     options: &ConfirmOptions,
     invocation: &Invocation,
 ) -> Result<(), Failure> {
-    let server = options.remote.connect(invocation).await?;
+    let server = options.remote.connect_for_plan(invocation).await?;
     let mut plan = send(&server, name, policy, true).await?;
     let effects = effects::of_response(plan.effects.clone(), true);
     let shown = plan_text(name, &plan);
@@ -208,7 +208,7 @@ async fn plan_confirmation(server: &Server) -> Result<(ListPoliciesResponse, Eff
 }
 
 async fn confirm(options: &ConfirmOptions, invocation: &Invocation) -> Result<(), Failure> {
-    let server = options.remote.connect(invocation).await?;
+    let server = options.remote.connect_for_plan(invocation).await?;
     let (response, effects) = plan_confirmation(&server).await?;
     let shown = confirmation_plan(&response) + &effects::text(&effects);
     options.show_plan(&shown)?;

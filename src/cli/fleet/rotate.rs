@@ -46,7 +46,7 @@ impl RotateSecrets {
         let filter = filter.to_message();
         let all = all && filter == ClusterFilter::default();
         let mut filter = if all { filter } else { targets(ids, filter)? };
-        let server = options.remote.connect(invocation).await?;
+        let server = options.remote.connect_for_plan(invocation).await?;
         let planned = send(&server, &filter, true).await?;
         let (plan, skipped) =
             (sample::plan(planned.requested.as_ref()), sample::plan(planned.skipped.as_ref()));
@@ -84,9 +84,8 @@ impl RotateSecrets {
                     .await?;
             }
             send(&server, &filter, false).await?;
-            let connection = &options.remote.connection;
             let failure = "the rotation is requested, but its progress cannot be read from";
-            let poll = Poll { connection, invocation, limit: wait, failure };
+            let poll = Poll { invocation, limit: wait, failure };
             let waited = poll.until(
                 server,
                 async |it| matching(it, &filter, is_rotating).await,

@@ -79,7 +79,7 @@ impl Set {
             muted: (mute || unmute).then_some(mute),
             ..SetAttributesRequest::default()
         };
-        let server = self.options.remote.connect(invocation).await?;
+        let server = self.options.remote.connect_for_plan(invocation).await?;
         let with_muting = async || {
             let mut request = request.clone();
             if self.duration.is_some() || self.reason.is_some() {

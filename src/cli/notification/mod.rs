@@ -214,7 +214,7 @@ impl Add {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let repeat = self.repeat()?;
         let (secret, credentials) = (self.secret()?, self.credentials.read()?);
-        let server = self.options.remote.connect(invocation).await?;
+        let server = self.options.remote.connect_for_plan(invocation).await?;
         let request = SetReceiverRequest {
             receiver: Some(NotificationReceiver {
                 name: self.name.clone(),
@@ -273,7 +273,7 @@ impl Add {
 
 impl Remove {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let server = self.options.remote.connect(invocation).await?;
+        let server = self.options.remote.connect_for_plan(invocation).await?;
         let request = RemoveReceiverRequest { name: self.name.clone() };
         let review = Review {
             verb: "remove",

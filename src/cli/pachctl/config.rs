@@ -57,7 +57,7 @@ pub enum ContextKind {
     Enterprise,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NamedContext {
     pub name: String,
     pub context: Context,

@@ -1,18 +1,25 @@
 //! `muster config …`: manages the contexts of pachctl's config file.
 
 use std::io::{self, IsTerminal};
+use std::path::Path;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
 use muster_base::net::address::Address;
+use muster_base::net::dial::TrustedCertificates;
 use muster_pachyderm::enterprise_v2::{GetStateRequest, State};
+use serde_json::json;
 
-use super::config::{ConfigError, ConfigFile, ContextKind};
+use super::config::{ConfigError, ConfigFile, ContextKind, NamedContext};
 use super::context::{Context, canonical_key};
 use super::create_context::{self, ImportKube};
 use super::document::Node;
+use crate::arguments::shown::{Shown, ShownWithIgnored};
 use crate::client::connect::{Invocation, Server, with_timeout};
 use crate::client::failures::raw;
+use crate::client::remote::read_roots;
 use crate::environment::Environment;
 use crate::output::{self, Failure};
 
@@ -48,16 +55,18 @@ pub(crate) struct IgnoredArgs {
 #[derive(Debug, Subcommand)]
 pub(crate) enum Get {
     /// Print the name of the active context.
-    ActiveContext(IgnoredArgs),
+    ActiveContext(ShownWithIgnored),
     /// Print the name of the active enterprise context. Default: the active context.
-    ActiveEnterpriseContext(IgnoredArgs),
+    ActiveEnterpriseContext(ShownWithIgnored),
     /// Print a context as JSON, including its token.
     Context {
         /// Name of the context.
         name: String,
+        #[command(flatten)]
+        shown: Shown,
     },
     /// Print whether pachctl may send usage metrics (Muster never does).
-    Metrics(IgnoredArgs),
+    Metrics(ShownWithIgnored),
 }
 
 #[derive(Debug, Subcommand)]
@@ -106,8 +115,8 @@ pub(crate) struct Changes {
     /// Kubernetes user.
     #[arg(long, value_name = "NAME")]
     auth_info: Option<String>,
-    /// Base64 of the PEM CA certificates to trust instead of the system's.
-    #[arg(long, value_name = "BASE64")]
+    /// The CA certificates to trust instead of the system's: a PEM file, or its content in Base64.
+    #[arg(long, value_name = "FILE|BASE64")]
     server_cas: Option<String>,
     /// Kubernetes namespace.
     #[arg(long, value_name = "NAME")]
@@ -132,7 +141,7 @@ pub(crate) enum Delete {
 #[derive(Debug, Subcommand)]
 pub(crate) enum List {
     /// List all contexts; `*` marks the active one, `E` the enterprise context.
-    Context(IgnoredArgs),
+    Context(ShownWithIgnored),
 }
 
 impl From<ConfigError> for Failure {
@@ -141,10 +150,28 @@ impl From<ConfigError> for Failure {
     }
 }
 
+impl ConfigFile {
+    /// The context of the flag `--context`, or else the selected one.
+    pub(crate) fn choose(
+        &self,
+        flag: Option<&str>,
+        which: ContextKind,
+        environment: &Environment,
+    ) -> Result<NamedContext, Failure> {
+        let Some(name) = flag else { return Ok(self.select(which, environment)?) };
+        let context = self.context(name).ok_or_else(|| missing_context(self, name))?;
+        Ok(NamedContext { name: name.to_owned(), context })
+    }
+}
+
 fn missing_context(file: &ConfigFile, name: &str) -> Failure {
     let known = file.context_names();
     let failure = Failure::pachctl(format!("context does not exist: {name}"));
-    if known.is_empty() { failure } else { failure.hint(format!("one of: {}", known.join(", "))) }
+    if known.is_empty() {
+        failure
+    } else {
+        failure.next_step(format!("one of: {}", known.join(", ")))
+    }
 }
 
 pub(crate) async fn run(command: Config, invocation: &Invocation) -> Result<(), Failure> {
@@ -162,8 +189,11 @@ pub(crate) async fn run(command: Config, invocation: &Invocation) -> Result<(), 
             }
             file.context(&name).ok_or_else(|| missing_context(file, &name))?;
             file.remove_context(&name);
-            Ok(())
+            Ok(format!("Deleted the context {name}."))
         }),
+        Config::List(List::Context(args)) if args.shown.is_json() => {
+            print_contexts_as_json(environment)
+        }
         Config::List(List::Context(_)) => {
             let file = ConfigFile::load(environment)?;
             let named = |which| file.select(which, environment).ok().map(|context| context.name);
@@ -183,26 +213,60 @@ pub(crate) async fn run(command: Config, invocation: &Invocation) -> Result<(), 
     }
 }
 
-/// Changes the file while holding its lock.
+/// Changes the file while holding its lock. `change` returns the sentence that confirms it.
 fn edit(
     environment: &Environment,
-    change: impl FnOnce(&mut ConfigFile) -> Result<(), Failure>,
+    change: impl FnOnce(&mut ConfigFile) -> Result<String, Failure>,
 ) -> Result<(), Failure> {
     let mut file = ConfigFile::load_to_change(environment)?;
-    change(&mut file)?;
-    Ok(file.save()?)
+    let confirmation = change(&mut file)?;
+    file.save()?;
+    output::write_stderr_line(&confirmation);
+    Ok(())
 }
 
 fn run_get(get: Get, file: &ConfigFile, environment: &Environment) -> Result<(), Failure> {
-    let line = match get {
-        Get::ActiveContext(_) => file.select(ContextKind::Active, environment)?.name,
-        Get::ActiveEnterpriseContext(_) => file.select(ContextKind::Enterprise, environment)?.name,
-        Get::Context { name } => {
-            file.context(&name).ok_or_else(|| missing_context(file, &name))?.to_json()
-        }
-        Get::Metrics(_) => file.metrics().to_string(),
+    let print_name = |which, shown: Shown| {
+        let name = file.select(which, environment)?.name;
+        shown.print(&format!("{name}\n"), &json!({ "name": name }))
     };
-    output::data(&format!("{line}\n"))
+    match get {
+        Get::ActiveContext(args) => print_name(ContextKind::Active, args.shown),
+        Get::ActiveEnterpriseContext(args) => print_name(ContextKind::Enterprise, args.shown),
+        Get::Context { name, shown: _ } => {
+            let context = file.context(&name).ok_or_else(|| missing_context(file, &name))?;
+            output::data(&format!("{}\n", context.to_json()))
+        }
+        Get::Metrics(args) => args
+            .shown
+            .print(&format!("{}\n", file.metrics()), &json!({ "metrics": file.metrics() })),
+    }
+}
+
+/// It shows no token, and sends no request.
+fn print_contexts_as_json(environment: &Environment) -> Result<(), Failure> {
+    let file = ConfigFile::load(environment)?;
+    let is_selected =
+        |which, name: &str| file.select(which, environment).is_ok_and(|it| it.name == name);
+    let contexts = file.context_names().into_iter().map(|name| {
+        json!({
+            "name": name,
+            "address": file.context(&name).map(|context| context.pachd_address),
+            "active": is_selected(ContextKind::Active, &name),
+            "enterprise": is_selected(ContextKind::Enterprise, &name),
+        })
+    });
+    output::data(&format!("{:#}\n", json!({ "contexts": contexts.collect::<Vec<_>>() })))
+}
+
+/// The certificates of a PEM file, as a context stores them.
+pub(crate) fn read_server_cas(path: &Path) -> Result<String, Failure> {
+    match read_roots(Some(path))? {
+        TrustedCertificates::Pem(pem) | TrustedCertificates::Pinned(pem) => {
+            Ok(STANDARD.encode(pem))
+        }
+        TrustedCertificates::System => Ok(String::new()),
+    }
 }
 
 fn run_set(set: Set, environment: &Environment) -> Result<(), Failure> {
@@ -210,12 +274,17 @@ fn run_set(set: Set, environment: &Environment) -> Result<(), Failure> {
         Set::ActiveContext { name } => edit(environment, |file| {
             file.context(&name).ok_or_else(|| missing_context(file, &name))?;
             file.set_active_context(&name);
-            Ok(())
+            Ok(format!("The active context is {name}."))
         }),
         Set::ActiveEnterpriseContext { name } => edit(environment, |file| {
             file.context(&name).ok_or_else(|| missing_context(file, &name))?;
             file.set_active_enterprise_context(&name);
-            Ok(())
+            match file.active_context() {
+                Some(active) if active != name => Ok(format!(
+                    "The enterprise context is {name}. The active context stays {active}."
+                )),
+                Some(_) | None => Ok(format!("The enterprise context is {name}.")),
+            }
         }),
         Set::Context { name, overwrite } => {
             require_unused_name(&ConfigFile::load(environment)?, &name, overwrite)?;
@@ -224,7 +293,7 @@ fn run_set(set: Set, environment: &Environment) -> Result<(), Failure> {
                 require_unused_name(file, &name, overwrite)?;
                 file.remove_context(&name);
                 file.set_context(&name, &context);
-                Ok(())
+                Ok(format!("Stored the context {name}."))
             })
         }
         Set::Metrics { value } => {
@@ -237,7 +306,7 @@ fn run_set(set: Set, environment: &Environment) -> Result<(), Failure> {
             };
             edit(environment, |file| {
                 file.set_metrics(is_on);
-                Ok(())
+                Ok(format!("Set metrics to {is_on}."))
             })
         }
     }
@@ -307,7 +376,7 @@ fn update(
     changes: Changes,
     file: &mut ConfigFile,
     environment: &Environment,
-) -> Result<(), Failure> {
+) -> Result<String, Failure> {
     let name = if let Some(name) = changes.name {
         name
     } else {
@@ -325,10 +394,14 @@ fn update(
                 .to_string(),
         };
     }
+    let server_cas = match changes.server_cas {
+        Some(path) if Path::new(&path).is_file() => Some(read_server_cas(Path::new(&path))?),
+        base64 => base64,
+    };
     let texts = [
         (changes.cluster_name, &mut context.cluster_name),
         (changes.auth_info, &mut context.auth_info),
-        (changes.server_cas, &mut context.server_cas),
+        (server_cas, &mut context.server_cas),
         (changes.namespace, &mut context.namespace),
         (changes.project, &mut context.project),
     ];
@@ -341,7 +414,7 @@ fn update(
         context.cluster_deployment_id.clear();
     }
     file.set_context(&name, &context);
-    Ok(())
+    Ok(format!("Updated the context {name}."))
 }
 
 /// The enterprise context if the file has none: the active context, if its server is licensed. An

@@ -2,8 +2,9 @@
 
 use clap::Args;
 use muster_base::net::address::Address;
+use muster_views::shell::quote;
 
-use super::config::ConfigFile;
+use super::config::{ConfigFile, ContextKind};
 use super::context::{Context, IMPORTED};
 use super::contexts::require_unused_name;
 use super::kube;
@@ -34,7 +35,7 @@ pub(super) fn import_kube(
     arguments: ImportKube,
     file: &mut ConfigFile,
     environment: &Environment,
-) -> Result<(), Failure> {
+) -> Result<String, Failure> {
     require_unused_name(file, &arguments.name, arguments.overwrite)?;
     let found = kube::context(environment, arguments.kubernetes.as_deref())?;
     let context = Context {
@@ -52,12 +53,11 @@ pub(super) fn import_kube(
     } else {
         file.set_active_context(&arguments.name);
     }
-    output::write_stderr_line(&format!(
+    Ok(format!(
         "pachctl connects to this context by port forwarding, muster needs an address: run \
          muster config update context {} --pachd-address HOST:PORT",
         arguments.name
-    ));
-    Ok(())
+    ))
 }
 
 /// Create a context for an address, and make it the active one.
@@ -84,5 +84,53 @@ pub(crate) fn connect(arguments: &Connect, environment: &Environment) -> Result<
     }
     file.set_active_context(name);
     file.save()?;
-    output::data(&format!("{created}Context '{name}' set as active\n"))
+    output::data(&format!("{created}Context '{name}' set as active\n"))?;
+
+    let stored = file.context(name).unwrap_or_default().pachd_address;
+    if stored != address.to_string() {
+        let name = quote(name);
+        output::write_stderr_line(&format!(
+            "warning: the context {name} exists, and keeps its address {stored}; to change that, run: \
+             muster config update context {name} --pachd-address {address}"
+        ));
+    }
+    warn_of_other_server(&file, name, environment);
+    Ok(())
+}
+
+/// Says so if commands for Muster will not use the context that the user has just chosen.
+pub(crate) fn warn_of_other_server(file: &ConfigFile, chosen: &str, environment: &Environment) {
+    let Ok(used) = file.select(ContextKind::Enterprise, environment) else { return };
+    let chosen_address = file.context(chosen).unwrap_or_default().pachd_address;
+    let is_chosen = |text: &str| {
+        text.trim().parse::<Address>().is_ok_and(|it| it.to_string() == chosen_address)
+    };
+    let warn = |server: &str, remedy: &str| {
+        output::write_stderr_line(&format!(
+            "note: commands for Muster still use {server}; to change that, run: {remedy}"
+        ));
+    };
+
+    let variables = [
+        ("MUSTER_ADDRESS", &environment.muster_address),
+        ("PACHD_ADDRESS", &environment.pachd_address),
+    ];
+    for (variable, addresses) in variables {
+        if let Some(addresses) = addresses
+            && !addresses.split(',').any(is_chosen)
+        {
+            warn(addresses, &format!("unset {variable}"));
+        }
+    }
+    if used.name != chosen {
+        let server = format!("the context {} ({})", used.name, used.context.pachd_address);
+        if environment.pach_enterprise_context.is_some() {
+            warn(&server, "unset PACH_ENTERPRISE_CONTEXT");
+        } else {
+            warn(
+                &server,
+                &format!("muster config set active-enterprise-context {}", quote(chosen)),
+            );
+        }
+    }
 }

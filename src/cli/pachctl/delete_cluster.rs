@@ -4,7 +4,8 @@ use clap::Args;
 use muster_base::license::SELF_ID;
 use muster_pachyderm::identity_v2::DeleteOidcClientRequest;
 use muster_pachyderm::license_v2::DeleteClusterRequest;
-use muster_proto::v1::{DescribeRequest, FleetCluster};
+use muster_proto::v1::{DescribeRequest, DescribeResponse, FleetCluster};
+use tonic::{Code, Status};
 
 use crate::arguments::confirm;
 use crate::client::connect::Server;
@@ -27,7 +28,10 @@ pub(crate) struct DeleteCluster {
 
 impl DeleteCluster {
     pub(super) async fn run(self, server: &Server) -> Result<(), Failure> {
-        let cluster = self.describe(server).await?;
+        let described =
+            server.call(server.fleet().describe(DescribeRequest { id: self.id.clone() })).await;
+        let is_unknown = described.as_ref().is_err_and(|status| status.code() == Code::NotFound);
+        let cluster = self.relevant(described)?;
         let is_enrolled = cluster.management.is_some();
         let clients = cluster.management.unwrap_or_default().clients;
         let is_own = self.id == SELF_ID && (cluster.enterprise_server || cluster.id.is_empty());
@@ -35,9 +39,15 @@ impl DeleteCluster {
         let question = format!("Also delete its OIDC clients ({names}), which ends its logins?");
         let is_kept = !clients.is_empty() && !self.delete_clients && !confirm::ask(&question)?;
         // The cluster first: if that is refused, its logins must continue to work.
-        let request = DeleteClusterRequest { id: self.id };
+        let request = DeleteClusterRequest { id: self.id.clone() };
         let deleted = server.call(server.license().delete_cluster(request)).await;
         deleted.map_err(|status| failure_without_code(&status))?;
+        if is_unknown {
+            server.confirm(&format!("Nothing was deleted: there is no cluster {}", self.id));
+        } else {
+            server.confirm(&format!("Deleted the cluster {}", self.id));
+        }
+
         if is_own {
             output::write_stderr_line(
                 "warning: localhost is the server's own registration, without which it can refuse all \
@@ -51,13 +61,7 @@ impl DeleteCluster {
             );
         }
         for id in clients.iter().filter(|_| !is_kept) {
-            let request = DeleteOidcClientRequest { id: id.clone() };
-            let deleted = server.call(server.identity().delete_oidc_client(request)).await;
-            deleted.map_err(|status| {
-                Failure::new(format!("the cluster is deleted, but not its OIDC client {id}"))
-                    .cause(status.message())
-                    .hint(format!("muster idp delete-client, for what remains of {names}"))
-            })?;
+            delete_client(server, id, &clients).await?;
             output::write_stderr_line(&format!("deleted the OIDC client {id}"));
         }
         if is_kept {
@@ -78,11 +82,14 @@ impl DeleteCluster {
     }
 
     /// Empty if its clients are of no interest, or cannot be known.
-    async fn describe(&self, server: &Server) -> Result<FleetCluster, Failure> {
+    fn relevant(
+        &self,
+        described: Result<DescribeResponse, Status>,
+    ) -> Result<FleetCluster, Failure> {
         if self.keep_clients {
             return Ok(FleetCluster::default());
         }
-        match server.call(server.fleet().describe(DescribeRequest { id: self.id.clone() })).await {
+        match described {
             Ok(it) => Ok(it.cluster.unwrap_or_default()),
             Err(status) if self.delete_clients => {
                 Err(Failure::new("cannot find the cluster's OIDC clients")
@@ -93,4 +100,19 @@ impl DeleteCluster {
             Err(_) => Ok(FleetCluster::default()),
         }
     }
+}
+
+/// Deletes one of the `linked` clients of a cluster that was just deleted.
+pub(crate) async fn delete_client(
+    server: &Server,
+    id: &str,
+    linked: &[String],
+) -> Result<(), Failure> {
+    let request = DeleteOidcClientRequest { id: id.to_owned() };
+    let deleted = server.call(server.identity().delete_oidc_client(request)).await;
+    deleted.map(drop).map_err(|status| {
+        Failure::new(format!("the cluster is deleted, but not its OIDC client {id}"))
+            .cause(status.message())
+            .hint(format!("muster idp delete-client, for what remains of {}", linked.join(", ")))
+    })
 }

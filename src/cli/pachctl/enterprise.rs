@@ -10,12 +10,15 @@ use muster_pachyderm::license_v2::{
     AddClusterRequest, DeleteClusterRequest, ListUserClustersRequest, UserClusterInfo,
 };
 use muster_proto::v1::DescribeRequest;
+use serde_json::json;
 
 use super::config::{ConfigFile, ContextKind};
 use super::context::{Context, IMPORTED};
 use super::contexts::IgnoredArgs;
+use crate::arguments::shown::{Shown, ShownWithIgnored};
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::raw;
+use crate::fleet::single_replica;
 use crate::format::go_format;
 use crate::output::{self, Failure};
 
@@ -25,7 +28,12 @@ pub(crate) enum Enterprise {
     /// Register the active context's cluster with the enterprise server.
     Register(Register),
     /// Print the state and the expiration of the server's license.
-    GetState(EnterpriseServerArgs),
+    GetState {
+        #[command(flatten)]
+        on: EnterpriseServerArgs,
+        #[command(flatten)]
+        shown: Shown,
+    },
     /// Let the server send a heartbeat to its license server immediately.
     Heartbeat(EnterpriseServerArgs),
     /// Deactivate the enterprise features of the active context's cluster.
@@ -37,7 +45,7 @@ pub(crate) enum Enterprise {
     /// Unpause the server.
     Unpause(IgnoredArgs),
     /// Print whether the server is paused.
-    PauseStatus(IgnoredArgs),
+    PauseStatus(ShownWithIgnored),
 }
 
 #[derive(Debug, Args)]
@@ -80,26 +88,32 @@ pub(crate) async fn run(command: Enterprise, invocation: &Invocation) -> Result<
     let open = |which| Server::open(invocation, which);
     match command {
         Enterprise::Register(register) => {
-            let cluster = open(ContextKind::Active).await?;
+            let cluster =
+                Server::open(&invocation.with_contexts_only(), ContextKind::Active).await?;
             let server = open(ContextKind::Enterprise).await?;
             register.run(&cluster, &server).await
         }
-        Enterprise::GetState(on) => {
+        Enterprise::GetState { on, shown } => {
             let server = open(on.context_kind()).await?;
             let response = server.call(server.enterprise().get_state(GetStateRequest {})).await;
-            output::data(&format_state(&response.map_err(|status| raw(&status))?))
+            let license = response.map_err(|status| raw(&status))?;
+            let expires = license.info.and_then(|info| info.expires).map(|time| time.to_string());
+            let json = json!({ "state": license.state().as_str_name(), "expires": expires });
+            shown.print(&format_state(&license), &json)
         }
         Enterprise::Heartbeat(on) => {
             let server = open(on.context_kind()).await?;
             let response = server.call(server.enterprise().heartbeat(HeartbeatRequest {})).await;
             response
                 .map_err(|status| raw(&status).context("could not sync with license server"))?;
+            server.confirm("Sent a heartbeat of the server");
             Ok(())
         }
         Enterprise::Deactivate => {
             let server = open(ContextKind::Active).await?;
             let response = server.call(server.enterprise().deactivate(DeactivateRequest {})).await;
             response.map_err(|status| raw(&status))?;
+            server.confirm("Deactivated the enterprise features");
             Ok(())
         }
         Enterprise::SyncContexts(_) => {
@@ -109,27 +123,34 @@ pub(crate) async fn run(command: Enterprise, invocation: &Invocation) -> Result<
             let clusters = response.map_err(|status| raw(&status))?.clusters;
             let mut file = ConfigFile::load_to_change(&invocation.environment)?;
             update_contexts(&clusters, &mut file);
-            Ok(file.save()?)
+            file.save()?;
+            server.confirm("Stored a context for each cluster that is registered");
+            Ok(())
         }
         Enterprise::Pause(_) => {
             let server = open(ContextKind::Enterprise).await?;
             let response = server.call(server.enterprise().pause(PauseRequest {})).await;
             response.map_err(|status| raw(&status).context("could not pause cluster"))?;
+            server.confirm("Paused the server");
             Ok(())
         }
         Enterprise::Unpause(_) => {
             let server = open(ContextKind::Enterprise).await?;
             let response = server.call(server.enterprise().unpause(UnpauseRequest {})).await;
             response.map_err(|status| raw(&status).context("could not unpause cluster"))?;
+            server.confirm("Unpaused the server");
             Ok(())
         }
-        Enterprise::PauseStatus(_) => {
+        Enterprise::PauseStatus(args) => {
             let server = open(ContextKind::Enterprise).await?;
             let response =
                 server.call(server.enterprise().pause_status(PauseStatusRequest {})).await;
             let response =
                 response.map_err(|status| raw(&status).context("could not get pause status"))?;
-            output::data(pause_text(response.status()))
+            args.shown.print(
+                pause_text(response.status()),
+                &json!({ "status": response.status().as_str_name() }),
+            )
         }
     }
 }
@@ -159,13 +180,18 @@ impl Register {
         let added = server.call(server.license().add_cluster(request)).await.map_err(|status| {
             raw(&status).context("could not register pachd with the license service")
         })?;
-        let request = ActivateRequest {
-            id: self.id.clone(),
-            secret: added.secret,
-            license_server: or(self.enterprise_server_address, &server.address),
-        };
+        let license_server = or(self.enterprise_server_address, &server.address);
+        for warning in
+            single_replica::warnings(server, license_server.parse().ok().as_ref(), None).await
+        {
+            output::write_stderr_line(&format!("warning: {warning}"));
+        }
+        let request = ActivateRequest { id: self.id.clone(), secret: added.secret, license_server };
         let response = cluster.call(cluster.enterprise().activate(request)).await;
-        let Err(activation_error) = response else { return Ok(()) };
+        let Err(activation_error) = response else {
+            server.confirm(&format!("Registered the cluster {}", self.id));
+            return Ok(());
+        };
         let hint = if activation_error.message().starts_with("unknown service") {
             "Pachyderm 2.12 and later have no enterprise service: use muster fleet enroll"
         } else {

@@ -21,7 +21,11 @@ pub(crate) async fn run(command: Inspect, invocation: &Invocation) -> Result<(),
     let Inspect::Cluster(raw) = command;
     raw.check()?;
     let info = Server::open(invocation, ContextKind::Active).await?.info;
-    output::data(&if raw.raw { raw.print(fields(&info)) } else { format!("{}\n", info.id) })
+    output::data(&if raw.raw || raw.is_plain_json() {
+        raw.print(fields(&info))
+    } else {
+        format!("{}\n", info.id)
+    })
 }
 
 fn fields(info: &ClusterInfo) -> Vec<(String, Node)> {

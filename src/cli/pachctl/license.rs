@@ -14,10 +14,11 @@ use muster_pachyderm::license_v2::{
 };
 use muster_proto::v1::GetLicenseDeliveryRequest;
 use muster_text::TextError;
+use serde_json::{Value, json};
 
 use super::config::ContextKind;
-use super::contexts::IgnoredArgs;
 use super::delete_cluster::DeleteCluster;
+use crate::arguments::shown::{Shown, ShownWithIgnored};
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::{failure_without_code, raw};
 use crate::format::go_format;
@@ -40,11 +41,11 @@ pub(crate) enum License {
     /// Delete a registered cluster. It loses its license at its next heartbeat.
     DeleteCluster(DeleteCluster),
     /// List the registered clusters with their last heartbeats.
-    ListClusters,
+    ListClusters(Shown),
     /// Delete the license and all registered clusters.
     DeleteAll,
     /// Print the license with its activation code.
-    GetState(IgnoredArgs),
+    GetState(ShownWithIgnored),
     #[command(flatten)]
     Authority(LicenseAuthority),
 }
@@ -85,36 +86,37 @@ pub(crate) async fn run(command: License, invocation: &Invocation) -> Result<(),
             let code = read_activation_code()?;
             let server = Server::open(invocation, ContextKind::Enterprise).await?;
             activate(&server, code, no_register).await?;
+            server.confirm("Activated the license");
             note_pending_clusters(&server).await;
             Ok(())
         }
         command @ (License::AddCluster(_)
         | License::UpdateCluster(_)
         | License::DeleteCluster(_)
-        | License::ListClusters
+        | License::ListClusters(_)
         | License::DeleteAll
         | License::GetState(_)) => {
             let server = Server::open(invocation, ContextKind::Enterprise).await?;
-            output::data(&send(command, &server).await?)
+            send(command, &server).await
         }
     }
 }
 
-/// Sends one request and returns the output.
-async fn send(command: License, server: &Server) -> Result<String, Failure> {
+/// Sends one request and prints the response.
+async fn send(command: License, server: &Server) -> Result<(), Failure> {
     let mut license = server.license();
     match command {
         License::AddCluster(AddCluster { id, address, secret }) => {
             let request = AddClusterRequest { id, address, secret, ..AddClusterRequest::default() };
             let response = server.call(license.add_cluster(request)).await;
-            Ok(format!(
+            output::data(&format!(
                 "Shared secret: {}\n",
                 response.map_err(|status| failure_without_code(&status))?.secret
             ))
         }
         License::UpdateCluster(update) => {
             let request = UpdateClusterRequest {
-                id: update.id,
+                id: update.id.clone(),
                 address: update.address,
                 user_address: update.user_address,
                 cluster_deployment_id: update.cluster_deployment_id,
@@ -122,25 +124,34 @@ async fn send(command: License, server: &Server) -> Result<String, Failure> {
             };
             let response = server.call(license.update_cluster(request)).await;
             response.map_err(|status| failure_without_code(&status))?;
-            Ok(String::new())
+            server.confirm(&format!("Updated the cluster {}", update.id));
+            Ok(())
         }
-        License::DeleteCluster(command) => command.run(server).await.map(|()| String::new()),
-        License::ListClusters => {
+        License::DeleteCluster(command) => command.run(server).await,
+        License::ListClusters(shown) => {
             let response = server.call(license.list_clusters(ListClustersRequest {})).await;
-            Ok(format_clusters(&response.map_err(|status| failure_without_code(&status))?.clusters))
+            let clusters = response.map_err(|status| failure_without_code(&status))?.clusters;
+            let listed: Vec<Value> = clusters.iter().map(cluster_json).collect();
+            shown.print(&format_clusters(&clusters), &json!({ "clusters": listed }))
         }
         License::DeleteAll => {
             let response = server.call(license.delete_all(DeleteAllRequest {})).await;
             response.map_err(|status| raw(&status))?;
             // pachctl prints no newline at the end.
-            Ok("All data deleted from license server.".to_owned())
+            output::data("All data deleted from license server.")
         }
-        License::GetState(_) => {
+        License::GetState(args) => {
             let request = GetActivationCodeRequest {};
             let response = server.call(license.get_activation_code(request)).await;
-            Ok(format_state(&response.map_err(|status| raw(&status))?))
+            let license = response.map_err(|status| raw(&status))?;
+            let json = json!({
+                "state": license.state().as_str_name(),
+                "expires": license.info.and_then(|info| info.expires).map(|time| time.to_string()),
+                "activation_code": license.activation_code,
+            });
+            args.shown.print(&format_state(&license), &json)
         }
-        License::Activate { .. } | License::Authority(_) => Ok(String::new()),
+        License::Activate { .. } | License::Authority(_) => Ok(()),
     }
 }
 
@@ -175,9 +186,9 @@ async fn activate(server: &Server, code: String, no_register: bool) -> Result<()
     response.map_err(|status| raw(&status).context("could not activate the enterprise service"))?;
     if was_licensed_elsewhere {
         output::write_stderr_line(&format!(
-            "warning: the server of context {} now uses its own license; if it was a member of an \
+            "warning: the server {} now uses its own license; if it was a member of an \
              enterprise server, it sends no more heartbeats until it is registered again",
-            server.context.name
+            server.name()
         ));
     }
     Ok(())
@@ -236,6 +247,16 @@ fn read_code(stream: impl BufRead) -> Result<String, TextError> {
             return muster_text::decode(&bytes).map(|text| join(&text));
         }
     }
+}
+
+fn cluster_json(cluster: &ClusterStatus) -> Value {
+    json!({
+        "id": cluster.id,
+        "address": cluster.address,
+        "version": cluster.version,
+        "auth_enabled": cluster.auth_enabled,
+        "last_heartbeat": cluster.last_heartbeat.map(|time| time.to_string()),
+    })
 }
 
 fn format_clusters(clusters: &[ClusterStatus]) -> String {

@@ -6,7 +6,7 @@ pub(crate) mod config;
 pub(crate) mod context;
 pub(crate) mod contexts;
 pub(crate) mod create_context;
-mod delete_cluster;
+pub(crate) mod delete_cluster;
 mod document;
 pub(crate) mod enterprise;
 pub(crate) mod idp;

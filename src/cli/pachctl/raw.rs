@@ -24,12 +24,17 @@ enum Format {
 }
 
 impl Raw {
-    /// Rejects `--output` without `--raw`, before any request.
+    /// Rejects YAML without `--raw`, before any request.
     pub(crate) fn check(&self) -> Result<(), Failure> {
-        if self.output.is_some() && !self.raw {
+        if self.output == Some(Format::Yaml) && !self.raw {
             return Err(Failure::pachctl("cannot set --output (-o) without --raw"));
         }
         Ok(())
+    }
+
+    /// Whether `-o json` asks for one document, as it does for every other command.
+    pub(crate) fn is_plain_json(&self) -> bool {
+        self.output == Some(Format::Json) && !self.raw
     }
 
     /// Formats a message with these fields; JSON has no newline at the end.

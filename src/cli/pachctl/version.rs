@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use muster_pachyderm::versionpb_v2::Version;
 use muster_text::go_duration;
+use serde_json::json;
 use tokio::time::Instant;
 
 use super::config::ContextKind;
@@ -38,6 +39,7 @@ pub(crate) struct Show {
     compare: bool,
 }
 
+const VERSIONS_DIFFER: &str = "the versions of client and server differ";
 const COLUMN: usize = 20;
 
 pub(crate) async fn run(command: Show, mut invocation: Invocation) -> Result<(), Failure> {
@@ -48,6 +50,10 @@ pub(crate) async fn run(command: Show, mut invocation: Invocation) -> Result<(),
         })?;
         invocation.deadline = Some(Instant::now() + limit);
     }
+    if command.raw.is_plain_json() {
+        return print_json(&command, &invocation).await;
+    }
+
     let client = compatible_version();
     let show = |name: &str, version: &Version| {
         if command.raw.raw {
@@ -69,23 +75,44 @@ pub(crate) async fn run(command: Show, mut invocation: Invocation) -> Result<(),
         output::data(&format_row("COMPONENT", "VERSION"))?;
     }
     output::data(&show("pachctl", &client))?;
+    let response = server_version(&command, &invocation).await?;
+    output::data(&show("pachd", &response))?;
+    if command.compare && !command.raw.raw && response != client {
+        return Err(Failure::pachctl(VERSIONS_DIFFER));
+    }
+    Ok(())
+}
+
+async fn print_json(command: &Show, invocation: &Invocation) -> Result<(), Failure> {
+    let client = compatible_version();
+    let server =
+        if command.client_only { None } else { Some(server_version(command, invocation).await?) };
+    let versions = json!({
+        "muster": env!("CARGO_PKG_VERSION"),
+        "pachctl": version_text(&client),
+        "pachd": server.as_ref().map(version_text),
+    });
+    output::data(&format!("{versions:#}\n"))?;
+
+    if command.compare && server.is_some_and(|server| server != client) {
+        return Err(Failure::pachctl(VERSIONS_DIFFER));
+    }
+    Ok(())
+}
+
+async fn server_version(command: &Show, invocation: &Invocation) -> Result<Version, Failure> {
     let which = if command.enterprise { ContextKind::Enterprise } else { ContextKind::Active };
-    let server = Server::open_bare(&invocation, which).await?;
+    let server = Server::open_bare(invocation, which).await?;
     let mut versions = server.version();
     let response = with_timeout(Duration::from_secs(1), server.call(versions.get_version(())));
-    let response = response.await.map_err(|status| {
+    response.await.map_err(|status| {
         Failure::pachctl(format!(
             "{:COLUMN$}(version unknown) : error connecting to pachd server at address ({}): {}",
             "pachd",
             server.address,
             status.message()
         ))
-    })?;
-    output::data(&show("pachd", &response))?;
-    if command.compare && !command.raw.raw && response != client {
-        return Err(Failure::pachctl("the versions of client and server differ"));
-    }
-    Ok(())
+    })
 }
 
 /// `MAJOR.MINOR.MICRO` with the additional part, if any.

@@ -82,7 +82,7 @@ pub(crate) struct Replace {
 #[derive(Debug, Args)]
 pub(crate) struct Abandon {
     /// Skip the confirmation that a partly applied change requires.
-    #[arg(long)]
+    #[arg(short, long)]
     yes: bool,
     #[command(flatten)]
     remote: Remote,
@@ -113,7 +113,7 @@ struct ForceArgs {
     #[arg(long)]
     force: bool,
     /// With --force: skip the confirmation.
-    #[arg(long, requires = "force")]
+    #[arg(short, long, requires = "force")]
     yes: bool,
 }
 
@@ -195,7 +195,7 @@ impl Add {
 
 impl Promote {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let server = self.remote.connect(invocation).await?;
+        let server = self.remote.connect_for_plan(invocation).await?;
         let found = find_all(&fetch_group(&server).await?, &self.replicas)?;
         let names = names(&found);
         self.force.confirm(&format!("Promoting {names}"), &names)?;
@@ -210,7 +210,7 @@ impl Promote {
 
 impl Remove {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let server = self.remote.connect(invocation).await?;
+        let server = self.remote.connect_for_plan(invocation).await?;
         let found = find_all(&fetch_group(&server).await?, &self.replicas)?;
         let names = names(&found);
         self.force.confirm(&format!("Removing {names}"), &names)?;
@@ -258,7 +258,7 @@ fn is_response_lost(status: &Status) -> bool {
 
 impl Replace {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let server = self.remote.connect(invocation).await?;
+        let server = self.remote.connect_for_plan(invocation).await?;
         let all = fetch_group(&server).await?;
         let (old, new) =
             (find_replica(&all, &self.old)?.clone(), find_replica(&all, &self.new)?.clone());
@@ -279,7 +279,7 @@ impl Replace {
 
 impl Abandon {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let server = self.remote.connect(invocation).await?;
+        let server = self.remote.connect_for_plan(invocation).await?;
         let group = fetch_group(&server).await?;
         let change = &group.change;
         if group.change_id == 0 {

@@ -87,7 +87,6 @@ async fn print_group(
     let server = remote.connect(invocation).await;
     let server = server.map_err(|failure| failure.exit_if_unreached(Exit::Down))?;
     let group = fetch_group(&server).await?;
-    crate::client::other_replicas::remember(invocation, &server, &group).await;
     output::data(&match remote.output {
         Format::Table => table(&group),
         Format::Json => format!("{:#}\n", format::group_json(&group)),

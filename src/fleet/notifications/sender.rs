@@ -124,7 +124,10 @@ impl NotificationSender {
     /// Whether this replica reaches any server of the receiver. It sends no message and no credential.
     pub async fn reaches(&self, receiver: &ReceiverRecord) -> bool {
         let probes = urls_of(receiver).iter().map(async |stored| {
-            let url = receiver_url::decrypt(name_of(receiver), stored, self.data_key()).ok()?;
+            let Ok(url) = receiver_url::decrypt(name_of(receiver), stored, self.data_key()) else {
+                // A wrong data key is a problem of its own, and says nothing about the network.
+                return Some(true);
+            };
             let url = Url::parse(&url).ok()?;
             tokio::time::timeout(PROBE_TIMEOUT, self.reaches_server(&url)).await.ok()
         });

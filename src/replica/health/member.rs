@@ -35,6 +35,7 @@ pub struct MemberHealth {
     pub(super) problems: Vec<Problem>,
     pub(super) settings: SharedSettings,
     pub(super) digest: Option<StateDigest>,
+    pub(super) api_port: u16,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -45,6 +46,8 @@ struct Bulletin {
     settings: SharedSettings,
     #[prost(message, optional, tag = "3")]
     digest: Option<StateDigest>,
+    #[prost(uint32, tag = "4")]
+    api_port: u32,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -68,6 +71,7 @@ impl MemberHealth {
             problems: problems.collect(),
             settings: self.settings.clone(),
             digest: self.digest.clone(),
+            api_port: self.api_port.into(),
         };
         bulletin.encode_to_vec().into()
     }
@@ -78,6 +82,7 @@ impl MemberHealth {
         self.has_reported = true;
         self.settings = bulletin.settings;
         self.digest = bulletin.digest;
+        self.api_port = bulletin.api_port.try_into().unwrap_or_default();
         for ReportedProblem { label, object, text } in bulletin.problems {
             if let Some(&kind) = ProblemKind::ALL.iter().find(|kind| kind.label() == label) {
                 self.problems.push(Problem { kind, object, text });

@@ -34,6 +34,7 @@ use self::kinds::Alarm;
 pub use self::kinds::ProblemKind;
 pub use self::member::{MemberHealth, SharedSettings, StateDigest};
 pub use self::problem::Problem;
+pub use self::settings::lacks_majority;
 pub use self::watch::HealthWatch;
 use crate::Replica;
 
@@ -59,6 +60,8 @@ pub(crate) struct Findings {
     problems: Mutex<BTreeMap<Check, Vec<Problem>>>,
     digest: Mutex<Option<StateDigest>>,
     is_outdone: AtomicBool,
+    /// The last reported port of each peer by its name, which outlasts a partition.
+    api_ports: Mutex<BTreeMap<String, u16>>,
 }
 
 impl Replica {
@@ -127,10 +130,26 @@ impl Replica {
             };
             if let Some(bulletin) = self.group.bulletin_of(other.member.id) {
                 peer.read_bulletin(bulletin);
+                self.flags.health.api_ports.lock().insert(peer.name.clone(), peer.api_port);
             }
             peers.push(peer);
         }
         peers
+    }
+
+    /// `HOST:PORT` of each member's API by its ID. The host is that of its peer address.
+    pub fn api_addresses(&self) -> BTreeMap<String, String> {
+        let members = self.group.status().members;
+        let mut ports = self.flags.health.api_ports.lock();
+        ports.retain(|name, _| members.iter().any(|it| it.member.name == *name));
+
+        let mut addresses = BTreeMap::new();
+        for member in members.iter().map(|it| &it.member) {
+            let Some((host, _)) = member.address.rsplit_once(':') else { continue };
+            let port = ports.get(&member.name).unwrap_or(&self.identity.api_port);
+            addresses.insert(member.id.to_string(), format!("{host}:{port}"));
+        }
+        addresses
     }
 
     /// Whether an open incident says that this replica has the problem, which it forgets at a restart.

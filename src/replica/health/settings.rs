@@ -57,14 +57,24 @@ impl SettingsComparison {
         }
     }
 
-    /// Whether the value lacks a majority among the voters that have set one. A setting is more
-    /// often forgotten than added by mistake, so a missing one never has the majority.
     fn differs(&self, name: &str, own: u32) -> bool {
-        let values = self.known.values().filter_map(|settings| settings.get(name).copied());
-        let set: Vec<u32> = values.filter(|value| *value != 0).collect();
-        let equal = set.iter().filter(|value| **value == own).count();
-        !set.is_empty() && equal <= set.len() / 2
+        is_outvoted(own, self.known.values().filter_map(|settings| settings.get(name).copied()))
     }
+}
+
+/// Whether this replica's value of a setting lacks a majority among the voters that report right now.
+pub fn lacks_majority(name: &str, own: &SharedSettings, peers: &[MemberHealth]) -> bool {
+    let Some(&own) = own.get(name) else { return false };
+    let voters = peers.iter().filter(|peer| peer.is_voter);
+    is_outvoted(own, voters.filter_map(|voter| voter.settings.get(name).copied()).chain([own]))
+}
+
+/// Only voters that have set a value count. A setting is more often forgotten than added by mistake,
+/// so a missing one never has the majority.
+fn is_outvoted(own: u32, all: impl Iterator<Item = u32>) -> bool {
+    let set: Vec<u32> = all.filter(|value| *value != 0).collect();
+    let equal = set.iter().filter(|value| **value == own).count();
+    !set.is_empty() && equal <= set.len() / 2
 }
 
 #[cfg(test)]
@@ -88,6 +98,17 @@ mod tests {
             problems = comparison.problems(&members[0], &members, delays, now);
         }
         problems.iter().map(|problem| problem.kind.label()).collect()
+    }
+
+    #[test]
+    fn a_value_needs_the_majority_of_the_reporting_voters() {
+        let settings = |value| SharedSettings::from([("backup-keep".to_owned(), value)]);
+        let peer =
+            |value| MemberHealth { settings: settings(value), ..MemberHealth::voter("r", &[]) };
+        assert!(lacks_majority("backup-keep", &settings(1), &[peer(9), peer(9)]));
+        assert!(lacks_majority("backup-keep", &settings(1), &[peer(9)]));
+        assert!(!lacks_majority("backup-keep", &settings(9), &[peer(1), peer(9)]));
+        assert!(!lacks_majority("backup-keep", &settings(1), &[]));
     }
 
     #[test]

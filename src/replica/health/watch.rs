@@ -56,6 +56,7 @@ impl HealthWatch {
             problems: replica.known_problems(&members),
             settings,
             digest: replica.state_digest(),
+            api_port: replica.identity.api_port,
         };
         members.push(own.clone());
         replica.report(Check::Settings, self.settings.problems(&own, &members, delays, now));

@@ -16,7 +16,7 @@ use muster_base::runtime::backoff::Backoff;
 use muster_base::runtime::supervisor;
 use muster_base::runtime::telemetry::to_f64;
 use muster_cluster::types::{GroupId, Timestamp};
-use muster_replica::health::{Check, Problem, ProblemKind};
+use muster_replica::health::{Check, Problem, ProblemKind, lacks_majority};
 use tokio::time::{Instant, timeout};
 
 use super::ENTRY_TIMEOUT;
@@ -36,6 +36,8 @@ const CLOCK_SKEW_SECONDS_MAX: i64 = 60;
 /// After each backup. An immutability policy can protect thousands of expired backups; as the oldest
 /// are tried first, the remaining ones are protected, too.
 const REFUSED_DELETIONS_MAX: usize = 100;
+const RETENTION_SETTINGS: [&str; 4] =
+    ["backup-keep", "backup-max-age", "backup-keep-daily", "backup-keep-weekly"];
 
 pub struct BackupActor {
     backups: Backups,
@@ -287,6 +289,12 @@ impl Backups {
         backups: &[StoredBackup],
         known: &mut Known,
     ) {
+        // A mistyped retention on one replica must not delete what the others would keep.
+        if self.is_retention_disputed() {
+            tracing::warn!("deleting no backups while other voters have another retention");
+            return;
+        }
+
         let names: Vec<BackupName> = backups.iter().map(|backup| backup.name).collect();
         let BackupOptions { retention, schedule, .. } = self.options;
         let mut refused = 0;
@@ -312,6 +320,12 @@ impl Backups {
                 return;
             }
         }
+    }
+
+    fn is_retention_disputed(&self) -> bool {
+        let own = self.server.shared_settings.borrow().clone();
+        let peers = self.server.replica.peers();
+        RETENTION_SETTINGS.iter().any(|name| lacks_majority(name, &own, &peers))
     }
 
     fn group(&self) -> GroupId {

@@ -35,12 +35,11 @@ pub(super) async fn collect(
     let mut bundle = Bundle::default();
     let mut server = connection.connect(invocation).await?;
     let group = fetch_group(&server).await?;
-    other_replicas::remember(invocation, &server, &group).await;
+    server.stay_at_replica();
     add_group(&mut bundle, &mut server, &group).await;
 
     // A given address may be the only one at which this machine reaches a replica.
-    let given = join_all(connection.dials(invocation)?).await;
-    let given: Vec<Server> = given.into_iter().flatten().collect();
+    let given = connection.connect_to_each(invocation).await?;
     let mut by_id = BTreeMap::new();
     for server in given.iter().chain([&server]) {
         let mut client = server.replica();
@@ -105,7 +104,7 @@ async fn connect(
     let address = other_replicas::api_address(report, &known.address).ok_or_else(unknown)?;
     let (target, id) =
         (Target { address, roots: known.roots.clone() }, other_replicas::server_id(known).await?);
-    let token = &known.context.context.session_token;
+    let token = known.token();
     let server = other_replicas::connect(invocation, target, &id, token).await;
     server.map_err(|failure| failure.context("add its address to --address"))
 }

@@ -100,7 +100,7 @@ impl Destination {
         source: ServerData,
         invocation: &Invocation,
     ) -> Result<(), Failure> {
-        let mut server = self.remote.connect(invocation).await?;
+        let mut server = self.remote.connect_for_plan(invocation).await?;
         let settings = Box::pin(GroupSettings::read(&server)).await?;
         let hint = "--token-file, or the enterprise context, needs the token of a clusterAdmin";
         let group = api_reader::read(&server, hint).await?;

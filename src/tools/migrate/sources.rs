@@ -114,7 +114,7 @@ impl FromApi {
             let caller =
                 caller.map_err(|status| request_failure(&server, "cannot read", &status))?;
             if caller.username == ROOT {
-                let hashed_token = hex::encode(token_digest(connection.token()?));
+                let hashed_token = hex::encode(token_digest(server.token()));
                 data.tokens.push(TokenInfo {
                     subject: caller.username,
                     expiration: None,

@@ -234,7 +234,7 @@ async fn a_member_gets_its_client_again_after_a_deactivation() {
 
     let (active, active_cli) = start_member(&replicas, "one", activated(&login)).await;
     let ran = active_cli.run_with(&["auth", "deactivate"], "y\n");
-    assert_eq!((ran.code, ran.err.as_str()), (0, ""));
+    assert!(ran.code == 0 && !ran.err.contains("warning"), "{ran:?}");
     let calls = active.calls();
     assert_eq!(calls.iter().filter(|it| it.starts_with("enterprise_v2.API/Heartbeat")).count(), 2);
     cli.ok(ACTIVATE_A);

@@ -4,8 +4,8 @@ use std::fs;
 
 use crate::support::authority::code;
 use crate::support::cli::Cli;
+use crate::support::ports;
 use crate::support::replicas::Replicas;
-use crate::support::{ports, wait};
 
 #[test]
 fn a_license_is_activated_repeatedly_and_from_reformatted_codes() {
@@ -57,29 +57,6 @@ fn an_unreachable_replica_is_reported_with_a_hint() {
         Cli::connected(&format!("grpc://127.0.0.1:{}", ports::free())).run(&["replica", "list"]);
     assert_eq!(ran.code, 8, "{ran:?}");
     assert!(ran.err.contains("--address A,B,C"), "{ran:?}");
-}
-
-#[test]
-fn a_context_with_a_dead_replica_uses_the_others() {
-    let mut replicas = Replicas::start(3);
-    let cli = Cli::connected(&replicas.pachd_address(0));
-    wait::until("a healthy group", || (cli.run(&["status"]).code == 0).then_some(()));
-    replicas.kill(0);
-    let ran = wait::until("a degraded group", || {
-        Some(cli.run(&["replica", "list"])).filter(|ran| ran.code == 7)
-    });
-    assert!(ran.out.contains("2 of 3 voters respond"), "{ran:?}");
-    assert!(ran.err.contains("of the context test does not respond, using grpc://"), "{ran:?}");
-
-    // Another group at a cached address is not used.
-    replicas.kill(1);
-    replicas.kill(2);
-    replicas.set_data_folder(1, replicas.folder().join("other"));
-    let mut command = replicas.command_without_peers(1);
-    replicas.launch_command(1, &mut command);
-    replicas.wait_replica_ready(1);
-    let ran = cli.run(&["status"]);
-    assert_eq!((ran.code, ran.out.as_str()), (8, ""), "{ran:?}");
 }
 
 #[test]

@@ -7,6 +7,7 @@ use std::process::{Command, Output};
 use crate::support::authority::code;
 use crate::support::cli::Cli;
 use crate::support::replicas::{Replicas, Setup, muster};
+use crate::support::test_pachd::TestPachd;
 use crate::support::tmpfs::Tmpfs;
 
 /// Runs a command with additional environment variables.
@@ -77,18 +78,17 @@ fn commands_succeed_with_a_read_only_config_file() {
     assert!(utf8(&activated.stdout).contains("Pachyderm root token:"), "{activated:?}");
 }
 
-#[test]
-fn sending_a_session_token_to_another_server_is_reported() {
-    // They accept connections and do not respond.
-    let listeners = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
-    let [own, other] = listeners.each_ref().map(|it| it.local_addr().unwrap().to_string());
+#[tokio::test(flavor = "multi_thread")]
+async fn sending_a_session_token_to_another_server_is_reported() {
+    let pachds = [TestPachd::start(11).await, TestPachd::start(11).await];
+    let [own, other] = pachds.each_ref().map(|pachd| pachd.address.clone());
     let cli = Cli::new();
-    let context = format!("{{\"pachd_address\": \"grpc://{own}\", \"session_token\": \"secret\"}}");
+    let context = format!("{{\"pachd_address\": \"{own}\", \"session_token\": \"secret\"}}");
     cli.ok_with(&["config", "set", "context", "a"], &context);
     cli.ok(&["config", "set", "active-context", "a"]);
     let is_reported = |address: &str| {
         let variables = [("PACHD_ADDRESS", address)];
-        let ran = run_with_variables(&cli, &variables, &["auth", "whoami", "--rpc-timeout", "1ms"]);
+        let ran = run_with_variables(&cli, &variables, &["auth", "whoami"]);
         assert!(!ran.status.success(), "{ran:?}");
         utf8(&ran.stderr).contains("session token of the context a")
     };

@@ -15,7 +15,7 @@ fn command_names() -> Vec<String> {
 fn the_help_lists_each_command_in_exactly_one_group() {
     let cli = Cli::new();
     let help = cli.ok(&["--help"]);
-    assert_eq!((cli.ok(&["help"]), cli.ok(&[])), (help.clone(), help.clone()));
+    assert_eq!((cli.ok(&["help"]), cli.ok(&[])), (help.clone(), cli.ok(&["-h"])));
     let mut listed = Vec::new();
     for (heading, names) in muster_program::help::COMMAND_GROUPS {
         let (_, group) = help.split_once(&format!("\n{heading}:\n")).unwrap();

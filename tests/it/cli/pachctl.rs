@@ -65,9 +65,11 @@ fn d10_license_output_matches_pachctl() {
         exit 1
         $ license activate --no-register
         2| Enterprise key: Using enterprise context: test
+        2| Activated the license at SERVER.
         E$ license list-clusters
         $ license activate
         2| Enterprise key: Using enterprise context: test
+        2| Activated the license at SERVER.
         E$ license get-state
         Pachyderm Enterprise token state: ACTIVE
         Expiration: 2099-01-31 22:13:42.101 +0000 UTC
@@ -87,6 +89,7 @@ fn d10_license_output_matches_pachctl() {
         2| no address provided for cluster
         exit 1
         E$ license update-cluster --id a --address moved:2 --user-address u:3 --cluster-deployment-id d
+        2| Updated the cluster a at SERVER.
         E$ license update-cluster --id a
         2| No cluster fields were provided to the UpdateCluster RPC
         exit 1
@@ -113,7 +116,9 @@ fn d10_license_output_matches_pachctl() {
         last_heartbeat: TIME
         ---
         E$ license delete-cluster --id b
+        2| Deleted the cluster b at SERVER.
         E$ license delete-cluster --id nobody
+        2| Nothing was deleted: there is no cluster nobody at SERVER.
         E$ license delete-all
         All data deleted from license server.
         (no newline)
@@ -176,7 +181,9 @@ fn d26_enterprise_output_matches_pachctl() {
         exit 1
         $ license activate --no-register
         2| Enterprise key: Using enterprise context: test
+        2| Activated the license at SERVER.
         E$ enterprise register --id self --enterprise-server-address grpc://localhost:1653
+        2| Registered the cluster self at SERVER.
         E$ enterprise register --id self
         2| could not register pachd with the license service: rpc error: code = Unimplemented desc = cluster ID is not unique
         exit 1
@@ -193,9 +200,13 @@ fn d26_enterprise_output_matches_pachctl() {
         Pachyderm Enterprise token state: ACTIVE
         Expiration: 2099-01-31 22:13:42.101 +0000 UTC
         $ enterprise heartbeat
+        2| Sent a heartbeat of the server at SERVER.
         E$ enterprise heartbeat --enterprise
+        2| Sent a heartbeat of the server at SERVER.
         E$ license delete-cluster --id self
+        2| Deleted the cluster self at SERVER.
         $ enterprise heartbeat
+        2| Sent a heartbeat of the server at SERVER.
         $ enterprise get-state
         Pachyderm Enterprise token state: HEARTBEAT_FAILED
         Expiration: 2099-01-31 22:13:42.101 +0000 UTC
@@ -210,7 +221,9 @@ fn d26_enterprise_output_matches_pachctl() {
         E$ license add-cluster --id pach-1 --address grpc://h:1
         Shared secret: SECRET
         E$ license update-cluster --id pach-1 --user-address u:3 --cluster-deployment-id given
+        2| Updated the cluster pach-1 at SERVER.
         E$ enterprise sync-contexts and more
+        2| Stored a context for each cluster that is registered at SERVER.
         $ config get context pach-1
         {
           "source": "IMPORTED",
@@ -218,7 +231,9 @@ fn d26_enterprise_output_matches_pachctl() {
           "cluster_deployment_id": "given"
         }
         $ enterprise deactivate
+        2| Deactivated the enterprise features at SERVER.
         $ enterprise deactivate
+        2| Deactivated the enterprise features at SERVER.
         $ enterprise deactivate x
         2| expected 0 arguments, got 1
         2| 

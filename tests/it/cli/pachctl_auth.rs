@@ -117,6 +117,7 @@ async fn d49_auth_output_matches_pachctl() {
         WARNING: DO NOT LOSE THE AUTH TOKEN BELOW. STORE IT SECURELY FOR THE LIFE OF THE CLUSTER.THIS TOKEN WILL ALWAYS HAVE ADMIN ACCESS TO FIX THE CLUSTER CONFIGURATION.
         Pachyderm root token:
         ROOT
+        2| Stored the token in the context test.
         $ auth activate --supply-root-token --only-activate any words
         $ auth activate --supply-root-token
         2| failed to configure OIDC client ID: secrets are stored encrypted only: give every replica the same --data-key-file
@@ -157,7 +158,9 @@ async fn d49_auth_output_matches_pachctl() {
         internal:auth-server: [clusterAdmin]
         pach:root: [clusterAdmin]
         $ auth set cluster repoReader,repoOwner robot:r
+        2| Set the roles of robot:r to repoReader,repoOwner at SERVER.
         E$ auth set enterprise licenseAdmin robot:b
+        2| Set the roles of robot:b to licenseAdmin at SERVER.
         E$ auth get enterprise
         allClusterUsers: [projectCreator]
         internal:auth-server: [clusterAdmin]
@@ -165,8 +168,10 @@ async fn d49_auth_output_matches_pachctl() {
         robot:b: [licenseAdmin]
         robot:r: [repoOwner repoReader]
         E$ auth set enterprise none robot:b
+        2| Set the roles of robot:b to none at SERVER.
         $ auth set cluster nonsense robot:r
         2| unknown role "nonsense"
+        2|   try:   one of these roles: clusterAdmin, debugger, fleetViewer, identityAdmin, idpAdmin, licenseAdmin, lokiLogReader, oidcAppAdmin, pachdLogReader, projectCreator, projectOwner, projectViewer, projectWriter, repoOwner, repoReader, repoWriter, robotUser, secretAdmin
         exit 1
         $ auth set cluster none pach:root
         2| cannot modify cluster role bindings for pach: users
@@ -260,15 +265,18 @@ async fn d49_auth_output_matches_pachctl() {
         exit 1
         $ auth use-auth-token --enterprise
         Please paste your Pachyderm auth token:
+        2| Stored the token in the context test.
         $ auth whoami
         2| error: provided auth token is corrupted or has expired (try logging in again)
         exit 1
         $ auth logout whatever it says
+        2| Deleted the token of the context test.
         $ auth whoami
         2| error: no authentication token (try logging in)
         exit 1
         $ auth use-auth-token
         Please paste your Pachyderm auth token:
+        2| Stored the token in the context test.
         $ auth rotate-root-token --supply-token another-root-token-of-the-tests-1234
         WARNING: DO NOT LOSE THE AUTH TOKEN BELOW. STORE IT SECURELY FOR THE LIFE OF THE CLUSTER.THIS TOKEN WILL ALWAYS HAVE ADMIN ACCESS TO FIX THE CLUSTER CONFIGURATION.
         Pachyderm auth token:
@@ -278,16 +286,21 @@ async fn d49_auth_output_matches_pachctl() {
         exit 1
         $ auth use-auth-token
         Please paste your Pachyderm auth token:
+        2| Stored the token in the context test.
         $ auth deactivate
         Are you sure you want to delete ALL auth information (ACLs, tokens, and admins) in this cluster, and expose ALL data? yN
+        2| server: SERVER (context test)
         2| operation aborted
         exit 1
         $ auth deactivate
         Are you sure you want to delete ALL auth information (ACLs, tokens, and admins) in this cluster, and expose ALL data? yN
+        2| server: SERVER (context test)
         2| EOF
         exit 1
         $ auth deactivate for ever
         Are you sure you want to delete ALL auth information (ACLs, tokens, and admins) in this cluster, and expose ALL data? yN
+        2| server: SERVER (context test)
+        2| Deactivated auth at SERVER.
         $ auth bogus
         2| error: unrecognized subcommand 'bogus'
         2| 
@@ -432,7 +445,8 @@ async fn failed_activation_steps_are_named() {
         let cluster = start_pachd(vec![fails(method, "broken")]).await;
         let ran =
             Cli::connected(&cluster.address).run(&["auth", "activate", "--issuer=http://new"]);
-        assert_eq!((ran.code, ran.err.as_str()), (1, text), "{method}");
+        let error = ran.err.trim_start_matches("Stored the token in the context test.\n");
+        assert_eq!((ran.code, error), (1, text), "{method}");
     }
 }
 

@@ -88,6 +88,7 @@ fn config_connect_and_version_output_matches_pachctl() {
         }
         (no newline)
         $ config set context es
+        2| Stored the context es.
         $ config set context es
         2| context 'es' already exists, use `--overwrite` if you wish to replace it
         exit 1
@@ -104,12 +105,14 @@ fn config_connect_and_version_output_matches_pachctl() {
         2| pachd address should not include a path
         exit 1
         $ config set context b
+        2| Stored the context b.
         $ config get context b
         {
           "source": "IMPORTED",
           "pachd_address": "grpcs://h:30650"
         }
         $ config update context b --pachd-address grpcs://h:443 --project p
+        2| Updated the context b.
         $ config get context b
         {
           "source": "IMPORTED",
@@ -117,20 +120,25 @@ fn config_connect_and_version_output_matches_pachctl() {
           "project": "p"
         }
         $ config set context b --overwrite
+        2| Stored the context b.
         $ config get context b
         {
           "pachd_address": "grpc://b:30650"
         }
         $ config get context nobody
         2| context does not exist: nobody
+        2|   try:   one of: b, default, es
         exit 1
         $ config set active-context nobody
         2| context does not exist: nobody
+        2|   try:   one of: b, default, es
         exit 1
         $ config set active-enterprise-context nobody
         2| context does not exist: nobody
+        2|   try:   one of: b, default, es
         exit 1
         $ config set active-context es
+        2| The active context is es.
         $ config list context
         ACTIVE	NAME
         	b
@@ -138,6 +146,7 @@ fn config_connect_and_version_output_matches_pachctl() {
         *	es
         2| Using enterprise context: es
         $ config set active-enterprise-context b
+        2| The enterprise context is b. The active context stays es.
         $ config list context
         ACTIVE	NAME
         E	b
@@ -147,8 +156,11 @@ fn config_connect_and_version_output_matches_pachctl() {
         b
         $ config update context --namespace n
         editing the currently active context "es"
+        2| Updated the context es.
         $ config update context es --namespace=
+        2| Updated the context es.
         $ config update context es --project p --server-cas !!
+        2| Updated the context es.
         $ config get context es
         {
           "pachd_address": "SERVER",
@@ -160,8 +172,10 @@ fn config_connect_and_version_output_matches_pachctl() {
         2| must set pachd_address to grpcs://... if server_cas is set
         exit 1
         $ config update context es --server-cas= --remove-cluster-deployment-id
+        2| Updated the context es.
         $ config update context nobody --namespace n
         2| context does not exist: nobody
+        2|   try:   one of: b, default, es
         exit 1
         $ config update context a b
         2| expected 0 to 1 arguments, got 2
@@ -173,8 +187,10 @@ fn config_connect_and_version_output_matches_pachctl() {
         exit 1
         $ config delete context nobody
         2| context does not exist: nobody
+        2|   try:   one of: b, default, es
         exit 1
         $ config delete context b
+        2| Deleted the context b.
         $ license list-clusters
         2| pachctl config error: pachctl's active enterprise context is "b", but no context named "b" has been configured.
         2| 
@@ -186,6 +202,7 @@ fn config_connect_and_version_output_matches_pachctl() {
         2| invalid argument; use either `true` or `false`
         exit 1
         $ config set metrics false
+        2| Set metrics to false.
         $ config get metrics
         false
         $ config set metrics
@@ -233,8 +250,11 @@ fn config_connect_and_version_output_matches_pachctl() {
         minor: 11
         micro: 6
         $ version -o json
-        2| cannot set --output (-o) without --raw
-        exit 1
+        {
+          "muster": "0.5.0",
+          "pachctl": "2.11.6",
+          "pachd": "2.11.6"
+        }
         $ version --timeout abc
         2| could not parse timeout duration "0s": time: invalid duration "abc"
         exit 1

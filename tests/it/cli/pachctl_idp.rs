@@ -82,11 +82,13 @@ async fn idp_output_matches_pachctl() {
 
         E$ idp set-config
         2| warning: ignoring unknown settings: other
+        2| Stored the settings of the identity provider at SERVER.
         E$ idp get-config
         id_token_expiry: 24h
         issuer: http://pachd:1658/
 
         E$ idp set-config --config -
+        2| Stored the settings of the identity provider at SERVER.
         E$ idp set-config
         2| id_token_expiry must be a duration of at least 1s, such as 24h or 1h30m, or empty for the default
         exit 1
@@ -103,6 +105,7 @@ async fn idp_output_matches_pachctl() {
         E$ idp create-connector
         2| warning: connector a: "nested" is unknown and has no effect
         2| warning: connector a: "port" is unknown and has no effect
+        2| Created the connector a at SERVER.
         E$ idp create-connector
         2| ID already exists
         exit 1
@@ -114,10 +117,12 @@ async fn idp_output_matches_pachctl() {
         exit 1
         E$ idp update-connector
         2| new config version is 0, expected 1
+        2|   try:   write "version: 1" into the connector's file, beside its id
         exit 1
         E$ idp update-connector
         2| warning: connector a: "nested" is unknown and has no effect
         2| warning: connector a: "port" is unknown and has no effect
+        2| Updated the connector a at SERVER.
         E$ idp get-connector a
         Config:
             nested:
@@ -142,6 +147,7 @@ async fn idp_output_matches_pachctl() {
         2| Usage: muster idp update-connector [OPTIONS]
         exit 1
         E$ idp delete-connector a
+        2| Deleted the connector a at SERVER.
         E$ idp delete-connector a
         2| not found
         exit 1
@@ -166,6 +172,7 @@ async fn idp_output_matches_pachctl() {
         2| ID does not exist
         exit 1
         E$ idp update-client
+        2| Updated the OIDC client a at SERVER.
         E$ idp get-client a
         id: a
         name: "y"
@@ -177,6 +184,7 @@ async fn idp_output_matches_pachctl() {
             - b
 
         E$ idp update-client --with-secret
+        2| Updated the OIDC client a at SERVER.
         E$ idp get-client a
         id: a
         name: "y"
@@ -190,6 +198,7 @@ async fn idp_output_matches_pachctl() {
         E$ idp list-client
         a
         E$ idp delete-client a
+        2| Deleted the OIDC client a at SERVER.
         E$ idp delete-client a
         2| unable to find OIDC client with id "a"
         exit 1

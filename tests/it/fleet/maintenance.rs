@@ -261,7 +261,7 @@ fn check_warnings(cli: &Cli) {
         ran.err
     };
     assert!(warnings("fleet set payroll --tier Production").contains("only a warning"));
-    assert_eq!(warnings("fleet set payroll --tier production --region eu"), "");
+    assert!(!warnings("fleet set payroll --tier production --region eu").contains("warning"));
     let added = warnings(&format!("notification add webhook ops {} --region eu,EU", receiver.url));
     assert!(added.contains("region \"EU\"") && !added.contains("region \"eu\""), "{added}");
 }

@@ -234,7 +234,7 @@ fn replica_with_a_low_disk_is_not_promoted() {
     wait::until("r1 to be ready for promotion", || waits("r1").filter(|it| it.contains("even")));
     let status = operator.run(&["status"]);
     assert!(status.out.contains("not promoted:  its disk is low"), "{status:?}");
-    assert!(status.code == 7 && status.err.contains("the disk of r2 is low"), "{status:?}");
+    assert!(status.code == 7 && status.err.contains("r2: little free disk space"), "{status:?}");
     let refused = operator.run(&["promote", "r1", "r2"]);
     assert!(refused.code == 1 && refused.err.contains("is low on free space"), "{refused:?}");
 

@@ -9,7 +9,7 @@ use super::list::List;
 use super::sources::{SOURCES, captures};
 
 /// All commands with their names, such as `muster fleet list`.
-pub(super) fn commands() -> Vec<(String, Command)> {
+pub(crate) fn commands() -> Vec<(String, Command)> {
     let mut program = muster_program::definitions().disable_help_subcommand(true);
     program.build();
     let mut commands = Vec::new();

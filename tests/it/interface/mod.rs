@@ -1,7 +1,7 @@
 //! The released interface stays available. Each test derives one part of the interface from this
 //! build, and compares it with its list in `tests/released/interface/`.
 
-mod command_line;
+pub(crate) mod command_line;
 mod json_output;
 mod list;
 mod metrics;

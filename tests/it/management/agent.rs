@@ -46,7 +46,7 @@ async fn enroll(replicas: &Replicas, at: usize, pachd: &TestPachd) -> PathBuf {
         id: id.clone(),
         secret: "the-secret-of-the-agent-0123456789".to_owned(),
         cluster_token: pachd.state().issue_token(ROBOT),
-        license_server: String::new(),
+        ..AgentCredentials::default()
     };
     let login = Some(pachd.state().config.clone()).filter(|it| !it.client_id.is_empty());
     let client = login.map(|it| api::EnrollClient {

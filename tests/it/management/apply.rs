@@ -56,7 +56,8 @@ fn run(cli: &Cli, line: &str, input: &str, code: i32) -> CommandOutput {
     let ran = cli.run_with(&line.split(' ').collect::<Vec<_>>(), input);
     assert_eq!(ran.code, code, "{line}: {}{}", ran.out, ran.err);
     assert!(!format!("{ran:?}").contains("hush"), "{ran:?}");
-    ran
+    let server = regex_lite::Regex::new(r"^server: \S+").unwrap();
+    CommandOutput { err: server.replace(&ran.err, "server: SERVER").into_owned(), ..ran }
 }
 
 fn add_clusters(cli: &Cli) {
@@ -229,6 +230,7 @@ clients:
 ";
     let before = run(cli, "export", "", 0).out;
     expect![[r#"
+        server: SERVER (context test)
         error: the files have 11 problems, nothing was changed
           cause: standard input:4: cluster b: invalid tier: it must have at most 63 letters, digits, '-', '_' and '.', and start and end with a letter or digit
           cause: standard input:5: cluster c: it is not registered: run muster fleet enroll first
@@ -262,6 +264,7 @@ fn pruning_keeps_what_logins_need(cli: &Cli, identity_port: u16) {
     cli.ok_with(&["auth", "set-config"], &login.to_string());
     let refused = "role_bindings: {'robot:ci': [debugger]}\nclients: {app: {name: App}}";
     expect![[r#"
+        server: SERVER (context test)
         error: the files have 2 problems, nothing was changed
           cause: standard input:1: role binding robot:ci: it would take roles from you: let another administrator apply it
           cause: standard input:2: client app: redirect_uris: logins to this server would fail: first change muster auth set-config

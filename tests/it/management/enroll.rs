@@ -10,9 +10,11 @@ use muster_pachyderm::enterprise_v2::State;
 use muster_pachyderm::license_v2::HeartbeatRequest;
 use serde_json::json;
 
+use super::RunningAgent;
 use super::administrator::{Administrator, enroll};
+use crate::support::auth::root_cli;
 use crate::support::pachd_state::{PachdState, ROOT};
-use crate::support::provider::provider_url;
+use crate::support::provider::{provider_url, start_provider_with_flags};
 use crate::support::test_pachd::{Fault, TestPachd};
 use crate::support::{ports, wait};
 
@@ -60,6 +62,25 @@ async fn clusters_are_enrolled_and_removed() {
     removal(&admin).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_starts_without_the_replica_of_its_enrollment() {
+    let replicas = start_provider_with_flags(3, &[]).await;
+    replicas.client(0).wait_all_addresses().await;
+    let mut admin = Administrator { cli: root_cli(&replicas, 0), replicas };
+    let pachd = TestPachd::start(11).await;
+    admin.fails(&enroll("a", &pachd), 0, "is the address of a single replica");
+
+    admin.replicas.process(0).signal("-STOP");
+    let _agent = RunningAgent::start(&admin.cli.home().join("muster-a/credentials.json"), &pachd);
+    admin.wait_json("fleet describe a", "/managed", true);
+    let token = pachd.state().issue_token(ANN);
+    admin.ok(&format!("auth lock {ANN} --wait 40s"));
+    assert!(!pachd.state().tokens.contains_key(&token));
+
+    assert_eq!(admin.json("fleet delete a -y")["deleted_clients"], json!(["a"]));
+    admin.fails("idp get-client a", 1, "");
+}
+
 async fn new_cluster(admin: &Administrator) -> TestPachd {
     let pachd = TestPachd::start(11).await;
     let line = format!(
@@ -104,6 +125,7 @@ async fn new_cluster(admin: &Administrator) -> TestPachd {
           helm upgrade --install muster-agent deploy/helm/muster-agent
         Or run it without Kubernetes:
           muster agent --credentials muster-a/credentials.json --cluster PACHD --record muster-a/record.json --listen 127.0.0.1:0
+        2| server: SERVER (context test)
     "#]].assert_eq(&transcript.text);
     assert_enrolled(admin, "a", &pachd).await;
     assert_eq!(pachd.state().tokens[admin.read("muster-a/root-token").trim()], ROOT);
@@ -259,10 +281,12 @@ async fn removal(admin: &Administrator) {
         .run("license delete-cluster --id plain --delete-clients");
     expect![[r#"
         E$ license delete-cluster --id a --delete-clients
+        2| Deleted the cluster a at SERVER.
         2| warning: up to Pachyderm 2.11, the cluster loses its license at its next heartbeat, and then only its administrators can use it
         2| deleted the OIDC client a
         2| deleted the OIDC client a-console
         E$ license delete-cluster --id old
+        2| Deleted the cluster old at SERVER.
         2| warning: up to Pachyderm 2.11, the cluster loses its license at its next heartbeat, and then only its administrators can use it
         2| warning: users can still log in at the cluster: delete its OIDC clients (old) with muster idp delete-client
         E$ license delete-cluster --id old --delete-clients
@@ -271,7 +295,9 @@ async fn removal(admin: &Administrator) {
         2|   try:   muster idp list-client, then muster idp delete-client
         exit 1
         E$ license delete-cluster --id new --keep-clients
+        2| Deleted the cluster new at SERVER.
         E$ license delete-cluster --id plain --delete-clients
+        2| Deleted the cluster plain at SERVER.
         2| warning: the OIDC client app is kept, as it is not linked to the cluster: if nothing else uses it, delete it with muster idp delete-client
     "#]].assert_eq(&transcript.text);
     let mut clients: Vec<_> =
@@ -363,7 +389,10 @@ async fn enrollment_tokens_allow_only_what_they_were_created_for() {
     let (a, b, c) =
         (TestPachd::start(11).await, TestPachd::start(12).await, TestPachd::start(0).await);
     for (line, text) in [
-        (format!("{} --address {server}", enroll("a", &a)), "enrollment-token create"),
+        (
+            format!("{} --address {server} --context default", enroll("a", &a)),
+            "enrollment-token create",
+        ),
         (with("expired", "a", &a), INVALID),
         (with("revoked", "a", &a), INVALID),
         (with("for-taken", "a", &a), "is for another cluster"),

@@ -63,6 +63,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         description: -
         grants in:   2 clusters: a, plain (1 not managed)
         * Policy readers grants debugger, repoReader to group:data in 2 clusters: a, plain (1 not managed)
+        2| server: SERVER (context test)
         $ fleet policy list
         no policies
         $ fleet policy set readers --principal group:data -l team=data --role repoReader,debugger --yes
@@ -75,8 +76,10 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         grants in:   2 clusters: a, plain (1 not managed)
         * Policy readers grants debugger, repoReader to group:data in 2 clusters: a, plain (1 not managed)
         policy readers is set
+        2| server: SERVER (context test)
         $ fleet policy set readers --principal group:data -l team=data --role repoReader,debugger
         policy readers is unchanged
+        2| server: SERVER (context test)
         $ fleet policy list
         NAME     SELECTOR   PRINCIPALS  ROLES                 ON       CLUSTERS  UNMANAGED  PENDING  DRIFT
         readers  team=data  group:data  debugger, repoReader  cluster  2         1          0        0
@@ -112,6 +115,7 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         * Policy readers grants projectViewer on project lab to group:data in 1 cluster: b
         * Policy readers withdraws debugger, repoReader from group:data in 2 clusters: a, plain (1 not managed)
         policy readers is set
+        2| server: SERVER (context test)
         $ fleet policy remove readers --yes
         plan: remove the policy readers
         selector:    team=web
@@ -122,11 +126,13 @@ async fn policies_give_roles_in_the_clusters_of_their_plan() {
         ends in:     1 cluster: b
         * Policy readers withdraws projectViewer on project lab from group:data in 1 cluster: b
         policy readers is removed
+        2| server: SERVER (context test)
         $ fleet policy confirm --yes
         no policies
 
         plan: no agent reports newer policies
         the policies are confirmed
+        2| server: SERVER (context test)
     "#]].assert_eq(&transcript.text);
 }
 

@@ -68,20 +68,24 @@ async fn secrets_and_licenses_are_replaced_without_visiting_clusters() {
         2|   try:   give IDs of clusters, or a filter such as --selector team=data
         exit 2
         $ fleet rotate-secrets unknown
+        2| server: SERVER (context test)
         2| error: no cluster is registered as "unknown"
         2|   cause: nothing was changed
         2|   try:   muster fleet list
         exit 1
         $ fleet rotate-secrets plain
+        2| server: SERVER (context test)
         2| error: no agent manages 1 cluster: plain
         2|   try:   muster fleet enroll, then install the agent
         exit 1
         $ fleet rotate-secrets --all --dry-run
         plan: rotate the secrets of 2 clusters: a, b
         skipped, as not managed: 1 cluster: plain
+        2| server: SERVER (context test)
         $ fleet rotate-secrets --all
         plan: rotate the secrets of 2 clusters: a, b
         skipped, as not managed: 1 cluster: plain
+        2| server: SERVER (context test)
         2| error: confirmation required, but standard input is not a terminal
         2|   cause: This will rotate the secrets of 2 clusters: a, b
         2|   try:   --yes
@@ -90,8 +94,10 @@ async fn secrets_and_licenses_are_replaced_without_visiting_clusters() {
         plan: rotate the secrets of 2 clusters: a, b
         skipped, as not managed: 1 cluster: plain
         rotated the secrets of 2 clusters: a, b
+        2| server: SERVER (context test)
         $ fleet rotate-secrets a --wait 0s
         plan: rotate the secrets of 1 cluster: a
+        2| server: SERVER (context test)
         2| error: the rotation is not finished in 1 cluster: a
         2|   cause: their agents continue it, and the previous secrets stay valid meanwhile
         2|   try:   muster fleet describe a

@@ -40,6 +40,10 @@ impl Cli {
         cli
     }
 
+    pub(crate) fn set_variable(&mut self, name: &str, value: &str) {
+        self.environment.push((name.to_owned(), value.to_owned()));
+    }
+
     /// Creates or replaces a context.
     pub(crate) fn context(&self, name: &str, address: &str) {
         let context = format!("{{\"pachd_address\": \"{address}\"}}");

@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use muster_base::net::failover::{DISCOVER, Discovery};
 use muster_pachyderm::admin_v2::api_client::ApiClient as AdminClient;
 use muster_pachyderm::admin_v2::{ClusterInfo, InspectClusterRequest};
 use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
@@ -247,6 +248,23 @@ impl Client {
             let status = self.replica.clone().status(request).await;
             let level = status.map_err(|error| error.to_string())?.into_inner().feature_level;
             if level == level::NEWEST { Ok(()) } else { Err(format!("level {level}")) }
+        })
+        .await;
+    }
+
+    /// Waits until this replica knows the different API ports of its peers.
+    pub(crate) async fn wait_all_addresses(&self) {
+        wait::until_ok("the addresses of all replicas", || async {
+            let mut request = Request::new(InspectClusterRequest::default());
+            request.metadata_mut().insert(DISCOVER, "true".parse().unwrap());
+            let response = self.admin.clone().inspect_cluster(request).await?;
+            let replicas = Discovery::read(response.metadata()).unwrap().replicas;
+            let distinct: std::collections::BTreeSet<_> = replicas.values().collect();
+            if distinct.len() == replicas.len() {
+                Ok(())
+            } else {
+                Err(Status::unknown("equal ports"))
+            }
         })
         .await;
     }

@@ -10,6 +10,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Full};
+use muster_base::net::failover::DISCOVER;
 use prost::Message;
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
@@ -161,6 +162,8 @@ impl<const N: usize> Service<Request<Body>> for MockService<N> {
         let path = request.uri().path().trim_start_matches('/').to_owned();
         let token = request.headers().get("authn-token").map(|it| it.to_str().unwrap());
         let token = token.unwrap_or(ANONYMOUS).to_owned();
+        // It precedes every command, and is no part of what pachctl would send.
+        let is_discovery = request.headers().contains_key(DISCOVER) && token == ANONYMOUS;
         let handler = Arc::clone(&self.handler);
         let calls = Arc::clone(&self.calls);
         let database =
@@ -169,7 +172,9 @@ impl<const N: usize> Service<Request<Body>> for MockService<N> {
             let frame = request.into_body().collect().await.unwrap().to_bytes();
             let message = frame.slice(FRAME_HEADER_BYTES..);
             let request = RecordedRequest { path, token, message };
-            calls.lock().unwrap().push(request.clone());
+            if !is_discovery {
+                calls.lock().unwrap().push(request.clone());
+            }
             let found = match database {
                 Database::Working => handler(request).await,
                 Database::RefusesConnections => Err(Status::unknown(CONNECTION_REFUSED)),

@@ -139,7 +139,12 @@ struct Enrollment<'a> {
 impl Enroll {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let options = &self.options;
-        let server = options.remote.connect(invocation).await?;
+        let mut server = options.remote.connect_for_plan(invocation).await?;
+        let connection = &options.remote.connection;
+        // The roles of a context that the user has not named must not widen an enrollment token.
+        if self.enrollment_token_file.is_some() && connection.is_only_address() {
+            server.set_token("")?;
+        }
         let (pachd, token) = self.connect_to_pachd(invocation).await?;
         let name = self.id.replace(|c: char| !c.is_alphanumeric() && !"-_.".contains(c), "_");
         let folder = Folder(self.out.clone().unwrap_or_else(|| format!("muster-{name}").into()));
@@ -302,12 +307,29 @@ impl Enrollment<'_> {
             self.folder.write(name, pem)?;
         }
         let credentials = AgentCredentials {
-            server: self.server_address().to_string(),
             id: progress.id.clone(),
             secret: progress.agent_secret.clone(),
             cluster_token: progress.robot_token.clone(),
-            license_server: String::new(),
+            ..self.way_to_muster()
         };
         self.folder.write_json(CREDENTIALS, &credentials)
+    }
+
+    /// Credentials with only the addresses and the CA.
+    fn way_to_muster(&self) -> AgentCredentials {
+        let address = self.server_address();
+        let mut way =
+            AgentCredentials { server: address.to_string(), ..AgentCredentials::default() };
+        if let TrustedCertificates::Pem(pem) = &self.server.roots {
+            way.ca_cert.clone_from(pem);
+        }
+
+        // The other addresses apply only if the cluster reaches Muster as this command does.
+        if self.server.given.contains(address) {
+            let others = self.server.given.iter().filter(|other| *other != address);
+            way.other_servers = others.map(Address::to_string).collect();
+            way.replicas = self.server.known_replicas();
+        }
+        way
     }
 }

@@ -17,6 +17,7 @@ use super::pachd::PachdFacts;
 use crate::client::remote::{read_token, request_failure};
 use crate::fleet::effects::UNKNOWN_EFFECTS;
 use crate::fleet::management::is_rotating;
+use crate::fleet::single_replica;
 use crate::output::Failure;
 use crate::pachctl::auth::login_setup::DEFAULT_SCOPES;
 
@@ -111,6 +112,9 @@ impl Enrollment<'_> {
         if !plan.progress.cluster_secret.is_empty() {
             plan.request.cluster_secret.clone_from(&plan.progress.cluster_secret);
         }
+        let license_server = plan.facts.license.is_some().then(|| self.server_address());
+        let issuer = (!self.args.login.no_login).then_some(found.issuer.as_str());
+        plan.warnings.extend(single_replica::warnings(&self.server, license_server, issuer).await);
         if !self.args.login.no_login {
             self.plan_login(&mut plan, found.issuer, registered.as_ref())?;
         }

@@ -46,7 +46,9 @@ impl Activate {
                 server.set_token(&token)?;
                 // Printed before anything can fail: the token cannot be requested again.
                 output::secret(&format!("{WARNING}\nPachyderm root token:\n{token}\n"))?;
-                if let Err(failure) = store_token(invocation, which, &token) {
+                if server.has_context()
+                    && let Err(failure) = store_token(invocation, &server.context.name, &token)
+                {
                     output::write_stderr_line(&format!(
                         "cannot store the token in the context: {}",
                         failure.text()
@@ -71,17 +73,34 @@ impl Activate {
         let current = current.map_err(|status| {
             failure_without_code(&status).context("failed to read the OIDC configuration")
         })?;
-        let file = ConfigFile::load(&invocation.environment)?;
-        let own = file.select(ContextKind::Enterprise, &invocation.environment)?;
-        let enterprise_server = if own.name == server.context.name {
-            None
-        } else {
-            Some(Server::open(invocation, ContextKind::Enterprise).await?)
-        };
+        let enterprise_server = other_enterprise_server(&server, which, invocation).await?;
         let provider = enterprise_server.as_ref().unwrap_or(&server);
         let setup = LoginSetup { flags: &self.login, server: &server, provider };
-        Box::pin(setup.run(current.as_ref())).await
+        Box::pin(setup.run(current.as_ref())).await?;
+        server.confirm("Auth is active");
+        Ok(())
     }
+}
+
+/// The server with the identity provider for `server`; `None` if that is `server` itself.
+async fn other_enterprise_server(
+    server: &Server,
+    which: ContextKind,
+    invocation: &Invocation,
+) -> Result<Option<Server>, Failure> {
+    let environment = &invocation.environment;
+    // A Muster that a flag or variable names must not be tied to the one in the enterprise context.
+    if which == ContextKind::Enterprise
+        || (server.is_muster() && invocation.connection.names_server())
+    {
+        return Ok(None);
+    }
+    let selected = ConfigFile::load(environment)?.select(ContextKind::Enterprise, environment)?;
+    let is_the_only_server = selected.name == server.context.name || selected.context.is_blank();
+    if is_the_only_server && environment.muster_address.is_none() {
+        return Ok(None);
+    }
+    Server::open(&invocation.without_server_flags(), ContextKind::Enterprise).await.map(Some)
 }
 
 /// Activates auth for the repos and pipelines of a cluster. An enterprise server has none, which is

@@ -1,11 +1,15 @@
 //! Role bindings and permissions.
 
+use std::collections::BTreeSet;
+
 use clap::Subcommand;
 use muster_pachyderm::auth_v2::{
     GetPermissionsForPrincipalRequest, GetPermissionsRequest, GetRoleBindingRequest,
     ModifyRoleBindingRequest, Permission, Resource, ResourceType, RoleBinding,
 };
+use serde_json::{Value, json};
 
+use crate::arguments::shown::Shown;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::failure_without_code;
 use crate::output::{self, Failure};
@@ -16,21 +20,25 @@ pub(super) const ROBOT_USER: &str = "robotUser can create tokens for every robot
 robots with clusterAdmin: grant it only to principals that may have the roles of all robots.";
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum BindingResource {
+pub(crate) enum GetRoles {
     /// Print the role bindings of the active context's cluster.
-    Cluster,
+    Cluster(Shown),
     /// Print the role bindings of the enterprise server.
-    Enterprise,
+    Enterprise(Shown),
     /// Print the role bindings of a project.
     Project {
         /// Name of the project.
         project: String,
+        #[command(flatten)]
+        shown: Shown,
     },
     /// Print the role bindings of a repo.
     #[command(alias = "repos")]
     Repo {
         /// Name of the repo.
         repo: String,
+        #[command(flatten)]
+        shown: Shown,
         /// Project of the repo. Default: the project of the active context.
         #[arg(long)]
         project: Option<String>,
@@ -85,6 +93,8 @@ pub(crate) enum CheckPermissions {
         project: String,
         /// Principal. Default: the caller.
         user: Option<String>,
+        #[command(flatten)]
+        shown: Shown,
     },
     /// Print the permissions on a repo.
     #[command(alias = "repos")]
@@ -93,10 +103,19 @@ pub(crate) enum CheckPermissions {
         repo: String,
         /// Principal. Default: the caller.
         user: Option<String>,
+        #[command(flatten)]
+        shown: Shown,
         /// Project of the repo. Default: the project of the active context.
         #[arg(long)]
         project: Option<String>,
     },
+}
+
+enum BindingResource {
+    Cluster,
+    Enterprise,
+    Project { project: String },
+    Repo { repo: String, project: Option<String> },
 }
 
 impl BindingResource {
@@ -125,13 +144,25 @@ impl BindingResource {
     }
 }
 
-pub(super) async fn get(on: BindingResource, invocation: &Invocation) -> Result<(), Failure> {
+pub(super) async fn get(command: GetRoles, invocation: &Invocation) -> Result<(), Failure> {
+    let (on, shown) = match command {
+        GetRoles::Cluster(shown) => (BindingResource::Cluster, shown),
+        GetRoles::Enterprise(shown) => (BindingResource::Enterprise, shown),
+        GetRoles::Project { project, shown } => (BindingResource::Project { project }, shown),
+        GetRoles::Repo { repo, project, shown } => (BindingResource::Repo { repo, project }, shown),
+    };
     let server = Server::open(invocation, on.context_kind()).await?;
     let request = GetRoleBindingRequest { resource: Some(on.resource(&server)) };
     let response = server.call(server.auth().get_role_binding(request)).await;
     let binding =
         response.map_err(|status| failure_without_code(&status))?.binding.unwrap_or_default();
-    output::data(&lines(binding))
+
+    let roles_by_principal = binding
+        .entries
+        .iter()
+        .map(|(principal, roles)| (principal, json!(roles.roles.keys().collect::<BTreeSet<_>>())));
+    let json = json!({ "bindings": roles_by_principal.collect::<Value>() });
+    shown.print(&lines(binding), &json)
 }
 
 /// One line for each principal, sorted.
@@ -161,6 +192,7 @@ pub(super) async fn set(command: SetRoles, invocation: &Invocation) -> Result<()
         }
     };
     let server = Server::open(invocation, on.context_kind()).await?;
+    let change = format!("Set the roles of {principal} to {roles}");
     let roles = match roles.as_str() {
         "none" => Vec::new(),
         roles => roles.split(',').map(str::to_owned).collect(),
@@ -170,6 +202,7 @@ pub(super) async fn set(command: SetRoles, invocation: &Invocation) -> Result<()
     let request = ModifyRoleBindingRequest { resource, principal, roles };
     let response = server.call(server.auth().modify_role_binding(request)).await;
     response.map_err(|status| failure_without_code(&status))?;
+    server.confirm(&change);
     if grants_robot_user {
         output::write_stderr_line(ROBOT_USER);
     }
@@ -180,10 +213,12 @@ pub(super) async fn check(
     command: CheckPermissions,
     invocation: &Invocation,
 ) -> Result<(), Failure> {
-    let (on, user) = match command {
-        CheckPermissions::Project { project, user } => (BindingResource::Project { project }, user),
-        CheckPermissions::Repo { repo, user, project } => {
-            (BindingResource::Repo { repo, project }, user)
+    let (on, user, shown) = match command {
+        CheckPermissions::Project { project, user, shown } => {
+            (BindingResource::Project { project }, user, shown)
+        }
+        CheckPermissions::Repo { repo, user, project, shown } => {
+            (BindingResource::Repo { repo, project }, user, shown)
         }
     };
     let server = Server::open(invocation, on.context_kind()).await?;
@@ -199,5 +234,6 @@ pub(super) async fn check(
     let granted = response.map_err(|status| failure_without_code(&status))?;
     let names: Vec<&str> = granted.permissions().map(|it: Permission| it.as_str_name()).collect();
     let roles = granted.roles.join(" ");
-    output::data(&format!("Roles: [{roles}]\nPermissions: [{}]\n", names.join(" ")))
+    let text = format!("Roles: [{roles}]\nPermissions: [{}]\n", names.join(" "));
+    shown.print(&text, &json!({ "roles": granted.roles, "permissions": names }))
 }

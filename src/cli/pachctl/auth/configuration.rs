@@ -61,7 +61,9 @@ impl SetConfig {
         let server = Server::open(invocation, self.on.context_kind()).await?;
         let request = SetConfigurationRequest { configuration: Some(read(&self.file)?) };
         let response = server.call(server.auth().set_configuration(request)).await;
-        response.map(drop).map_err(|status| failure_without_code(&status))
+        response.map_err(|status| failure_without_code(&status))?;
+        server.confirm("Stored the OpenID Connect settings");
+        Ok(())
     }
 }
 

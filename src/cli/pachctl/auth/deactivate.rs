@@ -29,6 +29,9 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(3);
 /// Requires a confirmation, then deactivates auth and deletes its data.
 pub(super) async fn run(which: ContextKind, invocation: &Invocation) -> Result<(), Failure> {
     let server = Server::open(invocation, which).await?;
+    if server.has_context() {
+        server.announce();
+    }
     write_provider_warning(&server).await;
     confirm()?;
     let login = current_login(&server).await.ok().flatten();
@@ -47,6 +50,7 @@ pub(super) async fn run(which: ContextKind, invocation: &Invocation) -> Result<(
     if_implemented(provider).map_err(|status| failure_without_code(&status))?;
     let response = server.call(server.auth().deactivate(DeactivateRequest {})).await;
     response.map_err(|status| failure_without_code(&status))?;
+    server.confirm("Deactivated auth");
     heartbeat().await;
     Ok(())
 }
@@ -60,9 +64,9 @@ async fn write_provider_warning(server: &Server) {
         Err(_) => "all its OIDC clients and connectors".to_owned(),
     };
     write_notice(&format!(
-        "warning: this also deletes the identity provider of context {}, with {content}. Nobody \
+        "warning: this also deletes the identity provider of {}, with {content}. Nobody \
          can then log in at any cluster or application that uses it.",
-        server.context.name
+        server.name()
     ));
 }
 

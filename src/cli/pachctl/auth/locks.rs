@@ -154,8 +154,7 @@ impl UserArgs {
             let request = DescribeLockRequest { user: self.user.clone() };
             server.call(server.management().describe_lock(request)).await
         };
-        let poll =
-            Poll { connection: &self.remote.connection, invocation, limit: self.wait, failure };
+        let poll = Poll { invocation, limit: self.wait, failure };
         let started = Instant::now();
         let is_done = |it: &LockStatus| {
             it.pending == 0 && (it.unreachable == 0 || started.elapsed() >= unreachable_wait)

@@ -13,6 +13,7 @@ use crate::client::connect::{Invocation, Server};
 use crate::client::failures::failure_without_code;
 use crate::output::{self, Failure};
 
+pub(crate) const NO_PROVIDER: &str = "no authentication providers are configured";
 const NOTICE: &str = "You will momentarily be directed to your IdP and asked to authorize Pachyderm to \
 use your login.";
 const INSTRUCTION: &str = "Paste the following URL into a browser if not automatically redirected:";
@@ -30,6 +31,14 @@ const BROWSER_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) struct Login {
     #[command(flatten)]
     on: ServerArgs,
+    #[command(flatten)]
+    method: LoginMethod,
+    #[command(flatten)]
+    ignored: IgnoredArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct LoginMethod {
     /// Print the URL without opening a browser.
     #[arg(short = 'b', long)]
     no_browser: bool,
@@ -42,22 +51,33 @@ pub(crate) struct Login {
     /// The public OIDC client for `--device`.
     #[arg(long, value_name = "ID", default_value = "muster-cli", requires = "device")]
     client_id: String,
-    #[command(flatten)]
-    ignored: IgnoredArgs,
 }
 
 impl Login {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let which = self.on.context_kind();
-        let server = Server::open(invocation, which).await?;
-        let token = if self.id_token {
-            authenticate(&server, read_id_token()?).await
+        let server = Server::open(invocation, self.on.context_kind()).await?;
+        if !server.has_context() {
+            let address = &server.address;
+            return Err(Failure::new(format!(
+                "no chosen context is for {address}, so a token could not be stored"
+            ))
+            .hint(format!("muster login {address}")));
+        }
+        let token = self.method.sign_in(&server).await?;
+        store_token(invocation, &server.context.name, &token)
+    }
+}
+
+impl LoginMethod {
+    /// Returns the new token.
+    pub(crate) async fn sign_in(&self, server: &Server) -> Result<String, Failure> {
+        if self.id_token {
+            authenticate(server, read_id_token()?).await
         } else if self.device {
-            self.with_device(&server).await
+            self.with_device(server).await
         } else {
-            self.with_browser(&server).await
-        };
-        store_token(invocation, which, &token?)
+            self.with_browser(server).await
+        }
     }
 
     async fn with_device(&self, server: &Server) -> Result<String, Failure> {
@@ -110,7 +130,7 @@ impl Login {
 async fn start_login(server: &Server) -> Result<GetOidcLoginResponse, Failure> {
     let login = server.call(server.auth().get_oidc_login(GetOidcLoginRequest {})).await;
     login.map_err(|status| {
-        Failure::pachctl("no authentication providers are configured")
+        Failure::pachctl(NO_PROVIDER)
             .hint(format!("response of the server: {}", failure_without_code(&status).text()))
     })
 }

@@ -122,7 +122,7 @@ impl LoginSetup<'_> {
     }
 
     fn is_own(&self) -> bool {
-        self.provider.context.name == self.server.context.name
+        self.provider.name() == self.server.name()
     }
 
     /// Whether the login is for this provider, whose client has been deleted.
@@ -167,8 +167,8 @@ impl LoginSetup<'_> {
             current.issuer
         ))
         .hint(format!(
-            "check the enterprise context, or set {flag} to use the provider of context {}",
-            self.provider.context.name
+            "check the enterprise context, or set {flag} to use the provider of {}",
+            self.provider.name()
         )))
     }
 

@@ -5,10 +5,10 @@ mod bindings;
 mod configuration;
 mod deactivate;
 pub(crate) mod locks;
-mod login;
+pub(crate) mod login;
 pub(crate) mod login_setup;
 mod sessions;
-mod tokens;
+pub(crate) mod tokens;
 
 use std::io::{self, IsTerminal};
 
@@ -18,11 +18,13 @@ use muster_pachyderm::auth_v2::{
 };
 use muster_text::TextError;
 use muster_text::escape::escape;
+use serde_json::json;
 use tonic::{Code, Status};
 
 pub(crate) use self::login::open_browser;
 use super::config::{ConfigFile, ContextKind};
 use super::contexts::IgnoredArgs;
+use crate::arguments::shown::Shown;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::{failure_without_code, raw};
 use crate::output::{self, Failure};
@@ -45,14 +47,14 @@ pub(crate) enum Auth {
     /// Delete the token of the context.
     Logout {
         #[command(flatten)]
-        on: ServerArgs,
+        on: ContextArgs,
         #[command(flatten)]
         ignored: IgnoredArgs,
     },
     /// Print the principal of the context's token.
     Whoami(tokens::Whoami),
     /// Store a token read from standard input in the context.
-    UseAuthToken(ServerArgs),
+    UseAuthToken(ContextArgs),
     /// Create a token for a robot and print it.
     GetRobotToken(tokens::GetRobotToken),
     /// Revoke one token, or all tokens of a user or robot.
@@ -70,6 +72,8 @@ pub(crate) enum Auth {
         /// User. Default: the caller.
         user: Option<String>,
         #[command(flatten)]
+        shown: Shown,
+        #[command(flatten)]
         on: ServerArgs,
     },
     /// Print the OpenID Connect settings.
@@ -78,7 +82,7 @@ pub(crate) enum Auth {
     SetConfig(configuration::SetConfig),
     /// Print the role bindings of a resource.
     #[command(subcommand)]
-    Get(bindings::BindingResource),
+    Get(bindings::GetRoles),
     /// Replace the roles of a principal on a resource.
     #[command(subcommand)]
     #[command(after_help = bindings::ROBOT_USER)]
@@ -90,6 +94,8 @@ pub(crate) enum Auth {
     RolesForPermission {
         /// Name of the permission, such as `repo_read`.
         permission: String,
+        #[command(flatten)]
+        shown: Shown,
     },
 }
 
@@ -106,37 +112,57 @@ impl ServerArgs {
     }
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct ContextArgs {
+    #[command(flatten)]
+    on: ServerArgs,
+    /// Change this context instead of the active one.
+    #[arg(long, value_name = "NAME")]
+    context: Option<String>,
+}
+
+impl ContextArgs {
+    fn name(&self, invocation: &Invocation) -> Result<String, Failure> {
+        let environment = &invocation.environment;
+        let file = ConfigFile::load(environment)?;
+        Ok(file.choose(self.context.as_deref(), self.on.context_kind(), environment)?.name)
+    }
+}
+
 pub(crate) async fn run(command: Auth, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Auth::Activate(command) => command.run(invocation).await,
         Auth::Deactivate { on, ignored: _ } => deactivate::run(on.context_kind(), invocation).await,
         Auth::Login(command) => command.run(invocation).await,
-        Auth::Logout { on, ignored: _ } => store_token(invocation, on.context_kind(), ""),
+        Auth::Logout { on, ignored: _ } => store_token(invocation, &on.name(invocation)?, ""),
         Auth::Whoami(command) => command.run(invocation).await,
         Auth::UseAuthToken(on) => {
             output::data("Please paste your Pachyderm auth token:\n")?;
             let token = read_token()?;
-            store_token(invocation, on.context_kind(), &token)
+            store_token(invocation, &on.name(invocation)?, &token)
         }
         Auth::GetRobotToken(command) => command.run(invocation).await,
         Auth::Revoke(command) => command.run(invocation).await,
         Auth::Locks(command) => Box::pin(command.run(invocation)).await,
         Auth::Session(command) => command.run(invocation).await,
         Auth::RotateRootToken(command) => command.run(invocation).await,
-        Auth::GetGroups { user, on } => get_groups(user, on.context_kind(), invocation).await,
+        Auth::GetGroups { user, on, shown } => {
+            get_groups(user, shown, on.context_kind(), invocation).await
+        }
         Auth::GetConfig(command) => command.run(invocation).await,
         Auth::SetConfig(command) => command.run(invocation).await,
         Auth::Get(on) => bindings::get(on, invocation).await,
         Auth::Set(command) => bindings::set(command, invocation).await,
         Auth::Check(command) => bindings::check(command, invocation).await,
-        Auth::RolesForPermission { permission } => {
-            roles_for_permission(&permission, invocation).await
+        Auth::RolesForPermission { permission, shown } => {
+            roles_for_permission(&permission, shown, invocation).await
         }
     }
 }
 
 async fn get_groups(
     user: Option<String>,
+    shown: Shown,
     which: ContextKind,
     invocation: &Invocation,
 ) -> Result<(), Failure> {
@@ -150,10 +176,14 @@ async fn get_groups(
         }
     };
     let groups = response.map_err(|status| failure_without_code(&status))?.groups;
-    output::data(&format!("{}\n", groups.join("\n")))
+    shown.print(&format!("{}\n", groups.join("\n")), &json!({ "groups": groups }))
 }
 
-async fn roles_for_permission(permission: &str, invocation: &Invocation) -> Result<(), Failure> {
+async fn roles_for_permission(
+    permission: &str,
+    shown: Shown,
+    invocation: &Invocation,
+) -> Result<(), Failure> {
     let server = Server::open(invocation, ContextKind::Active).await?;
     let known = Permission::from_str_name(&permission.to_uppercase())
         .ok_or_else(|| Failure::pachctl(format!("unknown permission {permission:?}")))?;
@@ -163,7 +193,7 @@ async fn roles_for_permission(permission: &str, invocation: &Invocation) -> Resu
     let mut names: Vec<String> = roles.into_iter().map(|role| role.name).collect();
     names.sort();
     // pachctl prints no newline at the end.
-    output::data(&names.join("\n"))
+    shown.print(&names.join("\n"), &json!({ "roles": names }))
 }
 
 /// None for a method that the server does not implement. Pachyderm returns the same code for other
@@ -186,12 +216,19 @@ fn write_notice(text: &str) {
 }
 
 /// Stores a token in the context; an empty one deletes the stored token.
-fn store_token(invocation: &Invocation, which: ContextKind, token: &str) -> Result<(), Failure> {
+pub(crate) fn store_token(invocation: &Invocation, name: &str, token: &str) -> Result<(), Failure> {
     let mut file = ConfigFile::load_to_change(&invocation.environment)?;
-    let mut named = file.select(which, &invocation.environment)?;
+    let mut named = file.choose(Some(name), ContextKind::Active, &invocation.environment)?;
     token.clone_into(&mut named.context.session_token);
-    file.set_context(&named.name, &named.context);
-    Ok(file.save()?)
+    file.set_context(name, &named.context);
+    file.save()?;
+
+    if token.is_empty() {
+        output::write_stderr_line(&format!("Deleted the token of the context {name}."));
+    } else {
+        output::write_stderr_line(&format!("Stored the token in the context {name}."));
+    }
+    Ok(())
 }
 
 fn read_token() -> Result<String, Failure> {

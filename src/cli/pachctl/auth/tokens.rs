@@ -10,6 +10,7 @@ use serde_json::json;
 
 use super::activate::WARNING;
 use super::{IgnoredArgs, ServerArgs, read_token};
+use crate::arguments::shown::Shown;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::{failure_without_code, raw};
 use crate::format::go_format;
@@ -45,13 +46,13 @@ impl Whoami {
     }
 }
 
-fn format_text(who: &WhoAmIResponse) -> String {
+pub(crate) fn format_text(who: &WhoAmIResponse) -> String {
     let expires = who.expiration.as_ref().map(go_format::rfc822);
     let expires = expires.map(|time| format!("session expires: {time}\n")).unwrap_or_default();
     format!("You are \"{}\"\n{expires}", who.username)
 }
 
-fn format_json(who: &WhoAmIResponse) -> String {
+pub(crate) fn format_json(who: &WhoAmIResponse) -> String {
     let expiration = who.expiration.as_ref().map(|time| go_format::rfc3339_or_nil(Some(time)));
     format!("{}\n", json!({ "username": who.username, "expiration": expiration }))
 }
@@ -66,6 +67,8 @@ pub(crate) struct GetRobotToken {
     /// Lifetime of the token, such as `1h`. Default: unlimited.
     #[arg(long, default_value = "", hide_default_value = true)]
     ttl: String,
+    #[command(flatten)]
+    shown: Shown,
     #[command(flatten)]
     on: ServerArgs,
 }
@@ -85,6 +88,9 @@ impl GetRobotToken {
         let request = GetRobotTokenRequest { robot: self.robot, ttl };
         let response = server.call(server.auth().get_robot_token(request)).await;
         let token = response.map_err(|status| failure_without_code(&status))?.token;
+        if self.shown.is_json() {
+            return output::secret(&format!("{:#}\n", json!({ "token": token })));
+        }
         output::secret(&if self.quiet { format!("{token}\n") } else { format!("Token: {token}\n") })
     }
 }

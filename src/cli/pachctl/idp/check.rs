@@ -5,8 +5,10 @@ use clap::{ArgGroup, Args};
 use muster_pachyderm::identity_v2::IdpConnector;
 use muster_proto::v1::{CheckConnectorRequest, CheckConnectorResponse};
 use muster_text::escape::escape;
+use serde_json::{Value, json};
 
 use super::{DocumentArgs, connectors, parse_failure};
+use crate::arguments::shown::Shown;
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
 use crate::output::{self, Failure};
@@ -22,6 +24,8 @@ pub(crate) struct Check {
     /// Search this login name with an ldap or atlassian-crowd connector, and print the user's address and groups.
     #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
     user: Option<String>,
+    #[command(flatten)]
+    shown: Shown,
 }
 
 impl Check {
@@ -37,12 +41,14 @@ impl Check {
         let response = server.call(server.provider().check_connector(request)).await;
         let report = response
             .map_err(|status| request_failure(server, "cannot check the connector at", &status))?;
-        output::data(&output::lines(report_lines(&report)))?;
+        self.shown.print(&output::lines(report_lines(&report)), &report_json(&report))?;
         match report.steps.iter().find(|step| !step.error.is_empty()) {
             None => Ok(()),
-            Some(failed) => Err(Failure::new(format!("cannot {}", failed.action))
-                .cause(&failed.error)
-                .hint(format!("the log of the replica {} may have details", server.address))),
+            Some(failed) => {
+                Err(Failure::new(format!("cannot {}", failed.action)).cause(&failed.error).hint(
+                    format!("the log of the replica {} may have details", server.replica_address()),
+                ))
+            }
         }
     }
 }
@@ -54,6 +60,14 @@ fn read_with_config(document: &DocumentArgs) -> Result<IdpConnector, Failure> {
         return Err(parse_failure("config is missing or empty"));
     }
     Ok(connector)
+}
+
+fn report_json(report: &CheckConnectorResponse) -> Value {
+    let steps =
+        report.steps.iter().map(|step| json!({ "action": step.action, "error": step.error }));
+    let user =
+        report.user.as_ref().map(|user| json!({ "email": user.email, "groups": user.groups }));
+    json!({ "steps": steps.collect::<Vec<_>>(), "user": user })
 }
 
 fn report_lines(report: &CheckConnectorResponse) -> Vec<String> {

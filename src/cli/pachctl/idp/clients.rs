@@ -17,7 +17,8 @@ use muster_text::go_duration;
 use serde_json::{Value, json};
 use tonic::Request;
 
-use super::{DocumentArgs, parse_known, print_yaml};
+use super::{DocumentArgs, parse_known, print_document};
+use crate::arguments::shown::Shown;
 use crate::client::connect::Server;
 use crate::client::failures::failure_without_code;
 use crate::format::relative_time::whole_seconds;
@@ -112,6 +113,7 @@ impl Update {
                 );
             }
         }
+        let id = client.id.clone();
         let mut request = Request::new(UpdateOidcClientRequest { client: Some(client) });
         if !fields.is_empty()
             && let Ok(fields) = fields.join(",").parse()
@@ -119,7 +121,9 @@ impl Update {
             request.metadata_mut().insert(FIELDS_KEY, fields);
         }
         let response = server.call(server.identity().update_oidc_client(request)).await;
-        response.map(drop).map_err(|status| failure_without_code(&status))
+        response.map_err(|status| failure_without_code(&status))?;
+        server.confirm(&format!("Updated the OIDC client {id}"));
+        Ok(())
     }
 }
 
@@ -163,7 +167,7 @@ fn is_known(key: &str) -> bool {
     muster_config::ignored_keys::<ClientDocument>(json!({ key: null })).is_empty()
 }
 
-pub(super) async fn get(server: &Server, id: String) -> Result<(), Failure> {
+pub(super) async fn get(server: &Server, id: String, shown: Shown) -> Result<(), Failure> {
     let request = GetOidcClientRequest { id: id.clone() };
     let response = server.call(server.identity().get_oidc_client(request)).await;
     let found =
@@ -171,26 +175,32 @@ pub(super) async fn get(server: &Server, id: String) -> Result<(), Failure> {
     let request = GetClientSettingsRequest { id };
     let more = if_implemented(server.call(server.provider().get_client_settings(request)).await);
     let more = more.map_err(|status| failure_without_code(&status))?.unwrap_or_default();
-    if let Some(time) = &more.previous_secret_expires_at {
+    if let Some(time) = &more.previous_secret_expires_at
+        && !shown.is_json()
+    {
         output::data(&format!(
             "# The previous secret is valid until {}.\n",
             whole_seconds(Some(time))
         ))?;
     }
-    print_yaml(&ClientDocument::from((found, more.settings.unwrap_or_default())))
+    print_document(shown, &ClientDocument::from((found, more.settings.unwrap_or_default())))
 }
 
 pub(super) async fn delete(server: &Server, id: String) -> Result<(), Failure> {
-    let request = DeleteOidcClientRequest { id };
+    let request = DeleteOidcClientRequest { id: id.clone() };
     let response = server.call(server.identity().delete_oidc_client(request)).await;
-    response.map(drop).map_err(|status| failure_without_code(&status))
+    response.map_err(|status| failure_without_code(&status))?;
+    server.confirm(&format!("Deleted the OIDC client {id}"));
+    Ok(())
 }
 
-pub(super) async fn list(server: &Server) -> Result<(), Failure> {
+pub(super) async fn list(server: &Server, shown: Shown) -> Result<(), Failure> {
     let response =
         server.call(server.identity().list_oidc_clients(ListOidcClientsRequest {})).await;
     let found = response.map_err(|status| failure_without_code(&status))?.clients;
-    output::data(&found.iter().fold(String::new(), |lines, client| lines + &client.id + "\n"))
+    let listed = found.iter().map(|client| json!({ "id": client.id, "name": client.name, "redirect_uris": client.redirect_uris }));
+    let text = output::lines(found.iter().map(|client| &client.id));
+    shown.print(&text, &json!({ "clients": listed.collect::<Vec<_>>() }))
 }
 
 #[cfg(test)]

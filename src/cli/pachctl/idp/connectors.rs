@@ -9,9 +9,10 @@ use muster_proto::v1::{ConnectorState, ListConnectorStatesRequest};
 use muster_text::escape::escape_line;
 use muster_text::parse_error;
 use serde::Serialize;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
-use super::{DocumentArgs, parse_failure, print_yaml};
+use super::{DocumentArgs, parse_failure, print_document};
+use crate::arguments::shown::Shown;
 use crate::client::connect::Server;
 use crate::client::failures::failure_without_code;
 use crate::format::relative_time::whole_seconds;
@@ -31,41 +32,52 @@ struct PrintedConnector {
 }
 
 pub(super) async fn create(server: &Server, document: &DocumentArgs) -> Result<(), Failure> {
-    let connector = Some(read(document.read()?).map_err(parse_failure)?);
-    let request = CreateIdpConnectorRequest { connector };
+    let connector = read(document.read()?).map_err(parse_failure)?;
+    let id = connector.id.clone();
+    let request = CreateIdpConnectorRequest { connector: Some(connector) };
     let response = server.call(server.identity().create_idp_connector(request)).await;
-    response.map(drop).map_err(|status| failure_without_code(&status))
+    response.map_err(|status| failure_without_code(&status))?;
+    server.confirm(&format!("Created the connector {id}"));
+    Ok(())
 }
 
 pub(super) async fn update(server: &Server, document: &DocumentArgs) -> Result<(), Failure> {
-    let connector = Some(read(document.read()?).map_err(parse_failure)?);
-    let request = UpdateIdpConnectorRequest { connector };
+    let connector = read(document.read()?).map_err(parse_failure)?;
+    let id = connector.id.clone();
+    let request = UpdateIdpConnectorRequest { connector: Some(connector) };
     let response = server.call(server.identity().update_idp_connector(request)).await;
-    response.map(drop).map_err(|status| failure_without_code(&status))
+    response.map_err(|status| failure_without_code(&status))?;
+    server.confirm(&format!("Updated the connector {id}"));
+    Ok(())
 }
 
-pub(super) async fn get(server: &Server, id: String) -> Result<(), Failure> {
+pub(super) async fn get(server: &Server, id: String, shown: Shown) -> Result<(), Failure> {
     let request = GetIdpConnectorRequest { id };
     let response = server.call(server.identity().get_idp_connector(request)).await;
     let found =
         response.map_err(|status| failure_without_code(&status))?.connector.unwrap_or_default();
     let config = config_of(&found)?;
-    print_yaml(&PrintedConnector {
-        config,
-        id: found.id,
-        name: found.name,
-        r#type: found.r#type,
-        version: found.config_version,
-    })
+    print_document(
+        shown,
+        &PrintedConnector {
+            config,
+            id: found.id,
+            name: found.name,
+            r#type: found.r#type,
+            version: found.config_version,
+        },
+    )
 }
 
 pub(super) async fn delete(server: &Server, id: String) -> Result<(), Failure> {
-    let request = DeleteIdpConnectorRequest { id };
+    let request = DeleteIdpConnectorRequest { id: id.clone() };
     let response = server.call(server.identity().delete_idp_connector(request)).await;
-    response.map(drop).map_err(|status| failure_without_code(&status))
+    response.map_err(|status| failure_without_code(&status))?;
+    server.confirm(&format!("Deleted the connector {id}"));
+    Ok(())
 }
 
-pub(super) async fn list(server: &Server) -> Result<(), Failure> {
+pub(super) async fn list(server: &Server, shown: Shown) -> Result<(), Failure> {
     let request = ListIdpConnectorsRequest {};
     let response = server.call(server.identity().list_idp_connectors(request)).await;
     let found = response.map_err(|status| failure_without_code(&status))?.connectors;
@@ -73,9 +85,22 @@ pub(super) async fn list(server: &Server) -> Result<(), Failure> {
     let states =
         if_implemented(server.call(server.provider().list_connector_states(request)).await);
     let states = states.map_err(|status| failure_without_code(&status))?.unwrap_or_default().states;
-    output::data(&output::lines(
-        found.iter().map(|it| format!("{} - {} ({})", it.id, it.name, it.r#type)),
-    ))?;
+
+    let text =
+        output::lines(found.iter().map(|it| format!("{} - {} ({})", it.id, it.name, it.r#type)));
+    let listed = found.iter().map(|connector| {
+        let failed =
+            states.iter().find(|state| state.id == connector.id && !state.error.is_empty());
+        json!({
+            "id": connector.id,
+            "name": connector.name,
+            "type": connector.r#type,
+            "version": connector.config_version,
+            "error": failed.map(|state| &state.error),
+        })
+    });
+    shown.print(&text, &json!({ "connectors": listed.collect::<Vec<_>>() }))?;
+
     // Scripts read the standard output as that of pachctl.
     for state in
         states.iter().filter(|state| found.iter().any(|connector| connector.id == state.id))
@@ -149,8 +174,6 @@ fn take_ignoring_case(given: &mut Map<String, Value>, key: &str) -> Option<Value
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]

@@ -19,6 +19,7 @@ use serde_json::Value;
 
 use super::config::ContextKind;
 use super::input;
+use crate::arguments::shown::Shown;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::failure_without_code;
 use crate::client::remote::request_failure;
@@ -30,7 +31,7 @@ pub(crate) enum Idp {
     /// Replace the settings of the identity provider.
     SetConfig(DocumentArgs),
     /// Print the settings of the identity provider.
-    GetConfig,
+    GetConfig(Shown),
     /// Create a connector to an upstream identity provider or an LDAP directory.
     CreateConnector(DocumentArgs),
     /// Update a connector. `version` must be the stored version plus one.
@@ -41,6 +42,8 @@ pub(crate) enum Idp {
     GetConnector {
         /// ID of the connector.
         id: String,
+        #[command(flatten)]
+        shown: Shown,
     },
     /// Delete a connector.
     DeleteConnector {
@@ -49,7 +52,7 @@ pub(crate) enum Idp {
     },
     /// List all connectors, each with the result of the replica's last check.
     #[command(visible_alias = "list-connectors")]
-    ListConnector,
+    ListConnector(Shown),
     /// Create an OIDC client, an application that may request tokens, and print its secret.
     CreateClient(DocumentArgs),
     /// Update an OIDC client.
@@ -58,6 +61,8 @@ pub(crate) enum Idp {
     GetClient {
         /// ID of the client.
         id: String,
+        #[command(flatten)]
+        shown: Shown,
     },
     /// Delete an OIDC client.
     DeleteClient {
@@ -66,7 +71,7 @@ pub(crate) enum Idp {
     },
     /// List the IDs of all OIDC clients.
     #[command(visible_alias = "list-clients")]
-    ListClient,
+    ListClient(Shown),
     /// Replace the secret of an OIDC client. The previous one stays valid for a while.
     RotateClientSecret(clients::RotateSecret),
     /// Forget the wrong passwords of a login name, so that its user can sign in again at once.
@@ -103,28 +108,30 @@ pub(crate) async fn run(command: Idp, invocation: &Invocation) -> Result<(), Fai
             let settings: SettingsDocument = parse_known(document.read()?)?;
             let request = SetIdentityServerConfigRequest { config: Some(settings.into()) };
             let response = server.call(server.identity().set_identity_server_config(request)).await;
-            response.map(drop).map_err(|status| failure_without_code(&status))
+            response.map_err(|status| failure_without_code(&status))?;
+            server.confirm("Stored the settings of the identity provider");
+            Ok(())
         }
-        Idp::GetConfig => {
+        Idp::GetConfig(shown) => {
             let request = GetIdentityServerConfigRequest {};
             let response = server.call(server.identity().get_identity_server_config(request)).await;
             let found = response
                 .map_err(|status| failure_without_code(&status))?
                 .config
                 .unwrap_or_default();
-            print_yaml(&SettingsDocument::from(found))
+            print_document(shown, &SettingsDocument::from(found))
         }
         Idp::CreateConnector(document) => connectors::create(&server, &document).await,
         Idp::UpdateConnector(document) => connectors::update(&server, &document).await,
         Idp::CheckConnector(command) => command.run(&server).await,
-        Idp::GetConnector { id } => connectors::get(&server, id).await,
+        Idp::GetConnector { id, shown } => connectors::get(&server, id, shown).await,
         Idp::DeleteConnector { id } => connectors::delete(&server, id).await,
-        Idp::ListConnector => connectors::list(&server).await,
+        Idp::ListConnector(shown) => connectors::list(&server, shown).await,
         Idp::CreateClient(document) => clients::create(&server, &document).await,
         Idp::UpdateClient(command) => command.run(&server).await,
-        Idp::GetClient { id } => clients::get(&server, id).await,
+        Idp::GetClient { id, shown } => clients::get(&server, id, shown).await,
         Idp::DeleteClient { id } => clients::delete(&server, id).await,
-        Idp::ListClient => clients::list(&server).await,
+        Idp::ListClient(shown) => clients::list(&server, shown).await,
         Idp::RotateClientSecret(command) => command.run(&server).await,
         Idp::Unlock { name, connector } => {
             unlock(&server, name, connector.unwrap_or_default()).await
@@ -167,7 +174,7 @@ fn parse_failure(reason: impl Display) -> Failure {
 }
 
 /// Prints a document as pachctl does, followed by an empty line.
-fn print_yaml(document: &impl Serialize) -> Result<(), Failure> {
+fn print_document(shown: Shown, document: &impl Serialize) -> Result<(), Failure> {
     let options = serde_saphyr::ser_options! {
         indent_step: 4,
         compact_list_indent: false,
@@ -176,5 +183,7 @@ fn print_yaml(document: &impl Serialize) -> Result<(), Failure> {
     };
     let yaml = serde_saphyr::to_string_with_options(document, options);
     let yaml = yaml.map_err(|error| Failure::pachctl(error.to_string()))?;
-    output::data(&format!("{}\n\n", yaml.trim_end()))
+    let json =
+        serde_json::to_value(document).map_err(|error| Failure::pachctl(error.to_string()))?;
+    shown.print(&format!("{}\n\n", yaml.trim_end()), &json)
 }

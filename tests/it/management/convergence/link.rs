@@ -67,7 +67,7 @@ impl Link {
             id: ID.to_owned(),
             secret: SECRET.to_owned(),
             cluster_token: String::new(),
-            license_server: String::new(),
+            ..AgentCredentials::default()
         };
         let record = serde_json::from_str(&self.0.lock().unwrap().disk).unwrap();
         let link = || Box::new(self.clone());

@@ -1,0 +1,36 @@
+//! The flag `--output` of the commands that Muster shares with pachctl.
+
+use clap::Args;
+use serde_json::Value;
+
+use crate::client::remote::Format;
+use crate::output::{self, Failure};
+
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct Shown {
+    /// Output format.
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    output: Format,
+}
+
+impl Shown {
+    pub(crate) fn is_json(self) -> bool {
+        self.output == Format::Json
+    }
+
+    pub(crate) fn print(self, text: &str, json: &Value) -> Result<(), Failure> {
+        match self.output {
+            Format::Table => output::data(text),
+            Format::Json => output::data(&format!("{json:#}\n")),
+        }
+    }
+}
+
+// For the commands at which pachctl accepts and ignores further arguments.
+#[derive(Debug, Args)]
+pub(crate) struct ShownWithIgnored {
+    #[command(flatten)]
+    pub(crate) shown: Shown,
+    #[arg(hide = true)]
+    ignored: Vec<String>,
+}

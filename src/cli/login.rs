@@ -1,0 +1,328 @@
+//! `muster login`, `logout` and `whoami`: the user's session at Muster.
+
+use std::path::PathBuf;
+
+use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use muster_base::net::address::Address;
+use muster_pachyderm::auth_v2::{WhoAmIRequest, WhoAmIResponse};
+use muster_state::auth::principal::ROOT;
+use tonic::Status;
+
+use crate::arguments::confirm;
+use crate::client::connect::{Invocation, Server};
+use crate::client::dial::{self, Learning};
+use crate::client::failures::is_auth_inactive;
+use crate::client::remote::{CONNECT_TIMEOUT, Format, Remote, read_token, request_failure};
+use crate::client::target::{Target, context_target};
+use crate::environment::Environment;
+use crate::output::{self, Failure};
+use crate::pachctl::auth::login::{LoginMethod, NO_PROVIDER};
+use crate::pachctl::auth::{store_token, tokens};
+use crate::pachctl::config::{ConfigFile, ContextKind, NamedContext};
+use crate::pachctl::context::Context;
+use crate::pachctl::contexts::read_server_cas;
+use crate::pachctl::create_context::warn_of_other_server;
+
+const API_PORT: u16 = 31650;
+
+/// Connect to a Muster server and sign in. It is saved as the enterprise context, which later commands use.
+#[derive(Debug, Args)]
+pub(crate) struct Login {
+    /// `[SCHEME://]HOST[:PORT]` of the server. Without a scheme, only this machine is reached without
+    /// TLS. The port is 31650, or 443 for `https`. Default: the server that commands use now.
+    #[arg(value_parser = complete_address)]
+    address: Option<Address>,
+    /// Name of the context. Default: the one that has this address, or else `HOST:PORT`.
+    #[arg(long, value_name = "NAME", value_parser = NonEmptyStringValueParser::new())]
+    context: Option<String>,
+    /// PEM file of the server's private CA, which is saved in the context.
+    #[arg(long, value_name = "FILE")]
+    ca_cert: Option<PathBuf>,
+    /// Sign in with the token in this file, such as the root token.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["device", "id_token"])]
+    token_file: Option<PathBuf>,
+    #[command(flatten)]
+    method: LoginMethod,
+}
+
+/// Delete your token for Muster from this machine.
+#[derive(Debug, Args)]
+pub(crate) struct Logout {
+    /// The context to sign out of. Default: that of the server which commands use now.
+    #[arg(long, value_name = "NAME")]
+    context: Option<String>,
+    /// Do not ask before deleting the root token.
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// Print who you are at Muster, and which server that is.
+#[derive(Debug, Args)]
+pub(crate) struct Whoami {
+    #[command(flatten)]
+    remote: Remote,
+}
+
+/// Reads an address as people type or paste it.
+fn complete_address(text: &str) -> Result<Address, String> {
+    let text = text.trim().trim_end_matches('/');
+    let mut address = text.parse::<Address>().map_err(|error| error.to_string())?;
+    let is_local = address.is_local();
+
+    if let Address::Tcp { port, secured, .. } = &mut address {
+        let scheme = text.split_once("://").map(|(scheme, _)| scheme.to_lowercase());
+        if scheme.is_none() {
+            *secured = !is_local;
+        }
+        if !text.ends_with(&format!(":{port}")) {
+            *port = if scheme.as_deref() == Some("https") { 443 } else { API_PORT };
+        }
+    }
+    Ok(address)
+}
+
+/// The context for one of these addresses, or a new one for the first.
+fn context_for(
+    addresses: &[Address],
+    file: &ConfigFile,
+    environment: &Environment,
+) -> Result<NamedContext, Failure> {
+    let selected = file.select(ContextKind::Enterprise, environment);
+    let Some(first) = addresses.first() else { return Ok(selected?) };
+
+    let names = selected.map(|it| it.name).into_iter().chain(file.context_names());
+    for name in names {
+        let context = file.context(&name).unwrap_or_default();
+        if addresses.iter().any(|address| address.to_string() == context.pachd_address) {
+            return Ok(NamedContext { name, context });
+        }
+    }
+
+    let pachd_address = first.to_string();
+    let short = pachd_address.split_once("://").map_or("", |(_, authority)| authority);
+    let name = if file.context(short).is_none() { short } else { &pachd_address }.to_owned();
+    Ok(NamedContext { name, context: Context { pachd_address, ..Context::default() } })
+}
+
+/// The context that the flag names, or else that for `MUSTER_ADDRESS`, or else the enterprise context.
+fn current_context(flag: Option<&str>, environment: &Environment) -> Result<NamedContext, Failure> {
+    let file = ConfigFile::load(environment)?;
+    if flag.is_some() {
+        return file.choose(flag, ContextKind::Enterprise, environment);
+    }
+    let texts = environment.muster_address.iter().flat_map(|list| list.split(','));
+    let addresses: Result<Vec<Address>, _> = texts.map(|text| text.trim().parse()).collect();
+    let addresses =
+        addresses.map_err(|error| Failure::new("MUSTER_ADDRESS is invalid").caused_by(&error))?;
+
+    // The variable may name other replicas of the context's group.
+    if let Ok(selected) = file.select(ContextKind::Enterprise, environment)
+        && let Ok(own) = selected.context.pachd_address.parse()
+        && let Some(known) = dial::known_replicas(environment, &own)
+        && known.addresses().iter().any(|replica| addresses.contains(replica))
+    {
+        return Ok(selected);
+    }
+    context_for(&addresses, &file, environment)
+}
+
+async fn who_am_i(server: &Server) -> Result<WhoAmIResponse, Status> {
+    server.call(server.auth().who_am_i(WhoAmIRequest {})).await
+}
+
+impl Login {
+    pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let environment = &invocation.environment;
+        let given_token = self.token_file.as_deref().map(read_token).transpose()?;
+        let mut named = self.context(environment)?;
+        if let Some(path) = &self.ca_cert {
+            named.context.server_cas = read_server_cas(path)?;
+        }
+
+        let mut server = connect(&named, invocation).await?;
+        if server.server_id().is_empty() && !server.is_muster() {
+            return Err(Failure::new(format!(
+                "{} does not answer like a Muster server",
+                server.address
+            ))
+            .hint(format!("use the port of its gRPC API, usually {API_PORT}")));
+        }
+        select(&named, environment)?;
+        output::data(&format!("Connected to {}.\n", server.name()))?;
+
+        let before = who_am_i(&server).await;
+        if before.as_ref().is_err_and(is_auth_inactive) {
+            return output::data("Auth is not active there, so you need not sign in.\n");
+        }
+        let user = self.sign_in(&mut server, given_token).await?;
+        if before.is_ok_and(|before| before.username == ROOT) && user != ROOT {
+            keep_root_token(&named, environment)?;
+        }
+        store_token(invocation, &named.name, server.token())?;
+        output::data(&format!("Signed in as {user}.\n"))
+    }
+
+    fn context(&self, environment: &Environment) -> Result<NamedContext, Failure> {
+        let Some(mut address) = self.address.clone() else {
+            return current_context(self.context.as_deref(), environment);
+        };
+        if let Address::Tcp { secured, .. } = &mut address {
+            *secured |= self.ca_cert.is_some();
+        }
+        let file = ConfigFile::load(environment)?;
+        let Some(name) = self.context.clone() else {
+            return context_for(&[address], &file, environment);
+        };
+
+        let pachd_address = address.to_string();
+        match file.context(&name) {
+            Some(context) if context.pachd_address == pachd_address => {
+                Ok(NamedContext { name, context })
+            }
+            Some(context) if !context.is_blank() => {
+                Err(Failure::new(format!("the context {name} is for {}", context.pachd_address))
+                    .hint("choose another name with --context"))
+            }
+            Some(_) | None => {
+                Ok(NamedContext { name, context: Context { pachd_address, ..Context::default() } })
+            }
+        }
+    }
+
+    /// Gives `server` the new token, and returns its user.
+    async fn sign_in(
+        &self,
+        server: &mut Server,
+        given_token: Option<String>,
+    ) -> Result<String, Failure> {
+        server.set_token("")?;
+        let token = match given_token {
+            Some(token) => token,
+            None => self.method.sign_in(server).await.map_err(|failure| {
+                if failure.text() == NO_PROVIDER {
+                    return failure
+                        .next_step("sign in with the root token: muster login --token-file FILE");
+                }
+                failure
+            })?,
+        };
+
+        server.set_token(&token)?;
+        let who = who_am_i(server).await;
+        Ok(who
+            .map_err(|status| request_failure(server, "the token is refused by", &status))?
+            .username)
+    }
+}
+
+/// Saves the context as the enterprise context. It also becomes the active one, unless that is a pachd's.
+fn select(named: &NamedContext, environment: &Environment) -> Result<(), Failure> {
+    let mut file = ConfigFile::load_to_change(environment)?;
+    match file.select(ContextKind::Active, environment) {
+        Ok(active) if active.name != named.name && active.may_be_for_pachd(&file, environment) => {
+            output::write_stderr_line(&format!(
+                "note: commands for a cluster still use the active context {}",
+                active.name
+            ));
+        }
+        Ok(_) | Err(_) => file.set_active_context(&named.name),
+    }
+    file.set_context(&named.name, &named.context);
+    file.set_active_enterprise_context(&named.name);
+    file.save()?;
+
+    warn_of_other_server(&file, &named.name, environment);
+    Ok(())
+}
+
+/// The context may have the only copy of the root token, which no login gives again.
+fn keep_root_token(named: &NamedContext, environment: &Environment) -> Result<(), Failure> {
+    let mut file = ConfigFile::load_to_change(environment)?;
+    let mut name = format!("{}-root", named.name);
+    while file
+        .context(&name)
+        .is_some_and(|other| other.session_token != named.context.session_token)
+    {
+        name.push_str("-2");
+    }
+    file.set_context(&name, &named.context);
+    file.save()?;
+
+    output::write_stderr_line(&format!("note: the root token is now in the context {name}"));
+    Ok(())
+}
+
+impl Logout {
+    pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let environment = &invocation.environment;
+        let named = current_context(self.context.as_deref(), environment)?;
+        if ConfigFile::load(environment)?.context(&named.name).is_none() {
+            return Err(Failure::new("no context has the address in MUSTER_ADDRESS")
+                .hint("muster logout --context NAME"));
+        }
+        if named.context.session_token.is_empty() {
+            output::write_stderr_line(&format!("The context {} has no token.", named.name));
+            return Ok(());
+        }
+
+        if !self.yes
+            && confirm::is_interactive()
+            && user_of(&named, invocation).await.as_deref() == Some(ROOT)
+        {
+            let question = format!(
+                "The context {} has the root token. Continue only if you have another copy.",
+                named.name
+            );
+            confirm::require_yes(&question, "--yes")?;
+        }
+        store_token(invocation, &named.name, "")
+    }
+}
+
+async fn connect(named: &NamedContext, invocation: &Invocation) -> Result<Server, Failure> {
+    let Target { address, roots } = context_target(named)?;
+    let dialed =
+        dial::any_replica(invocation, vec![address], roots, Learning::ForContext, CONNECT_TIMEOUT)
+            .await;
+    let mut server = dialed.map_err(|error| dial::failure(&error, None))?;
+    server.use_context(named.clone())?;
+    Ok(server)
+}
+
+async fn user_of(named: &NamedContext, invocation: &Invocation) -> Option<String> {
+    let server = connect(named, invocation).await.ok()?;
+    Some(who_am_i(&server).await.ok()?.username)
+}
+
+impl Whoami {
+    pub(crate) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.remote.connect(invocation).await?;
+        server.announce();
+        let who = who_am_i(&server).await;
+        let who =
+            who.map_err(|status| request_failure(&server, "you are not signed in at", &status))?;
+        output::data(&match self.remote.output {
+            Format::Table => tokens::format_text(&who),
+            Format::Json => tokens::format_json(&who),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_gets_tls_and_the_port_of_muster() {
+        for (typed, complete) in [
+            ("muster.example", "grpcs://muster.example:31650"),
+            ("muster.example:30650", "grpcs://muster.example:30650"),
+            ("https://muster.example/", "grpcs://muster.example:443"),
+            ("grpc://muster.example", "grpc://muster.example:31650"),
+            ("localhost", "grpc://localhost:31650"),
+        ] {
+            assert_eq!(complete_address(typed).unwrap().to_string(), complete);
+        }
+    }
+}

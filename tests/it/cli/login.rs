@@ -1,0 +1,125 @@
+//! The first commands of a new user, and JSON from the commands that Muster shares with pachctl.
+
+use std::fs;
+
+use expect_test::expect;
+use serde_json::{Value, json};
+
+use crate::support::auth::{ROOT_TOKEN, create_robot_token, root_cli, start_with_auth};
+use crate::support::cli::Cli;
+use crate::support::provider::start_provider_with_flags;
+use crate::support::transcript::Transcript;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_error_of_a_new_user_names_the_next_step() {
+    let replicas = start_with_auth(1).await;
+    let cli = Cli::new();
+    fs::write(cli.home().join("root"), ROOT_TOKEN).unwrap();
+    fs::write(cli.home().join("robot"), create_robot_token(&replicas.client(0), "r", 0).await)
+        .unwrap();
+
+    assert_eq!(cli.run(&["login", "127.0.0.1:9", "--rpc-timeout=200ms"]).code, 1);
+    let mut transcript = Transcript::new(&cli, &replicas);
+    transcript
+        .run("status")
+        .run(&format!("login {} --context test", replicas.pachd_address(0)))
+        .run("login --token-file root")
+        .run("license add-cluster --id payroll --address grpc://127.0.0.1:9")
+        .run("fleet delete payrol -y")
+        .run("fleet delete localhost -y")
+        .run("fleet delete payroll")
+        .run("fleet delete payroll -y")
+        .run("login --token-file robot")
+        .run("whoami --context test-root")
+        .run("logout")
+        .run("whoami")
+        .run("connect grpc://127.0.0.1:9 --alias other");
+    expect![[r#"
+        $ status
+        2| no server is chosen: context "default" has no pachd_address
+        2|   try:   muster login HOST:PORT, adding --ca-cert FILE for a private CA
+        exit 1
+        $ login SERVER --context test
+        Connected to SERVER (context test).
+        2| no authentication providers are configured
+        2|   try:   sign in with the root token: muster login --token-file FILE
+        exit 1
+        $ login --token-file root
+        Connected to SERVER (context test).
+        Signed in as pach:root.
+        2| Stored the token in the context test.
+        E$ license add-cluster --id payroll --address grpc://127.0.0.1:9
+        Shared secret: SECRET
+        $ fleet delete payrol -y
+        2| server: SERVER (context test)
+        2| error: there is no cluster "payrol"
+        2|   try:   muster fleet list
+        exit 1
+        $ fleet delete localhost -y
+        2| server: SERVER (context test)
+        2| error: localhost is Muster's own registration, without which it refuses most users
+        exit 1
+        $ fleet delete payroll
+        plan:
+          delete the cluster payroll at grpc://127.0.0.1:9, and stop monitoring it
+          up to Pachyderm 2.11, it loses its license at its next heartbeat
+        2| server: SERVER (context test)
+        2| error: confirmation required, but standard input is not a terminal
+        2|   cause: This will delete the cluster payroll
+        2|   try:   --yes
+        exit 2
+        $ fleet delete payroll -y
+        plan:
+          delete the cluster payroll at grpc://127.0.0.1:9, and stop monitoring it
+          up to Pachyderm 2.11, it loses its license at its next heartbeat
+        cluster payroll is deleted
+        2| server: SERVER (context test)
+        $ login --token-file robot
+        Connected to SERVER (context test).
+        Signed in as robot:r.
+        2| note: the root token is now in the context test-root
+        2| Stored the token in the context test.
+        $ whoami --context test-root
+        You are "pach:root"
+        2| server: SERVER (context test-root)
+        $ logout
+        2| Deleted the token of the context test.
+        $ whoami
+        2| server: SERVER (context test)
+        2| error: you are not signed in at SERVER
+        2|   cause: rpc error: code = Unauthenticated desc = no authentication token (try logging in)
+        2|   try:   run muster login SERVER, or use --token-file
+        exit 1
+        $ connect grpc://127.0.0.1:9 --alias other
+        New context 'other' created, will connect to Pachyderm at grpc://127.0.0.1:9
+        Context 'other' set as active
+        2| note: commands for Muster still use the context test (SERVER); to change that, run: muster config set active-enterprise-context other
+    "#]].assert_eq(&transcript.text);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_that_show_data_print_json() {
+    let replicas = start_provider_with_flags(1, &[]).await;
+    replicas.client(0).wait_newest_level().await;
+    let cli = root_cli(&replicas, 0);
+    cli.ok_with(&["idp", "create-client"], "{id: wiki, name: Wiki}");
+
+    for (line, pointer, expected) in [
+        ("version", "/pachd", json!("2.11.6")),
+        ("inspect cluster", "/warnings_ok", json!(true)),
+        ("license get-state", "/state", json!("ACTIVE")),
+        ("license list-clusters", "/clusters/0/id", json!("localhost")),
+        ("enterprise get-state", "/state", json!("ACTIVE")),
+        ("auth get enterprise", "/bindings/pach:root", json!(["clusterAdmin"])),
+        ("auth get-groups", "/groups", json!([])),
+        ("auth roles-for-permission repo_read", "/roles/0", json!("clusterAdmin")),
+        ("idp get-client wiki", "/name", json!("Wiki")),
+        ("config list context", "/contexts/1/enterprise", json!(true)),
+        ("export", "/clients/wiki/name", json!("Wiki")),
+    ] {
+        let words: Vec<&str> = line.split(' ').chain(["-o", "json"]).collect();
+        let printed: Value = serde_json::from_str(&cli.ok(&words)).unwrap();
+        assert_eq!(printed.pointer(pointer), Some(&expected), "{line}: {printed}");
+    }
+    cli.ok_with(&["diff", "-f", "-"], &cli.ok(&["export", "-o", "json"]));
+}
