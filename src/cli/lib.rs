@@ -24,6 +24,7 @@ mod restore;
 pub mod status;
 mod tls;
 mod upgrade;
+mod user;
 
 use clap::Subcommand;
 
@@ -40,6 +41,8 @@ pub enum Command {
     Auth(auth::Auth),
     #[command(subcommand)]
     Idp(idp::Idp),
+    #[command(subcommand)]
+    User(user::User),
     #[command(subcommand)]
     Enterprise(enterprise::Enterprise),
     #[command(subcommand)]
@@ -82,6 +85,7 @@ pub fn run(command: Command, invocation: Invocation) -> Result<(), Failure> {
         Command::License(command) => block_on(license::run(command, &invocation)),
         Command::Auth(command) => block_on(auth::run(command, &invocation)),
         Command::Idp(command) => block_on(idp::run(command, &invocation)),
+        Command::User(command) => block_on(user::run(command, &invocation)),
         Command::Enterprise(command) => block_on(enterprise::run(command, &invocation)),
         Command::Config(command) => block_on(contexts::run(command, &invocation)),
         Command::Connect(command) => create_context::connect(&command, &invocation.environment),

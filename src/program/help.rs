@@ -15,7 +15,7 @@ pub const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
         "License, enroll and monitor clusters",
         &["license", "enterprise", "fleet", "incident", "notification"],
     ),
-    ("Manage users and their access", &["auth", "idp", "audit"]),
+    ("Manage users and their access", &["user", "auth", "idp", "audit"]),
     ("Configure with files", &["apply", "diff", "export"]),
     ("Operate the replicas", &["status", "health", "replica", "upgrade", "tls", "data-key"]),
     ("Back up, recover and migrate", &["snapshot", "backup", "restore", "recover", "migrate"]),

@@ -48,13 +48,13 @@ reply_types! {
     EvaluateFleet, ConfigureMonitoring, SetClusterAttributes, DeclareOutage, StartMaintenance,
     EndMaintenance, RecordServerEvent, AcknowledgeIncidents, SetReceiver, RemoveReceiver,
     EnrollCluster, CreateEnrollmentToken, RevokeEnrollmentToken, SetAccessPolicy, RemoveAccessPolicy,
-    ConfirmPolicies, UnlockUser, RecordSyncs, RequestRotation, SubmitSecrets,
+    ConfirmPolicies, UnlockUser, ReleaseFromLock, RecordSyncs, RequestRotation, SubmitSecrets,
     RetryDeliveries, ReencryptReceiver => (), |kind| matches!(kind, reply::Kind::Done(_)).then_some(());
     ActivateLicense => log::LicenseActivated, only!(LicenseActivated);
     HeartbeatEnterprise, TakeLicenseServerAnswer => log::EnterpriseState, only!(EnterpriseState);
     ConfigureServer => log::ServerConfigured, only!(ServerConfigured);
     IssueRobotToken, IssueUserToken => log::TokenIssued, only!(TokenIssued);
-    RevokeToken, RevokeTokensOf, DeleteExpiredTokens => log::TokensRemoved, only!(TokensRemoved);
+    RevokeToken, RevokeTokensOf, DeleteExpiredTokens, ForgetAccounts => log::TokensRemoved, only!(TokensRemoved);
     CreateClient => log::ClientCreated, only!(ClientCreated);
     EndSessions => log::SessionsEnded, only!(SessionsEnded);
     LockUser => log::LockApplied, only!(LockApplied);

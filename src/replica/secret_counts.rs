@@ -5,6 +5,7 @@ use std::sync::Arc;
 use muster_base::secrets::data_key::{DataKey, EncryptedWith};
 use muster_state::State;
 use muster_state::enterprise::LicenseRegistration;
+use muster_state::identity::keys::KeyUse;
 use muster_state::notifications::urls_of;
 
 use crate::receiver_url;
@@ -69,7 +70,8 @@ fn other_secrets(state: &State) -> impl Iterator<Item = &[u8]> {
     let login = state.auth().configuration().map(|it| it.client_secret_sealed.as_ref());
     let connectors = identity.connectors().iter().map(|it| it.config_sealed.as_ref());
     let clients = identity.clients().iter().map(|it| it.secret_sealed.as_ref());
-    let keys = identity.keys().current().into_iter().chain(identity.keys().next());
+    let keys = KeyUse::ALL.map(|key_use| identity.keys(key_use));
+    let keys = keys.into_iter().flat_map(|keys| keys.current().into_iter().chain(keys.next()));
     let keys = keys.map(|it| it.private_sealed.as_ref());
     let receivers = state
         .receivers()

@@ -252,6 +252,8 @@ commands![
     ConfirmPolicies,
     LockUser,
     UnlockUser,
+    ReleaseFromLock,
+    ForgetAccounts,
     RecordSyncs,
     RequestRotation,
     SubmitSecrets,

@@ -115,7 +115,8 @@ fn first_broken_of_identity(identity: &IdentityState) -> Option<&'static str> {
     if is_full {
         return Some("IDENTITY-2");
     }
-    let is_sound = identity.keys().is_consistent()
+    let is_sound = identity.keys.is_consistent()
+        && identity.cluster_keys.is_consistent()
         && identity.codes().is_consistent()
         && identity.refresh_tokens().is_consistent()
         && identity.revoked_grants().is_consistent();

@@ -67,6 +67,10 @@ pub enum Feature {
     ReplicaProblems,
     /// Mail that was skipped for a refused recipient is repeated once it may be accepted.
     RepeatedMail,
+    /// Addresses, groups and locks follow from the accounts of a person.
+    People,
+    /// ID tokens for clusters have signing keys of their own.
+    ClusterKeys,
 }
 
 impl Feature {
@@ -94,7 +98,7 @@ impl Feature {
             | Self::SeparateDeliveries
             | Self::ExactDowntimes
             | Self::KeptPolicies => 4,
-            Self::ReplicaProblems | Self::RepeatedMail => 5,
+            Self::ReplicaProblems | Self::RepeatedMail | Self::People | Self::ClusterKeys => 5,
         }
     }
 }
@@ -119,12 +123,20 @@ impl State {
 
     /// Raises the feature level; it is never lowered.
     pub fn raise_level(&mut self, level: u32) {
-        if !self.has(Feature::Accounts) && level >= Feature::Accounts.level() {
+        // A new group passes all levels in its first second, in which its key has signed nothing.
+        let is_new =
+            level >= Feature::ClusterKeys.level() && self.identity.has_unused_key(self.time);
+        if !self.has(Feature::Accounts) && level >= Feature::Accounts.level() && !is_new {
             self.identity.keys.note_unrecorded_tokens(self.time);
         }
         if !self.has(Feature::Conditions) && level >= Feature::Conditions.level() {
             self.expect_reports();
         }
+        if !self.has(Feature::People) && level >= Feature::People.level() {
+            self.complete_accounts();
+            self.complete_locks();
+        }
+
         self.level = self.level.max(level);
         if self.has(Feature::FleetMonitoring) {
             self.fleet.monitoring.enable(self.level);

@@ -364,6 +364,14 @@ pub const LOCK_ACCOUNTS_MAX: usize = 16;
 
 /// Accounts of all connectors. A further one displaces the one with the oldest login.
 pub const ACCOUNTS_MAX: usize = SESSIONS_MAX;
+/// The same for their size, as an account can have a thousand groups.
+pub const ACCOUNTS_BYTES_MAX: usize = 64 << 20;
+/// Login names and aliases of one account.
+pub const ACCOUNT_NAMES_MAX: usize = 8;
+/// Accounts whose access one log entry ends.
+pub const FORGOTTEN_ACCOUNTS_MAX: usize = 100;
+/// The default lifetime of a user's token in pachd.
+pub const CLUSTER_SESSION_SECONDS: u64 = 30 * 24 * 60 * 60;
 
 /// An account is kept this long after its last login, so that a lock finds it after a long leave.
 pub const ACCOUNT_SECONDS: u64 = 400 * 24 * 60 * 60;

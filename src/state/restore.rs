@@ -38,7 +38,9 @@ impl State {
             self.identity.delete_sessions();
             self.management.enrollment_tokens.retain(|_| false);
         }
-        if self.has(Feature::Accounts) {
+        if self.has(Feature::ClusterKeys) {
+            self.identity.cluster_keys.note_unrecorded_tokens(self.time);
+        } else if self.has(Feature::Accounts) {
             self.identity.keys.note_unrecorded_tokens(self.time);
         }
         self.record_lost_time(backup);

@@ -7,3 +7,4 @@ pub mod label;
 pub mod management;
 pub mod shell;
 pub mod urgency;
+pub mod users;

@@ -115,6 +115,9 @@ pub fn lock_fields(lock: &UserLock) -> Vec<(&'static str, String)> {
         ("IDs of accounts", lock.accounts.join(", ")),
         ("Also revoked", lock.other_names.join(", ")),
     ];
+    if lock.matched_nobody {
+        fields.push(("matched", "nobody who has logged in: check the spelling".to_owned()));
+    }
     fields.retain(|(_, value)| !value.is_empty());
     fields
 }

@@ -15,6 +15,12 @@ use crate::AgentCredentials;
 /// The default lifetime of a user's token in pachd. The next login replaces the user's groups.
 const SESSION_US: u64 = 30 * 24 * 3600 * 1_000_000;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum GroupCheck {
+    RecentChanges,
+    AlsoSettled,
+}
+
 /// For what was read back after a change.
 pub(super) fn verify(is_stored: bool, what: &str) -> Result<(), Status> {
     if is_stored { Ok(()) } else { Err(Status::unknown(format!("pachd has not stored {what}"))) }
@@ -67,9 +73,10 @@ impl Manager {
     }
 
     /// Users whom the cluster does not know get their groups at their first login.
-    pub(super) async fn set_groups(&self) -> Result<(), Status> {
+    pub(super) async fn set_groups(&self, check: GroupCheck) -> Result<(), Status> {
         let (record, started) = (self.record(), self.clock.now());
-        if record.groups.is_empty() {
+        let checks_settled = check == GroupCheck::AlsoSettled;
+        if !record.groups.values().any(|groups| checks_settled || !groups.is_settled) {
             return Ok(());
         }
         let known = BTreeSet::from_iter(self.cluster.users().await?);
@@ -79,7 +86,8 @@ impl Manager {
             self.store_groups(user, &groups.names).await?;
         }
         // A restore of the cluster's database brings back the earlier groups, and the user's token.
-        let swept = self.sweep.lock().await.next_members(settled);
+        let swept =
+            if checks_settled { self.sweep.lock().await.next_members(settled) } else { Vec::new() };
         for (user, groups) in swept {
             let stored = self.stored_groups(user).await?.unwrap_or_default();
             if stored.iter().any(|name| !groups.names.contains(name)) {

@@ -134,6 +134,11 @@ impl Locks {
         locked.into_iter().map(|(user, _)| user.clone())
     }
 
+    /// Whether a lock is new, or so recent that its revocation is repeated.
+    pub(super) fn has_due(&self) -> bool {
+        self.0.values().any(|lock| lock.progress != Progress::Finished)
+    }
+
     /// Whether there is nothing to revoke.
     pub(super) fn is_idle(&self) -> bool {
         self.0.values().all(|lock| lock.is_unlocked && lock.progress == Progress::Finished)

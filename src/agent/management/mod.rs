@@ -9,6 +9,7 @@ mod grpc;
 mod interfaces;
 mod locks;
 mod observe;
+mod pace;
 mod policies;
 mod record;
 mod roles;
@@ -31,6 +32,7 @@ use tokio::sync::{Mutex, watch};
 use tonic::{Code, Status};
 use tracing::{info, warn};
 
+use self::apply::GroupCheck;
 use super::pachd::{PROBLEM_BYTES_MAX, limit_text};
 use super::record::RecordFile;
 use super::server_dialer::ServerDialer;
@@ -203,8 +205,12 @@ impl Manager {
 
     /// Applies everything but locks. Returns whether all of it is finished.
     pub async fn apply_settings(&self) -> bool {
+        self.apply_settings_with(GroupCheck::AlsoSettled).await
+    }
+
+    async fn apply_settings_with(&self, check: GroupCheck) -> bool {
         let results = [
-            self.note(Task::Groups, &self.set_groups().await),
+            self.note(Task::Groups, &self.set_groups(check).await),
             self.note(Task::License, &self.fetch_license().await),
             self.note(Task::Rotation, &self.rotate_secrets().await),
             // Last, because it can take long.

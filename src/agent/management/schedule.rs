@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use muster_base::runtime::backoff::Backoff;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Code;
 use tracing::{info, warn};
 
-use super::{Manager, Shared};
+use super::apply::GroupCheck;
+use super::pace::{Pace, Work};
+use super::{Manager, Shared, Task};
 use crate::heartbeat::random_fraction;
 
 /// How long a token that a locked user gets by finishing an earlier login can be used.
@@ -25,6 +28,14 @@ const REJECTED_DELAY: Duration = Duration::from_secs(30);
 /// Limits the requests to a server that answers at once, but has nothing new.
 const SYNC_INTERVAL_MIN: Duration = Duration::from_millis(200);
 
+#[derive(Clone, Copy)]
+struct Paces<'a> {
+    /// The operator has set a very short interval, at which everything is checked.
+    is_eager: bool,
+    locks: &'a Mutex<Pace>,
+    groups: &'a Mutex<Pace>,
+}
+
 impl Manager {
     /// Runs until it is dropped. A heartbeat `interval` that is shorter than the intervals of the
     /// checks replaces them.
@@ -35,11 +46,54 @@ impl Manager {
         let settings = |shared: &Shared| {
             (shared.record.received.settings(), shared.wants_heartbeat, shared.observation.clone())
         };
+
+        let is_eager = interval.is_some_and(|interval| interval < LOCK_INTERVAL);
+        let lock_pace = Mutex::new(Pace::default());
+        let group_pace = Mutex::new(Pace::default());
+        let paces = Paces { is_eager, locks: &lock_pace, groups: &group_pace };
         tokio::join!(
             self.keep_syncing(),
-            self.repeat(at_most(LOCK_INTERVAL), locks, || self.apply_locks()),
-            self.repeat(at_most(CHECK_INTERVAL), settings, || self.apply_settings()),
+            self.repeat(at_most(LOCK_INTERVAL), locks, || self.round_of_locks(paces)),
+            self.repeat(at_most(CHECK_INTERVAL), settings, || self.round_of_settings(paces)),
         );
+    }
+
+    async fn round_of_locks(&self, paces: Paces<'_>) -> bool {
+        if paces.is_eager || self.has_work_for_locks() {
+            paces.locks.lock().alert();
+        }
+        let before = self.shared.borrow().observation.clone();
+        let work = paces.locks.lock().next_round();
+        let mut is_done = true;
+        match work {
+            Work::Nothing => {}
+            Work::Observe => self.observe().await,
+            Work::Everything => is_done = self.apply_locks().await,
+        }
+
+        // pachd may have returned with a restored database.
+        if self.shared.borrow().observation != before {
+            paces.locks.lock().alert();
+            paces.groups.lock().alert();
+        }
+        is_done
+    }
+
+    fn has_work_for_locks(&self) -> bool {
+        let shared = self.shared.borrow();
+        let record = &shared.record;
+        let has_problem =
+            [Task::Locks, Task::Sweep].iter().any(|task| shared.problems.contains_key(task));
+        has_problem || record.locks.has_due() || record.applied.locks != record.received.locks
+    }
+
+    async fn round_of_settings(&self, paces: Paces<'_>) -> bool {
+        let has_failed = self.shared.borrow().problems.contains_key(&Task::Groups);
+        let work = paces.groups.lock().next_round();
+        if paces.is_eager || has_failed || work == Work::Everything {
+            return self.apply_settings().await;
+        }
+        self.apply_settings_with(GroupCheck::RecentChanges).await
     }
 
     /// Runs `apply` regularly, when its `input` changes, and sooner if it has not finished.

@@ -48,7 +48,7 @@ impl Access {
     }
 }
 
-fn access_text(access: &GetAccessResponse) -> String {
+pub(crate) fn access_text(access: &GetAccessResponse) -> String {
     let now = access.time.as_ref();
     let mut lines = vec![("principal", access.principal.clone())];
     if access.principal.starts_with(USER_PREFIX) {
@@ -108,7 +108,7 @@ fn row(grant: &AccessGrant) -> [String; 5] {
     ]
 }
 
-fn access_json(access: &GetAccessResponse) -> Value {
+pub(crate) fn access_json(access: &GetAccessResponse) -> Value {
     let grants = access.grants.iter().map(|it| {
         json!({
             "policy": it.policy.as_ref().map(policy_json),

@@ -1,6 +1,6 @@
 //! `muster fleet …`: the registered clusters, their health, attributes and events.
 
-mod access;
+pub(crate) mod access;
 mod change;
 pub(crate) mod cluster;
 mod csv;

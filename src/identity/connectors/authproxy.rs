@@ -86,6 +86,7 @@ impl RedirectConnector for AuthProxy {
             connector_data: None,
             authenticated_at: None,
             password_changed_us: 0,
+            other_names: Vec::new(),
             has_groups_overage: false,
         })
     }

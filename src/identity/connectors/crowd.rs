@@ -152,6 +152,7 @@ impl Crowd {
             connector_data: Some(name),
             authenticated_at: None,
             password_changed_us: 0,
+            other_names: Vec::new(),
             has_groups_overage: false,
         }))
     }

@@ -149,6 +149,8 @@ pub struct ConnectorIdentity {
     pub username: String,
     /// Empty if there is none.
     pub preferred_username: String,
+    /// Login names and further addresses, by which an administrator may name the user.
+    pub other_names: Vec<String>,
     /// Identifies the user in Pachyderm.
     pub email: String,
     pub email_verified: bool,

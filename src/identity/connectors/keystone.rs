@@ -200,6 +200,7 @@ impl Keystone {
             connector_data: self.can_refresh().then(String::new),
             authenticated_at: None,
             password_changed_us: 0,
+            other_names: Vec::new(),
             has_groups_overage: list.truncated,
         }))
     }

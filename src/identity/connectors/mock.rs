@@ -104,6 +104,7 @@ pub(super) fn mock_identity(groups: &[&str]) -> ConnectorIdentity {
         connector_data: Some(String::new()),
         authenticated_at: None,
         password_changed_us: 0,
+        other_names: Vec::new(),
         has_groups_overage: false,
     }
 }

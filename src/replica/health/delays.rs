@@ -6,11 +6,25 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug)]
 pub struct Delays {
     grace: Duration,
+    connector_checks: Duration,
 }
 
 impl Delays {
     pub fn new(grace: Duration) -> Delays {
-        Delays { grace: grace.min(Duration::from_mins(1)) }
+        Delays {
+            grace: grace.min(Duration::from_mins(1)),
+            connector_checks: Duration::from_mins(1),
+        }
+    }
+
+    #[must_use]
+    pub fn with_connector_checks(self, interval: Duration) -> Delays {
+        Delays { connector_checks: interval, ..self }
+    }
+
+    /// An operator who has connectors checked more often learns of a failure sooner.
+    pub(super) fn for_connectors(self) -> Delays {
+        Delays::new(self.grace.min(self.connector_checks))
     }
 
     /// 10 s until a leader yields. Meanwhile, its peers find out whether they have the problem, too.

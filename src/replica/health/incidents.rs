@@ -110,6 +110,11 @@ fn incident_for(
     let have_all = voters
         .all(|voter| voter.problems.iter().any(|own| own.subject(None) == problem.subject(None)));
 
+    let delays = if problem.kind == ProblemKind::ConnectorFailing {
+        delays.for_connectors()
+    } else {
+        delays
+    };
     let own = Some(member.name.as_str());
     let (replica, severity, delay) = match problem.kind.rule().alarm {
         Alarm::Notice | Alarm::Status => return None,

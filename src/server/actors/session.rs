@@ -63,7 +63,8 @@ pub struct RevokePrincipal(pub String);
 pub struct DeleteExpired;
 
 accept_commands!(SessionActor: DeactivateAuth, ConfigureAuth, StartLogin, FinishLogin, IssueUserToken,
-    RevokeToken, RestoreToken, ModifyRoleBinding, SetGroups, ModifyMembers, LockUser, UnlockUser);
+    RevokeToken, RestoreToken, ModifyRoleBinding, SetGroups, ModifyMembers, LockUser, UnlockUser,
+    ReleaseFromLock, ForgetAccounts);
 
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]

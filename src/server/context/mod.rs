@@ -74,6 +74,7 @@ impl ServerContext {
 
     pub fn delays(&self) -> Delays {
         Delays::new(*self.heartbeat_grace.borrow())
+            .with_connector_checks(self.config.connector_check_interval)
     }
 
     pub fn data_key(&self) -> Option<&DataKey> {

@@ -107,6 +107,7 @@ impl Provider {
             .ok_or_else(|| CallError::Rejected(unknown_ticket()))?;
         let key = self.data_key()?;
         let identity = ConnectorIdentity {
+            other_names: Vec::new(),
             has_groups_overage: record.has_groups_overage,
             ..connector_identity(record.person.as_ref(), record.signed_in_us, key)?
         };

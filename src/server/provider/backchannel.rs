@@ -11,6 +11,7 @@ use muster_base::secrets::entropy;
 use muster_identity::keys::{TokenKind, TokenSigner};
 use muster_log::LogoutNotice;
 use muster_state::identity::IdentityState;
+use muster_state::identity::keys::KeyUse;
 use reqwest::Method;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
 use serde_json::json;
@@ -45,7 +46,8 @@ impl LogoutSender {
         let notices = &identity.sign_ins().logout_notices;
         self.retries.retain(|id, _| notices.get(id, server.now()).is_some());
         let due = self.due(notices.iter());
-        let Some(key) = identity.keys().current().filter(|_| !due.is_empty()) else {
+        let Some(key) = identity.keys(KeyUse::Applications).current().filter(|_| !due.is_empty())
+        else {
             return Vec::new();
         };
         if self.http.is_none() {

@@ -3,6 +3,7 @@
 use muster_base::secrets::entropy;
 use muster_identity::keys::TokenKind;
 use muster_log::OidcClient;
+use muster_state::identity::keys::KeyUse;
 use muster_state::limits;
 
 use super::claims::AccessTokenClaims;
@@ -27,7 +28,7 @@ impl Provider {
         if scopes.find_untrusting_peer(&client.id, |id| clients.get(id)).is_some() {
             return Err(TokenError::InvalidScope);
         }
-        let signer = self.wait_for_signer(view, request.deadline).await?;
+        let signer = self.wait_for_signer(view, KeyUse::Applications, request.deadline).await?;
         let mut audience = scopes.audience(&client.id);
         audience.retain(|peer| *peer != client.id);
         audience.push(view.issuer.text().to_owned());

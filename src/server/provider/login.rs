@@ -484,6 +484,11 @@ pub(super) fn person_record(
         password_changed_us,
         claimed_us: if view.state.has(Feature::Accounts) { claimed.0 } else { 0 },
         asserted_us: 0,
+        other_names: if view.state.has(Feature::People) {
+            identity.other_names
+        } else {
+            Vec::new()
+        },
     })
 }
 
@@ -508,6 +513,7 @@ pub(super) fn connector_identity(
         connector_data,
         authenticated_at: Some(signed_in_us / 1_000_000).filter(|time| *time > 0),
         password_changed_us: person.password_changed_us,
+        other_names: person.other_names,
         has_groups_overage: false,
     })
 }

@@ -48,7 +48,7 @@ pub enum LogoutError {
 impl ProviderView {
     /// Verifies an ID token of this server, which may have expired.
     pub(super) fn verify_hint(&self, token: &str) -> Option<Hint> {
-        let keys = self.state.identity().keys().all();
+        let keys = self.state.identity().all_keys();
         keys::verify_token(token, TokenKind::Id, keys)
             .filter(|it: &Hint| it.iss == self.issuer.text())
     }

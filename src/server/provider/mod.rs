@@ -37,6 +37,7 @@ mod tokens;
 pub mod transaction;
 pub mod wrong_passwords;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -47,6 +48,7 @@ use muster_identity::keys;
 use muster_identity::keys::TokenSigner;
 use muster_log::Internal;
 use muster_replica::{Call, CallError, CallOrigin, Command, RETRY_DELAY};
+use muster_state::identity::keys::KeyUse;
 use muster_state::level::Feature;
 use muster_state::{LogTime, State};
 use parking_lot::Mutex;
@@ -76,7 +78,7 @@ pub struct Provider(Arc<Inner>);
 struct Inner {
     server: &'static ServerContext,
     connectors: &'static ConnectorCache,
-    signer: Mutex<Option<Arc<TokenSigner>>>,
+    signers: Mutex<BTreeMap<KeyUse, Arc<TokenSigner>>>,
     try_current_permits: Semaphore,
 }
 
@@ -111,8 +113,9 @@ impl ProviderView {
 
     /// The public keys as a JWK set. None before the first key is generated.
     pub fn keys(&self) -> Option<String> {
-        let keys = self.state.identity().keys();
-        keys.current().map(|_| keys::jwks_json(keys.published()))
+        let identity = self.state.identity();
+        identity.keys(KeyUse::Applications).current()?;
+        Some(keys::jwks_json(identity.published_keys()))
     }
 }
 
@@ -121,7 +124,7 @@ impl Provider {
         Provider(Arc::new(Inner {
             server,
             connectors: &server.connector_states.cache,
-            signer: Mutex::default(),
+            signers: Mutex::default(),
             try_current_permits: Semaphore::new(TRY_CURRENT_CONCURRENCY),
         }))
     }
@@ -180,14 +183,17 @@ impl Provider {
     }
 
     /// The current signing key. The decrypted key is cached.
-    fn signer(&self, view: &ProviderView) -> Option<Arc<TokenSigner>> {
-        let key = view.state.identity().keys().current()?;
-        let mut cached = self.0.signer.lock();
-        if let Some(signer) = cached.as_ref().filter(|signer| signer.kid() == key.kid) {
+    fn signer(&self, view: &ProviderView, key_use: KeyUse) -> Option<Arc<TokenSigner>> {
+        let key = view.state.identity().keys(key_use).current()?;
+        let mut cached = self.0.signers.lock();
+        if let Some(signer) = cached.get(&key_use).filter(|signer| signer.kid() == key.kid) {
             return Some(Arc::clone(signer));
         }
         match TokenSigner::decrypt(key, self.0.server.data_key()?) {
-            Ok(signer) => Some(Arc::clone(cached.insert(Arc::new(signer)))),
+            Ok(signer) => {
+                cached.insert(key_use, Arc::new(signer));
+                cached.get(&key_use).cloned()
+            }
             Err(error) => {
                 tracing::error!(%error, "cannot decrypt the signing key: check --data-key-file");
                 None

@@ -7,6 +7,7 @@ use muster_log::{Grant, LeaseRefresh, OidcClient, Person, RefreshGrant, RefreshR
 use muster_replica::{ATTEMPT_TIMEOUT, CallError, CallOrigin, RETRY_DELAY};
 use muster_state::LogTime;
 use muster_state::identity::accounts::AccountRef;
+use muster_state::identity::keys::KeyUse;
 use muster_state::level::Feature;
 use tokio::time::Instant;
 
@@ -41,7 +42,7 @@ impl Provider {
         if !scopes.is_subset_of(&granted) {
             return Err(TokenError::InvalidScope);
         }
-        self.wait_for_signer(view, request.deadline).await?;
+        self.wait_for_signer(view, KeyUse::Applications, request.deadline).await?;
         let attempt = entropy::bytes::<ATTEMPT_BYTES>().to_vec().into();
         let lease =
             LeaseRefresh { grant_id: grant_id.clone(), generation, attempt, release: false };

@@ -37,7 +37,7 @@ impl Provider {
         }
     }
 
-    /// If this address is locked, the lock learns the account, before its user tries another address.
+    /// If a lock knows only the address or only the account of this login, it is told the other.
     pub(super) async fn extend_lock(
         &self,
         view: &ProviderView,
@@ -45,13 +45,20 @@ impl Provider {
         person: Option<&Person>,
         origin: &CallOrigin,
     ) {
-        let (locks, account) =
-            (view.state.management().locks(), AccountRef::new(connector, person));
-        if let Some(verified) = person.filter(|person| person.email_verified)
-            && locks.is_locked(&principal_of(person))
-            && !locks.is_account_locked(account)
+        let account = AccountRef::new(connector, person);
+        let locks = view.state.management().locks();
+        let is_address_locked = locks.is_locked(&principal_of(person));
+        let is_news = if locks.is_account_locked(account) {
+            !is_address_locked && view.state.has(Feature::People)
+        } else {
+            is_address_locked
+        };
+
+        if let Some(person) = person
+            && person.email_verified
+            && is_news
         {
-            self.record_refusal(view, account, &verified.email, origin).await;
+            self.record_refusal(view, account, &person.email, origin).await;
         }
     }
 

@@ -9,8 +9,10 @@ use muster_identity::device_client::DEVICE_CODE_GRANT;
 use muster_identity::keys::{TokenKind, TokenSigner};
 use muster_identity::{keys, pkce, secrets};
 use muster_log::{EndGrant, Granted, OidcClient, RedeemCode};
+use muster_replica::RETRY_DELAY;
 use muster_replica::{CallError, CallOrigin, Command};
 use muster_state::identity::clients::is_public;
+use muster_state::identity::keys::KeyUse;
 use muster_state::limits;
 use muster_state::secret::token_digest;
 use muster_text::go_duration;
@@ -139,6 +141,13 @@ impl TokenRequest<'_> {
     }
 }
 
+/// The keys for the access token and for the ID token of one response.
+#[derive(Clone, Copy)]
+struct Signers<'a> {
+    access: &'a TokenSigner,
+    id: &'a TokenSigner,
+}
+
 impl Provider {
     pub async fn issue_tokens(
         &self,
@@ -183,9 +192,9 @@ impl Provider {
         view: &ProviderView,
         token: &str,
     ) -> Option<AccessTokenClaims> {
-        let keys = view.state.identity().keys().all();
+        let keys = view.state.identity().all_keys();
         let claims: Option<AccessTokenClaims> = keys::verify_token(token, TokenKind::Access, keys);
-        let keys = view.state.identity().keys().all();
+        let keys = view.state.identity().all_keys();
         let claims =
             claims.or_else(|| keys::verify_token(token, TokenKind::AccessWithoutGroups, keys))?;
         (claims.iss == view.issuer.text() && self.now() < claims.exp).then_some(claims)
@@ -284,16 +293,37 @@ impl Provider {
         C: Command<Reply = Option<Granted>> + Clone + Send + 'static,
         IdentityActor: Handler<Request<C, C::Reply>>,
     {
-        let mut signer = self.wait_for_signer(view, request.deadline).await?;
+        let mut for_applications =
+            self.wait_for_signer(view, KeyUse::Applications, request.deadline).await?;
+        let mut for_clusters = self.signer(view, KeyUse::Clusters);
         loop {
             let now = self.now();
             let granted = self.execute(command.clone(), request.origin, request.deadline);
             let granted = granted.await?.ok_or(TokenError::InvalidGrant(REUSED_GRANT))?;
+
             let after = self.view().ok_or(TokenError::Unavailable)?;
-            if after.state.identity().keys().published().any(|key| key.kid == signer.kid()) {
-                return self.sign_tokens(view, &signer, granted, scopes, code, now);
+            let key_use =
+                after.state.key_use(granted.grant.as_ref().ok_or(TokenError::Unavailable)?);
+            let is_published = |signer: &TokenSigner| {
+                after.state.identity().published_keys().any(|key| key.kid == signer.kid())
+            };
+            let id_signer = match key_use {
+                KeyUse::Applications => Some(&for_applications),
+                KeyUse::Clusters => for_clusters.as_ref(),
+            };
+            if let Some(id) = id_signer
+                && is_published(id)
+                && is_published(&for_applications)
+            {
+                let signers = Signers { access: &for_applications, id };
+                return self.sign_tokens(view, signers, granted, scopes, code, now);
             }
-            signer = self.wait_for_signer(&after, request.deadline).await?;
+
+            for_applications =
+                self.wait_for_signer(&after, KeyUse::Applications, request.deadline).await?;
+            if key_use == KeyUse::Clusters {
+                for_clusters = Some(self.wait_for_signer(&after, key_use, request.deadline).await?);
+            }
         }
     }
 
@@ -301,13 +331,20 @@ impl Provider {
     pub(super) async fn wait_for_signer(
         &self,
         view: &ProviderView,
+        key_use: KeyUse,
         deadline: Instant,
     ) -> Result<Arc<TokenSigner>, TokenError> {
-        if view.state.identity().keys().current().is_some() {
-            return self.signer(view).ok_or(TokenError::Unavailable);
+        let has_key = |view: &ProviderView| view.state.identity().keys(key_use).current().is_some();
+        if has_key(view) {
+            return self.signer(view, key_use).ok_or(TokenError::Unavailable);
         }
-        self.keys(deadline).await.ok_or(TokenError::Unavailable)?;
-        self.view().and_then(|view| self.signer(&view)).ok_or(TokenError::Unavailable)
+        while Instant::now() + RETRY_DELAY <= deadline {
+            tokio::time::sleep(RETRY_DELAY).await;
+            if let Some(view) = self.view().filter(has_key) {
+                return self.signer(&view, key_use).ok_or(TokenError::Unavailable);
+            }
+        }
+        Err(TokenError::Unavailable)
     }
 
     /// `now` is from before the command that returned `granted`, so that a revocation after that
@@ -315,7 +352,7 @@ impl Provider {
     fn sign_tokens(
         &self,
         view: &ProviderView,
-        signer: &Arc<TokenSigner>,
+        signers: Signers<'_>,
         granted: Granted,
         scopes: &Scopes,
         code: Option<&str>,
@@ -361,7 +398,7 @@ impl Provider {
             principal,
             user: access_claims.into_map(),
         };
-        let access_token = signer.sign(kind, &access).map_err(signing_error)?;
+        let access_token = signers.access.sign(kind, &access).map_err(signing_error)?;
         let audience = scopes.audience(&grant.client_id);
         let id = IdTokenClaims {
             iss: view.issuer.text().to_owned(),
@@ -378,7 +415,7 @@ impl Provider {
             c_hash: code.map(token_hash),
             user: about,
         };
-        let id_token = signer.sign(TokenKind::Id, &id).map_err(signing_error)?;
+        let id_token = signers.id.sign(TokenKind::Id, &id).map_err(signing_error)?;
         let refresh_token = match (generation, self.0.server.data_key()) {
             (0, _) | (_, None) => None,
             (_, Some(key)) => Some(

@@ -83,6 +83,17 @@ impl GroupMemberships {
         }
     }
 
+    /// Ends the other memberships that a login gave. No older claim brings them back.
+    pub(crate) fn keep_claimed(&mut self, principal: &str, kept: &BTreeSet<String>, now: LogTime) {
+        for group in self.names_of(principal) {
+            let source = self.source(principal, &group);
+            if source.by_claim && !kept.contains(&*group) {
+                self.set(principal, &group, MembershipSource { by_claim: false, ..source });
+                self.claims_reduced.insert(Arc::from(principal), now);
+            }
+        }
+    }
+
     fn remove_member(&mut self, principal: &str, group: &str) {
         if let Some(members) = self.members.get_mut(group) {
             members.remove(principal);

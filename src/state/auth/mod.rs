@@ -45,7 +45,7 @@ use crate::{State, limits, rejection, secret};
 pub struct AuthState {
     pub(super) bindings: Bindings,
     pub(super) tokens: AuthTokens,
-    pub(super) groups: GroupMemberships,
+    pub(crate) groups: GroupMemberships,
     pub(super) logins: OidcLogins,
     pub(super) configuration: Option<Arc<OidcConfig>>,
     pub(super) unused_root: Option<UnusedRoot>,

@@ -2,15 +2,15 @@
 //! identity provider, so that no session or refresh token brings older ones back.
 
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 
 use muster_log::{
-    Account, AccountAddress, AccountId, BrowserSession, Grant, Person, RecordRefusal, Rejection,
-    reply,
+    Account, AccountId, BrowserSession, Grant, Person, RecordRefusal, Rejection, reply,
 };
 use muster_text::case;
 use prost::Message as _;
 
-use super::cluster_clients::audience;
+use super::addresses::{add_address, current_address, note_first_uses};
 use super::connector_type::ConnectorType;
 use super::grants::grant_invalid;
 use super::table::Row;
@@ -29,6 +29,19 @@ impl Row for Account {
 
     fn ends(&self) -> LogTime {
         LogTime(self.ends_us)
+    }
+
+    fn names(&self) -> Vec<String> {
+        let addresses = self.addresses.iter().map(|address| address.email.as_str());
+        let others = self.other_names.iter().map(String::as_str);
+        let names = addresses
+            .chain(others)
+            .chain([AccountRef::of_row(self).user_id, &self.refused_address]);
+        names.filter(|name| !name.is_empty()).map(case::fold).collect()
+    }
+
+    fn bytes(&self) -> usize {
+        self.encoded_len()
     }
 }
 
@@ -56,6 +69,15 @@ impl<'a> AccountRef<'a> {
         AccountRef { connector: &id.connector_id, user_id: &id.user_id }
     }
 
+    pub fn of_row(account: &'a Account) -> AccountRef<'a> {
+        account.key.as_ref().map(AccountRef::of_id).unwrap_or_default()
+    }
+
+    /// `CONNECTOR:USER_ID`, as administrators see and type it.
+    pub fn name(self) -> String {
+        format!("{}:{}", self.connector, self.user_id)
+    }
+
     pub fn to_id(self) -> AccountId {
         AccountId { connector_id: self.connector.to_owned(), user_id: self.user_id.to_owned() }
     }
@@ -67,7 +89,16 @@ impl<'a> AccountRef<'a> {
 }
 
 impl State {
-    fn account(&self, key: AccountRef<'_>) -> Account {
+    pub fn stored_account(&self, key: AccountRef<'_>) -> Option<&Account> {
+        self.identity.sign_ins.accounts.get(&key.text(), self.time)
+    }
+
+    pub(crate) fn delete_account(&mut self, key: AccountRef<'_>) {
+        self.identity.sign_ins.accounts.remove(&key.text());
+    }
+
+    /// The stored or a new account, with the expiry that a login gives it.
+    pub(super) fn account(&self, key: AccountRef<'_>) -> Account {
         let id = key.text();
         let known = self.identity.sign_ins.accounts.get(&id, self.time).cloned();
         let ends_us = self.time.plus_seconds(limits::ACCOUNT_SECONDS).0;
@@ -106,7 +137,7 @@ impl State {
     /// provider has just given them.
     pub(super) fn check_claims(&self, grant: &Grant, are_new: bool) -> Result<(), Rejection> {
         let account = self.account(AccountRef::of_grant(grant));
-        let newest = account.addresses.iter().max_by_key(|address| address.seen_us);
+        let newest = current_address(&account);
         let has_changed = newest.zip(grant.person.as_ref()).is_some_and(|(newest, person)| {
             !case::is_same(&newest.email, &person.email)
                 || newest.is_verified != person.email_verified
@@ -124,84 +155,102 @@ impl State {
         }
         let mut account = self.account(AccountRef::of_grant(grant));
         let has_groups = self.is_saml(grant) || grant.scopes.iter().any(|scope| scope == "groups");
+        let is_for_cluster = self.is_for_cluster(&grant.client_id, &grant.scopes);
         let connector = self.identity.connectors.get(&grant.connector_id);
         let version = connector.map_or(0, |connector| connector.version);
         let Some(person) = &mut grant.person else { return };
 
-        let is_overtaken = has_groups && account.claimed_us > person.claimed_us;
-        // The browser may have held an assertion back. The provider's own clock tells.
-        let order = (are_new && is_overtaken && person.asserted_us.min(account.asserted_us) > 0)
-            .then(|| person.asserted_us.cmp(&account.asserted_us));
-        are_new &= order != Some(Ordering::Less);
-        if is_overtaken && order != Some(Ordering::Greater) {
-            if are_new || account.connector_version != version {
-                // Either may be the newer or the more restricted one.
-                person.groups.retain(|group| account.groups.contains(group));
-            } else {
-                person.groups.clone_from(&account.groups);
-            }
-            person.claimed_us = account.claimed_us;
+        if has_groups && account.claimed_us > person.claimed_us {
+            are_new = settle_overtaken_claims(person, are_new, &account, version);
         }
         if are_new {
-            (person.claimed_us, account.is_refused) = (self.time.0, false);
-            if has_groups {
-                account.groups.clone_from(&person.groups);
-                account.asserted_us = person.asserted_us;
-                (account.claimed_us, account.connector_version) = (self.time.0, version);
-            }
+            person.claimed_us = self.time.0;
+            account.is_refused = false;
+        }
+        if are_new && has_groups {
+            account.groups.clone_from(&person.groups);
+            account.asserted_us = person.asserted_us;
+            account.claimed_us = self.time.0;
+            account.connector_version = version;
         }
         if are_new || account.addresses.is_empty() {
-            add_address(&mut account, person, self.time);
+            add_address(&mut account, &person.email, person.email_verified, self.time);
         }
-        self.identity.sign_ins.accounts.set(account);
-    }
-
-    /// Before an ID token of this grant is signed.
-    pub(super) fn record_id_token(&mut self, grant: &Grant) {
-        if !self.has(Feature::Accounts) {
+        if !self.has(Feature::People) {
+            self.identity.sign_ins.accounts.set(account);
             return;
         }
-        let mut account = self.account(AccountRef::of_grant(grant));
-        let others = &mut account.other_tokens_us;
-        others.retain(|_, issued| self.may_cluster_accept(LogTime(*issued)));
-        let clients = audience(&grant.client_id, &grant.scopes);
-        others.extend(clients.map(|client| (client.to_owned(), self.time.0)));
-        if others.len() > limits::ACCOUNT_CLIENTS_MAX
-            || self.is_for_cluster(&grant.client_id, &grant.scopes)
-        {
-            others.clear();
-            account.cluster_token_us = self.time.0;
+
+        if are_new {
+            account.other_names = other_names(person);
+            account.refused_address.clear();
         }
-        self.identity.sign_ins.accounts.set(account);
+        if is_for_cluster && has_groups {
+            account.cluster_login_us = self.time.0;
+        }
+        self.store_account(account);
     }
 
-    /// Whether an ID token of this time may not have expired by the clock of a cluster.
-    pub(super) fn may_cluster_accept(&self, issued: LogTime) -> bool {
-        self.time <= self.id_token_expiry(issued).plus_seconds(limits::CLUSTER_CLOCK_MARGIN_SECONDS)
-    }
+    /// Stores an account, and derives all that depends on its addresses and groups.
+    fn store_account(&mut self, mut account: Account) {
+        let before = self.stored_account(AccountRef::of_row(&account));
+        let mut lost_groups: BTreeSet<String> =
+            before.iter().flat_map(|it| &it.groups).cloned().collect();
+        for group in &account.groups {
+            lost_groups.remove(group);
+        }
 
-    /// When an account last got an ID token for a client that was or is that of a cluster.
-    pub(super) fn last_cluster_token(&self, account: &Account) -> LogTime {
-        let adopted =
-            account.other_tokens_us.iter().filter(|(client, _)| self.is_for_cluster(client, &[]));
-        LogTime(adopted.map(|(_, issued)| *issued).fold(account.cluster_token_us, u64::max))
+        note_first_uses(&mut account);
+        self.identity.sign_ins.accounts.set(account.clone());
+        for address in &account.addresses {
+            self.hand_over_address(&address.email);
+        }
+        self.derive_groups(AccountRef::of_row(&account), &lost_groups);
+        self.identity.sign_ins.accounts.shrink_to(limits::ACCOUNTS_BYTES_MAX);
     }
 }
 
-fn add_address(account: &mut Account, person: &Person, now: LogTime) {
-    let address = AccountAddress {
-        email: person.email.clone(),
-        is_verified: person.email_verified,
-        seen_us: now.0,
-    };
-    if let Some(known) = account.addresses.iter_mut().find(|known| known.email == person.email) {
-        *known = address;
-        return;
+/// The account has got claims after those of `person` were asked for. Corrects the groups of `person`,
+/// and returns whether its claims still count as new.
+fn settle_overtaken_claims(
+    person: &mut Person,
+    mut are_new: bool,
+    account: &Account,
+    connector_version: i64,
+) -> bool {
+    // The browser may have held an assertion back. The provider's own clock tells.
+    if are_new && person.asserted_us.min(account.asserted_us) > 0 {
+        match person.asserted_us.cmp(&account.asserted_us) {
+            Ordering::Greater => return true,
+            Ordering::Less => are_new = false,
+            Ordering::Equal => {}
+        }
     }
-    if account.addresses.len() >= limits::ACCOUNT_ADDRESSES_MAX {
-        account.addresses.remove(1);
+
+    if are_new || account.connector_version != connector_version {
+        // Either may be the newer or the more restricted one.
+        person.groups.retain(|group| account.groups.contains(group));
+    } else {
+        person.groups.clone_from(&account.groups);
     }
-    account.addresses.push(address);
+    person.claimed_us = account.claimed_us;
+    are_new
+}
+
+fn other_names(person: &Person) -> Vec<String> {
+    let mut names: Vec<String> = Vec::new();
+    for name in std::iter::once(&person.preferred_username).chain(&person.other_names) {
+        let is_valid = !name.is_empty()
+            && limits::check_text("name", name, limits::PRINCIPAL_BYTES_MAX).is_ok();
+        if is_valid
+            && *name != person.email
+            && !names.contains(name)
+            && names.len() < limits::ACCOUNT_NAMES_MAX
+        {
+            names.push(name.clone());
+        }
+    }
+    names
 }
 
 /// The browser sessions of the account expire. Its refresh tokens are kept, and work again once the
@@ -222,7 +271,11 @@ impl ReplicatedCommand for RecordRefusal {
         let key = self.account.as_ref().map(AccountRef::of_id).unwrap_or_default();
         state.extend_lock(&format!("{USER_PREFIX}{}", self.email), key.to_id());
 
-        let (account, now) = (state.account(key), state.time);
+        let now = state.time;
+        let mut account = state.account(key);
+        if state.has(Feature::People) && state.management.locks.is_account_locked(key) {
+            account.refused_address.clone_from(&self.email);
+        }
         let sessions = state.identity.sign_ins.sessions.clone();
         let emails = account.addresses.iter().map(|address| &address.email).chain([&self.email]);
         for user in emails.map(|email| format!("{USER_PREFIX}{email}")) {

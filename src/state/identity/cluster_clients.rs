@@ -7,7 +7,7 @@ use crate::fleet::OWN_ID;
 pub const AUDIENCE_PREFIX: &str = "audience:server:client_id:";
 
 /// The path at which pachd receives logins, which cannot be configured.
-const PACHD_CALLBACK: &str = "/authorization-code/callback";
+pub(super) const PACHD_CALLBACK: &str = "/authorization-code/callback";
 
 /// The clients that accept the ID tokens which a client gets with these scopes.
 pub(super) fn audience<'a>(client: &'a str, scopes: &'a [String]) -> impl Iterator<Item = &'a str> {

@@ -98,11 +98,8 @@ impl State {
                     }
                 }
                 Credential::ClusterIdToken => {
-                    // pachd fetches the keys at each login, and asks nothing else.
-                    if locked.is_some_and(|user| self.has_cluster_id_token(user)) {
-                        self.identity.keys.withdraw(now);
-                        ended.has_withdrawn_keys = true;
-                    }
+                    ended.has_withdrawn_keys =
+                        locked.is_some_and(|user| self.withdraw_keys_of(user));
                 }
                 Credential::EnrollmentToken => {
                     if let Some(user) = locked {
@@ -184,18 +181,5 @@ impl State {
                 self.identity.sign_ins.console_sessions.remove(&console.id);
             }
         }
-    }
-
-    /// Whether a published key may have signed an ID token for a cluster that has not expired.
-    fn has_cluster_id_token(&self, user: &User) -> bool {
-        let own = self.identity.sign_ins.accounts.iter().filter(|account| {
-            account.key.as_ref().is_some_and(|key| user.has_account(AccountRef::of_id(key)))
-                || account.addresses.iter().any(|address| user.has_email(&address.email))
-        });
-        let recorded = own.map(|account| self.last_cluster_token(account)).max();
-        self.identity
-            .keys
-            .last_published_use(recorded)
-            .is_some_and(|issued| self.may_cluster_accept(issued))
     }
 }

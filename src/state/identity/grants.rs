@@ -139,9 +139,7 @@ fn belongs_to_client(code: &CodeRecord, client: &str) -> bool {
 }
 
 fn granted_reply(state: &mut State, code: &CodeRecord, grant_id: String) -> reply::Kind {
-    if let Some(grant) = &code.grant {
-        state.record_id_token(grant);
-    }
+    state.record_redeemed_code(code);
     let generation = u64::from(code.has_refresh);
     reply::Kind::Granted(Granted { grant: code.grant.clone(), grant_id, generation })
 }

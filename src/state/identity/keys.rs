@@ -1,5 +1,8 @@
 //! Signing keys. A key is published before it signs, and stays published until all tokens that it
 //! signed have expired, unless a lock withdraws it.
+//!
+//! Only the withdrawal of its key ends an ID token at a pachd. So tokens for clusters have keys of their
+//! own, which a lock can withdraw without disturbing other applications.
 
 use std::sync::Arc;
 
@@ -12,8 +15,25 @@ use muster_pachyderm::auth_v2::Permission;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum KeyUse {
+    /// All access tokens and logout tokens, and the other ID tokens.
+    Applications,
+    /// ID tokens that a cluster accepts.
+    Clusters,
+}
+
+impl KeyUse {
+    pub const ALL: [KeyUse; 2] = [KeyUse::Applications, KeyUse::Clusters];
+
+    pub(super) fn of_record(for_clusters: bool) -> KeyUse {
+        if for_clusters { KeyUse::Clusters } else { KeyUse::Applications }
+    }
+}
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SigningKeys {
@@ -77,17 +97,24 @@ impl SigningKeys {
     }
 
     /// The step of the key rotation that is due at `now`.
-    pub fn due_step(&self, now: LogTime) -> Option<KeyRotationStep> {
-        match (&self.current, &self.next) {
-            (None, _) => Some(KeyRotationStep::Publish),
-            (Some(_), Some(next)) => {
-                (now >= signing_start(next)).then_some(KeyRotationStep::Rotate)
-            }
-            (Some(current), None) => {
-                let span = limits::KEY_ROTATION_SECONDS - limits::KEY_PREPUBLISH_SECONDS;
-                (now >= current.since.plus_seconds(span)).then_some(KeyRotationStep::Publish)
-            }
+    pub fn due_step(&self, key_use: KeyUse, now: LogTime) -> Option<KeyRotationStep> {
+        let Some(current) = &self.current else { return Some(KeyRotationStep::Publish) };
+        if let Some(next) = &self.next {
+            let end = current.since.plus_seconds(limits::KEY_ROTATION_SECONDS);
+            let has_served = key_use == KeyUse::Applications || now >= end;
+            return (has_served && now >= signing_start(next)).then_some(KeyRotationStep::Rotate);
         }
+
+        // A lock can withdraw the clusters' key at any time, so its successor is always published.
+        let span = limits::KEY_ROTATION_SECONDS - limits::KEY_PREPUBLISH_SECONDS;
+        let needs_successor =
+            key_use == KeyUse::Clusters || now >= current.since.plus_seconds(span);
+        needs_successor.then_some(KeyRotationStep::Publish)
+    }
+
+    /// When the first key began to sign, if it has never been replaced.
+    pub(super) fn only_key_since(&self) -> Option<LogTime> {
+        if self.retired.is_empty() { self.current.as_ref().map(|key| key.since) } else { None }
     }
 
     /// Whether a retired key can be deleted.
@@ -150,7 +177,7 @@ impl SigningKeys {
             && (self.next.is_none() || self.current.is_some())
     }
 
-    pub(super) fn record(&self) -> Option<SigningKeysRecord> {
+    pub(super) fn record(&self, key_use: KeyUse) -> Option<SigningKeysRecord> {
         if *self == SigningKeys::default() {
             return None;
         }
@@ -161,6 +188,7 @@ impl SigningKeys {
             is_withdrawn: it.is_withdrawn,
         });
         Some(SigningKeysRecord {
+            for_clusters: key_use == KeyUse::Clusters,
             current: self.current().cloned(),
             current_since_us: self.current.as_ref().map_or(0, |it| it.since.0),
             withdrawn_us: self.withdrawn.0,
@@ -201,6 +229,13 @@ fn describe(kid: &str) -> String {
     format!("signing key:{kid}")
 }
 
+fn keys_of_command(state: &mut State, for_clusters: bool) -> Result<&mut SigningKeys, Rejection> {
+    if for_clusters {
+        state.require(Feature::ClusterKeys)?;
+    }
+    Ok(state.identity.keys_mut(KeyUse::of_record(for_clusters)))
+}
+
 fn keys_changed() -> Rejection {
     rejection::new(RejectionKind::SigningKeysChanged)
 }
@@ -225,7 +260,7 @@ impl ReplicatedCommand for PublishSigningKey {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let now = state.time;
-        let keys = &mut state.identity.keys;
+        let keys = keys_of_command(state, self.for_clusters)?;
         let key = self.key.as_ref();
         let key =
             key.ok_or_else(|| rejection::with_subject(RejectionKind::CommandIncomplete, "key"))?;
@@ -247,6 +282,7 @@ impl ReplicatedCommand for PublishSigningKey {
         let published = PublishedKey { key: Arc::new(key.clone()), since: now };
         if self.replaces_all {
             *keys = SigningKeys { current: Some(published), ..SigningKeys::default() };
+            state.identity.cluster_keys = SigningKeys::default();
         } else if self.at_once || keys.current.is_none() {
             // This also drops the next key: it was encrypted with the same data key as the current one.
             keys.set_current(published);
@@ -266,7 +302,7 @@ impl ReplicatedCommand for TurnSigningKeys {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let now = state.time;
-        let keys = &mut state.identity.keys;
+        let keys = keys_of_command(state, self.for_clusters)?;
         let (Some(current), Some(next)) = (&keys.current, &keys.next) else {
             return Err(keys_changed());
         };

@@ -5,6 +5,7 @@
 //! also validated before.
 
 pub mod accounts;
+pub mod addresses;
 mod assertions;
 mod client_owners;
 pub mod clients;
@@ -16,20 +17,24 @@ pub mod connectors;
 mod console_sessions;
 mod device_logins;
 pub(crate) mod end_access;
+mod forgotten_accounts;
 pub mod grants;
+mod id_tokens;
 pub mod keys;
 mod level3;
+mod level4;
 mod records;
 pub mod refresh_tokens;
 pub mod revoked_grants;
 mod sessions;
 pub mod sign_ins;
 pub mod table;
-pub(crate) mod user;
+pub mod user;
 mod wrong_passwords;
 
 use std::sync::Arc;
 
+use muster_log::SigningKey;
 use muster_log::{BootstrapIdentity, DeleteIdentity, Grant, IdentityConfig, Rejection, reply};
 use muster_pachyderm::auth_v2::Permission;
 use muster_text::go_duration;
@@ -37,7 +42,7 @@ use muster_text::go_duration;
 use self::clients::OidcClients;
 use self::codes::AuthorizationCodes;
 use self::connectors::ConnectorConfigs;
-use self::keys::SigningKeys;
+use self::keys::{KeyUse, SigningKeys};
 use self::refresh_tokens::RefreshTokens;
 use self::revoked_grants::RevokedGrants;
 use self::sign_ins::SignIns;
@@ -54,6 +59,7 @@ pub struct IdentityState {
     pub(super) connectors: ConnectorConfigs,
     pub(super) clients: OidcClients,
     pub(super) keys: SigningKeys,
+    pub(super) cluster_keys: SigningKeys,
     codes: AuthorizationCodes,
     refresh_tokens: RefreshTokens,
     revoked_grants: RevokedGrants,
@@ -80,8 +86,36 @@ impl IdentityState {
         &self.clients
     }
 
-    pub fn keys(&self) -> &SigningKeys {
-        &self.keys
+    pub fn keys(&self, key_use: KeyUse) -> &SigningKeys {
+        match key_use {
+            KeyUse::Applications => &self.keys,
+            KeyUse::Clusters => &self.cluster_keys,
+        }
+    }
+
+    fn keys_mut(&mut self, key_use: KeyUse) -> &mut SigningKeys {
+        match key_use {
+            KeyUse::Applications => &mut self.keys,
+            KeyUse::Clusters => &mut self.cluster_keys,
+        }
+    }
+
+    /// See [`SigningKeys::published`].
+    pub fn published_keys(&self) -> impl Iterator<Item = &SigningKey> {
+        self.keys.published().chain(self.cluster_keys.published())
+    }
+
+    /// See [`SigningKeys::all`].
+    pub fn all_keys(&self) -> impl Iterator<Item = &SigningKey> {
+        self.keys.all().chain(self.cluster_keys.all())
+    }
+
+    /// Whether the key is so new that the records of all its logins would still exist, and there are none.
+    pub(super) fn has_unused_key(&self, now: LogTime) -> bool {
+        let since = self.keys.only_key_since();
+        let is_new =
+            since.is_some_and(|since| now <= since.plus_seconds(limits::CODE_VALID_SECONDS));
+        is_new && self.codes.is_empty() && self.refresh_tokens.is_empty()
     }
 
     pub fn codes(&self) -> &AuthorizationCodes {
@@ -111,6 +145,7 @@ impl IdentityState {
             || self.refresh_tokens.has_expired(now)
             || self.revoked_grants.has_expired(now)
             || self.keys.has_expired(now)
+            || self.cluster_keys.has_expired(now)
             || self.sign_ins.has_expired(now)
     }
 
@@ -119,6 +154,7 @@ impl IdentityState {
         self.refresh_tokens.delete_expired(now);
         self.revoked_grants.delete_expired(now);
         self.keys.delete_expired(now);
+        self.cluster_keys.delete_expired(now);
         self.sign_ins.delete_expired(now);
     }
 
@@ -142,6 +178,7 @@ impl IdentityState {
         self.delete_sessions();
         self.sign_ins = SignIns::default();
         self.keys = SigningKeys::default();
+        self.cluster_keys = SigningKeys::default();
         self.revoked_grants.delete_users();
     }
 }

@@ -7,7 +7,7 @@ use muster_log::{
 };
 
 use super::IdentityState;
-use super::keys::SigningKeys;
+use super::keys::{KeyUse, SigningKeys};
 use crate::snapshot::{RecordChunks, StateLoadError, read_digest};
 use crate::time::LogTime;
 
@@ -18,14 +18,17 @@ impl IdentityState {
             .map(|connectors| Kind::Connectors(ConnectorRecords { connectors }));
         let clients = RecordChunks::of(self.clients.iter().cloned())
             .map(|clients| Kind::Clients(ClientRecords { clients }));
-        let keys = self.keys.record().map(Kind::SigningKeys);
+        let keys = KeyUse::ALL
+            .into_iter()
+            .filter_map(|key_use| self.keys(key_use).record(key_use))
+            .map(Kind::SigningKeys);
         let codes =
             RecordChunks::of(self.codes.records()).map(|codes| Kind::Codes(CodeRecords { codes }));
         let refreshes = RecordChunks::of(self.refresh_tokens.records())
             .map(|refreshes| Kind::Refreshes(RefreshRecords { refreshes }));
         let ended = self.revoked_grants.records().map(Kind::EndedGrants);
         let sign_ins = self.sign_ins.records().map(Kind::SignIns);
-        let granted = keys.into_iter().chain(codes).chain(refreshes).chain(ended);
+        let granted = keys.chain(codes).chain(refreshes).chain(ended);
         config.into_iter().chain(connectors).chain(clients).chain(granted).chain(sign_ins)
     }
 
@@ -57,7 +60,8 @@ impl IdentityState {
     }
 
     pub(crate) fn load_keys(&mut self, record: SigningKeysRecord) {
-        self.keys = SigningKeys::from_record(record);
+        let key_use = KeyUse::of_record(record.for_clusters);
+        *self.keys_mut(key_use) = SigningKeys::from_record(record);
     }
 
     pub(crate) fn load_codes(&mut self, records: CodeRecords) -> Result<(), StateLoadError> {

@@ -1,4 +1,4 @@
-//! A table of records that expire, with indexes by expiry and by owner.
+//! A table of records that expire, with indexes by expiry, owner and name.
 
 use std::sync::Arc;
 
@@ -21,6 +21,16 @@ pub trait Row: Clone {
     fn owner(&self) -> Option<String> {
         None
     }
+
+    /// The keys by which [`Table::named`] finds it.
+    fn names(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// Its size for [`Table::shrink_to`].
+    fn bytes(&self) -> usize {
+        0
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -28,6 +38,8 @@ pub struct Table<R> {
     rows: OrdMap<Arc<str>, Arc<R>>,
     by_expiry: OrdSet<(LogTime, Arc<str>)>,
     by_owner: OrdSet<(Arc<str>, LogTime, Arc<str>)>,
+    by_name: OrdSet<(String, Arc<str>)>,
+    bytes: usize,
 }
 
 impl<R: Row> Table<R> {
@@ -45,6 +57,24 @@ impl<R: Row> Table<R> {
     pub fn of_owner(&self, owner: &str) -> impl Iterator<Item = &Arc<str>> {
         let from: (Arc<str>, _, Arc<str>) = (Arc::from(owner), LogTime::NEVER, Arc::from(""));
         self.by_owner.range(from..).take_while(move |(it, ..)| **it == *owner).map(|(.., id)| id)
+    }
+
+    /// The rows with this name by ID, including expired ones.
+    pub(super) fn named(&self, name: &str) -> Vec<&R> {
+        let from: (String, Arc<str>) = (name.to_owned(), Arc::from(""));
+        let keys = self.by_name.range(from..).take_while(|(key, _)| key == name);
+        keys.filter_map(|(_, id)| self.rows.get(id)).map(Arc::as_ref).collect()
+    }
+
+    /// Deletes the rows that expire first, but only as many as one log entry may.
+    pub(super) fn shrink_to(&mut self, bytes_max: usize) {
+        for _ in 0..limits::DELETED_PER_ENTRY_MAX {
+            if self.bytes <= bytes_max {
+                return;
+            }
+            let Some((_, id)) = self.by_expiry.get_min().cloned() else { return };
+            self.remove(&id);
+        }
     }
 
     pub fn len(&self) -> usize {
@@ -82,6 +112,8 @@ impl<R: Row> Table<R> {
         let id: Arc<str> = Arc::from(row.id());
         self.by_expiry.insert((row.ends(), Arc::clone(&id)));
         self.by_owner.extend(owner.map(|it| (Arc::<str>::from(it), row.ends(), Arc::clone(&id))));
+        self.by_name.extend(row.names().into_iter().map(|name| (name, Arc::clone(&id))));
+        self.bytes += row.bytes();
         self.rows.insert(id, Arc::new(row));
     }
 
@@ -90,6 +122,10 @@ impl<R: Row> Table<R> {
         if let Some(owner) = row.owner() {
             self.by_owner.remove(&(Arc::from(owner), row.ends(), Arc::clone(&id)));
         }
+        for name in row.names() {
+            self.by_name.remove(&(name, Arc::clone(&id)));
+        }
+        self.bytes = self.bytes.saturating_sub(row.bytes());
         self.by_expiry.remove(&(row.ends(), id));
         Some(row)
     }
@@ -129,6 +165,26 @@ mod tests {
         fn owner(&self) -> Option<String> {
             Some(self.1.to_owned())
         }
+
+        fn names(&self) -> Vec<String> {
+            vec![self.1.to_owned()]
+        }
+
+        fn bytes(&self) -> usize {
+            self.1.len()
+        }
+    }
+
+    #[test]
+    fn the_oldest_rows_make_room_for_large_ones() {
+        let mut table = Table::default();
+        for item in
+            [Item("a", "ann", 2), Item("b", "bob", 1), Item("c", "cy", 3), Item("c", "carl", 3)]
+        {
+            table.set(item);
+        }
+        table.shrink_to(7);
+        assert_eq!(["ann", "bob", "cy", "carl"].map(|name| table.named(name).len()), [1, 0, 0, 1]);
     }
 
     #[test]

@@ -1,26 +1,27 @@
-//! Finds all that belongs to the user whom an administrator has named by one address.
+//! Finds all accounts and names of the person whom an administrator has named.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use muster_log::{AccountId, Person};
+use muster_log::{Account, AccountId, Rejection, RejectionKind};
 use muster_text::case;
 
 use super::accounts::AccountRef;
+use super::addresses::{current_address, held_addresses};
 use crate::auth::principal::USER_PREFIX;
-use crate::{State, limits};
+use crate::level::Feature;
+use crate::{State, limits, rejection};
 
 #[derive(Debug, Default)]
-pub(crate) struct User {
-    /// The principals: all spellings of the address, and the other addresses of the accounts.
-    pub(crate) names: BTreeSet<String>,
-    pub(crate) accounts: Vec<AccountId>,
+pub struct User {
+    /// The principals: all spellings of the addresses of the accounts.
+    pub names: BTreeSet<String>,
+    pub accounts: Vec<AccountId>,
     /// Whether there is a record of a login.
-    pub(crate) is_known: bool,
+    pub is_known: bool,
 }
 
 impl User {
-    pub(super) fn has_account(&self, account: AccountRef<'_>) -> bool {
+    pub fn has_account(&self, account: AccountRef<'_>) -> bool {
         self.accounts.iter().any(|own| AccountRef::of_id(own) == account)
     }
 
@@ -28,97 +29,141 @@ impl User {
         self.names.iter().any(|name| name.strip_prefix(USER_PREFIX) == Some(email))
     }
 
-    pub(super) fn has_name(&self, name: &str) -> bool {
+    pub(crate) fn has_name(&self, name: &str) -> bool {
         self.names.iter().any(|own| case::is_same(own, name))
     }
 }
 
-/// An account has signed in with an address.
-#[derive(Clone, Copy)]
-struct AddressUse<'a> {
-    account: AccountRef<'a>,
-    email: &'a str,
-    is_verified: bool,
-    seen_us: u64,
-}
-
-impl<'a> AddressUse<'a> {
-    fn of(connector: &'a str, person: Option<&'a Person>, seen_us: u64) -> Option<Self> {
-        let (account, person) = (AccountRef::new(connector, person), person?);
-        Some(Self { account, email: &person.email, is_verified: person.email_verified, seen_us })
-    }
-
-    /// Whether the identity provider has given the address to `other` since.
-    fn has_passed_to(&self, other: &AddressUse<'_>) -> bool {
-        other.is_verified
-            && other.seen_us > self.seen_us
-            && other.account.connector == self.account.connector
-            && other.account.user_id != self.account.user_id
-    }
-}
-
 impl State {
-    /// Sessions and refresh tokens count too, because they may be older than the table of accounts.
-    fn address_uses(&self) -> impl Iterator<Item = AddressUse<'_>> {
-        let accounts = self.identity.sign_ins.accounts.iter().flat_map(|row| {
-            let account = row.key.as_ref().map(AccountRef::of_id).unwrap_or_default();
-            row.addresses.iter().map(move |address| AddressUse {
-                account,
-                email: &address.email,
-                is_verified: address.is_verified,
-                seen_us: address.seen_us,
-            })
-        });
-        let sessions = self.identity.sign_ins.sessions.iter().filter_map(|session| {
-            AddressUse::of(&session.connector_id, session.person.as_ref(), session.confirmed_us)
-        });
-        let grants = self.identity.refresh_tokens.iter().filter_map(|family| {
-            let grant = family.grant.as_ref()?;
-            AddressUse::of(&grant.connector_id, grant.person.as_ref(), family.created_us)
-        });
-        accounts.chain(sessions).chain(grants).filter(|used| !used.email.is_empty())
+    /// The person with the address in the principal `name`, in any case.
+    pub(crate) fn find_user(&self, name: &str) -> User {
+        if !self.has(Feature::People) {
+            return self.find_user_by_logins(name);
+        }
+        let Some(email) = name.strip_prefix(USER_PREFIX) else { return User::default() };
+        self.user_with(self.linked_accounts(self.accounts_with_address(email)), [name.to_owned()])
     }
 
-    /// The user of the principal `name`, in any case. This is rare, so the tables have no index for it.
-    pub(crate) fn find_user(&self, name: &str) -> User {
-        let Some(email) = name.strip_prefix(USER_PREFIX) else { return User::default() };
-        let mut uses: Vec<_> =
-            self.address_uses().filter(|used| case::is_same(used.email, email)).collect();
-        uses.sort_by_key(|used| Reverse((used.is_verified, used.seen_us)));
-        let lock = self.management.locks.get(name).filter(|lock| !lock.is_unlocked);
-        let accounts = lock.map(|lock| lock.accounts.clone()).unwrap_or_default();
-        let mut user = User { accounts, ..User::default() };
-        for used in &uses {
-            if user.accounts.len() < limits::LOCK_ACCOUNTS_MAX
-                && !user.has_account(used.account)
-                && !uses.iter().any(|other| used.has_passed_to(other))
-            {
-                user.accounts.push(used.account.to_id());
+    /// The person with this address, earlier address, login name or account. Rejects a login name
+    /// that several people have.
+    pub fn find_person(&self, name: &str) -> Result<User, Rejection> {
+        let by_address = self.find_user(name);
+        let plain = name.strip_prefix(USER_PREFIX).unwrap_or(name);
+        if by_address.is_known || !self.has(Feature::People) {
+            return Ok(by_address);
+        }
+
+        let named = self.accounts_with_login_name(plain);
+        let Some(first) = named.first() else { return Ok(by_address) };
+        // A login name is no principal, but an alias can become one.
+        let alias = plain.contains('@').then(|| name.to_owned());
+        let person = self.user_with(self.linked_accounts(vec![first]), alias);
+        if let Some(other) = named.iter().find(|it| !person.has_account(AccountRef::of_row(it))) {
+            let [one, other] =
+                [first, other].map(|it| current_address(it).map_or("", |it| &it.email));
+            let text = format!(
+                "user: several people have this name, such as {one} and {other}; give the address"
+            );
+            return Err(rejection::with_subject(RejectionKind::FieldInvalid, &text));
+        }
+        Ok(person)
+    }
+
+    pub fn accounts_of(&self, user: &User) -> Vec<&Account> {
+        user.accounts.iter().filter_map(|id| self.stored_account(AccountRef::of_id(id))).collect()
+    }
+
+    /// Anybody can claim an unverified address, so such a claim counts only if nobody holds it.
+    fn accounts_with_address(&self, email: &str) -> Vec<&Account> {
+        let holders = self.holders_of(email);
+        if !holders.is_empty() {
+            return holders.into_iter().map(|holder| holder.account).collect();
+        }
+        let mut claimants = self.accounts_named(email);
+        claimants.retain(|account| {
+            account.addresses.iter().any(|it| !it.is_passed_on && case::is_same(&it.email, email))
+        });
+        claimants
+    }
+
+    fn accounts_with_login_name(&self, name: &str) -> Vec<&Account> {
+        if let Some((connector, user_id)) = name.split_once(':')
+            && let Some(account) = self.stored_account(AccountRef { connector, user_id })
+        {
+            return vec![account];
+        }
+
+        let mut named = self.accounts_named(name);
+        named.retain(|account| {
+            case::is_same(AccountRef::of_row(account).user_id, name)
+                || account.other_names.iter().any(|other| case::is_same(other, name))
+        });
+        // A directory gives the name of a locked leaver to the next employee.
+        let is_active = |account: &&Account| {
+            !self.management.locks.is_account_locked(AccountRef::of_row(account))
+        };
+        let active: Vec<&Account> = named.iter().copied().filter(is_active).collect();
+        named.retain(|account| {
+            is_active(account) || !active.iter().any(|other| succeeds(other, account))
+        });
+        named
+    }
+
+    /// These accounts, and all that hold an address together with one of them.
+    pub(crate) fn linked_accounts<'a>(&'a self, mut pending: Vec<&'a Account>) -> Vec<AccountId> {
+        let mut linked = BTreeSet::new();
+        while !pending.is_empty() && linked.len() < limits::LOCK_ACCOUNTS_MAX {
+            let account = pending.remove(0);
+            if linked.insert(AccountRef::of_row(account)) {
+                let holders =
+                    held_addresses(account).flat_map(|address| self.holders_of(&address.email));
+                pending.extend(holders.map(|holder| holder.account));
+
+                // A link ends when one of its accounts is deleted, although the ID may be used again.
+                let id = AccountRef::of_row(account).to_id();
+                let others = account
+                    .linked
+                    .iter()
+                    .filter_map(|other| self.stored_account(AccountRef::of_id(other)));
+                pending.extend(others.filter(|other| other.linked.contains(&id)));
+            }
+        }
+        linked.into_iter().map(AccountRef::to_id).collect()
+    }
+
+    /// These accounts with all their names, in addition to the `given` ones.
+    pub(crate) fn user_with(
+        &self,
+        accounts: Vec<AccountId>,
+        given: impl IntoIterator<Item = String>,
+    ) -> User {
+        let mut user =
+            User { is_known: !accounts.is_empty(), accounts, names: given.into_iter().collect() };
+        for address in self.accounts_of(&user).into_iter().flat_map(|account| &account.addresses) {
+            let is_own = address.is_verified || self.holders_of(&address.email).is_empty();
+            if is_own && !address.is_passed_on && !address.email.is_empty() {
+                user.names.insert(format!("{USER_PREFIX}{}", address.email));
             }
         }
 
-        // Anybody can claim an unverified address, which must not end the access of its owner.
-        let mut own: Vec<_> = self
-            .address_uses()
-            .filter(|used| user.has_account(used.account) && !case::is_same(used.email, email))
-            .collect();
-        for other in self.address_uses().filter(|used| !user.has_account(used.account)) {
-            own.retain(|used| {
-                !case::is_same(used.email, other.email)
-                    || (used.is_verified && !used.has_passed_to(&other))
-            });
-        }
-        user.names
-            .extend(uses.iter().chain(&own).map(|used| format!("{USER_PREFIX}{}", used.email)));
-        user.is_known = !user.names.is_empty();
-        user.names.insert(name.to_owned());
+        // Logins at another identity provider have no account.
+        let folded: BTreeSet<String> = user.names.iter().map(|name| case::fold(name)).collect();
+        let signed_in = self.auth.tokens.subjects().chain(self.auth.logins.finished_subjects());
+        let mut spellings: Vec<&str> =
+            signed_in.filter(|name| folded.contains(&case::fold(name))).collect();
+        let recorded = user.names.iter().flat_map(|name| self.management.users().spellings(name));
+        spellings.extend(recorded.map(|known| known.user.as_str()));
 
-        let logins = self.management.users().iter().map(|known| known.user.as_str());
-        let spellings =
-            self.auth.tokens.subjects().chain(self.auth.logins.finished_subjects()).chain(logins);
-        let spellings: Vec<&str> = spellings.filter(|other| user.has_name(other)).collect();
         user.is_known |= !spellings.is_empty();
         user.names.extend(spellings.into_iter().map(str::to_owned));
         user
     }
+}
+
+/// Whether `later` has appeared at the same connector after the last login of `earlier`.
+fn succeeds(later: &Account, earlier: &Account) -> bool {
+    let first_login = later.addresses.iter().map(|address| address.first_seen_us).min();
+    let last_login = current_address(earlier).map(|address| address.seen_us);
+    AccountRef::of_row(later).connector == AccountRef::of_row(earlier).connector
+        && first_login > last_login
 }

@@ -8,9 +8,12 @@
 mod checks;
 pub mod clusters;
 pub mod conditions;
+mod derived_groups;
 mod enrollment;
 pub mod enrollment_tokens;
+mod level4;
 mod license_delivery;
+mod locking;
 pub mod locks;
 pub mod policies;
 mod records;
@@ -18,6 +21,7 @@ mod reports;
 pub mod restores;
 mod rotation;
 pub mod sync;
+mod unlocking;
 pub mod users;
 
 use std::sync::Arc;

@@ -159,7 +159,9 @@ fn lock_change(lock: &UserLock, has_login: bool) -> LockChange {
 
 fn group_change(state: &State, user: &KnownUser) -> GroupChange {
     let groups = user.groups.iter().map(|name| format!("{GROUP_PREFIX}{name}"));
-    let expiry = state.id_token_expiry(LogTime(user.revision));
+    // Before a first login, there is no ID token that could bring other groups back.
+    let changed = LogTime(user.revision);
+    let expiry = if user.is_first_login { changed } else { state.id_token_expiry(changed) };
     GroupChange {
         user: user.user.clone(),
         groups: groups.collect(),

@@ -1,17 +1,14 @@
 //! The users who have logged in at the identity provider, with the groups that it saw last. A cluster
-//! learns a user's groups only at a login there, so agents fetch the changes.
+//! learns a user's groups only at a login there, so agents fetch the changes. `derived_groups.rs` fills this table.
 
 use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use muster_log::{Grant, KnownUser};
+use muster_log::KnownUser;
 use prost::Message as _;
 
-use super::sorted;
-use crate::identity::grants::user_of;
-use crate::level::Feature;
-use crate::{State, limits};
+use crate::limits;
 
 /// The principal in lower case, and as it is spelled.
 type Key = (Arc<str>, Arc<str>);
@@ -30,6 +27,14 @@ fn key(user: &str) -> Key {
 }
 
 impl KnownUsers {
+    /// A copy of the record with exactly this spelling, or a new one.
+    pub(super) fn get_or_new(&self, user: &str) -> KnownUser {
+        match self.by_name.get(&key(user)) {
+            Some(known) => KnownUser::clone(known),
+            None => KnownUser { user: user.to_owned(), ..KnownUser::default() },
+        }
+    }
+
     /// The records of all spellings of a principal.
     pub fn spellings(&self, user: &str) -> Vec<&KnownUser> {
         let (lower, _) = key(user);
@@ -85,42 +90,5 @@ impl KnownUsers {
     pub(super) fn is_consistent(&self, revision: u64) -> bool {
         self.by_revision.len() == self.iter().filter(|it| it.revision > 0).count()
             && self.after(revision).next().is_none()
-    }
-}
-
-impl State {
-    /// Records a login or a refresh. Unless the identity provider `was_asked`, the groups are those of
-    /// an earlier login, and could undo a later change.
-    pub(crate) fn record_user(&mut self, grant: &Grant, was_asked: bool) {
-        let Some(person) = grant.person.as_ref().filter(|it| !it.email.is_empty()) else { return };
-        if !self.has(Feature::CentralManagement) {
-            return;
-        }
-        // A login with an unverified address must not decide about the groups of its owner.
-        let has_groups =
-            was_asked && person.email_verified && grant.scopes.iter().any(|it| it == "groups");
-
-        let (name, management) = (user_of(grant), &mut self.management);
-        let known = management.users.by_name.get(&key(&name));
-        let mut user = known.map(|it| KnownUser::clone(it)).unwrap_or_default();
-        (user.user, user.seen_us) = (name, self.time.0);
-        if has_groups {
-            let groups = sorted(&person.groups);
-            if user.groups_seen_us > 0 && user.groups != groups {
-                user.revision = management.next_revision(self.time);
-            }
-            // To a cluster, each spelling is another user. The others only lose groups.
-            let others = management.users.spellings(&user.user).into_iter();
-            let others = others.filter(|it| it.user != user.user);
-            let others = others.filter(|it| it.groups.iter().any(|name| !groups.contains(name)));
-            let others: Vec<KnownUser> = others.cloned().collect();
-            for mut other in others {
-                other.groups.retain(|name| groups.contains(name));
-                other.revision = management.next_revision(self.time);
-                management.users.set(other);
-            }
-            (user.groups, user.groups_seen_us) = (groups, self.time.0);
-        }
-        management.users.set(user);
     }
 }

@@ -153,14 +153,18 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Management/ConfirmPolicies: (off) clusterAdmin root
         /muster.v1.Management/CreateEnrollmentToken: (off) clusterAdmin root
         /muster.v1.Management/DescribeLock: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/DescribeUser: (off) clusterAdmin root
         /muster.v1.Management/Enroll: anonymous every token
+        /muster.v1.Management/ForgetUsers: (off) clusterAdmin root
         /muster.v1.Management/GetAccess: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Management/GetLicenseDelivery: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Management/ListEnrollmentTokens: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Management/ListLocks: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Management/ListPolicies: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/ListUsers: (off) clusterAdmin root
         /muster.v1.Management/LockUser: (off) clusterAdmin root
         /muster.v1.Management/Plan: (off) clusterAdmin licenseAdmin root
+        /muster.v1.Management/ReleaseFromLock: (off) clusterAdmin root
         /muster.v1.Management/RemovePolicy: (off) clusterAdmin root
         /muster.v1.Management/RevokeEnrollmentToken: (off) clusterAdmin root
         /muster.v1.Management/RotateSecrets: (off) clusterAdmin root

@@ -6,7 +6,7 @@ use muster_log::{
     TurnSigningKeys, reply,
 };
 use muster_state::identity::grants;
-use muster_state::identity::keys::KeyRotationStep;
+use muster_state::identity::keys::{KeyRotationStep, KeyUse};
 use muster_state::{LogTime, State, level, limits, secret};
 
 use super::auth_commands::AUTH_ON;
@@ -27,10 +27,13 @@ impl ScriptLine<'_> {
                 }),
                 at_once: self.words.contains(&"at-once"),
                 replaces_all: self.words.contains(&"replace-all"),
+                for_clusters: self.words.contains(&"clusters"),
             }),
-            "key-rotate" => {
-                Kind::TurnSigningKeys(TurnSigningKeys { current_kid: word, next_kid: self.word(2) })
-            }
+            "key-rotate" => Kind::TurnSigningKeys(TurnSigningKeys {
+                current_kid: word,
+                next_kid: self.word(2),
+                for_clusters: self.words.contains(&"clusters"),
+            }),
             "code-issue" => Kind::IssueCode(IssueCode {
                 code_digest: token_digest(&word),
                 grant: Some(self.grant()),
@@ -98,9 +101,13 @@ impl ScriptReplica {
         let identity = self.state.identity();
         Some(match line.words[0] {
             "keys" => {
-                let all: Vec<&str> =
-                    identity.keys().published().map(|it| it.kid.as_str()).collect();
-                let due = match identity.keys().due_step(self.state.time()) {
+                let all: Vec<&str> = identity.published_keys().map(|it| it.kid.as_str()).collect();
+                let key_use = if line.words.contains(&"clusters") {
+                    KeyUse::Clusters
+                } else {
+                    KeyUse::Applications
+                };
+                let due = match identity.keys(key_use).due_step(key_use, self.state.time()) {
                     None => "none",
                     Some(KeyRotationStep::Publish) => "publish",
                     Some(KeyRotationStep::Rotate) => "rotate",
@@ -123,7 +130,7 @@ pub(super) fn check(script: &str, expected: &Expect) {
     check_at_level(level::NEWEST, script, expected);
 }
 
-fn prepared_replica(level: u32) -> ScriptReplica {
+pub(super) fn prepared_replica(level: u32) -> ScriptReplica {
     let mut replica = ScriptReplica::at_level(level);
     let prepared =
         "connector-create ldap name=n config=c as=root\n client-create app name=n secret=s as=root";
@@ -187,7 +194,11 @@ fn signing_keys_are_published_before_and_after_use() {
 fn signing_keys_are_rotated_on_schedule() {
     let mut replica = ScriptReplica::default();
     let due = |replica: &ScriptReplica, seconds| {
-        replica.state.identity().keys().due_step(LogTime(0).plus_seconds(seconds))
+        replica
+            .state
+            .identity()
+            .keys(KeyUse::Applications)
+            .due_step(KeyUse::Applications, LogTime(0).plus_seconds(seconds))
     };
     assert_eq!(due(&replica, 0), Some(KeyRotationStep::Publish));
     replica.run_line("at=0 key-publish a after= as=internal");
@@ -223,7 +234,10 @@ fn unusable_signing_keys_are_replaced_at_once() {
         let line = format!("at=1 key-publish {number} after={after} at-once as=internal");
         assert_eq!(replica.run_line(&line), "done");
     }
-    assert_eq!(replica.state.identity().keys().published().count(), 1 + limits::KEYS_RETIRED_MAX);
+    assert_eq!(
+        replica.state.identity().keys(KeyUse::Applications).published().count(),
+        1 + limits::KEYS_RETIRED_MAX
+    );
 }
 
 #[test]
@@ -344,7 +358,7 @@ fn a_lock_withdraws_the_keys_once_if_their_id_tokens_are_unknown() {
         replica.run_line(&format!("user-lock user:{user} as=root"));
         let loaded = State::from_records(replica.state.records()).unwrap();
         assert_eq!(loaded.digest(), replica.state.digest());
-        loaded.identity().keys().published().count()
+        loaded.identity().keys(KeyUse::Applications).published().count()
     };
     let mut replica = prepared_replica(3);
     replica.run_line("at=10 key-publish k1 as=internal");

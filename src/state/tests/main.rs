@@ -19,6 +19,7 @@ mod license_server_link;
 mod management;
 mod monitoring;
 mod notifications;
+mod people;
 mod pinned_logs;
 mod protection;
 mod quarantine;

@@ -67,6 +67,13 @@ impl ScriptLine<'_> {
             }),
             "policies-confirm" => Kind::ConfirmPolicies(ConfirmPolicies {}),
             "user-lock" => Kind::LockUser(LockUser { user: id, reason: String::new() }),
+            "user-release" => Kind::ReleaseFromLock(muster_log::ReleaseFromLock {
+                user: id,
+                account: self.text("account"),
+            }),
+            "accounts-forget" => {
+                Kind::ForgetAccounts(muster_log::ForgetAccounts { connector_id: id })
+            }
             "user-unlock" => Kind::UnlockUser(UnlockUser { user: id }),
             "rotation" => Kind::RequestRotation(RequestRotation { clusters: vec![id] }),
             "submit" => Kind::SubmitSecrets(SubmitSecrets {
@@ -681,14 +688,17 @@ fn from_level_4_agents_can_keep_newer_policies_during_changes() {
 }
 
 #[test]
-fn an_unlock_without_a_lock_reaches_the_agents_and_revokes_nothing() {
-    let mut world = World::at_level(level::NEWEST);
-    world.check(
-        "enroll c1 agent=a as=root => done
-         user-unlock user:a as=root => done",
-    );
-    let response = world.sync("c1");
-    assert!(response.locks.is_empty() && response.unlocks.contains_key("user:a"), "{response:?}");
+fn an_unlock_without_a_lock_reaches_the_agents_only_at_level_4_and_revokes_nothing() {
+    for level in [4, level::NEWEST] {
+        let mut world = World::at_level(level);
+        world.check(
+            "enroll c1 agent=a as=root => done
+             user-unlock user:a as=root => done",
+        );
+        let response = world.sync("c1");
+        assert!(response.locks.is_empty(), "{response:?}");
+        assert_eq!(response.unlocks.contains_key("user:a"), level == 4);
+    }
 }
 
 #[test]

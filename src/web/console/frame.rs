@@ -31,6 +31,7 @@ const IDENTITY: &[&str] = &[
     "/identity_v2.API/ListIDPConnectors",
     "/identity_v2.API/ListOIDCClients",
 ];
+const USERS: &[&str] = &["/muster.v1.Management/ListUsers"];
 const ROLES: &[&str] = &["/auth_v2.API/GetRoleBinding"];
 const AUDIT: &[&str] = &["/muster.v1.Audit/List"];
 const REPLICAS: &[&str] = &["/muster.v1.Replica/Group"];
@@ -49,6 +50,7 @@ pub(super) static NAVIGATION: [(&str, &[Entry]); 3] = [
     ]),
     ("Access", &[
         entry("/console/policies", "Policies", FLEET, "M3 7l2 2 3-4M12 7h9M3 17l2 2 3-4M12 17h9"),
+        entry("/console/users", "Users", USERS, "M9 5a3 3 0 1 0 0 6 3 3 0 0 0 0-6M3 20c0-7 12-7 12 0M16 5a3 3 0 0 1 0 6M18 15q3 1 3 5"),
         entry("/console/locks", "Locks", FLEET, "M5 11h14v10H5zM8 11V7a4 4 0 0 1 8 0v4"),
         entry("/console/identity", "Identity", IDENTITY, "M12 4a4 4 0 1 0 0 8 4 4 0 0 0 0-8M4 21c1-7 15-7 16 0"),
         entry("/console/access", "Roles and tokens", ROLES, "M8 12a4 4 0 1 0 0 8 4 4 0 0 0 0-8M11 13l9-9M17 7l3 3"),

@@ -29,7 +29,8 @@ use tokio::sync::Semaphore;
 use tonic::Status;
 
 use self::pages::management::{
-    self, enrollment, enrollment_tokens, lock_actions, locks, policies, policy_actions, user_access,
+    self, enrollment, enrollment_tokens, lock_actions, locks, policies, policy_actions,
+    user_access, users,
 };
 use self::pages::{
     access, audit, backups, cluster, cluster_actions, clusters, events, identity, incidents,
@@ -110,6 +111,8 @@ static ROUTES: &[Route] = routes! {
     Form "/policies/edit" => policy_actions::edit,
     Form "/policies/remove" => policy_actions::remove,
     Form "/policies/confirm" => policy_actions::confirm,
+    Page "/users" => users::page,
+    Page "/users/user" => users::describe,
     Page "/locks" => locks::page,
     Page "/locks/user" => locks::describe,
     Form "/locks/new" => lock_actions::choose,

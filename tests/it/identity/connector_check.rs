@@ -109,7 +109,9 @@ async fn repeated_checks_are_cheap_and_report_servers_and_certificates() {
     let down = format!("127.0.0.1:{}", ports::free());
     let working = directory.connector_config(&json!({}))["host"].as_str().unwrap().to_owned();
     let probed = connector(&directory.connector_config(&json!({"host": [down, working]})));
-    for last_step in ["search groups in ou=groups,dc=example", "read ou=groups,dc=example"] {
+    for last_step in
+        ["search groups in ou=groups,dc=example", "read a user in ou=people,dc=example"]
+    {
         let report = probed.check(None, None).await;
         assert!(report.steps.iter().all(|step| step.error.is_none()), "{report:?}");
         assert_eq!(report.steps[0].action, format!("connect to {working}"));

@@ -199,7 +199,11 @@ async fn signing_key_is_replaced_after_the_first_use_of_a_new_data_key() {
     let folder = tempfile::tempdir().unwrap();
     let data_key = folder.path().join("data-key");
     let mut replicas = start_provider_with_key(1, &data_key, &[]).await;
-    let before = key_ids(&replicas).await;
+    let before = wait::until_ok("the key of applications, and two of clusters", || async {
+        let ids = key_ids(&replicas).await;
+        if ids.len() == 3 { Ok(ids) } else { Err(format!("{ids:?}")) }
+    })
+    .await;
     std::fs::write(&data_key, "another data key of more than thirty-two bytes").unwrap();
     replicas.kill(0);
     replicas.launch(0);
@@ -207,9 +211,10 @@ async fn signing_key_is_replaced_after_the_first_use_of_a_new_data_key() {
     assert_eq!(key_ids(&replicas).await, before, "the new data key may be a mistake");
     let client = OidcClient { id: "new".into(), name: "new".into(), ..OidcClient::default() };
     IdentityAdmin::new(&replicas.client(0)).create_client(&client).await.unwrap();
-    wait::until_ok("a new signing key beside the published old one", || async {
+    wait::until_ok("new signing keys beside the two that have signed", || async {
         let after = key_ids(&replicas).await;
-        let is_new = after.len() == 2 && after[0] != before[0] && after[1] == before[0];
+        let kept = before.iter().filter(|id| after.contains(id)).count();
+        let is_new = after.len() == 5 && kept == 2 && after[1] == before[0];
         if is_new { Ok(()) } else { Err(format!("{after:?}")) }
     })
     .await;

@@ -216,14 +216,14 @@ async fn data_key_is_replaced_without_failed_requests() {
         log_in(&replicas, at).await;
         assert_decryptable(&replicas).await;
     }
-    // Two clients, a connector, the login, a webhook and its URL, the license and the signing key.
-    wait_for_problem(&replicas, 2, "secrets encrypted with a previous data key: 8").await;
+    // Two clients, a connector, the login, a webhook and its URL, the license and three signing keys.
+    wait_for_problem(&replicas, 2, "secrets encrypted with a previous data key: 10").await;
 
     // 3. All secrets are re-encrypted once.
     let reencrypt = ["data-key", "reencrypt", "-o", "json"];
     let done: Value = serde_json::from_str(&cli.ok(&reencrypt)).unwrap();
     let names = done["reencrypted"].as_array().unwrap();
-    assert_eq!(names.len(), 8, "{done}");
+    assert_eq!(names.len(), 9, "{done}");
     for name in [
         "client secret of the login",
         "client:app",
@@ -239,13 +239,13 @@ async fn data_key_is_replaced_without_failed_requests() {
         let left = done["left"].as_array().unwrap().iter();
         left.map(|it| it["secret"].as_str().unwrap().to_owned()).collect::<Vec<_>>()
     };
-    // The previous signing key, and a refresh token that its application has not used yet.
-    assert_eq!(left(&done)[1..], ["refresh tokens (1)"], "{done}");
+    // The two previous signing keys, and a refresh token that its application has not used yet.
+    assert_eq!(left(&done)[2..], ["refresh tokens (1)"], "{done}");
     let renewed = refresh_tokens(&replicas, 2, "app", &first["refresh_token"]).await;
     assert_eq!(renewed.status, 200, "{renewed:?}");
     let renewed = renewed.json();
     let again: Value = serde_json::from_str(&cli.ok(&reencrypt)).unwrap();
-    assert_eq!((&again["reencrypted"], left(&again)), (&json!([]), left(&done)[..1].to_vec()));
+    assert_eq!((&again["reencrypted"], left(&again)), (&json!([]), left(&done)[..2].to_vec()));
     assert!(cli.ok(&["data-key", "reencrypt"]).starts_with("no secret had to be re-encrypted"));
     assert_accepted(&replicas, &first).await;
 

@@ -60,7 +60,7 @@ pub(super) fn of_principal(
     let grants = management.policies().iter().filter_map(grant).collect();
     Ok(GetAccessResponse {
         leftovers: leftovers(view, &query, |name| applies(&name)),
-        lock: management.locks().get(&principal).filter(|it| !it.is_unlocked).map(lock_message),
+        lock: management.locks().of_address(&principal).next().map(lock_message),
         principal,
         groups,
         groups_seen_at: user.and_then(|it| LogTime(it.groups_seen_us).to_proto()),

@@ -3,21 +3,24 @@
 use std::collections::BTreeMap;
 
 use muster_log as log;
-use muster_log::{LockUser, UnlockUser};
+use muster_log::{LockUser, ReleaseFromLock, UnlockUser};
 use muster_proto::v1::{
     ClusterLock, DescribeLockRequest, DescribeLockResponse, ListLocksRequest, ListLocksResponse,
-    LockState, LockStatus, LockUserRequest, LockUserResponse, UnlockUserRequest,
-    UnlockUserResponse, UserLock,
+    LockState, LockStatus, LockUserRequest, LockUserResponse, ReleaseFromLockRequest,
+    ReleaseFromLockResponse, UnlockUserRequest, UnlockUserResponse, UserLock,
 };
 use muster_replica::{Call, CallError};
 use muster_state::auth::principal::USER_PREFIX;
 use muster_state::fleet::Cluster;
+use muster_state::identity::accounts::AccountRef;
 use muster_state::level::Feature;
 use muster_state::management::locks::{check_user, was_locked};
 use muster_state::monitoring::status::Status as Health;
 use muster_state::{LogTime, State};
+use muster_views::shell::quote;
 use tonic::Status;
 
+use super::users::require_people;
 use super::{ManagementService, View};
 
 const PAGE_MAX: usize = 500;
@@ -64,15 +67,47 @@ pub(super) async fn unlock(
     request: UnlockUserRequest,
 ) -> Result<UnlockUserResponse, Status> {
     let user = with_prefix(&request.user);
-    let was_locked = state.management().locks().is_locked(&user)
-        || (state.has(Feature::Accounts) && state.management().has_lost_lock(&user));
-    if !was_locked && let Some(lock) = state.management().locks().covering(&user) {
-        let text =
-            format!("the account of this address is locked as {}: unlock that user", lock.user);
-        return Err(Status::failed_precondition(text));
+    let lock = state.locks_to_end(&user).first().map(|lock| lock.user.clone());
+    let was_locked =
+        lock.is_some() || (state.has(Feature::Accounts) && state.management().has_lost_lock(&user));
+    if !was_locked && let Some(lock) = state.applying_lock(&user) {
+        return Err(refused_by_other_lock(&state, &user, lock));
     }
     service.server.session.send(call, UnlockUser { user }).await?;
-    Ok(UnlockUserResponse { was_locked })
+    Ok(UnlockUserResponse { was_locked, lock: lock.unwrap_or_default() })
+}
+
+fn refused_by_other_lock(state: &State, user: &str, lock: &log::UserLock) -> Status {
+    let mut text =
+        format!("the account of this address is locked as {}: unlock that user", lock.user);
+    if state.has(Feature::People) {
+        text.extend(["; if this is another person, run muster user release ", &quote(user)]);
+        if !state.management().locks().is_locked(user) {
+            text.extend([
+                " --account ACCOUNT, with one of: ",
+                &lock_message(lock).accounts.join(", "),
+            ]);
+        }
+    }
+    Status::failed_precondition(text)
+}
+
+pub(super) async fn release(
+    service: &ManagementService,
+    call: Call,
+    state: State,
+    request: ReleaseFromLockRequest,
+) -> Result<ReleaseFromLockResponse, Status> {
+    require_people(&state)?;
+    let user = with_prefix(&request.user);
+    let before = state.applying_lock(&user).cloned().unwrap_or_default();
+    service.server.session.send(call, ReleaseFromLock { user, account: request.account }).await?;
+
+    let after = service.server.reader.local();
+    let locks = after.management().locks();
+    let by_account = before.accounts.iter().flat_map(|id| locks.of_account(AccountRef::of_id(id)));
+    let lock = locks.of_address(&before.user).chain(by_account).next().map(lock_message);
+    Ok(ReleaseFromLockResponse { lock })
 }
 
 pub(super) fn lock_message(lock: &log::UserLock) -> UserLock {
@@ -84,12 +119,9 @@ pub(super) fn lock_message(lock: &log::UserLock) -> UserLock {
         unlocked_at: LogTime(lock.unlocked_us).to_proto(),
         id_tokens_expire_at: LogTime(lock.id_tokens_until_us).to_proto(),
         id_tokens_ended: lock.id_tokens_ended_us > 0,
-        accounts: lock
-            .accounts
-            .iter()
-            .map(|id| format!("{}:{}", id.connector_id, id.user_id))
-            .collect(),
+        accounts: lock.accounts.iter().map(|id| AccountRef::of_id(id).name()).collect(),
         other_names: lock.spellings.clone(),
+        matched_nobody: lock.has_no_match,
     }
 }
 
@@ -145,7 +177,11 @@ pub(super) fn describe(
     let user = with_prefix(&request.user);
     check_user(&user).map_err(CallError::Rejected)?;
     let locks = view.state.management().locks();
-    let lock = locks.covering(&user).or_else(|| locks.get(&user)).filter(|lock| was_locked(lock));
+    let lock = view
+        .state
+        .applying_lock(&user)
+        .or_else(|| locks.get(&user))
+        .filter(|lock| was_locked(lock));
     let lock = lock.ok_or_else(|| Status::not_found("this user has no lock"))?;
     let mut status = LockStatus { lock: Some(lock_message(lock)), ..LockStatus::default() };
     let mut by_state: BTreeMap<LockState, Vec<ClusterLock>> = BTreeMap::new();

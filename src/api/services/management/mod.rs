@@ -7,15 +7,18 @@ mod enrollment;
 mod locks;
 mod plan;
 mod policies;
+mod users;
 
 use muster_base::net::metadata::WARNINGS;
 use muster_proto::v1::{
     ConfirmPoliciesRequest, ConfirmPoliciesResponse, CreateEnrollmentTokenRequest,
-    CreateEnrollmentTokenResponse, DescribeLockRequest, DescribeLockResponse, EnrollRequest,
-    EnrollResponse, GetAccessRequest, GetAccessResponse, GetLicenseDeliveryRequest,
-    GetLicenseDeliveryResponse, ListEnrollmentTokensRequest, ListEnrollmentTokensResponse,
-    ListLocksRequest, ListLocksResponse, ListPoliciesRequest, ListPoliciesResponse,
-    LockUserRequest, LockUserResponse, PlanRequest, PlanResponse, PolicyPlan, RemovePolicyRequest,
+    CreateEnrollmentTokenResponse, DescribeLockRequest, DescribeLockResponse, DescribeUserRequest,
+    DescribeUserResponse, EnrollRequest, EnrollResponse, ForgetUsersRequest, ForgetUsersResponse,
+    GetAccessRequest, GetAccessResponse, GetLicenseDeliveryRequest, GetLicenseDeliveryResponse,
+    ListEnrollmentTokensRequest, ListEnrollmentTokensResponse, ListLocksRequest, ListLocksResponse,
+    ListPoliciesRequest, ListPoliciesResponse, ListUsersRequest, ListUsersResponse,
+    LockUserRequest, LockUserResponse, PlanRequest, PlanResponse, PolicyPlan,
+    ReleaseFromLockRequest, ReleaseFromLockResponse, RemovePolicyRequest,
     RevokeEnrollmentTokenRequest, RevokeEnrollmentTokenResponse, RotateSecretsRequest,
     RotateSecretsResponse, SetPolicyRequest, UnlockUserRequest, UnlockUserResponse,
     management_server,
@@ -89,6 +92,8 @@ methods! {
         confirm_policies(ConfirmPoliciesRequest) -> ConfirmPoliciesResponse: policies::confirm;
         lock_user(LockUserRequest) -> LockUserResponse: locks::lock;
         unlock_user(UnlockUserRequest) -> UnlockUserResponse: locks::unlock;
+        release_from_lock(ReleaseFromLockRequest) -> ReleaseFromLockResponse: locks::release;
+        forget_users(ForgetUsersRequest) -> ForgetUsersResponse: users::forget;
         rotate_secrets(RotateSecretsRequest) -> RotateSecretsResponse: clusters::rotate_secrets;
     }
     reads {
@@ -97,6 +102,8 @@ methods! {
         get_access(GetAccessRequest) -> GetAccessResponse: access::of_principal, access::warnings;
         describe_lock(DescribeLockRequest) -> DescribeLockResponse: locks::describe;
         list_locks(ListLocksRequest) -> ListLocksResponse: locks::list;
+        list_users(ListUsersRequest) -> ListUsersResponse: users::list;
+        describe_user(DescribeUserRequest) -> DescribeUserResponse: users::describe;
         get_license_delivery(GetLicenseDeliveryRequest) -> GetLicenseDeliveryResponse: clusters::license_delivery;
     }
 }

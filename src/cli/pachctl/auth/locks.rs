@@ -44,6 +44,8 @@ pub(crate) enum LockCommand {
     },
     /// Let a locked user log in again. Revoked tokens stay revoked.
     ///
+    /// If the address belongs to another person now, use `muster user release` instead.
+    ///
     /// The exit code is 7 if the unlock is stored, but some managed clusters have not confirmed it.
     Unlock(UserArgs),
     /// Print a lock and which clusters have confirmed it, with the exit codes of `lock`.
@@ -63,7 +65,7 @@ pub(crate) enum LockCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct UserArgs {
-    /// E-mail address of the user, in any case, with or without `user:`.
+    /// Address, earlier address or login name of the user, in any case, with or without `user:`.
     user: String,
     /// How long to wait for reachable clusters that have not confirmed yet.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = go_duration::parse)]
@@ -108,7 +110,10 @@ impl UserArgs {
         ));
         if done.keys_withdrawn {
             output::write_stderr_line(
-                "the signing key was replaced, so clusters refuse all earlier ID tokens; other users stay signed in",
+                "the clusters' signing key was replaced, so they refuse all earlier ID tokens; other users stay signed in",
+            );
+            output::write_stderr_line(
+                "ID tokens for other applications stay valid until they expire; muster idp rotate-key ends those of all users",
             );
         }
         output::write_stderr_line(
@@ -116,19 +121,22 @@ impl UserArgs {
         );
         if !done.known {
             output::write_stderr_line(
-                "warning: Muster knows no login of this user: check the spelling",
+                "warning: the lock matched nobody, as Muster knows no login of this user: check the spelling, or search with muster user list",
             );
         }
         self.follow_change(server, invocation).await
     }
 
-    async fn unlock(&self, invocation: &Invocation) -> Result<(), Failure> {
+    async fn unlock(mut self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
         let request = UnlockUserRequest { user: self.user.clone() };
         let response = server.call(server.management().unlock_user(request)).await;
         let done =
             response.map_err(|it| fleet_failure(&server, "cannot unlock the user at", &it))?;
         if done.was_locked {
+            if !done.lock.is_empty() {
+                self.user = done.lock;
+            }
             return self.follow_change(server, invocation).await;
         }
         output::data(&match self.remote.output {
@@ -289,6 +297,7 @@ pub(crate) fn lock_json(lock: &UserLock) -> Value {
         "id_tokens_ended": lock.id_tokens_ended,
         "accounts": lock.accounts,
         "other_names": lock.other_names,
+        "matched_nobody": lock.matched_nobody,
     })
 }
 

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use muster_state::limits;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tracing::Instrument as _;
@@ -185,6 +186,7 @@ async fn find_user(
 ) -> Result<Option<LdapEntry>, ConnectorError> {
     let users = &settings.users;
     let mut attributes = users.attributes(settings.groups.as_ref());
+    attributes.extend(users.login_attributes.iter().cloned());
     attributes.extend(account::ATTRIBUTES.map(str::to_owned));
     // A second entry means that the name is ambiguous.
     let mut found = connection.search(&users.search, &users.filter(login), &attributes, 2).await?;
@@ -231,6 +233,9 @@ async fn load_identity(
         _ => Vec::new(),
     };
     connection.close().await;
+
+    let attributes = users.login_attributes.iter().chain([&users.email_attribute]);
+    let names = attributes.flat_map(|attribute| person.values(attribute));
     Ok(ConnectorIdentity {
         user_id,
         username,
@@ -241,6 +246,7 @@ async fn load_identity(
         connector_data: Some(login),
         authenticated_at: None,
         password_changed_us: account::password_changed_us(person),
+        other_names: names.take(limits::ACCOUNT_NAMES_MAX).cloned().collect(),
         has_groups_overage: false,
     })
 }

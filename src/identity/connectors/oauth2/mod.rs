@@ -102,6 +102,7 @@ fn identity(user_id: String, username: String, email: String) -> ConnectorIdenti
         connector_data: None,
         authenticated_at: None,
         password_changed_us: 0,
+        other_names: Vec::new(),
         has_groups_overage: false,
     }
 }

@@ -153,6 +153,7 @@ impl AttributeMapping {
             connector_data: None,
             authenticated_at: None,
             password_changed_us: 0,
+            other_names: Vec::new(),
             has_groups_overage,
         })
     }

@@ -26,7 +26,8 @@ use muster_log::{
 };
 use muster_replica::{Call, CallError};
 use muster_state::identity::IdentityState;
-use muster_state::identity::keys::KeyRotationStep;
+use muster_state::identity::keys::{KeyRotationStep, KeyUse};
+use muster_state::level::Feature;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -170,46 +171,75 @@ impl Handler<SendLogouts> for IdentityActor {
     }
 }
 
-/// Does the most urgent work that is due, if any.
+/// Does the work that is due, if any.
 async fn maintain(server: &'static ServerContext) -> Result<(), CallError> {
-    let (state, now) = (server.reader.local(), server.now());
-    let (identity, deadline) = (state.identity(), Instant::now() + NEW_KEY_TIMEOUT);
+    // The clusters' key comes first, so that the first published set has the keys of all tokens.
+    if server.reader.local().has(Feature::ClusterKeys) {
+        maintain_keys(server, KeyUse::Clusters).await?;
+    }
+    maintain_keys(server, KeyUse::Applications).await?;
+
+    if server.reader.local().identity().has_expired(server.now()) {
+        server.proposer().execute(own_call(Internal::AuthServer), ForgetGrants::default()).await?;
+    }
+    Ok(())
+}
+
+/// Takes the steps of the rotation that are due: at most a key and its successor.
+async fn maintain_keys(server: &'static ServerContext, key_use: KeyUse) -> Result<(), CallError> {
+    take_key_step(server, key_use).await?;
+    take_key_step(server, key_use).await
+}
+
+async fn take_key_step(server: &'static ServerContext, key_use: KeyUse) -> Result<(), CallError> {
+    let state = server.reader.local();
+    let identity = state.identity();
+    let keys = identity.keys(key_use);
+    let deadline = Instant::now() + NEW_KEY_TIMEOUT;
     let kid = |key: Option<&SigningKey>| key.map(|key| key.kid.clone()).unwrap_or_default();
-    let current_kid = kid(identity.keys().current());
+    let current_kid = kid(keys.current());
+
     // The leader could not sign any token.
-    if server.data_key().is_some_and(|key| is_undecryptable(identity, key)) {
+    if server.data_key().is_some_and(|key| is_undecryptable(identity, key_use, key)) {
         tracing::warn!(
             kid = current_kid,
             "the signing key was encrypted with another data key, replacing it"
         );
-        return publish_key(server, current_kid, true, deadline).await;
+        return publish_key(server, key_use, current_kid, true, deadline).await;
     }
-    let has_issuer = identity.config().is_some_and(|config| !config.issuer.is_empty());
-    let call = own_call(Internal::AuthServer);
-    match identity.keys().due_step(now).filter(|_| has_issuer) {
+    if identity.config().is_none_or(|config| config.issuer.is_empty()) {
+        return Ok(());
+    }
+
+    match keys.due_step(key_use, server.now()) {
         Some(KeyRotationStep::Publish) if server.data_key().is_some() => {
-            publish_key(server, current_kid, false, deadline).await
+            publish_key(server, key_use, current_kid, false, deadline).await
         }
         Some(KeyRotationStep::Rotate) => {
-            let next_kid = kid(identity.keys().next());
-            server.proposer().execute(call, TurnSigningKeys { current_kid, next_kid }).await
+            let for_clusters = key_use == KeyUse::Clusters;
+            let turn = TurnSigningKeys { current_kid, next_kid: kid(keys.next()), for_clusters };
+            server.proposer().execute(own_call(Internal::AuthServer), turn).await
         }
-        _ if identity.has_expired(now) => {
-            server.proposer().execute(call, ForgetGrants::default()).await
-        }
-        _ => Ok(()),
+        Some(KeyRotationStep::Publish) | None => Ok(()),
     }
 }
 
 /// Publishes a successor of the key `current_kid`. Tokens that the current key signed stay valid.
 async fn publish_key(
     server: &'static ServerContext,
+    key_use: KeyUse,
     current_kid: String,
     at_once: bool,
     deadline: Instant,
 ) -> Result<(), CallError> {
     let key = Some(generate_key(server).await?);
-    let publish = PublishSigningKey { current_kid, key, at_once, ..PublishSigningKey::default() };
+    let publish = PublishSigningKey {
+        current_kid,
+        key,
+        at_once,
+        replaces_all: false,
+        for_clusters: key_use == KeyUse::Clusters,
+    };
     server.proposer().execute(Call::internal(Internal::AuthServer, deadline), publish).await
 }
 
@@ -232,8 +262,8 @@ fn is_done_by_other_leader(error: &CallError) -> bool {
 
 /// Whether the signing key can never be decrypted: `data_key` fails for it, but decrypts other
 /// secrets, or there are none. If it fails for these too, this replica has the wrong data key.
-fn is_undecryptable(identity: &IdentityState, data_key: &DataKey) -> bool {
-    if identity.keys().current().is_none_or(|key| keys::is_decryptable(key, data_key)) {
+fn is_undecryptable(identity: &IdentityState, key_use: KeyUse, data_key: &DataKey) -> bool {
+    if identity.keys(key_use).current().is_none_or(|key| keys::is_decryptable(key, data_key)) {
         return false;
     }
     let secrets = identity.clients().iter().map(|it| secrets::decrypt_client_secret(it, data_key));

@@ -20,6 +20,7 @@ use muster_replica::{
 };
 use muster_state::State;
 use muster_state::enterprise::LicenseRegistration;
+use muster_state::identity::keys::KeyUse;
 use muster_state::level::Feature;
 use muster_state::notifications::{name_of, urls_of};
 use tokio::time::Instant;
@@ -45,7 +46,7 @@ pub struct ReencryptionReport {
 enum ReencryptionStep {
     Propose(Vec<String>, Box<Kind>),
     /// Generate a successor for the signing key with this id.
-    RotateSigningKey(String),
+    RotateSigningKey(KeyUse, String),
     /// Nothing more can be re-encrypted.
     Done(RemainingSecrets),
 }
@@ -77,9 +78,10 @@ pub(super) async fn reencrypt(
                     server.proposer().propose_directly_after(call, *kind, index).await.map(drop),
                 )
             }
-            ReencryptionStep::RotateSigningKey(kid) => {
-                (vec![format!("signing key:{kid}")], publish_key(server, kid, true, deadline).await)
-            }
+            ReencryptionStep::RotateSigningKey(key_use, kid) => (
+                vec![format!("signing key:{kid}")],
+                publish_key(server, key_use, kid, true, deadline).await,
+            ),
         };
         match outcome {
             Ok(()) | Err(CallError::MayBeDone) => reencrypted.extend(names),
@@ -307,13 +309,17 @@ fn signing_key(
     key: &DataKey,
     left: &mut RemainingSecrets,
 ) -> Option<ReencryptionStep> {
-    let keys = state.identity().keys();
-    let current = keys.current()?;
-    let mut used = keys.next().into_iter().chain([current]);
-    if used.any(|it| needs_reencryption(key, &it.private_sealed)) {
-        return Some(ReencryptionStep::RotateSigningKey(current.kid.clone()));
+    for key_use in KeyUse::ALL {
+        let keys = state.identity().keys(key_use);
+        let Some(current) = keys.current() else { continue };
+        let mut used = keys.next().into_iter().chain([current]);
+        if used.any(|it| needs_reencryption(key, &it.private_sealed)) {
+            return Some(ReencryptionStep::RotateSigningKey(key_use, current.kid.clone()));
+        }
     }
-    for retired in keys.all().filter(|it| needs_reencryption(key, &it.private_sealed)) {
+    for retired in
+        state.identity().all_keys().filter(|it| needs_reencryption(key, &it.private_sealed))
+    {
         let reason = "it signs no new tokens and is deleted when its last token has expired: no \
                       action is needed";
         left.push((format!("signing key:{}", retired.kid), reason.to_owned()));

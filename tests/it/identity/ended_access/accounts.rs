@@ -14,18 +14,18 @@ use crate::support::provider::{
     Browser, BrowserResponse, authorization_query, claims, refresh_tokens, userinfo,
 };
 
-async fn start(size: usize) -> (Site, MockOidcProvider) {
+pub(super) async fn start(size: usize) -> (Site, MockOidcProvider) {
     let provider = MockOidcProvider::start();
     (Site::start(size, Source::Oauth2(provider.clone())).await, provider)
 }
 
-fn set_user(provider: &MockOidcProvider, id: &str, email: &str, is_verified: bool) {
+pub(super) fn set_user(provider: &MockOidcProvider, id: &str, email: &str, is_verified: bool) {
     let claims = json!({"sub": id, "name": id, "email": email, "email_verified": is_verified});
     provider.update(|state| state.claims = claims);
 }
 
 /// A login whose ID token no cluster accepts.
-async fn log_in_to_application(site: &Site) -> Value {
+pub(super) async fn log_in_to_application(site: &Site) -> Value {
     let url = site.url(&format!("/auth?{}", authorization_query("app", "openid email", &[])));
     let code = site.browse(&mut Browser::default(), &url).await.query_parameter("code");
     let tokens = site.redeem(&code).await;
@@ -33,7 +33,7 @@ async fn log_in_to_application(site: &Site) -> Value {
     tokens
 }
 
-async fn assert_refused(site: &Site, reason: &str) {
+pub(super) async fn assert_refused(site: &Site, reason: &str) {
     let page = site.authorize(&mut Browser::default(), &[]).await;
     assert!(page.status == 403 && page.body.contains(reason), "{page:?}");
 }

@@ -32,7 +32,11 @@ pub(in crate::console) async fn choose(visit: &Visit) -> Outcome {
     let next = url(LOCK_PATH, &[("user", visit.get("user").trim())]);
     Form::new(visit, "Lock a user", muster("auth lock USER"), PATH)
         .effect("The next page states what the lock does, and asks you to confirm it.")
-        .field(Field::new("user", "E-mail address", "").hint("In any case.").required())
+        .field(
+            Field::new("user", "E-mail address", "")
+                .hint("Or a login name, in any case.")
+                .required(),
+        )
         .run_then("Continue", &next, async { find_user(visit).await.map(|_| String::new()) })
         .await
 }
@@ -49,8 +53,8 @@ pub(in crate::console) async fn lock(visit: &Visit) -> Outcome {
              these tokens fail.",
         )
         .effect(
-            "If the user has an ID token for a cluster, the signing key is replaced. Other users \
-             stay signed in, but need a new ID token for their next login.",
+            "If the user has an ID token for a cluster, the clusters' signing key is replaced. Other \
+             users stay signed in, but need a new ID token for their next login to a cluster.",
         )
         .effect(
             "A lock does not end the user's pipelines, the robot tokens that they have created, \

@@ -71,6 +71,11 @@ fn describe(page: &mut Page<'_>, access: &GetAccessResponse) {
         }
     }
     page.facts = facts(fields);
+    add_roles(page, access);
+}
+
+pub(super) fn add_roles(page: &mut Page<'_>, access: &GetAccessResponse) {
+    let visit = page.frame.visit;
     if !access.leftovers.is_empty() {
         page.sections.push(leftovers(&access.leftovers));
     }

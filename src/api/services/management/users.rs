@@ -1,0 +1,186 @@
+//! The accounts of users, and what a person can reach.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use muster_log::{Account, ForgetAccounts};
+use muster_proto::v1::{
+    DescribeUserRequest, DescribeUserResponse, ForgetUsersRequest, ForgetUsersResponse,
+    GetAccessRequest, ListUsersRequest, ListUsersResponse, UserAccount,
+};
+use muster_replica::{Call, CallError};
+use muster_state::auth::bindings::Resource;
+use muster_state::auth::principal::USER_PREFIX;
+use muster_state::identity::accounts::AccountRef;
+use muster_state::identity::addresses::current_address;
+use muster_state::identity::table::Row as _;
+use muster_state::identity::user::User;
+use muster_state::level::Feature;
+use muster_state::management::locks::check_user;
+use muster_state::{LogTime, State};
+use muster_text::case;
+use prost::Message as _;
+use tonic::Status;
+
+use super::locks::{lock_message, with_prefix};
+use super::{ManagementService, View, access};
+
+const PAGE_MAX: usize = 500;
+/// A page ends with the account that exceeds this size.
+const PAGE_BYTES_TARGET: usize = 1 << 20;
+
+pub(super) fn require_people(state: &State) -> Result<(), Status> {
+    if state.has(Feature::People) {
+        return Ok(());
+    }
+    Err(Status::failed_precondition("this needs feature level 5: first upgrade all replicas"))
+}
+
+fn account_message(state: &State, account: &Account) -> UserAccount {
+    let key = AccountRef::of_row(account);
+    let current = current_address(account).cloned().unwrap_or_default();
+    let earlier =
+        account.addresses.iter().filter(|it| !it.is_passed_on && it.email != current.email);
+    let locks = state.management().locks();
+    let mut lock = locks.of_account(key).next();
+    if lock.is_none() && !current.is_passed_on {
+        lock = locks.of_address(&format!("{USER_PREFIX}{}", current.email)).next();
+    }
+
+    UserAccount {
+        connector: key.connector.to_owned(),
+        user_id: key.user_id.to_owned(),
+        earlier_addresses: earlier.map(|address| address.email.clone()).collect(),
+        other_names: account.other_names.clone(),
+        groups: account.groups.clone(),
+        last_login_at: LogTime(current.seen_us.max(account.cluster_login_us)).to_proto(),
+        address: current.email,
+        lock: lock.map(|lock| lock.user.clone()).unwrap_or_default(),
+        connector_deleted: state.identity().connectors().get(key.connector).is_none(),
+    }
+}
+
+#[expect(clippy::unnecessary_wraps, reason = "all reads of the service have one signature")]
+pub(super) fn list(
+    view: &View<'_>,
+    request: &ListUsersRequest,
+) -> Result<ListUsersResponse, Status> {
+    let text = case::fold(request.text.trim());
+    let is_wanted = |account: &&Account| {
+        let connector = AccountRef::of_row(account).connector;
+        account.id >= request.page_token
+            && (request.connector.is_empty() || connector == request.connector)
+            && (text.is_empty() || account.names().iter().any(|name| name.contains(&text)))
+    };
+
+    let mut page = ListUsersResponse { time: view.now.to_proto(), ..ListUsersResponse::default() };
+    let mut bytes = 0;
+    for account in
+        view.search.scan(view.state.identity().sign_ins().accounts.iter()).filter(is_wanted)
+    {
+        if page.accounts.len() == PAGE_MAX || bytes > PAGE_BYTES_TARGET {
+            page.next_page_token.clone_from(&account.id);
+            break;
+        }
+        bytes += account.encoded_len();
+        page.accounts.push(account_message(view.state, account));
+    }
+    Ok(page)
+}
+
+pub(super) fn describe(
+    view: &View<'_>,
+    request: &DescribeUserRequest,
+) -> Result<DescribeUserResponse, Status> {
+    let name = with_prefix(request.user.trim());
+    check_user(&name).map_err(CallError::Rejected)?;
+    let mut person = view.state.find_person(&name).map_err(CallError::Rejected)?;
+    let lock = view.state.applying_lock(&name);
+    if !person.is_known {
+        let lock = lock.ok_or_else(|| Status::not_found("Muster knows no login of this user"))?;
+        person.accounts.clone_from(&lock.accounts);
+    }
+
+    let accounts = view.state.accounts_of(&person).into_iter();
+    // An address that no policy could name has no access to show.
+    let access = principals(view.state, &person).into_iter().filter_map(|principal| {
+        access::of_principal(view, &GetAccessRequest { principal, filter: None }).ok()
+    });
+    Ok(DescribeUserResponse {
+        accounts: accounts.map(|account| account_message(view.state, account)).collect(),
+        access: access.collect(),
+        lock: lock.map(lock_message),
+        time: view.now.to_proto(),
+        ..at_muster(view, &person)
+    })
+}
+
+/// One spelling of each address, the one with the last login first.
+fn principals(state: &State, person: &User) -> Vec<String> {
+    let last_login = |name: &String| {
+        let spellings = state.management().users().spellings(name);
+        spellings.into_iter().find(|known| known.user == *name).map(|known| known.seen_us)
+    };
+    let mut names: Vec<String> = person.names.iter().cloned().collect();
+    names.sort_by_key(|name| Reverse(last_login(name)));
+
+    let mut folded = BTreeSet::new();
+    names.retain(|name| folded.insert(case::fold(name)));
+    names
+}
+
+/// A description with only the roles, sessions and tokens at Muster itself.
+fn at_muster(view: &View<'_>, person: &User) -> DescribeUserResponse {
+    let auth = view.state.auth();
+    let permissions = person
+        .names
+        .iter()
+        .filter_map(|name| auth.effective_permissions(name, &Resource::Cluster).ok());
+    let roles: BTreeSet<&str> =
+        permissions.flat_map(|granted| granted.roles).map(|role| role.name).collect();
+    let tokens = person.names.iter().flat_map(|name| {
+        let own =
+            auth.tokens().by_subject_prefix(name).filter(|(_, token)| *token.subject == **name);
+        own.filter(|(_, token)| !token.is_expired(view.now))
+    });
+
+    let identity = view.state.identity();
+    let sessions = view.search.scan(identity.sign_ins().sessions.iter());
+    let sessions = sessions
+        .filter(|it| view.now.0 <= it.ends_us && person.has_account(AccountRef::of_session(it)));
+    let families =
+        view.search.scan(identity.refresh_tokens().iter()).filter(|it| view.now.0 <= it.ends_us);
+    let grants = families.filter_map(|family| family.grant.as_ref());
+
+    DescribeUserResponse {
+        roles: roles.into_iter().map(str::to_owned).collect(),
+        sessions: count(sessions),
+        refresh_tokens: count(
+            grants.filter(|grant| person.has_account(AccountRef::of_grant(grant))),
+        ),
+        tokens: count(tokens),
+        ..DescribeUserResponse::default()
+    }
+}
+
+fn count(items: impl Iterator) -> u64 {
+    u64::try_from(items.count()).unwrap_or(u64::MAX)
+}
+
+pub(super) async fn forget(
+    service: &ManagementService,
+    call: Call,
+    state: State,
+    request: ForgetUsersRequest,
+) -> Result<ForgetUsersResponse, Status> {
+    require_people(&state)?;
+    let command = ForgetAccounts { connector_id: request.connector.clone() };
+    let counted = service.admission.search(&call, move |search| {
+        let accounts = search.scan(state.identity().sign_ins().accounts.iter());
+        count(accounts.filter(|account| AccountRef::of_row(account).connector == request.connector))
+    });
+    let before = counted.await?;
+
+    let accounts = service.server.session.send(call, command).await?.number;
+    Ok(ForgetUsersResponse { accounts, remaining: before.saturating_sub(accounts) })
+}

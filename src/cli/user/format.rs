@@ -1,0 +1,63 @@
+//! Accounts and people, as text and as JSON.
+
+use muster_proto::v1::{DescribeUserResponse, UserAccount};
+use muster_views::users::{account_name, account_state, fields};
+use prost_types::Timestamp;
+use serde_json::{Value, json};
+
+use crate::fleet::access::{access_json, access_text};
+use crate::fleet::cluster::time_json;
+use crate::format::relative_time::ago;
+use crate::format::table::{or_dash, properties, table};
+use crate::pachctl::auth::locks::lock_json;
+
+pub(super) fn accounts_table(accounts: &[UserAccount], now: Option<&Timestamp>) -> String {
+    if accounts.is_empty() {
+        return "no accounts\n".to_owned();
+    }
+    let row = |account: &UserAccount| {
+        [
+            or_dash(&account.address),
+            account_name(account),
+            account_state(account).to_owned(),
+            ago(account.last_login_at.as_ref(), now),
+            or_dash(&account.groups.join(", ")),
+        ]
+    };
+    let rows: Vec<_> = accounts.iter().map(row).collect();
+    table(["ADDRESS", "ACCOUNT", "STATE", "LAST LOGIN", "GROUPS"], &rows)
+}
+
+pub(super) fn account_json(account: &UserAccount) -> Value {
+    json!({
+        "connector": account.connector,
+        "user_id": account.user_id,
+        "address": account.address,
+        "earlier_addresses": account.earlier_addresses,
+        "other_names": account.other_names,
+        "groups": account.groups,
+        "last_login_at": time_json(account.last_login_at.as_ref()),
+        "state": account_state(account),
+        "lock": account.lock,
+    })
+}
+
+pub(super) fn description(user: &DescribeUserResponse) -> String {
+    let facts: Vec<_> =
+        fields(user).into_iter().map(|(name, value)| (name, or_dash(&value))).collect();
+    let mut parts = vec![properties(&facts), accounts_table(&user.accounts, user.time.as_ref())];
+    parts.extend(user.access.iter().map(access_text));
+    parts.join("\n")
+}
+
+pub(super) fn description_json(user: &DescribeUserResponse) -> Value {
+    json!({
+        "accounts": user.accounts.iter().map(account_json).collect::<Vec<_>>(),
+        "access": user.access.iter().map(access_json).collect::<Vec<_>>(),
+        "lock": user.lock.as_ref().map(lock_json),
+        "roles_at_muster": user.roles,
+        "sessions": user.sessions,
+        "refresh_tokens": user.refresh_tokens,
+        "tokens": user.tokens,
+    })
+}

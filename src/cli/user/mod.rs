@@ -1,0 +1,155 @@
+//! `muster user …`: the people who have logged in at the built-in provider.
+
+pub(crate) mod forget;
+mod format;
+
+use clap::{Args, Subcommand};
+use muster_proto::v1::{
+    DescribeUserRequest, ListUsersRequest, ListUsersResponse, ReleaseFromLockRequest,
+};
+use serde_json::json;
+use tonic::{Code, Status};
+
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::{Format, Remote};
+use crate::fleet::fleet_failure;
+use crate::output::{self, Failure};
+use crate::pachctl::auth::locks::lock_json;
+
+/// Show who has logged in, and what each person can reach.
+#[derive(Debug, Subcommand)]
+pub(crate) enum User {
+    /// List the accounts that have logged in.
+    List(List),
+    /// Print a person's accounts, addresses, groups, sessions, lock and roles.
+    Describe(Describe),
+    /// Give a locked address or account to its next owner. The locked person stays locked.
+    Release(Release),
+    /// End the tokens of a deleted connector's users, and delete their accounts.
+    Forget(forget::Forget),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct List {
+    /// Only accounts with this part of an address or name.
+    text: Option<String>,
+    /// Only the accounts of this connector.
+    #[arg(long, value_name = "ID")]
+    connector: Option<String>,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Describe {
+    /// Address, earlier address or login name of the user, or `user:CONNECTOR:ID` of an account.
+    user: String,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Release {
+    /// The address with which the new person is refused.
+    user: String,
+    /// Release this account instead of the address, if the directory has reused its ID.
+    #[arg(long, value_name = "CONNECTOR:ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    account: Option<String>,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+pub(crate) async fn run(command: User, invocation: &Invocation) -> Result<(), Failure> {
+    match command {
+        User::List(command) => command.run(invocation).await,
+        User::Describe(command) => command.run(invocation).await,
+        User::Release(command) => command.run(invocation).await,
+        User::Forget(command) => Box::pin(command.run(invocation)).await,
+    }
+}
+
+/// All pages, ordered by address.
+async fn all_accounts(
+    server: &Server,
+    mut request: ListUsersRequest,
+) -> Result<ListUsersResponse, Status> {
+    let mut accounts = Vec::new();
+    loop {
+        let page = server.call(server.management().list_users(request.clone())).await?;
+        accounts.extend(page.accounts);
+        if page.next_page_token.is_empty() {
+            accounts.sort_by_cached_key(|account| account.address.to_lowercase());
+            return Ok(ListUsersResponse { accounts, ..page });
+        }
+        request.page_token = page.next_page_token;
+    }
+}
+
+impl List {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.remote.connect(invocation).await?;
+        let request = ListUsersRequest {
+            connector: self.connector.unwrap_or_default(),
+            text: self.text.unwrap_or_default(),
+            page_token: String::new(),
+        };
+        let found = all_accounts(&server, request).await;
+        let found =
+            found.map_err(|status| fleet_failure(&server, "cannot list the users of", &status))?;
+
+        output::data(&match self.remote.output {
+            Format::Table => format::accounts_table(&found.accounts, found.time.as_ref()),
+            Format::Json => {
+                let accounts: Vec<_> = found.accounts.iter().map(format::account_json).collect();
+                format!("{:#}\n", json!({ "accounts": accounts }))
+            }
+        })
+    }
+}
+
+impl Describe {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.remote.connect(invocation).await?;
+        let request = DescribeUserRequest { user: self.user };
+        let user =
+            server.call(server.management().describe_user(request)).await.map_err(|status| {
+                let failure = fleet_failure(&server, "cannot find the user at", &status);
+                if status.code() == Code::NotFound {
+                    failure.hint("muster user list")
+                } else {
+                    failure
+                }
+            })?;
+
+        output::data(&match self.remote.output {
+            Format::Table => format::description(&user),
+            Format::Json => format!("{:#}\n", format::description_json(&user)),
+        })
+    }
+}
+
+impl Release {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let server = self.remote.connect(invocation).await?;
+        let released = self.account.as_ref().unwrap_or(&self.user).clone();
+        let request =
+            ReleaseFromLockRequest { user: self.user, account: self.account.unwrap_or_default() };
+        let done = server.call(server.management().release_from_lock(request)).await;
+        let lock = done
+            .map_err(|status| fleet_failure(&server, "cannot release it at", &status))?
+            .lock
+            .unwrap_or_default();
+
+        output::write_stderr_line(
+            "roles that are bound to an address stay with it: check them with muster fleet access",
+        );
+        output::data(&match self.remote.output {
+            Format::Table => {
+                format!("{released} is released; its earlier owner stays locked as {}\n", lock.user)
+            }
+            Format::Json => {
+                format!("{:#}\n", json!({ "released": released, "lock": lock_json(&lock) }))
+            }
+        })
+    }
+}

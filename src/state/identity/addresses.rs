@@ -1,0 +1,150 @@
+//! Which accounts hold an e-mail address. To a cluster, a user is only an address.
+//!
+//! An account holds each verified address with which it has logged in, until that address is passed
+//! on. All holders of one address are one person.
+
+use muster_log::{Account, AccountAddress, AccountId};
+use muster_text::case;
+
+use super::accounts::AccountRef;
+use crate::auth::principal::USER_PREFIX;
+use crate::{LogTime, State, limits};
+
+/// The address of the last login.
+pub fn current_address(account: &Account) -> Option<&AccountAddress> {
+    account.addresses.iter().max_by_key(|address| address.seen_us)
+}
+
+pub(crate) fn held_addresses(account: &Account) -> impl Iterator<Item = &AccountAddress> {
+    let is_held = |it: &&AccountAddress| it.is_verified && !it.is_passed_on && !it.email.is_empty();
+    account.addresses.iter().filter(is_held)
+}
+
+pub(super) fn add_address(account: &mut Account, email: &str, is_verified: bool, now: LogTime) {
+    let mut address = AccountAddress {
+        email: email.to_owned(),
+        is_verified,
+        seen_us: now.0,
+        ..AccountAddress::default()
+    };
+    if let Some(known) = account.addresses.iter_mut().find(|known| known.email == email) {
+        if !known.is_passed_on {
+            address.first_seen_us = known.first_seen_us;
+        }
+        *known = address;
+        return;
+    }
+    if account.addresses.len() >= limits::ACCOUNT_ADDRESSES_MAX {
+        account.addresses.remove(1);
+    }
+    account.addresses.push(address);
+}
+
+pub(super) fn note_first_uses(account: &mut Account) {
+    for address in account.addresses.iter_mut().filter(|address| address.first_seen_us == 0) {
+        address.first_seen_us = address.seen_us;
+    }
+}
+
+/// An account with one spelling of an address that it holds.
+#[derive(Clone, Copy)]
+pub(crate) struct Holder<'a> {
+    pub(crate) account: &'a Account,
+    pub(crate) address: &'a AccountAddress,
+}
+
+impl Holder<'_> {
+    /// Whether this account has moved to another address, and `other` has got this one afterwards.
+    fn has_passed_to(self, other: Holder<'_>) -> bool {
+        let Some(current) = current_address(self.account) else { return false };
+        if other.account.id == self.account.id || case::is_same(&current.email, &self.address.email)
+        {
+            return false;
+        }
+
+        // A connector gives an address to one user at a time.
+        if AccountRef::of_row(self.account).connector == AccountRef::of_row(other.account).connector
+        {
+            return other.address.first_seen_us > self.address.seen_us;
+        }
+        // At another connector, a use before the move is that of the same person.
+        let first_uses = self.account.addresses.iter().map(|address| address.first_seen_us);
+        let moved_us = first_uses.filter(|first| *first > self.address.seen_us).min();
+        other.address.first_seen_us > moved_us.unwrap_or(current.seen_us)
+    }
+}
+
+impl State {
+    /// The holders of an address in any case.
+    pub(crate) fn holders_of(&self, email: &str) -> Vec<Holder<'_>> {
+        let mut holders = Vec::new();
+        for account in self.accounts_named(email) {
+            let spellings =
+                held_addresses(account).filter(|address| case::is_same(&address.email, email));
+            holders.extend(spellings.map(|address| Holder { account, address }));
+        }
+        holders
+    }
+
+    /// The accounts that have or had this address, ID or other name.
+    pub(crate) fn accounts_named(&self, name: &str) -> Vec<&Account> {
+        self.identity.sign_ins.accounts.named(&case::fold(name))
+    }
+
+    /// Takes an address from the holders who have passed it on. Returns its last use by one of them.
+    pub(super) fn drop_earlier_holders(&mut self, email: &str) -> Option<AccountAddress> {
+        let holders = self.holders_of(email);
+        let has_passed_on =
+            |holder: &&Holder<'_>| holders.iter().any(|other| holder.has_passed_to(*other));
+        let earlier: Vec<Holder<'_>> = holders.iter().filter(has_passed_on).copied().collect();
+        let last_use =
+            earlier.iter().map(|holder| holder.address).max_by_key(|it| it.seen_us)?.clone();
+
+        // The other accounts of the earlier owner may not have shown the move yet.
+        let is_successor =
+            |other: &&Holder<'_>| earlier.iter().all(|holder| holder.has_passed_to(**other));
+        let handover_us =
+            holders.iter().filter(is_successor).map(|it| it.address.first_seen_us).min()?;
+        let outdated = holders.iter().filter(|holder| holder.address.seen_us < handover_us);
+        let accounts: Vec<_> =
+            outdated.map(|holder| AccountRef::of_row(holder.account).to_id()).collect();
+        self.take_address(&accounts, email);
+        Some(last_use)
+    }
+
+    /// If an address has a new owner, the tokens of the earlier one end. They would have the roles of
+    /// the new owner, and no lock of the earlier one could end them.
+    pub(super) fn hand_over_address(&mut self, email: &str) {
+        let Some(last_use) = self.drop_earlier_holders(email) else { return };
+        if self.time > LogTime(last_use.seen_us).plus_seconds(limits::CLUSTER_SESSION_SECONDS) {
+            return;
+        }
+
+        let name = format!("{USER_PREFIX}{}", last_use.email);
+        self.auth.tokens.revoke_subject(&name, self.index, limits::DELETED_PER_ENTRY_MAX);
+        self.sign_out_of_clusters(&name, LogTime(last_use.seen_us), "the address has a new owner");
+    }
+
+    /// Takes an address from the accounts of one person, which stay linked without it.
+    pub(crate) fn take_address(&mut self, accounts: &[AccountId], email: &str) {
+        for id in accounts {
+            let Some(mut account) = self.stored_account(AccountRef::of_id(id)).cloned() else {
+                continue;
+            };
+            for address in &mut account.addresses {
+                address.is_passed_on |= case::is_same(&address.email, email);
+            }
+            account.other_names.retain(|name| !case::is_same(name, email));
+
+            // Two accounts of one connector may as well be two earlier owners.
+            for other in accounts.iter().filter(|other| other.connector_id != id.connector_id) {
+                if !account.linked.contains(other)
+                    && account.linked.len() < limits::LOCK_ACCOUNTS_MAX
+                {
+                    account.linked.push(other.clone());
+                }
+            }
+            self.identity.sign_ins.accounts.set(account);
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Ends what the users of a deleted connector still have.
+
+use muster_log::{AccountId, ForgetAccounts, LockUser, Rejection, TokensRemoved, reply};
+
+use super::accounts::AccountRef;
+use super::end_access::Scope;
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::ReplicatedCommand;
+use crate::level::Feature;
+use crate::monitoring::attributes::invalid;
+use crate::{State, limits};
+
+impl ReplicatedCommand for ForgetAccounts {
+    const ACCESS: AccessRule = LockUser::ACCESS;
+    const GROWS_STATE: bool = false;
+
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        Some(format!("users of connector:{}", self.connector_id))
+    }
+
+    fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::People)?;
+        limits::check_text("connector", &self.connector_id, limits::TEXT_BYTES_MAX)?;
+        if state.identity.connectors.get(&self.connector_id).is_some() {
+            return Err(invalid("connector", "it still exists, so delete it first"));
+        }
+
+        let mut accounts: Vec<AccountRef<'_>> =
+            state.identity.sign_ins.accounts.iter().map(AccountRef::of_row).collect();
+        accounts.retain(|account| account.connector == self.connector_id);
+        // The caller's own token must last until the last entry.
+        let own = state.find_user(caller.name());
+        accounts.sort_by_key(|account| own.has_account(*account));
+        let batch: Vec<AccountId> = accounts
+            .into_iter()
+            .take(limits::FORGOTTEN_ACCOUNTS_MAX)
+            .map(AccountRef::to_id)
+            .collect();
+        if batch.is_empty() {
+            return Ok(reply::Kind::TokensRemoved(TokensRemoved::default()));
+        }
+
+        let users = state.user_with(batch, []);
+        state.end_access(Scope::AllSessions(&users));
+        state.withdraw_keys_of(&users);
+        for name in &users.names {
+            state.sign_out_of_clusters(name, state.time, "its connector was deleted");
+        }
+        for account in &users.accounts {
+            state.delete_account(AccountRef::of_id(account));
+        }
+        let number = u64::try_from(users.accounts.len()).unwrap_or(u64::MAX);
+        Ok(reply::Kind::TokensRemoved(TokensRemoved { number, ..TokensRemoved::default() }))
+    }
+}

@@ -1,0 +1,126 @@
+//! How feature level 4 finds a user, and the migration of its accounts.
+
+use std::cmp::Reverse;
+
+use muster_log::Person;
+use muster_text::case;
+
+use super::accounts::AccountRef;
+use super::addresses::{add_address, note_first_uses};
+use super::user::User;
+use crate::auth::principal::USER_PREFIX;
+use crate::{LogTime, State, limits};
+
+/// An account has signed in with an address.
+#[derive(Clone, Copy)]
+struct AddressUse<'a> {
+    account: AccountRef<'a>,
+    email: &'a str,
+    is_verified: bool,
+    seen_us: u64,
+}
+
+impl<'a> AddressUse<'a> {
+    fn of(connector: &'a str, person: Option<&'a Person>, seen_us: u64) -> Option<Self> {
+        let (account, person) = (AccountRef::new(connector, person), person?);
+        Some(Self { account, email: &person.email, is_verified: person.email_verified, seen_us })
+    }
+
+    /// Whether the identity provider has given the address to `other` since.
+    fn has_passed_to(&self, other: &AddressUse<'_>) -> bool {
+        other.is_verified
+            && other.seen_us > self.seen_us
+            && other.account.connector == self.account.connector
+            && other.account.user_id != self.account.user_id
+    }
+}
+
+impl State {
+    /// Sessions and refresh tokens count too, because they may be older than the table of accounts.
+    fn address_uses(&self) -> impl Iterator<Item = AddressUse<'_>> {
+        let accounts = self.identity.sign_ins.accounts.iter().flat_map(|row| {
+            let account = row.key.as_ref().map(AccountRef::of_id).unwrap_or_default();
+            row.addresses.iter().map(move |address| AddressUse {
+                account,
+                email: &address.email,
+                is_verified: address.is_verified,
+                seen_us: address.seen_us,
+            })
+        });
+        let sessions = self.identity.sign_ins.sessions.iter().filter_map(|session| {
+            AddressUse::of(&session.connector_id, session.person.as_ref(), session.confirmed_us)
+        });
+        let grants = self.identity.refresh_tokens.iter().filter_map(|family| {
+            let grant = family.grant.as_ref()?;
+            AddressUse::of(&grant.connector_id, grant.person.as_ref(), family.created_us)
+        });
+        accounts.chain(sessions).chain(grants).filter(|used| !used.email.is_empty())
+    }
+
+    /// The user of the principal `name`, in any case. This is rare, so the tables have no index for it.
+    pub(super) fn find_user_by_logins(&self, name: &str) -> User {
+        let Some(email) = name.strip_prefix(USER_PREFIX) else { return User::default() };
+        let mut uses: Vec<_> =
+            self.address_uses().filter(|used| case::is_same(used.email, email)).collect();
+        uses.sort_by_key(|used| Reverse((used.is_verified, used.seen_us)));
+        let lock = self.management.locks.get(name).filter(|lock| !lock.is_unlocked);
+        let accounts = lock.map(|lock| lock.accounts.clone()).unwrap_or_default();
+        let mut user = User { accounts, ..User::default() };
+        for used in &uses {
+            if user.accounts.len() < limits::LOCK_ACCOUNTS_MAX
+                && !user.has_account(used.account)
+                && !uses.iter().any(|other| used.has_passed_to(other))
+            {
+                user.accounts.push(used.account.to_id());
+            }
+        }
+
+        // Anybody can claim an unverified address, which must not end the access of its owner.
+        let mut own: Vec<_> = self
+            .address_uses()
+            .filter(|used| user.has_account(used.account) && !case::is_same(used.email, email))
+            .collect();
+        for other in self.address_uses().filter(|used| !user.has_account(used.account)) {
+            own.retain(|used| {
+                !case::is_same(used.email, other.email)
+                    || (used.is_verified && !used.has_passed_to(&other))
+            });
+        }
+        user.names
+            .extend(uses.iter().chain(&own).map(|used| format!("{USER_PREFIX}{}", used.email)));
+        user.is_known = !user.names.is_empty();
+        user.names.insert(name.to_owned());
+
+        let logins = self.management.users().iter().map(|known| known.user.as_str());
+        let spellings =
+            self.auth.tokens.subjects().chain(self.auth.logins.finished_subjects()).chain(logins);
+        let spellings: Vec<&str> = spellings.filter(|other| user.has_name(other)).collect();
+        user.is_known |= !spellings.is_empty();
+        user.names.extend(spellings.into_iter().map(str::to_owned));
+        user
+    }
+
+    /// Makes the accounts the one source of addresses, when the group gets `Feature::People`.
+    pub(crate) fn complete_accounts(&mut self) {
+        let before = self.clone();
+        for used in before.address_uses() {
+            let mut account = self.account(used.account);
+            let is_missing = account.addresses.iter().all(|address| address.email != used.email);
+            if is_missing && account.addresses.len() < limits::ACCOUNT_ADDRESSES_MAX {
+                add_address(&mut account, used.email, used.is_verified, LogTime(used.seen_us));
+                self.identity.sign_ins.accounts.set(account);
+            }
+        }
+
+        let accounts = self.identity.sign_ins.accounts.clone();
+        for mut account in accounts.iter().cloned() {
+            note_first_uses(&mut account);
+            account.cluster_login_us = account.cluster_token_us;
+            self.identity.sign_ins.accounts.set(account);
+        }
+        let renamed = accounts.iter().filter(|account| account.addresses.len() > 1);
+        for address in renamed.flat_map(|account| &account.addresses) {
+            self.drop_earlier_holders(&address.email);
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The people who have logged in, and what each of them can reach.
+
+use muster_proto::v1::{DescribeUserRequest, ListUsersRequest, UserAccount};
+use muster_state::auth::principal::USER_PREFIX;
+use muster_views::users::{account_name, fields};
+
+use super::lock_actions::LOCK_PATH;
+use super::locks::lock_url;
+use super::{Button, Page, api, facts, user_access};
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::pages::section::{Cell, Filter, Row, Section, column, optional};
+use crate::console::text::{Badge, Tone, or_dash};
+use crate::console::visit::{Visit, url};
+
+const FILTERS: &[Filter] =
+    &[Filter { name: "text", label: "User", example: "Part of an address or name" }];
+
+fn state(account: &UserAccount) -> Cell {
+    let badge = if !account.lock.is_empty() {
+        Badge::new(Tone::Warn, "Locked")
+    } else if account.connector_deleted {
+        Badge::new(Tone::Idle, "Connector deleted")
+    } else {
+        Badge::new(Tone::Good, "Active")
+    };
+    Cell::State(badge, String::new())
+}
+
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
+    let text = visit.get("text").trim();
+    let page_token = visit.get("from");
+    let request = ListUsersRequest {
+        text: text.to_owned(),
+        page_token: page_token.to_owned(),
+        ..ListUsersRequest::default()
+    };
+    let mut found = api(visit).list_users(request).await?.into_inner();
+    found.accounts.sort_by_cached_key(|account| account.address.to_lowercase());
+
+    let row = |account: &UserAccount| {
+        // The address may belong to somebody else by now, so the link names the account.
+        let user = format!("{USER_PREFIX}{}", account_name(account));
+        Row {
+            name: or_dash(&account.address),
+            cells: vec![
+                state(account),
+                Cell::Text(account.connector.clone()),
+                Cell::Time(visit.relative(account.last_login_at)),
+                Cell::Action("Details", url("/console/users/user", &[("user", &user)])),
+            ],
+        }
+    };
+    let page_from = |token: &str| url("/console/users", &[("text", text), ("from", token)]);
+    let mut page =
+        Page { filters: FILTERS, ..Page::new(visit.frame("Users", muster("user list"))) };
+    page.sections.push(Section {
+        title: "Accounts",
+        columns: vec![
+            column("Address"),
+            column("State"),
+            optional("Connector"),
+            optional("Last login"),
+            column("Action"),
+        ],
+        rows: found.accounts.iter().map(row).collect(),
+        empty: "No account was found. A user appears here after the first login.".to_owned(),
+        first_url: (!page_token.is_empty()).then(|| page_from("")),
+        next_url: (!found.next_page_token.is_empty()).then(|| page_from(&found.next_page_token)),
+        ..Section::default()
+    });
+    Ok(visit.show(&page))
+}
+
+pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
+    let name = visit.get("user").trim();
+    let user =
+        api(visit).describe_user(DescribeUserRequest { user: name.to_owned() }).await?.into_inner();
+    let principal = user.access.first().map_or(name, |access| &access.principal);
+    let command = muster("user describe").argument(principal);
+    let mut page = Page::new(visit.frame(principal.trim_start_matches(USER_PREFIX), command));
+
+    if let Some(lock) = &user.lock {
+        page.banner(
+            Tone::Warn,
+            "The user is locked. The roles apply again after an unlock.".to_owned(),
+        );
+        page.buttons.push(Button { text: "See the lock", url: lock_url(&lock.user), class: "" });
+    } else if !user.access.is_empty() {
+        page.offer("LockUser", "danger", "Lock the user", &url(LOCK_PATH, &[("user", principal)]));
+    }
+    page.facts = facts(fields(&user));
+    page.sections.push(accounts(visit, &user.accounts));
+
+    if let Some((newest, earlier)) = user.access.split_first() {
+        // Tokens of an earlier address keep the roles that only that address has.
+        let mut access = newest.clone();
+        for grant in earlier.iter().flat_map(|other| &other.grants) {
+            if !access.grants.contains(grant) {
+                access.grants.push(grant.clone());
+            }
+        }
+        user_access::add_roles(&mut page, &access);
+    }
+    Ok(visit.show(&page))
+}
+
+fn accounts(visit: &Visit, accounts: &[UserAccount]) -> Section {
+    let row = |account: &UserAccount| Row {
+        name: account_name(account),
+        cells: vec![
+            state(account),
+            Cell::Text(or_dash(&account.address)),
+            Cell::Time(visit.relative(account.last_login_at)),
+            Cell::Text(or_dash(&account.groups.join(", "))),
+        ],
+    };
+    Section {
+        title: "Accounts",
+        columns: vec![
+            column("Account"),
+            column("State"),
+            optional("Address"),
+            optional("Last login"),
+            optional("Groups"),
+        ],
+        rows: accounts.iter().map(row).collect(),
+        empty: "This user has not logged in at the built-in provider.".to_owned(),
+        ..Section::default()
+    }
+}
