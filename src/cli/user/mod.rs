@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use muster_proto::v1::{
     DescribeUserRequest, ListUsersRequest, ListUsersResponse, ReleaseFromLockRequest,
 };
+use muster_views::shell::quote;
 use serde_json::json;
 use tonic::{Code, Status};
 
@@ -140,6 +141,13 @@ impl Release {
             .lock
             .unwrap_or_default();
 
+        if lock.accounts.len() > 1 {
+            output::write_stderr_line(&format!(
+                "the accounts {} stay locked; if one is the new owner's, also run: muster user release {} --account ACCOUNT",
+                lock.accounts.join(", "),
+                quote(&lock.user)
+            ));
+        }
         output::write_stderr_line(
             "roles that are bound to an address stay with it: check them with muster fleet access",
         );

@@ -205,6 +205,7 @@ impl State {
         for address in &account.addresses {
             self.hand_over_address(&address.email);
         }
+        self.note_login(&account);
         self.derive_groups(AccountRef::of_row(&account), &lost_groups);
         self.identity.sign_ins.accounts.shrink_to(limits::ACCOUNTS_BYTES_MAX);
     }

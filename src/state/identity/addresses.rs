@@ -92,7 +92,7 @@ impl State {
     }
 
     /// Takes an address from the holders who have passed it on. Returns its last use by one of them.
-    pub(super) fn drop_earlier_holders(&mut self, email: &str) -> Option<AccountAddress> {
+    fn drop_earlier_holders(&mut self, email: &str) -> Option<AccountAddress> {
         let holders = self.holders_of(email);
         let has_passed_on =
             |holder: &&Holder<'_>| holders.iter().any(|other| holder.has_passed_to(*other));

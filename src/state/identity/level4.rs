@@ -1,5 +1,7 @@
 //! How feature level 4 finds a user, and the migration of its accounts.
 
+use std::collections::BTreeSet;
+
 use std::cmp::Reverse;
 
 use muster_log::Person;
@@ -118,9 +120,13 @@ impl State {
             account.cluster_login_us = account.cluster_token_us;
             self.identity.sign_ins.accounts.set(account);
         }
-        let renamed = accounts.iter().filter(|account| account.addresses.len() > 1);
-        for address in renamed.flat_map(|account| &account.addresses) {
-            self.drop_earlier_holders(&address.email);
+        let renamed: Vec<_> =
+            accounts.iter().filter(|account| account.addresses.len() > 1).collect();
+        for address in renamed.iter().flat_map(|account| &account.addresses) {
+            self.hand_over_address(&address.email);
+        }
+        for account in renamed {
+            self.derive_groups(AccountRef::of_row(account), &BTreeSet::new());
         }
     }
 }

@@ -98,14 +98,6 @@ impl State {
             case::is_same(AccountRef::of_row(account).user_id, name)
                 || account.other_names.iter().any(|other| case::is_same(other, name))
         });
-        // A directory gives the name of a locked leaver to the next employee.
-        let is_active = |account: &&Account| {
-            !self.management.locks.is_account_locked(AccountRef::of_row(account))
-        };
-        let active: Vec<&Account> = named.iter().copied().filter(is_active).collect();
-        named.retain(|account| {
-            is_active(account) || !active.iter().any(|other| succeeds(other, account))
-        });
         named
     }
 
@@ -158,12 +150,4 @@ impl State {
         user.names.extend(spellings.into_iter().map(str::to_owned));
         user
     }
-}
-
-/// Whether `later` has appeared at the same connector after the last login of `earlier`.
-fn succeeds(later: &Account, earlier: &Account) -> bool {
-    let first_login = later.addresses.iter().map(|address| address.first_seen_us).min();
-    let last_login = current_address(earlier).map(|address| address.seen_us);
-    AccountRef::of_row(later).connector == AccountRef::of_row(earlier).connector
-        && first_login > last_login
 }

@@ -14,6 +14,16 @@ use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::{Holder, current_address, held_addresses};
 
 impl State {
+    pub(crate) fn note_login(&mut self, account: &Account) {
+        if let Some(current) = current_address(account)
+            && !current.email.is_empty()
+        {
+            let known =
+                self.management.users.get_or_new(&format!("{USER_PREFIX}{}", current.email));
+            self.management.users.set(KnownUser { seen_us: self.time.0, ..known });
+        }
+    }
+
     /// Runs after each change of an account. `lost` are the groups that it had before, and has no more.
     pub(crate) fn derive_groups(&mut self, key: AccountRef<'_>, lost: &BTreeSet<String>) {
         let Some(account) = self.stored_account(key).cloned() else { return };
@@ -21,8 +31,6 @@ impl State {
             return;
         };
         let current_name = format!("{USER_PREFIX}{}", current.email);
-        let known = self.management.users.get_or_new(&current_name);
-        self.management.users.set(KnownUser { seen_us: self.time.0, ..known });
         if account.claimed_us == 0 {
             return;
         }

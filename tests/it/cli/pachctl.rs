@@ -139,6 +139,7 @@ fn d10_license_output_matches_pachctl() {
 }
 
 #[test]
+#[expect(clippy::too_many_lines, reason = "most lines are one transcript")]
 fn d26_enterprise_output_matches_pachctl() {
     let replicas = Replicas::start(1);
     let cli = Cli::connected(&replicas.pachd_address(0));

@@ -17,6 +17,7 @@ fn wait_roles(pachd: &TestPachd, project: &str, roles: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[expect(clippy::too_many_lines, reason = "most lines are one transcript")]
 async fn policies_give_roles_in_the_clusters_of_their_plan() {
     let admin = Administrator::start().await;
     let (a, _agent) = admin.manage("a", 11, "--label team=data").await;

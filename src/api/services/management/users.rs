@@ -10,7 +10,7 @@ use muster_proto::v1::{
 };
 use muster_replica::{Call, CallError};
 use muster_state::auth::bindings::Resource;
-use muster_state::auth::principal::USER_PREFIX;
+use muster_state::auth::principal::{GROUP_PREFIX, USER_PREFIX};
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;
 use muster_state::identity::table::Row as _;
@@ -95,7 +95,10 @@ pub(super) fn describe(
     let name = with_prefix(request.user.trim());
     check_user(&name).map_err(CallError::Rejected)?;
     let mut person = view.state.find_person(&name).map_err(CallError::Rejected)?;
-    let lock = view.state.applying_lock(&name);
+    // A lock of a login name that has matched nobody does not apply to whoever has that name now.
+    let is_login_name = !person.accounts.is_empty() && !name.contains('@');
+    let address = if is_login_name { person.names.first() } else { None };
+    let lock = view.state.applying_lock(address.unwrap_or(&name));
     if !person.is_known {
         let lock = lock.ok_or_else(|| Status::not_found("Muster knows no login of this user"))?;
         person.accounts.clone_from(&lock.accounts);
@@ -132,9 +135,13 @@ fn principals(state: &State, person: &User) -> Vec<String> {
 /// A description with only the roles, sessions and tokens at Muster itself.
 fn at_muster(view: &View<'_>, person: &User) -> DescribeUserResponse {
     let auth = view.state.auth();
+    // The next login to Muster gives the person the groups of the account.
+    let groups = view.state.accounts_of(person).into_iter().flat_map(|account| &account.groups);
+    let groups: Vec<String> = groups.map(|group| format!("{GROUP_PREFIX}{group}")).collect();
     let permissions = person
         .names
         .iter()
+        .chain(&groups)
         .filter_map(|name| auth.effective_permissions(name, &Resource::Cluster).ok());
     let roles: BTreeSet<&str> =
         permissions.flat_map(|granted| granted.roles).map(|role| role.name).collect();

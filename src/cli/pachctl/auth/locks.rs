@@ -98,7 +98,7 @@ impl LockCommand {
 }
 
 impl UserArgs {
-    async fn lock(&self, reason: String, invocation: &Invocation) -> Result<(), Failure> {
+    async fn lock(mut self, reason: String, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect(invocation).await?;
         let request = LockUserRequest { user: self.user.clone(), reason };
         let response = server.call(server.management().lock_user(request)).await;
@@ -123,7 +123,14 @@ impl UserArgs {
             output::write_stderr_line(
                 "warning: the lock matched nobody, as Muster knows no login of this user: check the spelling, or search with muster user list",
             );
+            if !user.contains('@') {
+                output::write_stderr_line(
+                    "warning: an unknown login name blocks no login: lock the person's address instead",
+                );
+            }
         }
+
+        self.user = user;
         self.follow_change(server, invocation).await
     }
 
@@ -237,6 +244,9 @@ async fn list(all: bool, remote: &Remote, invocation: &Invocation) -> Result<(),
 fn row(status: &LockStatus, now: Option<&Timestamp>) -> [String; 5] {
     let lock = status.lock.clone().unwrap_or_default();
     let state = match lock.unlocked_at.as_ref() {
+        None if lock.matched_nobody => {
+            format!("locked {}, matched nobody", ago(lock.locked_at.as_ref(), now))
+        }
         None => format!("locked {}", ago(lock.locked_at.as_ref(), now)),
         unlocked => format!("unlocked {}", ago(unlocked, now)),
     };

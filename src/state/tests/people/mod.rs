@@ -93,3 +93,30 @@ fn after_an_upgrade_server_and_agent_agree_on_the_addresses_of_a_lock() {
     assert_eq!(site.enter(Login::ldap("next", "second@x")), None);
     assert_eq!(site.enter(Login::ldap("leaver", "home@x")), None);
 }
+
+#[test]
+fn a_repeated_lock_does_not_catch_the_next_owner_of_a_login_name() {
+    let mut site = Site::new(level::NEWEST);
+    site.enter(Login::ldap("lee", "first@x")).unwrap();
+    site.run("user-lock user:lee");
+    let newcomer = site.enter(Login::ldap("Lee", "second@x")).unwrap();
+
+    assert!(site.run("user-lock user:lee").contains("several people"));
+    assert!(site.groups_of(&newcomer).is_some());
+}
+
+#[test]
+fn an_upgrade_ends_what_renamed_users_have_kept_under_earlier_addresses() {
+    let mut site = Site::new(4);
+    let groups = &["admins".to_owned()];
+    let passed_on = site.enter(Login::ldap("jo", "jo@x")).unwrap();
+    site.enter(Login::ldap("jo", "jo2@x")).unwrap();
+    site.enter(Login::ldap("next", "jo@x")).unwrap();
+    let demoted = site.enter(Login { groups, ..Login::ldap("bo", "bo@x") }).unwrap();
+    site.enter(Login::ldap("bo", "bo2@x")).unwrap();
+
+    site.replica.state.raise_level(level::NEWEST);
+    site.run("grants-delete-expired as=internal");
+    assert_eq!(site.groups_of(&passed_on), None);
+    assert_eq!(site.groups_of(&demoted), Some(Vec::new()));
+}
