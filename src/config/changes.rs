@@ -75,6 +75,10 @@ impl ActiveSettings {
         ActiveSettings { contents: READ_AT_START.into_iter().map(digest).collect(), settings }
     }
 
+    pub fn settings(&self) -> &Settings {
+        &self.settings
+    }
+
     /// As [`Settings::print`].
     pub fn print(&self) -> String {
         self.settings.print()

@@ -274,6 +274,19 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         "URL at which the server reaches the issuer if the auth configuration sets \
          localhost_issuer. [default: this replica]",
     ),
+    list(
+        "variable-file",
+        "NAME=PATH",
+        "File with the value of one of Pachyderm's secret variables, such as `LICENSE_KEY`. A change \
+         of the file applies without a restart.",
+    ),
+    single(
+        "new-issuer",
+        "URL",
+        "",
+        "Issuer that `IDP_CONFIG` may set although clusters use another one. Their logins fail until \
+         you enroll them again.",
+    ),
     switch(
         "allow-mock-connectors",
         "Whether to allow mock connectors, which do not authenticate users. Only for tests.",

@@ -17,6 +17,7 @@ mod secret;
 mod settings;
 mod shared;
 mod values;
+mod variable_files;
 
 pub use auth_config::{AuthConfig, OidcDocument};
 pub use changes::{ActiveSettings, ChangeEffect, RELOADABLE, SettingChange};

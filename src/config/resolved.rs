@@ -32,6 +32,8 @@ pub struct Config {
     /// `None`: plaintext on `shared_listen`.
     pub shared_tls: Option<ApiTlsFiles>,
     pub allow_mock_connectors: bool,
+    /// The issuer that may replace one that clusters use.
+    pub new_issuer: Option<String>,
     /// Zero if connectors are not checked periodically.
     pub connector_check_interval: Duration,
     /// Zero if there are no browser sessions.
@@ -183,13 +185,15 @@ pub struct AuditOptions {
 }
 
 /// The configuration from Pachyderm's environment variables, applied at every start.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct PachydermEnvironment {
     /// `LICENSE_KEY`: the activation code.
     pub license_key: Option<Secret>,
     /// `ENTERPRISE_SECRET`: the secret of the server's own registration.
     pub enterprise_secret: Option<Secret>,
-    /// `AUTH_ROOT_TOKEN`: the only root token. This and the next two need `ACTIVATE_AUTH`.
+    /// `ACTIVATE_AUTH`. Without it, only a root token from a file is read of the next three.
+    pub activates_auth: bool,
+    /// `AUTH_ROOT_TOKEN`: the only root token.
     pub root_token: Option<Secret>,
     /// `AUTH_CLUSTER_RBAC`: all cluster roles by principal.
     pub cluster_roles: Option<Vec<(String, Vec<String>)>>,
@@ -198,10 +202,36 @@ pub struct PachydermEnvironment {
     pub identity: IdentityEnvironment,
     /// Variables that are set but ignored.
     pub ignored: Vec<&'static str>,
+    /// Why variables cannot be parsed. Without `--variable-file`, such an error prevents the start.
+    pub errors: Vec<String>,
+}
+
+impl PachydermEnvironment {
+    /// The parts that differ from those of `earlier`.
+    #[must_use]
+    pub fn changes_since(&self, earlier: &PachydermEnvironment) -> PachydermEnvironment {
+        fn clear_if_same<T: Default + PartialEq>(part: &mut T, earlier: &T) {
+            if part == earlier {
+                *part = T::default();
+            }
+        }
+
+        let mut changes = self.clone();
+        if self.enterprise_secret == earlier.enterprise_secret {
+            clear_if_same(&mut changes.license_key, &earlier.license_key);
+        }
+        clear_if_same(&mut changes.root_token, &earlier.root_token);
+        clear_if_same(&mut changes.cluster_roles, &earlier.cluster_roles);
+        clear_if_same(&mut changes.auth_config, &earlier.auth_config);
+        clear_if_same(&mut changes.identity.settings, &earlier.identity.settings);
+        clear_if_same(&mut changes.identity.connectors, &earlier.identity.connectors);
+        changes.identity.clients.retain(|client| !earlier.identity.clients.contains(client));
+        changes
+    }
 }
 
 /// The configuration of the identity provider from Pachyderm's environment variables.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct IdentityEnvironment {
     /// `IDP_CONFIG`.
     pub settings: Option<IdentityServerConfig>,

@@ -105,12 +105,19 @@ impl Settings {
             .into_iter()
             .filter_map(|name| Some((name, Secret::new(set(&name)?))))
             .collect();
-        Settings { values, pachyderm, problems, warnings: Vec::new(), is_partial }
+        let mut settings =
+            Settings { values, pachyderm, problems, warnings: Vec::new(), is_partial };
+        settings.check_variable_files();
+        settings.with_current_files()
     }
 
     #[must_use]
-    pub fn warn_of_unknown_variables(self, names: impl IntoIterator<Item = String>) -> Settings {
-        Settings { warnings: names::unknown_variables(names), ..self }
+    pub fn warn_of_unknown_variables(
+        mut self,
+        names: impl IntoIterator<Item = String>,
+    ) -> Settings {
+        self.warnings.extend(names::unknown_variables(names));
+        self
     }
 
     pub(super) fn values(&self, name: &str) -> &[String] {

@@ -30,6 +30,9 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
         return Err(files.iter().fold(invalid(), |failure, error| failure.caused_by(error)));
     }
     if flags.check_config {
+        if !config.environment.errors.is_empty() {
+            return Err(config.environment.errors.into_iter().fold(invalid(), Failure::cause));
+        }
         for notice in &config.warnings {
             output::write_stderr_line(&format!("warning: {notice}"));
         }

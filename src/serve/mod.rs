@@ -8,7 +8,6 @@ pub(crate) mod command;
 mod diagnostics;
 mod error;
 mod expiry;
-mod identity_config;
 mod join;
 mod listeners;
 mod membership_log;
@@ -66,6 +65,7 @@ use self::reload::LiveSettings;
 pub(crate) use self::reload::SettingsReader;
 use self::resources::{Endpoints, Resources};
 pub(crate) use self::startup::{check_files, check_peer_certificate};
+use self::startup_config::StartupConfig;
 use self::systemd::{Phase, SystemdNotifier};
 
 /// Runs one replica until a shutdown is requested. Once per process, on a multi-threaded runtime.
@@ -217,7 +217,7 @@ async fn start(
         management_revision: tokio::sync::watch::Sender::default(),
         stopping: CancellationToken::new(),
     }));
-    start_actors(server, resources.trust_roots).await?;
+    start_actors(server, resources.trust_roots.clone()).await?;
 
     if audit_sink.is_none() {
         server.replica.report(Check::AuditFile, None);
@@ -231,7 +231,10 @@ async fn start(
     let servers = listeners::serve(server, clients, &listeners, diagnostics)?;
 
     let certificates = resources.certificates.run(signal(SignalKind::hangup())?);
+    let settings = live.active().settings().clone();
+    let startup_config = StartupConfig::new(server, resources.trust_roots, settings);
     let mut tasks = start_tasks(server, resources.expiry);
+    tasks.push(supervisor.once("startup-config", startup_config.run()));
     tasks.push(supervisor.essential("certificate-reload", certificates));
     Ok(Running { server, live, group_end, tasks, servers, audit_sink, ops_server })
 }
@@ -242,7 +245,6 @@ fn start_tasks(
 ) -> Vec<JoinHandle<()>> {
     let (supervisor, scanner) = (&server.supervisor, FleetScanner::new(server.reader.clone()));
     vec![
-        supervisor.once("startup-config", startup_config::apply_startup_config(server)),
         supervisor.restartable("fleet-metrics", scanner, FleetScanner::run),
         supervisor.restartable("state-freshness", server.reader.clone(), Reader::confirm_regularly),
         supervisor.restartable("clock-skew", server.replica.clone(), clock_skew::watch),

@@ -11,7 +11,7 @@ def restore_after_losing_all_volumes(node):
     release = Release(node, "restore", "helm")
     node.without_tmp.add(release.namespace)
     release.create_secrets()
-    values = guide_values("## Install")
+    values = guide_values("### Backups on a volume")
     values["backup"]["schedule"] = "@every 3s"
     release.upgrade(
         **values | {"image": {"tag": "current"}},

@@ -57,6 +57,16 @@ def upgrade_and_drain(node):
     if RELEASED and RELEASED_LEVEL < LEVEL:
         release.refused_upgrade(image={"tag": "released"})
 
+    # A mistyped role stops the rollout at the first pod, and a rollback repairs it.
+    serving = [release.pod("muster-0"), release.pod("muster-1")]
+    release.start_upgrade(auth={"roleBindings": {"group:platform": ["clusterAdmn"]}})
+    until("the refusal", lambda: "the role binding of" in release.attempt(*release.command("status")).stdout)
+    assert not release.pod("muster-2").is_ready
+    release.run(*release.helm("rollback", "muster"))
+    release.wait_rollout()
+    release.wait_voters(3)
+    assert [release.pod("muster-0"), release.pod("muster-1")] == serving
+
     # A drain evicts one pod at a time.
     def evict(name):
         eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}

@@ -205,7 +205,26 @@ def test_shared_port():
 
 def test_all_values_of_the_guide_render():
     blocks = [load(it) for it in re.findall(r"```yaml\n(.*?)```", GUIDE.read_text(), re.DOTALL)]
-    assert all("StatefulSet" in str(render(it).keys()) for it in blocks if "kind" not in it)
+    values = [it for it in blocks if isinstance(it, dict) and "kind" not in it]
+    assert all("StatefulSet" in str(render(it).keys()) for it in values)
+
+
+def test_the_installation_of_the_guide_follows_its_secrets_and_names_the_console():
+    values = guide_values("## Install")
+    assert "sign in at https://muster.example/console" in notes(values)
+    assert "WARNING" not in notes(values)
+
+    pod = server_pod(render(values))["spec"]
+    container = pod["containers"][0]
+    folders = {it["name"]: it["mountPath"] for it in container["volumeMounts"]}
+    secret_of_path = {}
+    for volume in pod["volumes"]:
+        for item in volume.get("secret", {}).get("items", []):
+            secret_of_path[f"{folders[volume['name']]}/{item['path']}"] = volume["secret"]["secretName"]
+    setting = next(it["value"] for it in container["env"] if it["name"] == "MUSTER_VARIABLE_FILE")
+    paths = dict(it.split("=") for it in setting.split(","))
+    assert secret_of_path[paths["AUTH_ROOT_TOKEN"]] == "muster"
+    assert secret_of_path[paths["LICENSE_KEY"]] == secret_of_path[paths["IDP_CONNECTORS"]] == "muster-login"
 
 
 @pytest.mark.parametrize(
@@ -238,7 +257,8 @@ def test_the_guide_provides_all_secrets_without_the_script():
     values = guide_values("### Use an external secret store")
     objects = render(values | {"license": {"key": {"value": "a-code"}}})
     pod = server_pod(objects)["spec"]
-    volumes = {it["secret"]["secretName"]: it["secret"] for it in pod["volumes"] if "secret" in it}
+    secrets = [it["secret"] for it in pod["volumes"] if "secret" in it]
+    volumes = {it["secretName"]: it for it in secrets if not it.get("optional")}
     issued = {it["spec"]["secretName"] for it in objects.values() if it["kind"] == "Certificate"}
     assert volumes.keys() - issued == {objects["ExternalSecret/muster"]["spec"]["target"]["name"]}
 

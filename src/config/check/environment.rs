@@ -1,6 +1,8 @@
 //! Validates Pachyderm's environment variables. Messages never contain their values, which may be
 //! secret.
 
+use std::collections::BTreeSet;
+
 use muster_state::secret::without_line_break;
 
 use super::Check;
@@ -8,13 +10,39 @@ use crate::auth_config::AuthConfig;
 use crate::resolved::PachydermEnvironment;
 use crate::roles;
 use crate::secret::Secret;
+use crate::settings::Settings;
 
 /// Muster does not create users in Determined, and has its own settings for addresses.
 const IGNORED_VARIABLES: [&str; 5] =
     ["DETERMINED_API_URL", "PORT", "PEER_PORT", "OIDC_PORT", "PROMETHEUS_PORT"];
 
+impl PachydermEnvironment {
+    /// Parses the variables of a running replica again.
+    pub fn read(settings: &Settings) -> PachydermEnvironment {
+        let mut check = Check {
+            settings,
+            problems: Vec::new(),
+            warnings: Vec::new(),
+            invalid: BTreeSet::new(),
+            has_started: true,
+        };
+        check.environment()
+    }
+}
+
 impl Check<'_> {
     pub(super) fn environment(&mut self) -> PachydermEnvironment {
+        let earlier_problems = self.problems.len();
+        let mut environment = self.parse_variables();
+
+        // A file reaches all replicas at once, so its mistake must not keep them from restarting.
+        if self.settings.has_variable_files() {
+            environment.errors = self.problems.split_off(earlier_problems);
+        }
+        environment
+    }
+
+    fn parse_variables(&mut self) -> PachydermEnvironment {
         // Activation codes may have line breaks, but no indentation.
         let license_key = self.pachyderm("LICENSE_KEY");
         let license_key = license_key.map(|code| Secret::new(code.replace([' ', '\t'], "")));
@@ -31,8 +59,12 @@ impl Check<'_> {
                 .collect(),
             ..Default::default()
         };
-        if self.activate_auth() {
+
+        environment.activates_auth = self.activate_auth();
+        if environment.activates_auth || self.settings.has_file_for("AUTH_ROOT_TOKEN") {
             environment.root_token = self.pachyderm_secret("AUTH_ROOT_TOKEN");
+        }
+        if environment.activates_auth {
             environment.cluster_roles = self.cluster_roles();
             environment.auth_config = self.auth_config();
         }

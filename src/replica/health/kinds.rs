@@ -82,6 +82,8 @@ kinds! {
     /// Clients refuse a certificate that is in use.
     CertificateExpired: "certificate_expired", UnreadyIfAnyServes, MINOR, Status;
     DiskStalled: "disk_hangs", UnreadyIfAnyServes, DELAYS_REQUESTS, Warning;
+    /// The replica has started with a configuration that would harm the group.
+    ConfigurationRefused: "configuration_refused", UnreadyIfAnyServes, NONE, Warning;
     /// States differ, and none of them has a majority.
     StatesDisagree: "states_disagree", Ready, NONE, GroupCritical;
     /// The group's time waits until an operator accepts the clocks. Only the leader knows it.
@@ -99,6 +101,8 @@ kinds! {
     BackupsUnwritable: "backups_unwritable", Ready, FAILS_TASK, WarningUnlessAll;
     /// Other voters have a schedule for backups, and this one has none.
     BackupsUnscheduled: "backups_unscheduled", Ready, FAILS_TASK, Notice;
+    /// A changed file has a mistake, or the group has rejected a part of the configuration.
+    ConfigurationPending: "configuration_pending", Ready, NONE, Warning;
     SettingsDiffer: "settings_differ", Ready, MINOR, Warning;
     /// Settings differ, but not for longer than a rolling change takes.
     SettingsChanging: "settings_changing", Ready, MINOR, Notice;
@@ -129,6 +133,7 @@ impl ProblemKind {
             Self::LicenseUndecryptable | Self::SecretsUndecryptable => "data_key",
             Self::Lagging | Self::LogStuck => "replication",
             Self::SettingsDiffer | Self::SettingsChanging => "settings",
+            Self::ConfigurationRefused | Self::ConfigurationPending => "configuration",
             other => other.label(),
         }
     }

@@ -47,6 +47,7 @@ pub enum Check {
     AuditFile,
     Backups,
     Certificates,
+    Configuration,
     Connectors,
     Log,
     Receivers,

@@ -131,6 +131,13 @@ impl Bindings {
     }
 }
 
+/// Checks the spelling of a principal and its roles, as the newest feature level does.
+pub fn check_names_on_cluster(principal: &str, roles: &[String]) -> Result<(), Rejection> {
+    super::principal::check_bindable(principal)?;
+    let has_viewer = true;
+    find_roles(roles, ResourceType::Cluster, has_viewer).map(drop)
+}
+
 /// Finds roles by name. Rejects unknown ones and those that do not apply to this resource type
 /// (D-31).
 pub(crate) fn find_roles(

@@ -21,7 +21,7 @@ impl State {
     }
 
     /// It is linked to a cluster, a heartbeat has named it, or it redirects to a pachd.
-    fn is_client_of_cluster(&self, id: &str) -> bool {
+    pub fn is_client_of_cluster(&self, id: &str) -> bool {
         let Some(client) = self.identity.clients.get(id) else { return false };
         let own = self.auth.configuration().filter(|own| own.client_id == id);
         let is_of_pachd = |uri: &String| {

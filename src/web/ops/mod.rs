@@ -116,8 +116,12 @@ async fn readyz(ops: web::Data<Ops>, request: HttpRequest) -> HttpResponse {
     let Some(replica) = ops.replica() else {
         return probe_response(Some(&ops.not_started()));
     };
+    let is_strict = request.query_string() == "strict";
     match replica.unready_reason() {
-        None if request.query_string() == "strict" && replaces_voter(replica) => {
+        None if is_strict && is_alone_with_wrong_key(replica) => probe_response(Some(
+            "stored secrets cannot be decrypted: restart with the previous data key",
+        )),
+        None if is_strict && replaces_voter(replica) => {
             probe_response(Some("has not replaced the voter of the same name yet"))
         }
         None if replica.group().with_local(|state| state.quarantine().is_active()) => {
@@ -127,6 +131,12 @@ async fn readyz(ops: web::Data<Ops>, request: HttpRequest) -> HttpResponse {
         }
         unready => probe_response(unready.map(|problem| problem.to_string()).as_deref()),
     }
+}
+
+/// Such a replica serves neither heartbeats nor logins, and no peer would make its rollout fail.
+fn is_alone_with_wrong_key(replica: &Replica) -> bool {
+    replica.peers().is_empty()
+        && replica.group().with_local(|state| replica.code_cipher().is_undecryptable(state))
 }
 
 fn replaces_voter(replica: &Replica) -> bool {

@@ -258,7 +258,7 @@ async fn environment_configures_the_provider_at_every_start() {
     assert_eq!(root.config().await.issuer, issuer);
     let connectors = root.connectors().await;
     let versions = connectors.iter().map(|it| (it.id.as_str(), it.config_version));
-    assert_eq!(versions.collect::<Vec<_>>(), [("test", 0)], "invalid connectors are ignored");
+    assert_eq!(versions.collect::<Vec<_>>(), [("test", 0)]);
     let clients = root.clients().await;
     let [more, pachd] = clients.as_slice() else { panic!("two clients expected: {clients:?}") };
     assert_eq!((more.id.as_str(), more.secret.len()), ("more", 50));
@@ -298,8 +298,6 @@ async fn environment_configures_the_provider_at_every_start() {
     replicas.terminate(0);
     let mut command = replicas.command(0);
     command.env("TRUSTED_PEERS", "[console, more]");
-    // An entry without a valid ID could be any connector, so none is deleted.
-    command.env("IDP_CONNECTORS", "[{id: [7], name: Test}]");
     // The chart's example has this key, which Pachyderm ignores.
     command.env("IDP_ADDITIONAL_CLIENTS", "- {id: more, name: More, redirectURIs: ['http://m']}\n");
     replicas.launch_command(0, &mut command);
@@ -312,7 +310,6 @@ async fn environment_configures_the_provider_at_every_start() {
 
 const CONNECTORS: &str =
     "- {id: test, name: test, type: mockPassword, config: {username: admin, password: password}}
-- {id: odd, name: odd, type: weirdType, config: {a: b}}
 ";
 
 /// Waits until a replica has applied its environment at each of `starts`.

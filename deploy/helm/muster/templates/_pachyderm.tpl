@@ -67,6 +67,29 @@
 {{- end }}
 {{- end -}}
 
+{{/*
+The variables that are also files, which the kubelet updates in a running pod. An earlier image reads only the variables.
+A release that joins another one leaves the root token to that one, unless it configures auth itself.
+*/}}
+{{- define "muster.variableFiles" -}}
+{{- $names := list "LICENSE_KEY" "ENTERPRISE_SECRET" "AUTH_CLIENT_SECRET" "IDP_CONNECTORS" "IDP_ADDITIONAL_CLIENTS" -}}
+{{- $setsToken := or (include "muster.hasAuth" .) (and .Values.auth.enabled (not .Values.group.joinAddress)) -}}
+{{- range .Values.extraEnv -}}
+  {{- $names = without $names .name -}}
+  {{- if eq .name "AUTH_ROOT_TOKEN" }}{{ $setsToken = false }}{{ end -}}
+{{- end -}}
+- secret: {{ include "muster.secretOf" (list . .Values.auth.rootToken "auth") | quote }}
+  key: root-token
+  {{- if $setsToken }}
+  variable: AUTH_ROOT_TOKEN
+  {{- end }}
+{{- range include "muster.pachydermVariables" . | fromYamlArray }}
+{{- if has .variable $names }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end -}}
+
 {{/* The content of the chart's own Secrets, by suffix and key. Empty keys and Secrets are not rendered. */}}
 {{- define "muster.pachydermSecrets" -}}
 license:

@@ -47,6 +47,12 @@ shared-tls-key: /etc/muster/shared-tls/tls.key
 {{- end }}
 insecure: {{ or (not .Values.tls.enabled) (ne (include "muster.hasSharedPort" .) (include "muster.hasSharedTLS" .)) }}
 
+variable-file:
+{{- range include "muster.variableFiles" . | fromYamlArray }}
+{{- if .variable }}
+  - {{ .variable }}=/etc/muster/variables/{{ .key }}/{{ .key }}
+{{- end }}
+{{- end }}
 license-public-key:
 {{- range $index, $_ := .Values.license.publicKeys }}
   - /etc/muster/trust/authority-{{ $index }}.pub
@@ -82,6 +88,12 @@ restore-from: {{ .Values.restore.from | quote }}
 
 {{/* Variables that are not settings, as YAML. Empty ones are not rendered. */}}
 {{- define "muster.standardVariables" -}}
+# These let `kubectl exec` run commands against the pod's own replica.
+MUSTER_ADDRESS: {{ .Values.tls.enabled | ternary "grpcs" "grpc" }}://127.0.0.1:1650
+MUSTER_TOKEN_FILE: /etc/muster/variables/root-token/root-token
+{{- if .Values.tls.enabled }}
+MUSTER_SERVER_CERT: /etc/muster/tls/tls.crt
+{{- end }}
 {{- with .Values.backup.s3 }}
 AWS_ENDPOINT_URL: {{ .endpoint | quote }}
 AWS_ALLOW_HTTP: {{ hasPrefix "http://" .endpoint }}

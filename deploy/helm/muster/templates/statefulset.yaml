@@ -3,6 +3,7 @@
 {{- $hasTrust := or .Values.license.publicKeys .Values.identity.caCertificates -}}
 {{- /* A pod with two volumes of one claim does not start. */ -}}
 {{- $restoreVolume := eq .Values.restore.existingClaim .Values.backup.existingClaim | ternary "backups" "restore" -}}
+{{- $variableFiles := include "muster.variableFiles" . | fromYamlArray -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -131,6 +132,9 @@ spec:
             {{- if .Values.restore.existingClaim }}
             - {name: {{ $restoreVolume }}, mountPath: {{ quote .Values.restore.from }}, readOnly: true}
             {{- end }}
+            {{- range $variableFiles }}
+            - {name: variable-{{ .key }}, mountPath: /etc/muster/variables/{{ .key }}, readOnly: true}
+            {{- end }}
             - {name: tmp, mountPath: /tmp}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
@@ -179,6 +183,14 @@ spec:
         {{- with and (eq $restoreVolume "restore") .Values.restore.existingClaim }}
         - name: restore
           persistentVolumeClaim: {claimName: {{ quote . }}, readOnly: true}
+        {{- end }}
+        {{- range $variableFiles }}
+        - name: variable-{{ .key }}
+          secret:
+            secretName: {{ quote .secret }}
+            defaultMode: 288
+            items: [{key: {{ .key }}, path: {{ .key }}}]
+            optional: true
         {{- end }}
         - name: tmp
           emptyDir: {}

@@ -1,12 +1,9 @@
-//! Applies the configuration that the group stores: the server's ids, the audit log's retention and
-//! the settings in Pachyderm's environment variables. All steps are idempotent, as every replica
-//! runs them at each start. Errors do not stop the process: a server without a license is better
-//! than none.
+//! Writes a configuration to the group. All steps are idempotent, because every replica runs them.
 
 use std::time::Duration;
 
 use muster_base::secrets::entropy;
-use muster_config::{AuthConfig, Secret};
+use muster_config::{AuthConfig, IdentityEnvironment, PachydermEnvironment, Secret};
 use muster_identity::oidc_config::{DecryptedOidcConfig, encrypt_oidc_config};
 use muster_identity::secrets::decrypt_client_secret;
 use muster_log::{
@@ -27,23 +24,15 @@ use muster_state::level::Feature;
 use muster_state::secret::{token_digest, without_line_break};
 use tokio::time::Instant;
 
-use super::identity_config::{self, SetupContext};
-use super::startup;
+use super::identity::{IdentityPlan, SetupContext};
+use super::retry::{COMMAND_TIMEOUT, error_text, retry_until_decided};
 
 const UPGRADE_POLL_INTERVAL: Duration = Duration::from_secs(1);
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
-const RETRY_DELAY: Duration = Duration::from_millis(500);
-/// Between two warnings about the same command.
-const REMINDER_INTERVAL: Duration = Duration::from_secs(30);
 /// The address that means this server itself.
 const OWN_ADDRESS: &str = "grpc://localhost:1653";
 
-/// Retries until the group has processed everything.
-pub(super) async fn apply_startup_config(server: &'static ServerContext) {
-    tokio::join!(update_peer_address(server), apply_stored_config(server));
-}
-
-async fn apply_stored_config(server: &'static ServerContext) {
+/// Stores the server's IDs and the audit log's retention.
+pub(super) async fn settings(server: &'static ServerContext) {
     let config = &server.config;
     let configured = retry_until_decided("the server's ids", || async {
         // The cluster id is permanent after the first command.
@@ -59,48 +48,68 @@ async fn apply_stored_config(server: &'static ServerContext) {
     if let Err(error) = retained.await {
         tracing::error!(error = error_text(error), "cannot set the audit log's retention");
     }
-    server.replica.set_ready();
-    tracing::info!("replica is ready");
-    if server.reader.local().quarantine().is_active() {
-        tracing::warn!(
-            "the group is in quarantine, unknown clusters must retry their \
-             heartbeats: check muster restore status, then run muster restore confirm"
-        );
-    }
-    let ignored = &config.environment.ignored;
-    if !ignored.is_empty() {
-        tracing::warn!(
-            "ignoring {}: Muster creates no users in Determined, and its listeners are set with \
-             --grpc-listen and similar flags",
-            ignored.join(", ")
-        );
-    }
-    let environment = &config.environment;
+}
+
+/// Returns the names of the parts that the group has rejected.
+pub(super) async fn environment(
+    server: &'static ServerContext,
+    environment: &PachydermEnvironment,
+) -> Vec<&'static str> {
+    let mut parts = Parts::default();
     if let (Some(code), Some(secret)) = (&environment.license_key, &environment.enterprise_secret) {
-        apply("the license", || apply_license(server, code, secret)).await;
+        parts.apply("the license", || apply_license(server, code, secret)).await;
     }
-    let has_client_settings = || server.reader.local().has(Feature::SignInRecords);
-    let mut settings = environment.identity.clients.iter().map(|(_, settings)| settings);
-    let must_repeat = !has_client_settings() && settings.any(|it| *it != ClientSettings::default());
-    if !environment.identity.is_empty() {
-        apply("the identity provider", || apply_identity_config(server)).await;
+
+    let identity = &environment.identity;
+    let has_settings =
+        identity.clients.iter().any(|(_, settings)| *settings != ClientSettings::default());
+    let must_repeat = has_settings && !server.reader.local().has(Feature::SignInRecords);
+    if !identity.is_empty() {
+        parts.apply("the identity provider", || apply_identity_config(server, identity)).await;
     }
-    if let Some(token) = &environment.root_token {
-        apply("the root token", || apply_root_token(server, token)).await;
+
+    if let Some(token) = &environment.root_token
+        && (environment.activates_auth || server.reader.local().auth().is_on())
+    {
+        parts.apply("the root token", || apply_root_token(server, token)).await;
     }
     if let Some(AuthConfig(configuration)) = &environment.auth_config {
-        let attempt = || apply_oidc_config(server, configuration);
-        apply("the OIDC configuration", attempt).await;
+        parts.apply("the OIDC configuration", || apply_oidc_config(server, configuration)).await;
     }
     if let Some(roles) = &environment.cluster_roles {
         if roles.iter().flat_map(|(_, roles)| roles).any(|role| role == "fleetViewer") {
             wait_for_feature(server, Feature::FleetViewer).await;
         }
-        apply("the cluster role bindings", || apply_role_bindings(server, roles)).await;
+        parts.apply("the cluster role bindings", || apply_role_bindings(server, roles)).await;
     }
+
     if must_repeat {
         wait_for_feature(server, Feature::SignInRecords).await;
-        apply("the identity provider", || apply_identity_config(server)).await;
+        parts.apply("the identity provider", || apply_identity_config(server, identity)).await;
+    }
+    parts.rejected
+}
+
+#[derive(Default)]
+struct Parts {
+    rejected: Vec<&'static str>,
+}
+
+impl Parts {
+    /// Applies one part of the environment and logs the result.
+    async fn apply<F: Future<Output = Result<(), CallError>>>(
+        &mut self,
+        what: &'static str,
+        attempt: impl Fn() -> F,
+    ) {
+        match retry_until_decided(what, attempt).await {
+            Ok(()) => tracing::info!("applied {what} from the environment"),
+            Err(error) => {
+                let error = error_text(error);
+                tracing::error!(error, "cannot apply {what} from the environment");
+                self.rejected.push(what);
+            }
+        }
     }
 }
 
@@ -108,42 +117,6 @@ async fn apply_stored_config(server: &'static ServerContext) {
 async fn wait_for_feature(server: &ServerContext, feature: Feature) {
     while !server.reader.local().has(feature) {
         tokio::time::sleep(UPGRADE_POLL_INTERVAL).await;
-    }
-}
-
-/// Updates this replica's peer address in the group's configuration. Peers already know it from the
-/// replica itself. If the address still belongs to another member, this retries until that member
-/// has updated its own.
-async fn update_peer_address(server: &'static ServerContext) {
-    let mut warned: Option<Instant> = None;
-    loop {
-        let deadline = Instant::now() + COMMAND_TIMEOUT;
-        if server.reader.read_linearizable(deadline).await.is_ok() {
-            let group = server.replica.group();
-            let (me, record) = (group.status().me, group.record());
-            let Some(known) = record.members.get(&me) else { return };
-            let recorded = &known.member.address;
-            let Some(address) = startup::current_peer_address(&server.config, recorded) else {
-                return;
-            };
-            // A group with several initial members records all their addresses once, so that later
-            // starts do not need them as settings.
-            let is_written = record.revision > 0 || record.members.len() < 2;
-            if is_written && (record.revision == 0 || *recorded == address) {
-                return;
-            }
-            let Err(error) = group.set_address(me, &address, deadline).await else { return };
-            if warned.is_none_or(|at| at.elapsed() > REMINDER_INTERVAL) {
-                tracing::warn!(
-                    %error,
-                    address,
-                    recorded,
-                    "cannot update the peer address of this replica yet, retrying"
-                );
-                warned = Some(Instant::now());
-            }
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -159,22 +132,6 @@ async fn apply_audit_retention(server: &'static ServerContext) -> Result<(), Cal
     }
     let command = ConfigureAudit { records: retention.records, seconds: retention.seconds };
     server.auditor.mailbox.send(call_as(Internal::EnterpriseService), command).await
-}
-
-/// Applies one part of the environment and logs the result.
-async fn apply<F: Future<Output = Result<(), CallError>>>(what: &str, attempt: impl Fn() -> F) {
-    match retry_until_decided(what, attempt).await {
-        Ok(()) => tracing::info!("applied {what} from the environment"),
-        Err(error) => {
-            let error = error_text(error);
-            tracing::error!(error, "cannot apply {what} from the environment");
-        }
-    }
-}
-
-/// The text that a client would get.
-fn error_text(error: CallError) -> String {
-    tonic::Status::from(error).message().to_owned()
 }
 
 async fn apply_license(
@@ -200,16 +157,23 @@ fn call_as(part: Internal) -> Call {
 }
 
 /// Configures the identity provider with one idempotent command.
-async fn apply_identity_config(server: &'static ServerContext) -> Result<(), CallError> {
+async fn apply_identity_config(
+    server: &'static ServerContext,
+    given: &IdentityEnvironment,
+) -> Result<(), CallError> {
     let state = server.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await?;
     let context = SetupContext { options: &server.connectors, key: server.data_key() };
-    let mut environment = server.config.environment.identity.clone();
+    let mut environment = given.clone();
     for (client, _) in &mut environment.clients {
         let stored = state.identity().clients().get(&client.id).zip(context.key);
         let stored = stored.and_then(|(stored, key)| decrypt_client_secret(stored, key).ok());
         client.secret = client_secret(&client.secret, stored.as_deref()).to_owned();
     }
-    let mut command = identity_config::bootstrap_command(&environment, state.identity(), &context);
+
+    let IdentityPlan { mut command, warnings, .. } = IdentityPlan::new(&environment, &context);
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
     let clients = command.clients.iter_mut().filter_map(|it| it.client.as_mut());
     for client in clients.filter(|it| it.settings.is_some() && !state.has(Feature::SignInRecords)) {
         tracing::warn!(
@@ -307,7 +271,7 @@ async fn apply_role_bindings(
 
 /// The bindings to change: first new and changed ones, then deletions, so that no principal
 /// temporarily loses its roles and one invalid name does not affect others.
-fn changed_bindings(
+pub(super) fn changed_bindings(
     state: &State,
     configured: &[(String, Vec<String>)],
 ) -> Vec<(String, Vec<String>)> {
@@ -326,24 +290,4 @@ fn changed_bindings(
         !bound_roles.is_some_and(|it| it.eq(configured_roles))
     });
     changed.cloned().chain(unbound).collect()
-}
-
-/// Retries until the group has accepted or rejected the command.
-async fn retry_until_decided<F: Future<Output = Result<(), CallError>>>(
-    what: &str,
-    attempt: impl Fn() -> F,
-) -> Result<(), CallError> {
-    let mut warned: Option<Instant> = None;
-    loop {
-        match attempt().await {
-            Err(error @ (CallError::NotDone(_) | CallError::MayBeDone)) => {
-                if warned.is_none_or(|at| at.elapsed() > REMINDER_INTERVAL) {
-                    tracing::warn!(%error, "waiting for {what} to commit");
-                    warned = Some(Instant::now());
-                }
-            }
-            result => return result,
-        }
-        tokio::time::sleep(RETRY_DELAY).await;
-    }
 }

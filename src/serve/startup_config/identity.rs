@@ -13,8 +13,10 @@ use muster_log::{
 };
 use muster_pachyderm::identity_v2;
 use muster_pachyderm::identity_v2::IdpConnector;
-use muster_state::identity::{IdentityState, clients, connectors};
+use muster_state::identity::{clients, connectors};
 use muster_state::limits;
+
+use super::plan::Mistake;
 
 /// What is needed to check, encrypt and generate the configuration.
 pub(super) struct SetupContext<'a> {
@@ -22,44 +24,95 @@ pub(super) struct SetupContext<'a> {
     pub(super) key: Option<&'a DataKey>,
 }
 
-/// The configuration from the environment, based on the stored one. Invalid parts are logged and
-/// stay unchanged, so that one mistake does not prevent all logins or the start of the server.
-pub(super) fn bootstrap_command(
-    environment: &IdentityEnvironment,
-    stored: &IdentityState,
-    context: &SetupContext<'_>,
-) -> BootstrapIdentity {
-    let config = environment.settings.clone().and_then(|input| {
-        let checked = validation::check_settings(input);
-        checked.inspect_err(|error| tracing::error!(%error, "ignoring invalid IDP_CONFIG")).ok()
-    });
-    let connectors =
-        environment.connectors.as_ref().map(|input| connector_records(input, stored, context));
-    let clients = environment.clients.iter().filter_map(|(input, settings)| {
-        let mut input = input.clone();
-        let is_generated = input.secret.is_empty();
-        if is_generated {
-            input.secret = entropy::client_secret();
+#[derive(Default)]
+pub(super) struct IdentityPlan {
+    /// It has only the valid parts.
+    pub(super) command: BootstrapIdentity,
+    pub(super) mistakes: Vec<Mistake>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl IdentityPlan {
+    pub(super) fn new(
+        environment: &IdentityEnvironment,
+        context: &SetupContext<'_>,
+    ) -> IdentityPlan {
+        let mut plan = IdentityPlan::default();
+        if let Some(settings) = &environment.settings {
+            match validation::check_settings(settings.clone()) {
+                Ok(config) => plan.command.config = Some(config),
+                Err(error) => plan.mistakes.push(Mistake::invalid("IDP_CONFIG", &error)),
+            }
         }
+        if let Some(connectors) = &environment.connectors {
+            plan.set_connectors(connectors, context);
+        }
+        for (client, settings) in &environment.clients {
+            plan.add_client(client.clone(), settings.clone(), context);
+        }
+        plan
+    }
+
+    fn set_connectors(
+        &mut self,
+        inputs: &[Result<IdpConnector, InvalidConnector>],
+        context: &SetupContext<'_>,
+    ) {
+        let mut connectors = BTreeMap::new();
+        for input in inputs {
+            let id = input.as_ref().map_or_else(|unreadable| &unreadable.id, |input| &input.id);
+            let checked = match check_connector(input, context) {
+                Ok(checked) => checked,
+                Err(error) => {
+                    self.mistakes.push(Mistake::invalid_entry("connector", id, &error));
+                    continue;
+                }
+            };
+
+            // The warning about the issuer is logged when users log in.
+            for warning in checked.warnings("", inputs.len() > 1) {
+                self.warnings.push(format!("connector {id:?} from the environment: {warning}"));
+            }
+            if connectors.insert(id, checked.record).is_some() {
+                self.warnings.push(format!(
+                    "duplicate connector {id:?} in the environment, using the last one"
+                ));
+            }
+        }
+
+        if connectors.len() > limits::CONNECTORS_MAX {
+            let error = format!("it has more than {} connectors", limits::CONNECTORS_MAX);
+            self.mistakes.push(Mistake::invalid("IDP_CONNECTORS", &error));
+        }
+        let connectors = connectors.into_values().take(limits::CONNECTORS_MAX).collect();
+        self.command.connectors = Some(ConnectorRecords { connectors });
+    }
+
+    fn add_client(
+        &mut self,
+        mut input: identity_v2::OidcClient,
+        settings: muster_proto::v1::ClientSettings,
+        context: &SetupContext<'_>,
+    ) {
         let id = input.id.clone();
-        if settings.public && !is_generated {
-            tracing::warn!(
-                id,
-                "OIDC client from the environment is not public, as it has a secret"
-            );
+        let secret_generated = input.secret.is_empty();
+        if secret_generated {
+            input.secret = entropy::client_secret();
+        } else if settings.public {
+            self.warnings.push(format!(
+                "OIDC client {id:?} from the environment is not public, as it has a secret"
+            ));
         }
-        let settings = client_settings::of_new_client(settings.clone(), !is_generated);
-        match settings.map_err(str::to_owned).and_then(|it| check_client(input, it, context)) {
+
+        let settings =
+            client_settings::of_new_client(settings, !secret_generated).map_err(str::to_owned);
+        match settings.and_then(|settings| check_client(input, settings, context)) {
             Ok(client) => {
-                Some(CreateClient { client: Some(client), secret_generated: is_generated })
+                self.command.clients.push(CreateClient { client: Some(client), secret_generated });
             }
-            Err(error) => {
-                tracing::error!(id, error, "ignoring an invalid OIDC client from the environment");
-                None
-            }
+            Err(error) => self.mistakes.push(Mistake::invalid_entry("OIDC client", &id, &error)),
         }
-    });
-    BootstrapIdentity { config, connectors, clients: clients.collect() }
+    }
 }
 
 fn check_client(
@@ -75,51 +128,6 @@ fn check_client(
 
 fn field_error(rejection: &Rejection) -> String {
     format!("{} is too long or contains control characters", rejection.subject)
-}
-
-/// One connector per id: the last valid one, or the stored one if there is none. If the id of a
-/// connector cannot be read, all stored connectors are kept, as it could be any of them.
-fn connector_records(
-    inputs: &[Result<IdpConnector, InvalidConnector>],
-    stored: &IdentityState,
-    context: &SetupContext<'_>,
-) -> ConnectorRecords {
-    let mut connectors = BTreeMap::new();
-    let mut unchanged = Vec::new();
-    for input in inputs {
-        let id = input.as_ref().map_or_else(|unreadable| &unreadable.id, |input| &input.id);
-        match check_connector(input, context) {
-            Ok(checked) => {
-                // Without the issuer: its warning is logged when users log in.
-                for warning in checked.warnings("", inputs.len() > 1) {
-                    tracing::warn!(id, "connector from the environment: {warning}");
-                }
-                let connector = checked.record;
-                if connectors.insert(id, connector).is_some() {
-                    tracing::warn!(
-                        id,
-                        "duplicate connector in the environment, using the last one"
-                    );
-                }
-            }
-            Err(error) => {
-                tracing::error!(id, error, "ignoring an invalid connector from the environment");
-                let affected =
-                    stored.connectors().iter().filter(|it| id.is_empty() || it.id == *id);
-                unchanged.extend(affected);
-            }
-        }
-    }
-    for connector in unchanged {
-        connectors.entry(&connector.id).or_insert_with(|| connector.clone());
-    }
-    if connectors.len() > limits::CONNECTORS_MAX {
-        tracing::error!(
-            max = limits::CONNECTORS_MAX,
-            "too many connectors, ignoring the last ones"
-        );
-    }
-    ConnectorRecords { connectors: connectors.into_values().take(limits::CONNECTORS_MAX).collect() }
 }
 
 fn check_connector(
@@ -175,7 +183,9 @@ mod tests {
         let options = &ConnectorOptions { allow_mocks: true, roots, clock: Arc::new(SystemClock) };
         let key = DataKey::from_text(&"k".repeat(32));
         let context = SetupContext { options, key: key.as_ref() };
-        let wanted = bootstrap_command(&environment, &IdentityState::default(), &context);
+        let plan = IdentityPlan::new(&environment, &context);
+        assert_eq!(plan.mistakes.len(), 6);
+        let wanted = plan.command;
         assert_eq!(wanted.config, None);
         let connectors = wanted.connectors.unwrap().connectors;
         let names = connectors.iter().map(|it| (it.id.as_str(), it.name.as_str()));

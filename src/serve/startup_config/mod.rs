@@ -1,0 +1,188 @@
+//! Applies the part of a replica's configuration that the whole group stores: at the start, and
+//! when a file of `--variable-file` changes.
+//!
+//! What one replica writes reaches all, so a rolling restart alone would protect nothing. A replica
+//! therefore plans first. With a mistake it writes nothing, and reports a problem.
+
+mod identity;
+mod peer_address;
+mod plan;
+mod retry;
+mod write;
+
+use std::time::Duration;
+
+use muster_base::license::TrustRoots;
+use muster_base::runtime::supervisor;
+use muster_config::{PachydermEnvironment, Settings};
+use muster_replica::health::{Check, Problem, ProblemKind};
+use muster_server::context::ServerContext;
+use tokio::time::Instant;
+
+use self::plan::{Mistake, Plan, Planner};
+use self::retry::{COMMAND_TIMEOUT, error_text, retry_until_decided};
+
+const FILE_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The obstacle may be in the group, and end without a change of the configuration.
+const RETRY_INTERVAL: Duration = Duration::from_mins(1);
+
+pub(super) struct StartupConfig {
+    server: &'static ServerContext,
+    trust_roots: TrustRoots,
+    settings: Settings,
+    wanted: PachydermEnvironment,
+    /// What this process has last written completely.
+    applied: Option<PachydermEnvironment>,
+}
+
+impl StartupConfig {
+    pub(super) fn new(
+        server: &'static ServerContext,
+        trust_roots: TrustRoots,
+        settings: Settings,
+    ) -> StartupConfig {
+        let wanted = server.config.environment.clone();
+        StartupConfig { server, trust_roots, settings, wanted, applied: None }
+    }
+
+    pub(super) async fn run(self) {
+        tokio::join!(
+            peer_address::update_peer_address(self.server),
+            Box::pin(self.apply_and_follow())
+        );
+    }
+
+    async fn apply_and_follow(mut self) {
+        let mut has_started = false;
+        loop {
+            // Unchanged parts stay as they are, because a newer replica may have written others.
+            let changes = match &self.applied {
+                Some(applied) => self.wanted.changes_since(applied),
+                None => self.wanted.clone(),
+            };
+            let plan = self.plan(&changes).await;
+            if !plan.mistakes.is_empty() {
+                self.report(&plan.mistakes);
+            }
+
+            if plan.may_write && self.applied.is_none() {
+                write::settings(self.server).await;
+            }
+            if !has_started {
+                finish_start(self.server);
+                has_started = true;
+            }
+            if plan.may_write {
+                let rejected = write::environment(self.server, &changes).await;
+                if plan.mistakes.is_empty() {
+                    self.record_result(&rejected);
+                }
+            }
+
+            if self.is_applied() && !self.settings.has_variable_files() {
+                return;
+            }
+            self.wait_for_next_attempt().await;
+        }
+    }
+
+    fn is_applied(&self) -> bool {
+        self.applied.as_ref() == Some(&self.wanted)
+    }
+
+    async fn plan(&self, wanted: &PachydermEnvironment) -> Plan {
+        let server = self.server;
+        loop {
+            let read = || async {
+                server.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await
+            };
+            match retry_until_decided("the configuration", read).await {
+                Ok(state) => {
+                    return Planner {
+                        server,
+                        trust_roots: &self.trust_roots,
+                        state: &state,
+                        wanted,
+                    }
+                    .plan();
+                }
+                Err(error) => tracing::warn!(
+                    error = error_text(error),
+                    "cannot read the stored configuration, retrying"
+                ),
+            }
+            tokio::time::sleep(COMMAND_TIMEOUT).await;
+        }
+    }
+
+    fn report(&self, mistakes: &[Mistake]) {
+        for Mistake { summary, detail } in mistakes {
+            tracing::error!(detail, "the configuration is not applied: {summary}");
+        }
+
+        // A changed file reaches all running replicas, so there is no rollout to stop.
+        let kind = if self.applied.is_some() {
+            ProblemKind::ConfigurationPending
+        } else {
+            ProblemKind::ConfigurationRefused
+        };
+        let problem = mistakes.first().map(|first| {
+            Problem::new(kind, format!("the configuration is not applied: {}", first.summary))
+        });
+        self.server.replica.report(Check::Configuration, problem);
+    }
+
+    fn record_result(&mut self, rejected: &[&str]) {
+        let replica = &self.server.replica;
+        if rejected.is_empty() {
+            self.applied = Some(self.wanted.clone());
+            replica.report(Check::Configuration, None);
+            return;
+        }
+
+        let text = format!(
+            "the group has rejected {} from the environment: see the replica's log",
+            rejected.join(" and ")
+        );
+        replica
+            .report(Check::Configuration, [Problem::new(ProblemKind::ConfigurationPending, text)]);
+    }
+
+    /// Returns when the files have changed, or when it is time to repeat a failed attempt.
+    async fn wait_for_next_attempt(&mut self) {
+        let retry_at = Instant::now() + RETRY_INTERVAL;
+        let mut previous = self.wanted.clone();
+        while self.is_applied() || Instant::now() < retry_at {
+            tokio::time::sleep(FILE_POLL_INTERVAL).await;
+            let settings = self.settings.clone();
+            self.settings = supervisor::blocking(move || settings.with_current_files()).await;
+
+            // A file may be half written, so a change counts when it is read twice.
+            let current = PachydermEnvironment::read(&self.settings);
+            if current != self.wanted && current == previous {
+                self.wanted = current;
+                return;
+            }
+            previous = current;
+        }
+    }
+}
+
+fn finish_start(server: &ServerContext) {
+    server.replica.set_ready();
+    tracing::info!("replica is ready");
+    if server.reader.local().quarantine().is_active() {
+        tracing::warn!(
+            "the group is in quarantine, unknown clusters must retry their \
+             heartbeats: check muster restore status, then run muster restore confirm"
+        );
+    }
+    let ignored = &server.config.environment.ignored;
+    if !ignored.is_empty() {
+        tracing::warn!(
+            "ignoring {}: Muster creates no users in Determined, and its listeners are set with \
+             --grpc-listen and similar flags",
+            ignored.join(", ")
+        );
+    }
+}

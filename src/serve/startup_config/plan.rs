@@ -1,0 +1,146 @@
+//! Finds out whether a configuration would harm the group, before anything is written.
+
+use std::fmt::Display;
+
+use muster_base::license::TrustRoots;
+use muster_config::PachydermEnvironment;
+use muster_replica::CallError;
+use muster_server::context::ServerContext;
+use muster_state::State;
+use muster_state::auth::bindings;
+
+use super::identity::{IdentityPlan, SetupContext};
+use super::retry::error_text;
+use super::write::changed_bindings;
+
+const NAME_CHARS_MAX: usize = 64;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Mistake {
+    /// What is wrong, and the remedy. Probes show it to anybody.
+    pub(super) summary: String,
+    /// It may quote the configuration, so only the log has it.
+    pub(super) detail: String,
+}
+
+impl Mistake {
+    fn new(summary: &str) -> Mistake {
+        Mistake { summary: summary.to_owned(), detail: String::new() }
+    }
+
+    pub(super) fn invalid(what: &str, error: &dyn Display) -> Mistake {
+        Mistake {
+            summary: format!("{what} is invalid; correct what the replica's log names"),
+            detail: error.to_string(),
+        }
+    }
+
+    pub(super) fn invalid_entry(kind: &str, name: &str, error: &dyn Display) -> Mistake {
+        let name: String = name.chars().take(NAME_CHARS_MAX).collect();
+        Mistake::invalid(&format!("the {kind} {name:?}"), error)
+    }
+}
+
+pub(super) struct Plan {
+    pub(super) mistakes: Vec<Mistake>,
+    /// Whether the valid parts are written.
+    pub(super) may_write: bool,
+}
+
+pub(super) struct Planner<'a> {
+    pub(super) server: &'a ServerContext,
+    pub(super) trust_roots: &'a TrustRoots,
+    pub(super) state: &'a State,
+    pub(super) wanted: &'a PachydermEnvironment,
+}
+
+impl Planner<'_> {
+    pub(super) fn plan(&self) -> Plan {
+        let conflicts = [self.foreign_data_key(), self.expired_license(), self.issuer_in_use()];
+        let mut mistakes: Vec<Mistake> = conflicts.into_iter().flatten().collect();
+        let has_conflict = !mistakes.is_empty();
+        mistakes.extend(self.invalid_parts());
+
+        // A new group has nothing to lose, and is open to everybody until it has its root token.
+        let has_connectors = self.state.identity().connectors().iter().next().is_some();
+        let is_new_group = !self.state.auth().is_on() && !has_connectors;
+        Plan { may_write: mistakes.is_empty() || (is_new_group && !has_conflict), mistakes }
+    }
+
+    fn invalid_parts(&self) -> Vec<Mistake> {
+        let mut mistakes = Vec::new();
+        for error in &self.wanted.errors {
+            mistakes.push(Mistake::invalid("a variable", error));
+        }
+        if let Some(code) = &self.wanted.license_key
+            && let Err(error) = self.trust_roots.verify_even_if_expired(code.expose())
+        {
+            mistakes.push(Mistake::invalid("LICENSE_KEY", &error));
+        }
+
+        let context =
+            SetupContext { options: &self.server.connectors, key: self.server.data_key() };
+        mistakes.extend(IdentityPlan::new(&self.wanted.identity, &context).mistakes);
+
+        if let Some(configured) = &self.wanted.cluster_roles {
+            for (principal, roles) in changed_bindings(self.state, configured) {
+                if let Err(rejection) = bindings::check_names_on_cluster(&principal, &roles) {
+                    let error = error_text(CallError::Rejected(rejection));
+                    mistakes.push(Mistake::invalid_entry("role binding of", &principal, &error));
+                }
+            }
+        }
+        mistakes
+    }
+
+    /// Secrets that this replica stored with its key would lock out the replicas with the right one.
+    fn foreign_data_key(&self) -> Option<Mistake> {
+        let wanted = self.wanted;
+        let stores_secrets = wanted.license_key.is_some()
+            || wanted.auth_config.is_some()
+            || !wanted.identity.is_empty();
+        if stores_secrets && self.server.replica.code_cipher().is_undecryptable(self.state) {
+            return Some(Mistake::new(
+                "the data key is not the group's; restart with the previous one",
+            ));
+        }
+        None
+    }
+
+    /// An expired license in place of a valid one would turn off the enterprise features of all clusters.
+    fn expired_license(&self) -> Option<Mistake> {
+        let code = self.wanted.license_key.as_ref()?.expose();
+        let stored_expiry = self.state.licensing().record()?.expires?;
+        let new_expiry = self.trust_roots.verify_even_if_expired(code).ok()?.claims.expiry;
+
+        let now = self.state.time().to_proto()?.seconds;
+        if new_expiry.seconds < now && now < stored_expiry.seconds {
+            return Some(Mistake::new(
+                "LICENSE_KEY has expired, unlike the stored license; set the current one",
+            ));
+        }
+        None
+    }
+
+    fn issuer_in_use(&self) -> Option<Mistake> {
+        let wanted = &self.wanted.identity.settings.as_ref()?.issuer;
+        let stored = &self.state.identity().config()?.issuer;
+        let is_confirmed = self.server.config.new_issuer.as_ref() == Some(wanted);
+        if stored.is_empty() || stored == wanted || is_confirmed {
+            return None;
+        }
+
+        let mut clients = self.state.identity().clients().iter();
+        let client = clients.find(|client| self.state.is_client_of_cluster(&client.id))?;
+        Some(Mistake {
+            summary:
+                "a new issuer would end the logins of enrolled clusters; keep the previous one, \
+                      or confirm the new one with --new-issuer URL and enroll the clusters again"
+                    .to_owned(),
+            detail: format!(
+                "the OIDC client {:?} uses {stored}, and IDP_CONFIG has {wanted}",
+                client.id
+            ),
+        })
+    }
+}
