@@ -41,8 +41,9 @@ def test_the_versions_of_this_repository_agree():
 
 def test_compiling_elsewhere_gives_the_same_bytes(project, release, binaries, image, tmp_path):
     build = f"""
-        mkdir -p "target/$7/dist" && cd "target/$7/dist" || exit
-        case $7 in x86_64-*) cp {binaries["amd64"]} muster ;; *) cp {binaries["arm64"]} muster ;; esac
+        until [ "$1" = --target ]; do shift; done
+        mkdir -p "target/$2/dist" && cd "target/$2/dist" || exit
+        case $2 in x86_64-*) cp {binaries["amd64"]} muster ;; *) cp {binaries["arm64"]} muster ;; esac
         echo "$RUSTFLAGS $CARGO_TARGET_{MACHINES[FOREIGN].upper()}_UNKNOWN_LINUX_GNU_LINKER" >flags"""
     path = toolchain(tmp_path, build, MACHINES)
     run("chmod", "-R", "go=", project.root)

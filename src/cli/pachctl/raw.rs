@@ -93,8 +93,9 @@ mod tests {
     }
 
     #[test]
-    fn output_requires_raw() {
-        assert!(Raw { raw: false, output: Some(Format::Json) }.check().is_err());
+    fn only_yaml_requires_raw() {
+        assert!(Raw { raw: false, output: Some(Format::Yaml) }.check().is_err());
+        assert!(Raw { raw: false, output: Some(Format::Json) }.check().is_ok());
         assert!(Raw { raw: true, output: Some(Format::Json) }.check().is_ok());
     }
 }

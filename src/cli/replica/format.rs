@@ -414,7 +414,6 @@ mod tests {
 
             2 of 3 voters respond, quorum 2, can lose 0: degraded
               c does not respond: no connection
-              the disk of d is low on free space: free some space
               d does not vote yet: its disk is low on free space: free some space
         "#]]
         .assert_eq(&group_properties(&three()));

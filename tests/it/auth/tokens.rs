@@ -8,7 +8,6 @@ use muster_pachyderm::auth_v2::{
 };
 use muster_pachyderm::license_v2;
 use prost_types::Timestamp;
-use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
 use crate::support::auth::{
@@ -144,21 +143,18 @@ async fn expired_and_revoked_tokens_are_deleted_in_batches() {
     }
     replicas.wait_ready();
     let client = replicas.client(0);
-    let mut restoring = JoinSet::new();
-    for number in 0..TOKENS {
-        let client = replicas.client(number % 3);
-        restoring.spawn(async move {
-            restore(&client, token_info("robot:r", &format!("revoked-{number}"), None)).await
-        });
-    }
-    for restored in restoring.join_all().await {
+    let clients = [0, 1, 2].map(|at| replicas.client(at));
+    let restoring = futures::stream::iter(0..TOKENS).map(|number| {
+        restore(&clients[number % 3], token_info("robot:r", &format!("revoked-{number}"), None))
+    });
+    for restored in restoring.buffered(32).collect::<Vec<_>>().await {
         restored.unwrap();
     }
     assert_eq!(revoke_all(&replicas.client(1), "robot:r").await.unwrap(), 700);
     let later = create_robot_token(&client, "r", 0).await;
     for number in 0..TOKENS {
         let token = format!("revoked-{number}");
-        let rejected = who_am_i(&replicas.client(number % 3), &token).await.unwrap_err();
+        let rejected = who_am_i(&clients[number % 3], &token).await.unwrap_err();
         assert_eq!(rejected.message(), TOKEN_UNKNOWN, "{number}");
     }
     // The revocation itself deletes the first 128 tokens.

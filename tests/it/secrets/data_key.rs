@@ -261,12 +261,12 @@ async fn data_key_is_replaced_without_failed_requests() {
     assert_eq!(refresh_tokens(&replicas, 2, "app", &renewed["refresh_token"]).await.status, 200);
     member.stop().await;
     let records = cli.ok(&["audit", "list", "-o", "json"]);
-    assert!(records.contains("stored secrets (8): URLs of notification receiver:ops"), "{records}");
+    assert!(records.contains("stored secrets (9): URLs of notification receiver:ops"), "{records}");
 
     keys.write(OLD_KEY, "");
     keys.restart(&mut replicas, 0, false);
     wait_for_problem(&replicas, 0, "stored secrets cannot be decrypted: give").await;
-    wait_for_problem(&replicas, 0, "stored secrets cannot be decrypted: 7 of the login").await;
+    wait_for_problem(&replicas, 0, "stored secrets cannot be decrypted: 9 of the login").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
