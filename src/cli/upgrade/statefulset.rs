@@ -105,7 +105,7 @@ impl Prepare {
     fn obstacles(&self, group: &GroupStatus) -> Vec<String> {
         let names = group.replicas.iter().map(|it| it.name.as_str());
         let pods = names.filter(|name| self.ordinal(name).is_some());
-        obstacles(group, pods.max_by_key(|name| self.ordinal(name)))
+        obstacles(&with_refusals_ignored(group), pods.max_by_key(|name| self.ordinal(name)))
     }
 
     /// A deleted pod remains a member, and counts as a failed one.
@@ -141,6 +141,18 @@ impl Prepare {
     }
 }
 
+/// A pod that has only refused its configuration still votes, and the update is what repairs it.
+fn with_refusals_ignored(group: &GroupStatus) -> GroupStatus {
+    let mut group = group.clone();
+    for status in group.replicas.iter_mut().flat_map(|replica| &mut replica.status) {
+        // The most important problem comes first.
+        if status.problem_labels.first().is_some_and(|label| label == "configuration_refused") {
+            status.unready = false;
+        }
+    }
+    group
+}
+
 fn check_feature_level(group: &GroupStatus) -> Result<(), Failure> {
     let levels = group.replicas.iter().flat_map(|it| &it.status).map(|it| it.feature_level);
     let Some(level) = levels.max().filter(|level| *level > NEWEST) else { return Ok(()) };
@@ -157,6 +169,19 @@ fn check_feature_level(group: &GroupStatus) -> Result<(), Failure> {
 mod tests {
     use super::*;
     use crate::replica::health::tests::{group, report};
+
+    #[test]
+    fn a_refused_configuration_does_not_prevent_its_rollback() {
+        for (label, expected) in [("configuration_refused", 0), ("disk_hangs", 1)] {
+            let mut unready = report("b", Some("a"));
+            let status = unready.status.as_mut().unwrap();
+            status.unready = true;
+            status.problem_labels.push(label.to_owned());
+
+            let group = group(vec![report("a", Some("a")), unready, report("c", Some("a"))]);
+            assert_eq!(obstacles(&with_refusals_ignored(&group), None).len(), expected, "{label}");
+        }
+    }
 
     #[test]
     fn a_downgrade_below_the_feature_level_is_refused() {

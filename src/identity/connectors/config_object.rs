@@ -24,6 +24,8 @@ pub(super) struct ConfigObject<'a> {
 const WARNINGS_MAX: usize = 16;
 /// Characters of a key in a warning.
 const KEY_CHARS_MAX: usize = 100;
+/// The end of the warning about an unknown key.
+pub const UNKNOWN_KEY: &str = "is unknown and has no effect";
 
 pub fn parse_config(config: &str) -> Result<Value, ConnectorConfigError> {
     serde_json::from_str(config).map_err(|error| {
@@ -202,7 +204,7 @@ impl<'a> ConfigObject<'a> {
         left.sort_by_key(|(key, _)| *key);
         for (key, _) in left {
             let key: String = format!("{}{key}", self.path).chars().take(KEY_CHARS_MAX).collect();
-            self.warn(format!("{key:?} is unknown and has no effect"));
+            self.warn(format!("{key:?} {UNKNOWN_KEY}"));
         }
     }
 }

@@ -31,7 +31,7 @@ use muster_state::identity::connector_type::ConnectorType;
 
 pub use self::check::{CheckReport, CheckStep};
 use self::config_object::ConfigObject;
-pub use self::config_object::parse_config;
+pub use self::config_object::{UNKNOWN_KEY, parse_config};
 pub use self::connector::Connector;
 pub use self::error::{ConnectorConfigError, ConnectorError};
 use self::interface::LoginMethod;

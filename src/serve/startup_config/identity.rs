@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use muster_base::secrets::data_key::DataKey;
 use muster_base::secrets::entropy;
 use muster_config::{IdentityEnvironment, InvalidConnector};
-use muster_identity::connectors::ConnectorOptions;
+use muster_identity::connectors::{ConnectorOptions, UNKNOWN_KEY};
+use muster_identity::secrets::decrypt_connector_config;
 use muster_identity::validation::CheckedConnector;
 use muster_identity::{client_settings, validation};
 use muster_log::{
@@ -13,7 +14,7 @@ use muster_log::{
 };
 use muster_pachyderm::identity_v2;
 use muster_pachyderm::identity_v2::IdpConnector;
-use muster_state::identity::{clients, connectors};
+use muster_state::identity::{IdentityState, clients, connectors};
 use muster_state::limits;
 
 use super::plan::Mistake;
@@ -113,6 +114,28 @@ impl IdentityPlan {
             Err(error) => self.mistakes.push(Mistake::invalid_entry("OIDC client", &id, &error)),
         }
     }
+}
+
+/// A further unknown key in a stored connector is probably a typing error, which would drop a setting.
+pub(super) fn mistyped_key(
+    wanted: &IdpConnector,
+    state: &IdentityState,
+    context: &SetupContext<'_>,
+) -> Option<Mistake> {
+    let stored = state.connectors().get(&wanted.id)?;
+    let stored = IdpConnector {
+        r#type: stored.r#type.clone(),
+        json_config: decrypt_connector_config(stored, context.key?).ok()?,
+        config: None,
+        ..wanted.clone()
+    };
+    let before = validation::check_connector(stored, context.options, context.key).ok()?;
+    let after = validation::check_connector(wanted.clone(), context.options, context.key).ok()?;
+
+    let mut unknown =
+        after.connector.warnings().iter().filter(|warning| warning.ends_with(UNKNOWN_KEY));
+    let new = unknown.find(|warning| !before.connector.warnings().contains(warning))?;
+    Some(Mistake::invalid_entry("connector", &wanted.id, new))
 }
 
 fn check_client(

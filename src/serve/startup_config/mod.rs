@@ -77,12 +77,24 @@ impl StartupConfig {
                 if plan.mistakes.is_empty() {
                     self.record_result(&rejected);
                 }
+            } else {
+                self.apply_changed_root_token().await;
             }
 
             if self.is_applied() && !self.settings.has_variable_files() {
                 return;
             }
             self.wait_for_next_attempt().await;
+        }
+    }
+
+    /// A leaked token must end even while another file has a mistake.
+    async fn apply_changed_root_token(&mut self) {
+        let Some(applied) = &mut self.applied else { return };
+        let root_token = self.wanted.changes_since(applied).root_token;
+        let only_token = PachydermEnvironment { root_token, ..PachydermEnvironment::default() };
+        if write::environment(self.server, &only_token).await.is_empty() {
+            applied.root_token.clone_from(&self.wanted.root_token);
         }
     }
 

@@ -9,7 +9,7 @@ use muster_server::context::ServerContext;
 use muster_state::State;
 use muster_state::auth::bindings;
 
-use super::identity::{IdentityPlan, SetupContext};
+use super::identity::{IdentityPlan, SetupContext, mistyped_key};
 use super::retry::error_text;
 use super::write::changed_bindings;
 
@@ -81,6 +81,9 @@ impl Planner<'_> {
         let context =
             SetupContext { options: &self.server.connectors, key: self.server.data_key() };
         mistakes.extend(IdentityPlan::new(&self.wanted.identity, &context).mistakes);
+        for connector in self.wanted.identity.connectors.iter().flatten().flatten() {
+            mistakes.extend(mistyped_key(connector, self.state.identity(), &context));
+        }
 
         if let Some(configured) = &self.wanted.cluster_roles {
             for (principal, roles) in changed_bindings(self.state, configured) {
@@ -135,7 +138,8 @@ impl Planner<'_> {
         Some(Mistake {
             summary:
                 "a new issuer would end the logins of enrolled clusters; keep the previous one, \
-                      or confirm the new one with --new-issuer URL and enroll the clusters again"
+                      or confirm the new one with --new-issuer URL (in Helm, settings.new-issuer) \
+                      and enroll the clusters again"
                     .to_owned(),
             detail: format!(
                 "the OIDC client {:?} uses {stored}, and IDP_CONFIG has {wanted}",

@@ -86,6 +86,7 @@ async fn a_start_with_a_mistake_writes_nothing_and_stays_unready() {
     let moved = format!("issuer: {NEW_ISSUER}");
     for (variable, value, reason) in [
         ("IDP_CONNECTORS", MISTYPED, "the connector \"next\" is invalid"),
+        ("IDP_CONNECTORS", &STAFF.replace("a: b", "alowedGroups: [b]"), "\"staff\" is invalid"),
         ("IDP_CONNECTORS", "[{id", "a variable is invalid"),
         ("AUTH_CLUSTER_RBAC", "{'group:a': [clusterAdmn]}", "the role binding of \"group:a\""),
         ("LICENSE_KEY", "truncated", "LICENSE_KEY is invalid"),
@@ -135,8 +136,10 @@ async fn a_new_group_with_a_mistake_is_not_left_open() {
 async fn changed_files_apply_without_a_restart() {
     let site = Site::start(1, STAFF);
     let client = site.replicas.client(0);
+    site.write("IDP_CONNECTORS", MISTYPED);
     site.write("AUTH_ROOT_TOKEN", &format!("\u{feff}{NEW_TOKEN}\r\n"));
     wait::until_ok("the new root token", || who_am_i(&client, NEW_TOKEN)).await;
+    site.write("IDP_CONNECTORS", STAFF);
 
     // An emptied file must not bring back the token of the start.
     site.write("AUTH_ROOT_TOKEN", "\n");
