@@ -141,7 +141,8 @@ def test_every_value_changes_the_result():
 def test_variables_are_settings():
     flags = set(re.findall(r"--([a-z-]+)", run(MUSTER, "serve", "--help").stdout))
     names = {it for name in VALUES for it in variables(rendered(name)) if it.startswith("MUSTER_")}
-    assert {it.removeprefix("MUSTER_").lower().replace("_", "-") for it in names} - flags == set()
+    of_commands = {"address", "server-cert", "token-file"}
+    assert {it.removeprefix("MUSTER_").lower().replace("_", "-") for it in names} - flags == of_commands
 
 
 def test_optional_variables_are_rendered_only_if_set():

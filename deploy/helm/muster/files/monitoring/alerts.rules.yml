@@ -58,7 +58,7 @@ groups:
             {{ $labels.peer }} responds, but lacks {{ $value }} log entries of the leader.
           runbook_url: https://git.example/muster/docs/runbooks.md#musterreplicalagging
       - alert: MusterReplicaProblem
-        expr: muster_replica_problem{problem!~"clock_off|lagging|no_leader|previous_key_used"} == 1
+        expr: muster_replica_problem{problem!~"clock_off|lagging|no_leader|previous_key_used|settings_changing|backups_unscheduled|deliveries_failing"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
