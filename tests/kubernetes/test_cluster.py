@@ -62,7 +62,8 @@ def upgrade_and_drain(node):
     release.start_upgrade(auth={"roleBindings": {"group:platform": ["clusterAdmn"]}})
     until("the refusal", lambda: "the role binding of" in release.attempt(*release.command("status")).stdout)
     assert not release.pod("muster-2").is_ready
-    release.run(*release.helm("rollback", "muster"))
+    last_good_revision = "2"
+    release.run(*release.helm("rollback", "muster", last_good_revision))
     release.wait_rollout()
     release.wait_voters(3)
     assert [release.pod("muster-0"), release.pod("muster-1")] == serving
