@@ -22,12 +22,12 @@ pub trait Row: Clone {
         None
     }
 
-    /// The keys by which [`Table::named`] finds it.
+    /// The keys by which `Table::named` finds it.
     fn names(&self) -> Vec<String> {
         Vec::new()
     }
 
-    /// Its size for [`Table::shrink_to`].
+    /// Its size for `Table::shrink_to`.
     fn bytes(&self) -> usize {
         0
     }
