@@ -1,6 +1,7 @@
 //! Accepts connections of peers, authenticates them and reads their messages.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -178,6 +179,7 @@ impl PeerListener {
         &self,
         stream: TcpStream,
     ) -> Result<Option<(InboundConnection, Channel)>, ConnectionError> {
+        let source = stream.peer_addr().ok().map(|address| address.ip());
         let (mut channel, certificate) =
             connection::accept(stream, self.connections.local.tls.as_ref()).await?;
         let first = connection::receive(&mut channel).await?;
@@ -199,7 +201,7 @@ impl PeerListener {
                 return Ok(None);
             }
             FrameKind::Hello => match Hello::decode(first.payload) {
-                Ok(hello) => self.authorize(&hello, certificate.as_ref()).await,
+                Ok(hello) => self.authorize(&hello, certificate.as_ref(), source).await,
                 Err(_) => Err(Reason::BadHello),
             },
             FrameKind::Welcome
@@ -237,6 +239,7 @@ impl PeerListener {
         &self,
         hello: &Hello,
         certificate: Option<&CertificateDer<'_>>,
+        source: Option<IpAddr>,
     ) -> Result<InboundConnection, Reason> {
         if hello.protocol_min > *PROTOCOL.end() || hello.protocol_max < *PROTOCOL.start() {
             return Err(Reason::Version);
@@ -262,7 +265,7 @@ impl PeerListener {
         }
         let replaced =
             self.inbound.register(id, lane, hello.incarnation).ok_or(Reason::OldIncarnation)?;
-        self.connections.hello_accepted(hello);
+        self.connections.hello_accepted(hello, source);
         Ok(InboundConnection { id, lane, replaced })
     }
 

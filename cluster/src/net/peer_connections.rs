@@ -1,5 +1,6 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -241,11 +242,15 @@ impl PeerConnections {
     }
 
     /// Handles the hello of an authenticated peer: connects to it, or wakes up its diallers.
-    pub(super) fn hello_accepted(self: &Arc<PeerConnections>, hello: &Hello) {
+    pub(super) fn hello_accepted(
+        self: &Arc<PeerConnections>,
+        hello: &Hello,
+        source: Option<IpAddr>,
+    ) {
         let id = ReplicaId(hello.replica);
         let known = self.read().peers.get(&id).map(|peer| {
             // The group may need this peer to commit its new address.
-            peer.addresses.set_reported(&hello.address);
+            peer.addresses.set_reported(&hello.address, source);
             peer.lanes.clone()
         });
         if let Some(lanes) = known {
