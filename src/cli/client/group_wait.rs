@@ -15,7 +15,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A load balancer passes some connections to a replica that hangs or has exited, until its probes
 /// have failed. These attempts take longer than that.
-pub(crate) const ATTEMPTS: u32 = 12;
+const ATTEMPTS: u32 = 12;
 
 /// Returns the first status that `accept` accepts, or the last one after `limit`.
 ///

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::presence::{self, Presence};
 use super::{not_healthy, obstacles};
 use crate::client::connect::{Invocation, Server};
-use crate::client::group_wait::{ATTEMPTS, observe_group, wait_for_any_replica};
+use crate::client::group_wait::{observe_group, wait_for_any_replica};
 use crate::client::remote::{Connection, request_failure};
 use crate::output::{self, Exit, Failure};
 use crate::replica::health::health_of;
@@ -21,6 +21,8 @@ use crate::replica::health::health_of;
 /// Also after the time limit: the first connections may reach a replica that hangs.
 const ATTEMPTS_MIN: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Stays below the rate limit for wrong tokens.
+const REFUSED_DELAY: Duration = Duration::from_secs(5);
 
 const REMEDY: &str = "if this update changes the certificate, the TLS mode or the Service, run helm \
                       test, and then helm upgrade --no-hooks (or set upgrade.check: false); \
@@ -39,7 +41,8 @@ pub(crate) struct Prepare {
     /// Its number of replicas after the update.
     #[arg(long, value_name = "COUNT")]
     replicas: u32,
-    /// Time limit for the group to respond, and to become healthy.
+    /// Time limit for the group to respond, and to become healthy. Running replicas get twice as long
+    /// to load a new certificate or root token.
     #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = go_duration::parse)]
     timeout: Duration,
     #[command(flatten)]
@@ -67,24 +70,38 @@ impl Prepare {
 
     /// `None` if no replica serves: the update cannot cause an outage then, and may end one.
     async fn find_group(&self, invocation: &Invocation) -> Result<Option<GroupStatus>, Failure> {
-        let (started, addresses) = (Instant::now(), self.connection.addresses()?);
+        let started = Instant::now();
+        let addresses = self.connection.addresses()?;
         let mut attempts = 0;
         loop {
             let failure = match observe_group(&self.connection, invocation).await {
                 Ok((_, group)) => return Ok(Some(group)),
-                Err(failure) if failure.is_no_response() => failure,
-                Err(failure) => return Err(failure),
+                Err(failure) => failure,
             };
             attempts += 1;
-            let is_over = (started.elapsed() >= self.timeout && attempts >= ATTEMPTS_MIN)
-                || invocation.deadline.is_some_and(|deadline| deadline <= Instant::now());
+            let is_past_deadline = invocation.deadline.is_some_and(|end| end <= Instant::now());
+            let has_waited = |limit| {
+                is_past_deadline || (started.elapsed() >= limit && attempts >= ATTEMPTS_MIN)
+            };
+
+            // This pod has a changed Secret at once, and the replicas up to two minutes later.
+            let are_secrets_loaded = has_waited(self.timeout.saturating_mul(2));
+            if !failure.is_no_response() {
+                if are_secrets_loaded {
+                    return Err(failure);
+                }
+                output::data(&format!("retrying: {}\n", escape(&failure.summary())))?;
+                tokio::time::sleep(REFUSED_DELAY.min(self.timeout)).await;
+                continue;
+            }
+
             let (is_final, finding) = match presence::find(&self.statefulset, &addresses).await {
                 Presence::Absent(evidence) => {
                     output::data(&format!("no replica serves, nothing to check: {evidence}\n"))?;
                     return Ok(None);
                 }
-                Presence::Present(evidence) => (is_over || attempts >= ATTEMPTS, evidence),
-                Presence::Unknown(reason) => (is_over, reason),
+                Presence::Present(evidence) => (are_secrets_loaded, evidence),
+                Presence::Unknown(reason) => (has_waited(self.timeout), reason),
             };
             if is_final {
                 let unchecked = Failure::new("cannot check the group, which may be running");
