@@ -183,6 +183,13 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
          members of the group need it, too.",
     ),
     single(
+        "pod-uid",
+        "ID",
+        "",
+        "UID of the Kubernetes pod. With auto-join, a new pod that finds the data of a removed \
+         replica renames that directory to `DIR.removed`, and joins again.",
+    ),
+    single(
         "promote-after",
         "DURATION",
         "10s",
@@ -284,8 +291,8 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         "new-issuer",
         "URL",
         "",
-        "Issuer that `IDP_CONFIG` may set although clusters use another one. Their logins fail until \
-         you enroll them again.",
+        "Issuer that `IDP_CONFIG` may set although clusters use another one. Agents then move the logins \
+         of their clusters.",
     ),
     switch(
         "allow-mock-connectors",

@@ -32,6 +32,7 @@ pub struct Config {
     /// `None`: plaintext on `shared_listen`.
     pub shared_tls: Option<ApiTlsFiles>,
     pub allow_mock_connectors: bool,
+    pub pod_uid: Option<String>,
     /// The issuer that may replace one that clusters use.
     pub new_issuer: Option<String>,
     /// Zero if connectors are not checked periodically.

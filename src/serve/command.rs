@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use muster_cli::output;
 use muster_cli::output::{Exit, Failure};
+use muster_cluster::group::EXIT_REMOVED;
 use muster_config::{Config, Flags, Settings};
 
-use crate::serve;
+use crate::serve::reused_volume::PodVolume;
+use crate::serve::{self, ServeError};
 
 /// Reads the settings, then prints them, checks them or serves.
 pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
@@ -42,17 +44,34 @@ pub(crate) fn run(flags: Flags) -> Result<(), Failure> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(internal)?;
     let reread = Arc::new(move || read_settings(&flags));
+    let volume = PodVolume::of(&config);
     let result = runtime.block_on(serve::run(config, settings, reread));
     // Does not wait for running tasks: all acknowledged writes are on disk.
     runtime.shutdown_background();
-    result.map_err(|error| {
-        let code = error.exit_code();
-        let failure = Failure::new("the replica failed").caused_by(&error).exit_code(code);
-        match error.remedy() {
-            Some(remedy) => failure.hint(remedy),
-            None => failure,
-        }
-    })
+    result.map_err(|error| handle_failure(&error, volume))
+}
+
+fn handle_failure(error: &ServeError, volume: Option<PodVolume>) -> Failure {
+    let failure = Failure::new("the replica failed").caused_by(error).exit_code(error.exit_code());
+    if error.exit_code() == EXIT_REMOVED
+        && let Some(volume) = volume
+    {
+        return match volume.set_aside() {
+            Ok(None) => {
+                failure.hint("lower the number of replicas, or delete the pod to let it join again")
+            }
+            Ok(Some(folder)) => failure.cause(format!(
+                "the data is now in {}, and the next start joins the group",
+                folder.display()
+            )),
+            Err(error) => failure.caused_by(&error).hint("delete the pod and its claim"),
+        };
+    }
+
+    match error.remedy() {
+        Some(remedy) => failure.hint(remedy),
+        None => failure,
+    }
 }
 
 #[expect(clippy::disallowed_methods, reason = "reads the settings from the environment")]

@@ -15,6 +15,7 @@ mod new_group;
 mod reload;
 mod resources;
 mod restore;
+mod reused_volume;
 mod shutdown;
 mod startup;
 mod startup_config;
@@ -64,6 +65,7 @@ use self::new_group::FirstStart;
 use self::reload::LiveSettings;
 pub(crate) use self::reload::SettingsReader;
 use self::resources::{Endpoints, Resources};
+use self::reused_volume::PodVolume;
 pub(crate) use self::startup::{check_files, check_peer_certificate};
 use self::startup_config::StartupConfig;
 use self::systemd::{Phase, SystemdNotifier};
@@ -244,13 +246,17 @@ fn start_tasks(
     expiry: expiry::ExpiryMonitor,
 ) -> Vec<JoinHandle<()>> {
     let (supervisor, scanner) = (&server.supervisor, FleetScanner::new(server.reader.clone()));
-    vec![
+    let mut tasks = vec![
         supervisor.restartable("fleet-metrics", scanner, FleetScanner::run),
         supervisor.restartable("state-freshness", server.reader.clone(), Reader::confirm_regularly),
         supervisor.restartable("clock-skew", server.replica.clone(), clock_skew::watch),
         supervisor.restartable("membership-log", server, membership_log::watch),
         supervisor.restartable("expiry", expiry, move |expiry| expiry.run(server)),
-    ]
+    ];
+    if let Some(volume) = PodVolume::of(&server.config) {
+        tasks.push(supervisor.once("pod-uid", volume.note_membership(server.reader.clone())));
+    }
+    tasks
 }
 
 /// The heartbeat and audit actors share a queue with their callers, which a panic could leave

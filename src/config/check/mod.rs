@@ -158,6 +158,7 @@ impl Check<'_> {
             shared_listen,
             shared_tls,
             allow_mock_connectors: self.switch("allow-mock-connectors"),
+            pod_uid: self.text("pod-uid"),
             new_issuer: self.text("new-issuer"),
             connector_check_interval: connector_checks?,
             sso_lifetime: sso_lifetime?,

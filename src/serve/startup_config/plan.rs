@@ -139,7 +139,7 @@ impl Planner<'_> {
             summary:
                 "a new issuer would end the logins of enrolled clusters; keep the previous one, \
                       or confirm the new one with --new-issuer URL (in Helm, settings.new-issuer) \
-                      and enroll the clusters again"
+                      so that their agents follow"
                     .to_owned(),
             detail: format!(
                 "the OIDC client {:?} uses {stored}, and IDP_CONFIG has {wanted}",

@@ -6,6 +6,7 @@ use std::process::Command;
 use crate::support::cli::Cli;
 use crate::support::http;
 use crate::support::operator::Operator;
+use crate::support::process::EXIT_REMOVED;
 use crate::support::replicas::{Replicas, Setup};
 
 const TOKEN: &str = "a token for any number of replicas of this test";
@@ -74,6 +75,29 @@ async fn a_disk_may_be_lost_again_before_the_replacement_is_complete() {
     crate::support::wait::until("the strict probe", || {
         http::get(ops, "/readyz?strict").filter(|response| response.status == 200)
     });
+}
+
+#[tokio::test]
+async fn only_a_new_pod_joins_with_the_volume_of_a_removed_replica() {
+    let mut replicas = Replicas::prepare(4, Setup::default());
+    let launch = |replicas: &mut Replicas, at: usize, pod: &str| {
+        let mut command = auto_join(replicas, replicas.command(at), 0, TOKEN);
+        replicas.launch_command(at, command.args(["--pod-uid", pod]));
+    };
+    (0..4).for_each(|at| launch(&mut replicas, at, "first"));
+    replicas.wait_ready();
+    let data = replicas.data_folder(3);
+    crate::support::wait::until("the UID", || fs::read(data.join("pod")).ok());
+
+    Operator::new(&replicas).ok(&["remove", "r3"]);
+    assert_eq!(replicas.wait_exit(3).code(), Some(EXIT_REMOVED));
+    assert!(data.exists());
+
+    launch(&mut replicas, 3, "second");
+    assert_eq!(replicas.wait_exit(3).code(), Some(EXIT_REMOVED));
+    assert!(data.with_added_extension("removed").join("identity").exists());
+    launch(&mut replicas, 3, "second");
+    replicas.wait_replica_ready(3);
 }
 
 #[test]

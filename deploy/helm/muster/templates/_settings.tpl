@@ -119,6 +119,9 @@ SSL_CERT_DIR: /etc/muster/tls
 - name: MUSTER_NAME
   valueFrom:
     fieldRef: {fieldPath: metadata.name}
+- name: MUSTER_POD_UID
+  valueFrom:
+    fieldRef: {fieldPath: metadata.uid}
 {{- $variables := dict }}
 {{- range $name, $value := include "muster.standardVariables" . | fromYaml }}
   {{- if $value }}{{ $_ := set $variables $name $value }}{{ end }}
