@@ -11,6 +11,7 @@ mod enterprise_state;
 mod heartbeat;
 pub mod management;
 mod pachd;
+mod probes;
 mod record;
 mod registration;
 mod report;
@@ -39,6 +40,7 @@ use muster_pachyderm::versionpb_v2::api_server::ApiServer as VersionServer;
 use muster_types::heartbeat_metadata;
 use muster_types::v1::AgentReport;
 pub use pachd::Pachd;
+pub use probes::serve_unready;
 pub use record::RecordError;
 use record::{AgentRecord, LicenseServerCredentials, RecordFile};
 use registration::Registrar;
@@ -83,6 +85,13 @@ pub struct AgentOptions {
     pub registration: Option<AgentRegistration>,
     /// Instead of a registration: the agent manages `pachd`.
     pub credentials: Option<AgentCredentials>,
+}
+
+impl AgentOptions {
+    /// Fails, for example, while only one of the certificate and its key is renewed.
+    pub fn check_certificate(&self) -> Result<(), AgentError> {
+        server(self).map(drop)
+    }
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -159,19 +168,11 @@ impl Agent {
             deployment_id: self.deployment_id.clone(),
             is_managing: self.manager.is_some(),
         };
-        let (health, health_service) = tonic_health::server::health_reporter();
-        health.set_service_status("", tonic_health::ServingStatus::Serving).await;
+        let (readiness, health_service) = probes::service().await;
         let reflection = tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(muster_pachyderm::DESCRIPTORS)
             .build_v1()?;
-        let mut server = Server::builder()
-            .http2_keepalive_interval(Some(Duration::from_mins(1)))
-            .http2_keepalive_timeout(Some(Duration::from_secs(20)));
-        if let Some((certificate, key)) = &self.options.tls {
-            let identity = Identity::from_pem(certificate, key);
-            let tls = ServerTlsConfig::new().identity(identity).timeout(TLS_HANDSHAKE_TIMEOUT);
-            server = server.tls_config(tls)?;
-        }
+        let mut server = server(&self.options)?;
         let stopping = CancellationToken::new();
         let stop = async {
             stop.await;
@@ -181,7 +182,14 @@ impl Agent {
             stopping.cancelled().await;
             tokio::time::sleep(SHUTDOWN_TIMEOUT).await;
         };
-        info!(address = %self.address, "agent is ready");
+        let becoming_ready = async {
+            if let Some((manager, _)) = &self.manager {
+                manager.first_complete_round().await;
+            }
+            readiness.set_ready().await;
+            info!(address = %self.address, "agent is ready");
+            std::future::pending::<()>().await;
+        };
         let serving = server
             .add_service(health_service)
             .add_service(reflection)
@@ -210,10 +218,22 @@ impl Agent {
         tokio::select! {
             served = serving => Ok(served?),
             () = shutdown_timeout => Ok(()),
+            () = becoming_ready => Ok(()),
             () = working => Ok(()),
             () = heartbeats => Ok(()),
         }
     }
+}
+
+fn server(options: &AgentOptions) -> Result<Server, AgentError> {
+    let server = Server::builder()
+        .http2_keepalive_interval(Some(Duration::from_mins(1)))
+        .http2_keepalive_timeout(Some(Duration::from_secs(20)));
+    let Some((certificate, key)) = &options.tls else { return Ok(server) };
+
+    let identity = Identity::from_pem(certificate, key);
+    let tls = ServerTlsConfig::new().identity(identity).timeout(TLS_HANDSHAKE_TIMEOUT);
+    Ok(server.tls_config(tls)?)
 }
 
 fn format_version(version: &Version) -> String {

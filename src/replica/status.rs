@@ -159,6 +159,13 @@ fn rejection_status(rejection: &Rejection) -> Status {
             Code::Unauthenticated,
             "the enrollment token is unknown, expired or used up: ask for a new one".to_owned(),
         ),
+        RejectionKind::EnrollmentOfOtherCluster => (
+            Code::PermissionDenied,
+            format!(
+                "the enrollment token has enrolled another cluster with this ID, as {subject}: a \
+                 copy needs its own ID and token, and a reinstalled cluster needs a new token"
+            ),
+        ),
         RejectionKind::EnrollmentIdDenied => (
             Code::PermissionDenied,
             "the enrollment token is for another cluster, or this ID is registered already: use \

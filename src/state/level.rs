@@ -71,6 +71,10 @@ pub enum Feature {
     People,
     /// ID tokens for clusters have signing keys of their own.
     ClusterKeys,
+    /// Enrollment tokens can be reusable, and an enrollment survives a new deployment ID or issuer.
+    LastingEnrollments,
+    /// A login that nobody can use fails a condition, and each further failed condition notifies.
+    CompleteConditions,
 }
 
 impl Feature {
@@ -98,7 +102,12 @@ impl Feature {
             | Self::SeparateDeliveries
             | Self::ExactDowntimes
             | Self::KeptPolicies => 4,
-            Self::ReplicaProblems | Self::RepeatedMail | Self::People | Self::ClusterKeys => 5,
+            Self::ReplicaProblems
+            | Self::RepeatedMail
+            | Self::People
+            | Self::ClusterKeys
+            | Self::LastingEnrollments
+            | Self::CompleteConditions => 5,
         }
     }
 }

@@ -348,6 +348,11 @@ pub const ENROLLMENT_TOKENS_MAX: usize = 250;
 pub const ENROLLMENT_TOKEN_USES_MAX: u32 = 1000;
 pub const ENROLLMENT_TOKEN_SECONDS_MAX: u64 = 7 * 24 * 60 * 60;
 
+/// Each cluster can have a reusable enrollment token, so they are many and must be small.
+pub const REUSABLE_TOKENS_MAX: usize = 5000;
+pub const REUSABLE_TOKEN_BYTES_MAX: usize = 2 << 10;
+pub const REUSABLE_TOKEN_SECONDS_MAX: u64 = 3650 * 24 * 60 * 60;
+
 /// OIDC clients of one cluster, such as those of pachd and of Console.
 pub const LINKED_CLIENTS_MAX: usize = 8;
 

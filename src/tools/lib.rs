@@ -37,7 +37,7 @@ pub enum Command {
 pub fn run(command: Command, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Command::Demo(command) => demo::run(&command),
-        Command::Agent(command) => block_on(agent::run(*command, &invocation.environment)),
+        Command::Agent(command) => block_on(agent::run(*command, invocation)),
         Command::Snapshot(command) => block_on(snapshot::run(command, invocation)),
         Command::Backup(command) => block_on(backup::run(command, invocation)),
         Command::Migrate(command) => block_on(migrate::run(command, invocation)),

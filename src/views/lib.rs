@@ -1,6 +1,7 @@
 //! What the API, the console and the command line derive alike from the messages of the API.
 
 pub mod effects;
+pub mod enrollment;
 pub mod fleet;
 pub mod group_health;
 pub mod label;

@@ -13,7 +13,8 @@ ALL_VALUES = load(f"""
 fullnameOverride: agent
 image: {{repository: registry.example/muster, digest: "sha256:{"0" * 64}", pullPolicy: Always, pullSecrets: [pull]}}
 credentials: {{existingSecret: enrolled}}
-server: {{caCertKey: ca.crt}}
+enrollment: {{id: payroll, url: "https://payroll.example", redirect: "https://a.example/b", replaceLogin: true}}
+server: {{address: "grpcs://muster.example:443", caCertKey: ca.crt}}
 pachd: {{address: "grpcs://pachd.data:30650", caCertKey: cluster-ca.crt}}
 persistence: {{storageClass: fast, size: 2Gi}}
 networkPolicy: false
@@ -28,6 +29,7 @@ tolerations: [{{key: system, operator: Exists}}]
 affinity: {{podAffinity: {{}}}}
 extraEnv: [{{name: MUSTER_AGENT_INTERVAL, value: 1m}}]
 """)
+REQUIRED_FOR_ENROLLMENT = [("enrollment", "id"), ("enrollment", "url"), ("server", "address")]
 
 
 def agent(values, **options):
@@ -78,13 +80,17 @@ def test_every_value_changes_the_result():
         if path != ("image", "tag"):
             values = copy.deepcopy(ALL_VALUES)
             del functools.reduce(dict.get, path[:-1], values)[path[-1]]
-            assert agent(values) != complete, path
+            if path in REQUIRED_FOR_ENROLLMENT:
+                with pytest.raises(RenderError, match=f"an enrollment needs {'.'.join(path)}"):
+                    agent(values)
+            else:
+                assert agent(values) != complete, path
     (container,) = server_pod(agent({"image": {"tag": "1.10"}}))["spec"]["containers"]
     assert (container["image"], container["imagePullPolicy"]) == ("docker.io/library/muster:1.10", "Never")
 
 
 def test_variables_are_those_of_the_agent():
-    known = set(re.findall(r"MUSTER_[A-Z_]+", run(MUSTER, "agent", "--help").stdout))
+    known = set(re.findall(r"(?:MUSTER|ENTERPRISE)_[A-Z_]+", run(MUSTER, "agent", "--help").stdout))
     assert set(variables(agent(ALL_VALUES))) - known == set()
 
 

@@ -15,11 +15,25 @@ image:
   # Names of Secrets.
   pullSecrets: []
 
+# With an ID, the agent enrolls the cluster at server.address.
+enrollment:
+  # The ID of the cluster in Muster.
+  id: ""
+  # Where users reach the cluster: https://HOST of Pachyderm's proxy, or grpc[s]://HOST:PORT of pachd.
+  url: ""
+  # The redirect URI of the cluster's login. Default: /authorization-code/callback at the proxy, or on port 30657.
+  redirect: ""
+  # Replace a login that uses another identity provider, such as the one of Pachyderm's chart.
+  replaceLogin: false
+
 credentials:
-  # The Secret with the key credentials.json, which `muster fleet enroll` writes.
+  # The Secret with the keys enrollment-token and root-token. Without enrollment.id, it has the key credentials.json,
+  # which `muster fleet enroll` writes.
   existingSecret: muster-agent
 
 server:
+  # For the enrollment: grpcs://HOST:PORT of Muster, as pachd and the agent reach it.
+  address: ""
   # The key in that Secret with the CA certificates of Muster, such as ca.crt. Default: those of the image.
   caCertKey: ""
 
@@ -29,7 +43,7 @@ pachd:
   # The key in that Secret with the CA certificates of pachd, such as cluster-ca.crt.
   caCertKey: ""
 
-# The volume with the record of the roles that the agent has added.
+# The volume with the agent's credentials, and its record of policies and locks.
 persistence:
   # Default: the default class of the cluster.
   storageClass: ""

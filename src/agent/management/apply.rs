@@ -143,6 +143,21 @@ impl Manager {
         self.change(|stored| stored.applied.license = record.received.license).await
     }
 
+    /// pachd refuses an issuer that it cannot reach, so a mistyped one changes nothing.
+    pub(super) async fn follow_issuer(&self) -> Result<(), Status> {
+        let Some(change) = self.shared.borrow().issuer_change.clone() else { return Ok(()) };
+        let mut login = self.cluster.login_config().await?;
+        if login.issuer != change.previous || login.localhost_issuer {
+            return Ok(());
+        }
+
+        login.issuer.clone_from(&change.current);
+        self.cluster.set_login_config(login).await?;
+        info!(issuer = change.current, "the login has moved to Muster's new issuer");
+        self.observe().await;
+        Ok(())
+    }
+
     /// pachd returns no error if its license server rejects it.
     async fn send_heartbeat(&self) -> Result<(), Status> {
         self.cluster.send_heartbeat().await?;
@@ -234,6 +249,8 @@ impl Manager {
                 self.cluster.login_config().await?.client_secret == client_secret,
                 "the secret of the client",
             )?;
+            // Muster must see the new secret before the previous one ends.
+            self.observe().await;
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ mod locks;
 mod observe;
 mod pace;
 mod policies;
+mod readiness;
 mod record;
 mod roles;
 mod schedule;
@@ -24,7 +25,8 @@ use async_trait::async_trait;
 pub use interfaces::{Cluster, RecordStore, Server};
 use muster_base::runtime::clock::Clock;
 use muster_base::runtime::supervisor;
-use muster_types::v1::{ClusterObservation, SyncReport, SyncRequest};
+use muster_base::secrets::entropy;
+use muster_types::v1::{ClusterObservation, IssuerChange, SyncReport, SyncRequest};
 pub use policies::Binding;
 pub use record::ManagementRecord;
 use sha2::{Digest, Sha256};
@@ -51,6 +53,7 @@ enum Task {
     Groups,
     License,
     Rotation,
+    Issuer,
 }
 
 impl Task {
@@ -63,6 +66,7 @@ impl Task {
             Task::Groups => "update groups",
             Task::License => "update the license",
             Task::Rotation => "rotate the secrets",
+            Task::Issuer => "move the login to Muster's new issuer",
         }
     }
 }
@@ -79,6 +83,9 @@ struct Shared {
     wants_heartbeat: bool,
     /// pachd has sent one since the server began to want it.
     has_sent_heartbeat: bool,
+    issuer_change: Option<IssuerChange>,
+    /// Why the last call to Muster has failed.
+    sync_problem: Option<String>,
 }
 
 impl Shared {
@@ -97,6 +104,8 @@ impl Shared {
 }
 
 pub struct Manager {
+    /// Differs for each start, so that Muster notices two agents with the same credentials.
+    instance: String,
     credentials: AgentCredentials,
     server: Box<dyn Server>,
     cluster: Box<dyn Cluster>,
@@ -119,6 +128,7 @@ impl Manager {
         let shared = Shared { record: Arc::new(record), ..Shared::default() };
         let (shared, change_lock) = (watch::Sender::new(shared), Mutex::new(()));
         Manager {
+            instance: String::new(),
             credentials,
             server,
             cluster,
@@ -142,12 +152,13 @@ impl Manager {
         let record = file.read()?.unwrap_or_default();
         let server = grpc::Connection::to_muster(credentials.server.clone(), dialer);
         let cluster = grpc::Connection::to_pachd(pachd.clone());
-        Ok(Manager::new(
+        let manager = Manager::new(
             credentials,
             record,
             (Box::new(server), Box::new(cluster), Box::new(file)),
             clock,
-        ))
+        );
+        Ok(Manager { instance: entropy::uuid(), ..manager })
     }
 
     /// Sends the report, and stores what is new. If the server has that report already, waits for a
@@ -179,9 +190,13 @@ impl Manager {
             response = self.server.sync(request) => response,
             _ = changed, if is_known => return Ok(None),
         };
-        self.shared.send_modify(|shared| shared.acknowledged = response.is_ok().then_some(report));
+        self.shared.send_modify(|shared| {
+            shared.acknowledged = response.is_ok().then_some(report);
+            shared.sync_problem = response.as_ref().err().map(|status| status.message().to_owned());
+        });
         let response = response?;
         self.shared.send_modify(|shared| {
+            shared.issuer_change.clone_from(&response.issuer_change);
             shared.wants_heartbeat = response.wants_heartbeat;
             shared.has_sent_heartbeat &= response.wants_heartbeat;
         });
@@ -212,6 +227,7 @@ impl Manager {
         let results = [
             self.note(Task::Groups, &self.set_groups(check).await),
             self.note(Task::License, &self.fetch_license().await),
+            self.note(Task::Issuer, &self.follow_issuer().await),
             self.note(Task::Rotation, &self.rotate_secrets().await),
             // Last, because it can take long.
             self.note(Task::Policies, &self.bind_roles().await),

@@ -1,6 +1,7 @@
 //! Reads the facts from which Muster derives the conditions of the cluster.
 
 use muster_types::v1::ClusterObservation;
+use sha2::{Digest as _, Sha256};
 use tonic::Status;
 
 use super::Manager;
@@ -11,13 +12,14 @@ const NAME_BYTES_MAX: usize = 2 << 10;
 
 impl Manager {
     pub(super) async fn observe(&self) {
-        let seen = self.read_facts().await.unwrap_or_else(|status| {
+        let mut seen = self.read_facts().await.unwrap_or_else(|status| {
             let problem = format!("the agent cannot use pachd: {}", status.message());
             ClusterObservation {
                 pachd_problem: limit_text(&problem, PROBLEM_BYTES_MAX),
                 ..ClusterObservation::default()
             }
         });
+        seen.agent_instance.clone_from(&self.instance);
         self.shared
             .send_if_modified(|shared| shared.observation.replace(seen) != shared.observation);
     }
@@ -35,6 +37,9 @@ impl Manager {
                 seen.issuer = limit_text(&login.issuer, NAME_BYTES_MAX);
                 seen.client_id = limit_text(&login.client_id, NAME_BYTES_MAX);
                 seen.has_local_issuer = login.localhost_issuer;
+                seen.redirect_uri = limit_text(&login.redirect_uri, NAME_BYTES_MAX);
+                let secret = login.client_secret.trim_end_matches(['\r', '\n']);
+                seen.client_secret_digest = Sha256::digest(secret).to_vec();
             }
             Err(status) if status.message().contains(AUTH_NOT_ACTIVATED) => seen.is_auth_off = true,
             Err(status) if shows_active_auth(&status) == Some(true) => {

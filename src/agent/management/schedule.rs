@@ -44,7 +44,8 @@ impl Manager {
         let locks = |shared: &Shared| shared.record.received.locks;
         // The observation changes when pachd returns, possibly with other roles.
         let settings = |shared: &Shared| {
-            (shared.record.received.settings(), shared.wants_heartbeat, shared.observation.clone())
+            let requests = (shared.wants_heartbeat, shared.issuer_change.clone());
+            (shared.record.received.settings(), requests, shared.observation.clone())
         };
 
         let is_eager = interval.is_some_and(|interval| interval < LOCK_INTERVAL);

@@ -63,6 +63,24 @@ impl AddressError {
 }
 
 impl Address {
+    /// The host and the port of an HTTP URL, for a server that has gRPC on the same port.
+    pub fn of_url(url: &str) -> Option<Address> {
+        let uri: tonic::transport::Uri = url.parse().ok()?;
+        let secured = match uri.scheme_str()? {
+            "https" => true,
+            "http" => false,
+            _ => return None,
+        };
+
+        let authority = uri.authority()?;
+        let default_port = if secured { 443 } else { 80 };
+        let scheme = if secured { "grpcs" } else { "grpc" };
+        if authority.as_str() == authority.host() {
+            return format!("{scheme}://{authority}:{default_port}").parse().ok();
+        }
+        format!("{scheme}://{authority}").parse().ok()
+    }
+
     pub fn is_secured(&self) -> bool {
         matches!(self, Address::Tcp { secured: true, .. })
     }

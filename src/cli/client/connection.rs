@@ -113,13 +113,9 @@ impl FromArgMatches for Connection {
 
 impl Connection {
     /// For a server that is named by other flags.
-    pub fn to(
-        address: String,
-        ca_cert: Option<PathBuf>,
-        token_file: Option<PathBuf>,
-    ) -> Connection {
+    pub fn to(address: &str, ca_cert: Option<PathBuf>, token_file: Option<PathBuf>) -> Connection {
         Connection {
-            address: Some(Setting::flag(vec![address])),
+            address: Some(Setting::flag(address.split(',').map(str::to_owned).collect())),
             ca_cert: ca_cert.map(Setting::flag),
             token_file: token_file.map(Setting::flag),
             ..Connection::default()

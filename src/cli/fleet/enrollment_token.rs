@@ -4,11 +4,14 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
+use muster_base::net::dial::TrustedCertificates;
 use muster_proto::v1::{
     CreateEnrollmentTokenRequest, EnrollmentToken, ListEnrollmentTokensRequest,
     RevokeEnrollmentTokenRequest,
 };
+use muster_state::limits::ENROLLMENT_TOKEN_SECONDS_MAX;
 use muster_text::go_duration;
+use muster_views::enrollment::{AgentSetup, uses_text};
 use muster_views::management::attributes_text;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
@@ -16,7 +19,7 @@ use serde_json::{Value, json};
 use super::cluster::time_json;
 use super::enroll::Attributes;
 use super::fleet_failure;
-use crate::client::connect::Invocation;
+use crate::client::connect::{Invocation, Server};
 use crate::client::remote::{Connection, Format, Remote};
 use crate::format::relative_time::{in_future, whole_seconds};
 use crate::format::table::{or_dash, table};
@@ -39,9 +42,12 @@ pub(crate) enum EnrollmentTokens {
 
 #[derive(Debug, Args)]
 pub(crate) struct Create {
-    /// Lifetime of the token, at most 7d.
-    #[arg(long, value_name = "DURATION", default_value = "1h", value_parser = go_duration::parse)]
-    ttl: Duration,
+    /// Lifetime of the token, by default 1h and at most 7d. With `--reusable`, both are 10 years.
+    #[arg(long, value_name = "DURATION", value_parser = go_duration::parse)]
+    ttl: Option<Duration>,
+    /// Let the agent of `--cluster` enroll again whenever it has lost its credentials.
+    #[arg(long, requires = "cluster", conflicts_with = "uses")]
+    reusable: bool,
     /// Number of clusters that it can enroll, at most 1000.
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
@@ -77,8 +83,7 @@ impl EnrollmentTokens {
 
 impl Create {
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let ttl = self.ttl.try_into().ok().filter(|_| !self.ttl.is_zero());
-        let ttl = ttl.ok_or_else(|| Failure::new("--ttl must be 1s to 7d").exit(Exit::Usage))?;
+        let ttl = self.ttl.map(checked_ttl).transpose()?;
         let server = self.remote.connect(invocation).await?;
         let Attributes { region, tier, label } = self.attributes;
         let token = EnrollmentToken {
@@ -88,25 +93,72 @@ impl Create {
             tier,
             labels: label.into_iter().collect(),
             max_uses: self.uses,
+            reusable: self.reusable,
             ..EnrollmentToken::default()
         };
-        let request = CreateEnrollmentTokenRequest { token: Some(token), ttl: Some(ttl) };
+        let request = CreateEnrollmentTokenRequest { token: Some(token), ttl };
         let response = server.call(server.management().create_enrollment_token(request)).await;
-        let created =
-            response.map_err(|it| fleet_failure(&server, "cannot create a token at", &it))?;
+        let created = response.map_err(|status| {
+            let failure = fleet_failure(&server, "cannot create a token at", &status);
+            let is_long = self.ttl.is_some_and(|ttl| ttl.as_secs() > ENROLLMENT_TOKEN_SECONDS_MAX);
+            if is_long && !self.reusable {
+                return failure.hint("for a lasting token, set --cluster ID and --reusable");
+            }
+            failure
+        })?;
         let token = created.token.unwrap_or_default();
+        if self.reusable && !token.reusable {
+            return Err(
+                Failure::new("the server has no reusable tokens").hint("upgrade all replicas")
+            );
+        }
+
+        let address = address_for_clusters(&server, created.shared_address);
+        let setup = AgentSetup {
+            cluster: &token.cluster,
+            server: &address,
+            has_private_ca: server.roots != TrustedCertificates::System,
+        };
         if self.remote.output == Format::Json {
-            let value = json!({ "token": token_json(&token), "secret": created.secret });
+            let value = json!({
+                "token": token_json(&token),
+                "secret": created.secret,
+                "kubernetes_commands": setup.kubernetes_commands(),
+                "agent_command": setup.agent_command(),
+                "pachyderm_values": setup.pachyderm_values(),
+            });
             return output::secret(&format!("{value:#}\n"));
         }
-        output::write_stderr_line(&format!(
-            "enrollment token {} is valid until {}: pass it to muster fleet enroll with \
-             --enrollment-token-file",
-            token.id,
-            whole_seconds(token.expires_at.as_ref())
-        ));
+        print_steps(&token, &setup);
         output::secret(&format!("{}\n", created.secret))
     }
+}
+
+fn checked_ttl(ttl: Duration) -> Result<prost_types::Duration, Failure> {
+    let invalid =
+        || Failure::new("--ttl must be 1s to 7d, or to 3650d with --reusable").exit(Exit::Usage);
+    if ttl.is_zero() {
+        return Err(invalid());
+    }
+    ttl.try_into().map_err(|_| invalid())
+}
+
+/// The command itself may reach Muster through a port forward, or run in one of its pods.
+fn address_for_clusters(server: &Server, shared_address: String) -> String {
+    if shared_address.is_empty() { server.address.to_string() } else { shared_address }
+}
+
+/// Standard output has only the token, for scripts.
+fn print_steps(token: &EnrollmentToken, setup: &AgentSetup<'_>) {
+    output::write_stderr_line(&format!(
+        "enrollment token {} is valid until {}: save it in the file enrollment-token",
+        token.id,
+        whole_seconds(token.expires_at.as_ref())
+    ));
+    for step in setup.steps() {
+        output::write_stderr(&format!("\n# {}\n{}\n", step.explanation, step.to_paste));
+    }
+    output::write_stderr("\n");
 }
 
 async fn list(remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
@@ -132,7 +184,7 @@ async fn list(remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
 fn row(token: &EnrollmentToken, now: Option<&Timestamp>) -> [String; 7] {
     [
         token.id.clone(),
-        format!("{} of {}", token.uses, token.max_uses),
+        uses_text(token),
         in_future(token.expires_at.as_ref(), now),
         or_dash(&token.cluster),
         or_dash(&attributes_text(&token.region, &token.tier, &token.labels)),
@@ -150,6 +202,7 @@ fn token_json(token: &EnrollmentToken) -> Value {
         "tier": token.tier,
         "labels": token.labels,
         "max_uses": token.max_uses,
+        "reusable": token.reusable,
         "uses": token.uses,
         "created_by": token.created_by,
         "created_at": time_json(token.created_at.as_ref()),

@@ -7,7 +7,7 @@ mod csv;
 mod delete;
 mod describe;
 pub(crate) mod effects;
-mod enroll;
+pub mod enroll;
 mod enrollment_token;
 pub mod event;
 mod events;

@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     /// Replaces those that are not empty.
-    pub(super) fn set_addresses(&mut self, address: &str, user_address: &str, deployment_id: &str) {
+    pub(crate) fn set_addresses(&mut self, address: &str, user_address: &str, deployment_id: &str) {
         let mut texts = self.texts.unpack();
         for (field, text) in [
             (&mut texts.address, address),

@@ -9,6 +9,7 @@ use super::conditions::{Verdict, applied_locks};
 use super::policies;
 use super::reports::observed_name;
 use crate::fleet::Cluster;
+use crate::level::Feature;
 use crate::license::effective_expiry;
 use crate::{LogTime, State};
 
@@ -122,6 +123,11 @@ impl<'a> Checks<'a> {
     }
 
     fn deployment(&self) -> Check {
+        require(
+            !self.state.has_second_agent(self.row, self.now),
+            || "two agents report with its credentials, so a copy of the cluster or of its agent runs",
+        )?;
+
         let (seen, enrolled) =
             (&self.seen()?.deployment_id, observed_name(self.cluster.deployment_id()));
         require(enrolled.is_empty() || *seen == enrolled, || {
@@ -173,11 +179,6 @@ impl<'a> Checks<'a> {
         }
     }
 
-    fn uses_provider(&self, seen: &ClusterObservation) -> bool {
-        let config = self.state.identity.config().filter(|_| !seen.has_local_issuer);
-        config.is_some_and(|config| observed_name(&config.issuer) == seen.issuer)
-    }
-
     fn login(&self) -> Check {
         self.readable()?;
         let client = self.cluster.client_id();
@@ -193,7 +194,10 @@ impl<'a> Checks<'a> {
             )?;
         }
         let seen = self.seen()?;
-        require(seen.issuer.is_empty() || self.uses_provider(seen), || {
+        if self.state.issuer_change(&self.row.id).is_some() {
+            return Ok(());
+        }
+        require(seen.issuer.is_empty() || self.state.uses_current_issuer(seen), || {
             let provider = if seen.has_local_issuer { "its own provider" } else { &seen.issuer };
             format!("users log in at {provider}, where no lock blocks them")
         })
@@ -202,7 +206,10 @@ impl<'a> Checks<'a> {
     fn client(&self) -> Check {
         self.readable()?;
         let seen = self.seen()?;
-        if seen.issuer.is_empty() || !self.uses_provider(seen) {
+        if self.state.has(Feature::CompleteConditions) {
+            self.usable_login(seen)?;
+        }
+        if seen.issuer.is_empty() || !self.state.uses_current_issuer(seen) {
             return Ok(());
         }
         let id = &seen.client_id;
@@ -214,6 +221,31 @@ impl<'a> Checks<'a> {
                 "its OIDC client {id} is not linked, so changes of groups and rotations miss it"
             )
         })
+    }
+
+    fn usable_login(&self, seen: &ClusterObservation) -> Check {
+        let fail = |cause: &str| Err(Verdict::Failed(format!("{cause}, so nobody can log in")));
+        if seen.issuer.is_empty() && !self.row.clients.is_empty() && !self.row.issuer.is_empty() {
+            return fail("pachd has lost its login");
+        }
+        if let Some(change) = self.state.issuer_change(&self.row.id) {
+            return fail(&format!("pachd has not moved to Muster's new issuer {}", change.current));
+        }
+
+        let id = &seen.client_id;
+        let Some(client) = self.state.identity.clients.get(id) else { return Ok(()) };
+        if !self.state.uses_current_issuer(seen) || !self.row.clients.contains(id) {
+            return Ok(());
+        }
+        if seen.has_wrong_client_secret {
+            return fail(&format!("pachd has a wrong secret of its OIDC client {id}"));
+        }
+        let redirect = &seen.redirect_uri;
+        let is_registered = client.redirect_uris.iter().any(|uri| observed_name(uri) == *redirect);
+        if !redirect.is_empty() && !is_registered {
+            return fail(&format!("its OIDC client {id} lacks pachd's redirect URI {redirect}"));
+        }
+        Ok(())
     }
 
     /// Whether pachd has another license than this server, or has been silent for these grace periods.

@@ -17,6 +17,7 @@ use crate::command::{DONE, ReplicatedCommand};
 use crate::fleet::{Cluster, cluster_unknown};
 use crate::level::Feature;
 use crate::monitoring::attributes::{AttributeChange, describe_change, invalid};
+use crate::monitoring::protection;
 use crate::names::check_visible;
 use crate::secret::Digest;
 use crate::{State, limits, rejection, secret};
@@ -147,7 +148,7 @@ impl Enrollment<'_> {
         {
             return Ok(());
         }
-        if token.uses >= token.max_uses {
+        if token.uses >= token.max_uses && !token.is_reusable {
             return Err(rejection::new(RejectionKind::EnrollmentTokenInvalid));
         }
         let is_allowed =
@@ -155,8 +156,36 @@ impl Enrollment<'_> {
         if !is_allowed {
             return Err(rejection::new(RejectionKind::EnrollmentIdDenied));
         }
-        let used = EnrollmentToken { uses: token.uses + 1, ..token.clone() };
+        if token.is_reusable {
+            if token.uses > 0 {
+                self.check_is_same_cluster(state)?;
+            }
+            state.management.enrollment_tokens.end_reuse(id, Some(&self.token_id()));
+        }
+
+        let used = EnrollmentToken { uses: token.uses.saturating_add(1), ..token.clone() };
         state.management.enrollment_tokens.set(used);
+        Ok(())
+    }
+
+    /// A reusable token is easily copied with the files of its cluster. The agent of the copy keeps
+    /// trying to enroll, and its success would take the license and the login from the original.
+    fn check_is_same_cluster(&self, state: &State) -> Result<(), Rejection> {
+        let id = &self.command.id;
+        let Some(cluster) = state.fleet.get(id) else { return Ok(()) };
+        let Some(row) = state.management.clusters.get(id) else { return Ok(()) };
+        // Without a report, the first enrollment has not finished.
+        let Some(protection) = cluster.health.protection() else { return Ok(()) };
+        let refuse =
+            |why| Err(rejection::with_subject(RejectionKind::EnrollmentOfOtherCluster, why));
+
+        if !row.clients.is_empty() && !self.command.knows_client_secret {
+            return refuse("this pachd lacks the enrolled login");
+        }
+        let is_other_deployment = cluster.deployment_id() != self.command.cluster_deployment_id;
+        if is_other_deployment && !protection::is_expired(protection, state.time) {
+            return refuse("the agent of another deployment still reports");
+        }
         Ok(())
     }
 
@@ -272,6 +301,9 @@ impl Enrollment<'_> {
             state.management.clusters.unlink(&client.id);
         }
         state.modify_managed(id, |cluster| cluster.clients = linked);
+        if !clients.is_empty() && state.has(Feature::LastingEnrollments) {
+            state.note_current_issuer(id);
+        }
         Ok(())
     }
 

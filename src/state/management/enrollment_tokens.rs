@@ -1,4 +1,4 @@
-//! Short-lived tokens that allow only enrolling clusters. They are no auth tokens, so no other
+//! Tokens that allow only enrolling clusters. They are no auth tokens, so no other
 //! request knows them.
 
 use std::sync::Arc;
@@ -7,12 +7,14 @@ use imbl::OrdMap;
 use muster_log::{
     CreateEnrollmentToken, EnrollmentToken, Rejection, RejectionKind, RevokeEnrollmentToken, reply,
 };
+use prost::Message as _;
 
 use super::enrollment::attribute_change;
 use super::{ADMINISTRATOR, Management, require_feature};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
 use crate::monitoring::attributes::{AttributeChange, invalid};
 use crate::names::check_visible;
 use crate::{LogTime, State, limits, rejection, secret};
@@ -55,6 +57,17 @@ impl EnrollmentTokens {
         self.by_id.insert(id_of(&token.digest), Arc::new(token));
     }
 
+    /// Deletes the reusable tokens that have enrolled a cluster, except the one with the ID `kept`.
+    /// They must neither bring a deleted cluster back, nor displace its successor.
+    pub(super) fn end_reuse(&mut self, cluster: &str, kept: Option<&str>) {
+        for (id, token) in &self.by_id.clone() {
+            let has_enrolled = token.is_reusable && token.uses > 0 && token.cluster == cluster;
+            if has_enrolled && kept != Some(id) {
+                self.by_id.remove(id);
+            }
+        }
+    }
+
     pub(crate) fn retain(&mut self, keeps: impl Fn(&EnrollmentToken) -> bool) {
         self.by_id = self.by_id.clone().into_iter().filter(|(_, token)| keeps(token)).collect();
     }
@@ -81,7 +94,10 @@ impl ReplicatedCommand for CreateEnrollmentToken {
     }
 
     fn audited_change(&self, _: &State) -> Option<String> {
-        let EnrollmentToken { cluster, max_uses, .. } = self.token.as_ref()?;
+        let EnrollmentToken { cluster, max_uses, is_reusable, .. } = self.token.as_ref()?;
+        if *is_reusable {
+            return Some(format!("reusable for {} seconds for {cluster}", self.seconds));
+        }
         let clusters = if cluster.is_empty() { "new clusters" } else { cluster };
         Some(format!("{max_uses} uses in {} seconds for {clusters}", self.seconds))
     }
@@ -98,16 +114,26 @@ impl ReplicatedCommand for CreateEnrollmentToken {
         if !(1..=limits::ENROLLMENT_TOKEN_USES_MAX).contains(&token.max_uses) {
             return Err(invalid("number of uses", "it must be 1 to 1000"));
         }
-        if !(1..=limits::ENROLLMENT_TOKEN_SECONDS_MAX).contains(&self.seconds) {
+        if token.is_reusable {
+            state.require(Feature::LastingEnrollments)?;
+            check_reusable(&token, self.seconds)?;
+        } else if !(1..=limits::ENROLLMENT_TOKEN_SECONDS_MAX).contains(&self.seconds) {
             return Err(invalid("ttl", "it must be at least 1 second and at most 7 days"));
         }
-        let (mut tokens, now) = (state.management.enrollment_tokens.clone(), state.time);
+
+        let now = state.time;
+        let mut tokens = state.management.enrollment_tokens.clone();
         tokens.retain(|it| now.0 <= it.expires_us);
         if tokens.by_id.contains_key(&id_of(&token.digest)) {
             return Err(rejection::new(RejectionKind::TokenTaken));
         }
-        if tokens.by_id.len() >= limits::ENROLLMENT_TOKENS_MAX {
-            return Err(rejection::too_many("enrollment tokens", limits::ENROLLMENT_TOKENS_MAX));
+        let limit = if token.is_reusable {
+            limits::REUSABLE_TOKENS_MAX
+        } else {
+            limits::ENROLLMENT_TOKENS_MAX
+        };
+        if tokens.iter().filter(|other| other.is_reusable == token.is_reusable).count() >= limit {
+            return Err(rejection::too_many("enrollment tokens", limit));
         }
 
         tokens.set(EnrollmentToken {
@@ -120,6 +146,16 @@ impl ReplicatedCommand for CreateEnrollmentToken {
         state.management.enrollment_tokens = tokens;
         Ok(DONE)
     }
+}
+
+fn check_reusable(token: &EnrollmentToken, seconds: u64) -> Result<(), Rejection> {
+    if token.cluster.is_empty() {
+        return Err(invalid("cluster", "a reusable token must be for one cluster"));
+    }
+    if !(1..=limits::REUSABLE_TOKEN_SECONDS_MAX).contains(&seconds) {
+        return Err(invalid("ttl", "it must be at least 1 second and at most 3650 days"));
+    }
+    limits::check_size("token", token.encoded_len(), limits::REUSABLE_TOKEN_BYTES_MAX)
 }
 
 impl ReplicatedCommand for RevokeEnrollmentToken {

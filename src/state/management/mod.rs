@@ -8,6 +8,7 @@
 mod checks;
 pub mod clusters;
 pub mod conditions;
+mod continuity;
 mod derived_groups;
 mod enrollment;
 pub mod enrollment_tokens;
@@ -17,7 +18,7 @@ mod locking;
 pub mod locks;
 pub mod policies;
 mod records;
-mod reports;
+pub mod reports;
 pub mod restores;
 mod rotation;
 pub mod sync;

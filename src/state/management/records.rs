@@ -86,7 +86,8 @@ impl Management {
             && self.users.is_consistent(self.revision())
             && self.lost.len() <= limits::LOST_TIMES_MAX
             && self.policies.iter().count() <= limits::POLICIES_MAX
-            && self.enrollment_tokens.iter().count() <= limits::ENROLLMENT_TOKENS_MAX;
+            && self.enrollment_tokens.iter().count()
+                <= limits::ENROLLMENT_TOKENS_MAX + limits::REUSABLE_TOKENS_MAX;
         if !is_sound {
             return Some("MANAGEMENT-2");
         }

@@ -31,6 +31,14 @@ const PERIOD_MIN_US: u64 = 4_000_000;
 /// Limits the renewals of a very large fleet to 1,000 in a second.
 const PERIOD_PER_CLUSTER_US: u64 = 2_000;
 
+/// Whether pachd has a valid secret of its OIDC client. Only the holder of the data key can tell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientSecret {
+    Valid,
+    Wrong,
+    Unknown,
+}
+
 impl State {
     /// The time within which each agent must renew its report, in microseconds.
     pub fn report_period(&self) -> u64 {
@@ -53,9 +61,14 @@ impl State {
     }
 
     /// What must be stored of the request of an agent; none if the state has all of it.
-    pub fn sync_record(&self, request: &SyncRequest, now: LogTime) -> Option<SyncRecord> {
+    pub fn sync_record(
+        &self,
+        request: &SyncRequest,
+        secret: ClientSecret,
+        now: LogTime,
+    ) -> Option<SyncRecord> {
         let (id, given) = (request.id.as_str(), request.report.clone().unwrap_or_default());
-        let report = self.report_record(request, &given);
+        let report = self.report_record(request, &given, secret);
         let is_new = self.management.clusters.report(id) != Some(&report);
         let rotation = self.management.clusters.get(id).and_then(|row| row.rotation.as_ref());
         let finishes = rotation.is_some_and(|rotation| rotation.revision == given.rotation);
@@ -70,7 +83,12 @@ impl State {
         })
     }
 
-    fn report_record(&self, request: &SyncRequest, given: &v1::SyncReport) -> SyncReport {
+    fn report_record(
+        &self,
+        request: &SyncRequest,
+        given: &v1::SyncReport,
+        secret: ClientSecret,
+    ) -> SyncReport {
         let (management, received) = (&self.management, request.received.unwrap_or_default());
         let none = SyncReport::default();
         let stored = management.clusters.report(&request.id).unwrap_or(&none);
@@ -104,7 +122,15 @@ impl State {
         if !report.lost_locks.is_empty() {
             report.lost_locks_revision = management.locks.revision().max(1);
         }
-        report.observation = given.observation.as_ref().map(|seen| observation_record(seen, locks));
+        if let Some(seen) = &given.observation {
+            let mut record = observation_record(seen, locks);
+            if self.has(Feature::CompleteConditions) {
+                record.has_wrong_client_secret = secret == ClientSecret::Wrong;
+                record.redirect_uri = observed_name(&seen.redirect_uri);
+                record.agent_instance = observed_name(&seen.agent_instance);
+            }
+            report.observation = Some(record);
+        }
         // A new agent has not fetched them yet.
         report.bound_roles = if received.policies == 0 {
             if has_newer_state {
@@ -175,7 +201,10 @@ impl State {
                 && matches!(condition.verdict, Verdict::Pending(_)))
         });
         let before = self.protection(id).unwrap_or(&fresh);
-        let failures = protection::failures(before, conditions, now);
+        let mut failures = protection::failures(before, conditions, now);
+        if self.has(Feature::CompleteConditions) {
+            protection::mark_unannounced(before, &mut failures);
+        }
         let after = Protection { failures, cause: before.cause, ..fresh.clone() };
         let is_news = protection::is_expired(before, now)
             || after != Protection { renewed_us: now.0, ..before.clone() };
@@ -198,6 +227,7 @@ fn observation_record(seen: &v1::ClusterObservation, locks: u64) -> ClusterObser
         locks_problem: problem(&seen.locks_problem),
         policies_problem: problem(&seen.policies_problem),
         locks,
+        ..ClusterObservation::default()
     }
 }
 
@@ -250,6 +280,9 @@ impl ReplicatedCommand for RecordSyncs {
             }
             let progress = report.clone().map(|report| state.store_report(id, report));
             state.finish_rotation(id, *rotation);
+            if state.has(Feature::LastingEnrollments) {
+                state.follow_cluster(id);
+            }
             if state.has(Feature::Conditions) {
                 state.renew_report(id, &progress.unwrap_or_default());
             }

@@ -79,6 +79,9 @@ impl State {
         let lost = report.into_iter().flat_map(|report| self.management.lost_locks_of(report));
         let lost = lost.cloned().collect();
         self.management.keep_lost_locks(lost);
+        if self.management.clusters.get(id).is_some() {
+            self.management.enrollment_tokens.end_reuse(id, None);
+        }
         self.management.clusters.remove(id);
     }
 

@@ -114,6 +114,7 @@ impl State {
                 .map(role_message)
                 .collect(),
             left_roles: left.collect(),
+            issuer_change: self.issuer_change(id),
         })
     }
 

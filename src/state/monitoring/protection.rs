@@ -13,6 +13,7 @@ use super::silence::Silence;
 use super::status::Status;
 use crate::LogTime;
 use crate::fleet::Cluster;
+use crate::level::Feature;
 use crate::management::conditions::{AGENT_SILENT, Condition, Verdict};
 
 /// For how many periods a report is believed.
@@ -45,9 +46,23 @@ pub(crate) fn failures(
             Some(known) => known.tolerated_us.saturating_sub(elapsed),
             None => before.period_us.saturating_mul(TOLERATED_PERIODS),
         };
-        Some(FailedCondition { kind: kind.into(), detail, tolerated_us })
+        Some(FailedCondition { kind: kind.into(), detail, tolerated_us, is_unannounced: false })
     };
     conditions.into_iter().filter_map(failure).collect()
+}
+
+/// Marks the failures that have become lasting while the cluster was unprotected for another cause.
+/// An acknowledgement of that cause must not hide them.
+pub(crate) fn mark_unannounced(before: &Protection, failures: &mut [FailedCondition]) {
+    if before.cause() == ConditionKind::Unspecified {
+        return;
+    }
+    for failure in failures {
+        let known = before.failures.iter().find(|known| known.kind == failure.kind);
+        let was_announced = failure.kind == before.cause
+            || known.is_some_and(|known| known.tolerated_us == 0 && !known.is_unannounced);
+        failure.is_unannounced = failure.tolerated_us == 0 && !was_announced;
+    }
 }
 
 impl ClusterHealth {
@@ -82,9 +97,19 @@ impl ClusterHealth {
         if cause == Some(ConditionKind::Agent) && protection.cause() != ConditionKind::Agent {
             // So that only a report ends it, and not an outage that excuses the silence.
             let (kind, detail) = (ConditionKind::Agent.into(), AGENT_SILENT.to_owned());
-            protection.failures.insert(0, FailedCondition { kind, detail, tolerated_us: 0 });
+            protection
+                .failures
+                .insert(0, FailedCondition { kind, detail, ..FailedCondition::default() });
         }
-        protection.set_cause(cause.unwrap_or_default());
+
+        let cause = cause.unwrap_or_default();
+        if cause != protection.cause() {
+            // Failures that begin together have one incident, which names the most basic one.
+            for failure in &mut protection.failures {
+                failure.is_unannounced = false;
+            }
+        }
+        protection.set_cause(cause);
     }
 }
 
@@ -111,12 +136,22 @@ impl Monitoring {
                 || current == Some(*kind)
                 || (status < Status::Late && next.has_come(settled, now))
         };
-        let lasting = protection.failures.iter().filter(|failure| failure.tolerated_us == 0);
-        let mut causes = is_silent
-            .then_some(ConditionKind::Agent)
-            .into_iter()
-            .chain(lasting.map(FailedCondition::kind));
+        let mut lasting: Vec<&FailedCondition> =
+            protection.failures.iter().filter(|failure| failure.tolerated_us == 0).collect();
+        if self.has(Feature::CompleteConditions) {
+            // A new failure comes first, then the current cause, and then the most basic one.
+            lasting
+                .sort_by_key(|failure| (!failure.is_unannounced, Some(failure.kind()) != current));
+        }
+        let silent_agent = is_silent.then_some(ConditionKind::Agent);
+        let mut causes =
+            silent_agent.into_iter().chain(lasting.into_iter().map(FailedCondition::kind));
+        let cause = causes.find(counts);
+
         // The cluster is protected again only when nothing fails.
-        causes.find(counts).or(current.filter(|_| !protection.failures.is_empty()))
+        if cause.is_none() && !protection.failures.is_empty() {
+            return current;
+        }
+        cause
     }
 }

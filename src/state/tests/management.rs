@@ -11,6 +11,7 @@ use muster_log::{
     UnlockUser,
 };
 use muster_state::management::enrollment_tokens::id_of;
+use muster_state::management::reports::ClientSecret;
 use muster_state::monitoring::sentences::event_sentence;
 use muster_state::secret::cluster_secret_digest;
 use muster_state::{LogTime, State, level};
@@ -28,6 +29,8 @@ impl ScriptLine<'_> {
         Some(match verb {
             "enroll" => Kind::EnrollCluster(EnrollCluster {
                 address: format!("grpc://{id}:1650"),
+                cluster_deployment_id: self.text("deployment"),
+                knows_client_secret: self.values.contains_key("login"),
                 agent_secret_digest: digest(&id, &self.text("agent")),
                 secret_digest: self.secret().unwrap_or_default(),
                 attributes: Some(self.enrolled_attributes()),
@@ -41,6 +44,7 @@ impl ScriptLine<'_> {
                 token: Some(EnrollmentToken {
                     digest: token_digest(&id),
                     cluster: self.text("for"),
+                    is_reusable: self.text("uses") == "any",
                     attributes: Some(self.enrolled_attributes()),
                     max_uses: self.text("uses").parse().unwrap_or(1),
                     ..EnrollmentToken::default()
@@ -148,11 +152,15 @@ impl World {
             wait: None,
         };
         let now = LogTime(self.replica.now * 1_000_000);
-        if let Some(record) = self.replica.state.sync_record(&request, now) {
+        if let Some(record) = self.replica.state.sync_record(&request, ClientSecret::Unknown, now) {
             let mut entry = command("confirm-restore as=internal");
             entry.kind = Some(Kind::RecordSyncs(RecordSyncs { records: vec![record] }));
             assert_eq!(format_reply(&self.replica.apply(&entry)), "done");
-            assert_eq!(self.replica.state.sync_record(&request, now), None, "stored once");
+            assert_eq!(
+                self.replica.state.sync_record(&request, ClientSecret::Unknown, now),
+                None,
+                "stored once"
+            );
         }
         self.replica.state.sync_response(id, &received, LogTime::NEVER).unwrap()
     }

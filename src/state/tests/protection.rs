@@ -140,3 +140,74 @@ fn a_report_expires_after_an_upgrade_and_ends_with_a_new_enrollment() {
     world.check("enroll c1 agent=b as=root => done");
     assert!(!world.enforces_locks());
 }
+
+#[test]
+fn a_new_deployment_id_is_an_event_unless_pachd_refuses_the_agent() {
+    let mut world = World::managed(level::NEWEST);
+    world.seen().agent_instance = "first".to_owned();
+    for deployment in ["installed", "upgraded", "installed"] {
+        world.seen().deployment_id = deployment.to_owned();
+        world.pass(5, RUNNING);
+        assert!(world.enforces_locks());
+        assert!(world.run_line("event").contains(&format!("new deployment ID {deployment}")));
+    }
+    assert_eq!(world.pass(300, RUNNING), "");
+
+    world.seen().deployment_id = "reinstalled".to_owned();
+    world.seen().is_token_refused = true;
+    assert_eq!(world.pass(300, RUNNING), "token open");
+    assert_eq!(world.replica.state.fleet().get("c1").unwrap().deployment_id(), "installed");
+}
+
+#[test]
+fn restarts_of_the_agent_raise_none_but_a_running_copy_does() {
+    let mut world = World::managed(level::NEWEST);
+    for start in 0..20 {
+        world.seen().agent_instance = start.to_string();
+        assert_eq!(world.pass(15, RUNNING), "");
+    }
+    for instance in ["original", "copy"].repeat(10) {
+        world.seen().agent_instance = instance.to_owned();
+        world.pass(15, RUNNING);
+    }
+    assert!(!world.enforces_locks());
+    assert_eq!(world.pass(5, RUNNING), "deployment open");
+    assert_eq!(world.pass(200, RUNNING), "deployment ended");
+}
+
+#[test]
+fn a_less_basic_failure_gets_an_incident_of_its_own() {
+    let mut world = World::managed(level::NEWEST);
+    world.seen().license_state = "NONE".to_owned();
+    assert_eq!(world.pass(300, RUNNING), "license open");
+    world.seen().issuer = "https://other.example".to_owned();
+    assert_eq!(world.pass(600, RUNNING), "license ended, login open");
+    world.seen().issuer.clear();
+    assert_eq!(world.pass(60, RUNNING), "license ended, login ended, license open");
+}
+
+#[test]
+fn a_reusable_token_enrolls_only_the_same_cluster_again() {
+    let mut world = World::at_level(level::NEWEST);
+    let mut expect = |line: &str, part: &str| {
+        let reply = world.run_line(line);
+        assert!(reply.contains(part), "{line}: {reply}");
+    };
+    expect("invite t uses=any as=root", "for one cluster");
+    expect("invite t for=c1 uses=any ttl=30000000 as=root", "done");
+    expect("enroll c2 agent=a token=t", "ENROLLMENT_ID_DENIED");
+    expect("enroll c1 agent=interrupted token=t deployment=d0 client=c1/r", "done");
+    expect("enroll c1 agent=a token=t deployment=d1 client=c1/s", "done");
+    expect(SYNC, "policies");
+
+    expect("enroll c1 agent=b token=t deployment=d1", "lacks the enrolled login");
+    expect("enroll c1 agent=b token=t deployment=d2 login=same", "still reports");
+    expect("enroll c1 agent=b token=t deployment=d1 login=same", "done");
+    expect("enroll c1 agent=c token=t deployment=d2 login=same at=20000000", "done");
+
+    expect("invite u for=c1 uses=any as=root", "done");
+    expect("enroll c1 agent=d token=u deployment=d3", "done");
+    expect("enroll c1 agent=e token=t deployment=d3 login=same", "ENROLLMENT_TOKEN_INVALID");
+    expect("delete c1 as=root", "done");
+    expect("enroll c1 agent=d token=u deployment=d3", "ENROLLMENT_TOKEN_INVALID");
+}

@@ -105,7 +105,7 @@ fn postgres_failure(error: &PostgresError) -> Failure {
 
 impl FromApi {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let connection = Connection::to(self.from, self.from_ca_cert, self.from_token_file);
+        let connection = Connection::to(&self.from, self.from_ca_cert, self.from_token_file);
         let server = connection.connect(invocation).await?;
         let hint = "--from-token-file needs the root token, or that of a clusterAdmin";
         let mut data = api_reader::read(&server, hint).await?;

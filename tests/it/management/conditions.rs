@@ -16,7 +16,7 @@ const ANN: &str = "user:ann@x.example";
 /// The condition, how to break it, a part of its message, and whether locks still hold.
 type Damage = (&'static str, fn(&mut PachdState), &'static str, bool);
 
-const DAMAGES: [Damage; 7] = [
+const DAMAGES: [Damage; 8] = [
     ("auth", |pachd| pachd.bindings.clear(), "auth is off", false),
     (
         "token",
@@ -24,11 +24,12 @@ const DAMAGES: [Damage; 7] = [
         "does not accept the agent",
         false,
     ),
+    ("client.secret", |pachd| pachd.config.client_secret.push('2'), "wrong secret", true),
     (
-        "deployment",
-        |pachd| pachd.deployment_id.push('2'),
-        "the agent manages the deployment",
-        false,
+        "client.redirect",
+        |pachd| pachd.config.redirect_uri.push('2'),
+        "lacks pachd's redirect",
+        true,
     ),
     ("login", |pachd| pachd.config.issuer.push('2'), "where no lock blocks them", false),
     ("client", |pachd| "app".clone_into(&mut pachd.config.client_id), "app is not linked", true),
@@ -87,7 +88,8 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
     for (id, _, text, locks_hold) in DAMAGES {
         wait_unprotected(&admin, id, text);
         admin.wait_json(&format!("fleet describe {id}"), "/management/locks_applied", locks_hold);
-        let remedy = muster_state::management::conditions::remedy(id).unwrap();
+        let remedy =
+            muster_state::management::conditions::remedy(id.split('.').next().unwrap()).unwrap();
         wait::until(&format!("the message about {id}"), || {
             receiver
                 .requests(Some(200))
@@ -96,8 +98,8 @@ async fn each_failed_condition_reaches_the_receiver_and_ends_with_its_repair() {
                 .then_some(())
         });
     }
-    confirmed(3);
-    assert!(admin.run("status").out.contains("7 clusters are UNPROTECTED"));
+    confirmed(5);
+    assert!(admin.run("status").out.contains("8 clusters are UNPROTECTED"));
     assert!(admin.ok("fleet describe auth").contains("all (not in force)"));
     // Muster itself is healthy, and would come before `login` and `token` by its ID.
     assert_eq!(

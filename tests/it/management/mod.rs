@@ -12,6 +12,7 @@ mod plans;
 mod plans_after_restore;
 mod policies;
 mod rotation;
+mod self_enrollment;
 mod server;
 
 use std::path::{Path, PathBuf};

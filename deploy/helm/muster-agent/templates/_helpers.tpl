@@ -20,3 +20,23 @@ labels:
 {{- if .digest }}@{{ .digest }}{{ else }}:{{ .tag | default $.Chart.AppVersion }}{{ end }}
 {{- end -}}
 {{- end -}}
+
+{{/* The variables with which the agent gets its credentials. With --reuse-values, `enrollment` can be absent. */}}
+{{- define "muster-agent.credentials" -}}
+{{- $enrollment := .Values.enrollment | default dict -}}
+{{- if or $enrollment.id $enrollment.url .Values.server.address }}
+- {name: ENTERPRISE_SERVER_ADDRESS, value: {{ required "an enrollment needs server.address" .Values.server.address | quote }}}
+- {name: MUSTER_AGENT_ID, value: {{ required "an enrollment needs enrollment.id" $enrollment.id | quote }}}
+- {name: MUSTER_AGENT_URL, value: {{ required "an enrollment needs enrollment.url" $enrollment.url | quote }}}
+- {name: MUSTER_AGENT_ENROLLMENT_TOKEN_FILE, value: /etc/muster-agent/enrollment-token}
+- {name: MUSTER_AGENT_ROOT_TOKEN_FILE, value: /etc/muster-agent/root-token}
+{{- with $enrollment.redirect }}
+- {name: MUSTER_AGENT_REDIRECT, value: {{ quote . }}}
+{{- end }}
+{{- if $enrollment.replaceLogin }}
+- {name: MUSTER_AGENT_REPLACE_LOGIN, value: "true"}
+{{- end }}
+{{- else }}
+- {name: MUSTER_AGENT_CREDENTIALS, value: /etc/muster-agent/credentials.json}
+{{- end }}
+{{- end -}}

@@ -58,7 +58,7 @@ spec:
           args: [agent, --insecure]
           env:
             - {name: MUSTER_AGENT_LISTEN, value: "0.0.0.0:1650"}
-            - {name: MUSTER_AGENT_CREDENTIALS, value: /etc/muster-agent/credentials.json}
+            {{- include "muster-agent.credentials" . | trim | nindent 12 }}
             - {name: MUSTER_AGENT_RECORD, value: /var/lib/muster-agent/record.json}
             - {name: MUSTER_AGENT_CLUSTER, value: {{ quote .Values.pachd.address }}}
             {{- with .Values.server.caCertKey }}
@@ -78,7 +78,8 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            grpc: {port: 1650}
+            grpc: {port: 1650, service: ready}
+            periodSeconds: 5
             timeoutSeconds: 5
           resources:
             {{- toYaml .Values.resources | nindent 12 }}

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::{Request, Response, Status};
 
 use super::enrollment::{client_secret_sealed, secret_digest};
-use super::require_management;
+use super::{client_secrets, require_management};
 use crate::caller::RequestTimeout;
 use crate::middleware::admission::RequestAdmission;
 use crate::middleware::concurrency::CallerLimits;
@@ -50,7 +50,8 @@ impl agent_server::Agent for AgentService {
             .map_err(|_| Status::invalid_argument("wait must not be negative"))?;
         let wait = wait.min(WAIT_MAX).min(Duration::from_micros(state.sync_wait_us(&request.id)));
         let end = call.deadline.min(Instant::now() + wait);
-        let record = state.sync_record(&request, self.server.now());
+        let client_secret = client_secrets::check_reported(self.server, &state, &request);
+        let record = state.sync_record(&request, client_secret, self.server.now());
         // It would keep old versions of all that changes during the wait.
         drop(state);
         if let Some(record) = record {

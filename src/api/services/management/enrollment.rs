@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use muster_base::net::address::Address;
 use muster_base::secrets::entropy;
 use muster_identity::secrets;
 use muster_log as log;
@@ -27,7 +28,7 @@ use muster_state::secret::{cluster_secret_digest, token_digest};
 use muster_state::{LogTime, State, limits, secret};
 use tonic::Status;
 
-use super::{ManagementService, View};
+use super::{ManagementService, View, client_secrets};
 use crate::dry_run::DryRun;
 
 const TOKEN_LIFETIME: Duration = Duration::from_hours(1);
@@ -41,13 +42,20 @@ pub(super) async fn enroll(
     let (server, is_dry_run) = (service.server, request.dry_run);
     // The RPC is open, because an enrollment token is part of its request.
     let token = (!request.enrollment_token.is_empty()).then(|| digest(&request.enrollment_token));
-    let checked = if let Some(token) = &token {
-        state.management().enrollment_tokens().find(token, server.now()).map(drop)
+    let mut knows_client_secret = false;
+    if let Some(digest) = &token {
+        let token = state.management().enrollment_tokens().find(digest, server.now());
+        knows_client_secret = token.map_err(CallError::Rejected)?.is_reusable
+            && client_secrets::is_of_cluster(
+                server,
+                &state,
+                &request.id,
+                &request.current_client_secret,
+            );
     } else {
         let rule = access_rule(&Kind::AddCluster(AddCluster::default()));
-        state.check_access(Some(&call.caller), rule, server.now())
-    };
-    checked.map_err(CallError::Rejected)?;
+        state.check_access(Some(&call.caller), rule, server.now()).map_err(CallError::Rejected)?;
+    }
     if request.agent_secret.is_empty() {
         return Err(required("EnrollRequest", "agent_secret"));
     }
@@ -62,6 +70,7 @@ pub(super) async fn enroll(
         attributes: Some(attributes(request.region, request.tier, request.labels)),
         clients: clients.collect::<Result<_, _>>()?,
         enrollment_token_digest: token.unwrap_or_default(),
+        knows_client_secret,
     };
     let planned = command.clone();
     let plan = move |run: &mut DryRun<'_>| {
@@ -179,15 +188,27 @@ pub(super) async fn create_token(
     state: State,
     request: CreateEnrollmentTokenRequest,
 ) -> Result<CreateEnrollmentTokenResponse, Status> {
-    // The state rejects a lifetime of 0.
-    let lifetime = request.ttl.map_or(TOKEN_LIFETIME, |it| it.try_into().unwrap_or_default());
-    let (asked, secret) = (request.token.unwrap_or_default(), entropy::enrollment_token());
+    let asked = request.token.unwrap_or_default();
+    if asked.reusable && !state.has(Feature::LastingEnrollments) {
+        return Err(Status::failed_precondition(
+            "reusable tokens need feature level 5: upgrade all replicas",
+        ));
+    }
+    let lifetime = match request.ttl {
+        // A negative one becomes 0, which the state rejects.
+        Some(ttl) => ttl.try_into().unwrap_or_default(),
+        None if asked.reusable => Duration::from_secs(limits::REUSABLE_TOKEN_SECONDS_MAX),
+        None => TOKEN_LIFETIME,
+    };
+
+    let secret = entropy::enrollment_token();
     let token = log::EnrollmentToken {
         digest: digest(&secret),
         description: asked.description,
         cluster: asked.cluster,
         attributes: Some(attributes(asked.region, asked.tier, asked.labels)),
         max_uses: asked.max_uses.max(1),
+        is_reusable: asked.reusable,
         ..log::EnrollmentToken::default()
     };
     let command = CreateEnrollmentToken { token: Some(token.clone()), seconds: lifetime.as_secs() };
@@ -200,7 +221,13 @@ pub(super) async fn create_token(
     Ok(CreateEnrollmentTokenResponse {
         token: Some(token_message(stored.unwrap_or(&token))),
         secret,
+        shared_address: shared_address(service.server, &state).unwrap_or_default(),
     })
+}
+
+fn shared_address(server: &ServerContext, state: &State) -> Option<String> {
+    server.config.shared_listen?;
+    Some(Address::of_url(&state.identity().config()?.issuer)?.to_string())
 }
 
 pub(super) async fn revoke_token(
@@ -240,6 +267,7 @@ fn token_message(token: &log::EnrollmentToken) -> EnrollmentToken {
         tier,
         labels: labels.into_iter().map(|it| (it.key, it.value)).collect(),
         max_uses: token.max_uses,
+        reusable: token.is_reusable,
         uses: token.uses,
         created_by: token.created_by.clone(),
         created_at: LogTime(token.created_us).to_proto(),

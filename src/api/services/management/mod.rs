@@ -2,6 +2,7 @@
 
 mod access;
 mod agent;
+mod client_secrets;
 mod clusters;
 mod enrollment;
 mod locks;

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::Enrollment;
 use super::folder::{CA, CONSOLE_SECRET, CREDENTIALS, ROOT_TOKEN};
 use super::plan::EnrollPlan;
+use crate::arguments::confirm::ConfirmOptions;
 use crate::fleet::effects;
 use crate::format::table::{or_dash, properties};
 use crate::output;
@@ -109,10 +110,15 @@ impl Enrollment<'_> {
         output::lines(lines)
     }
 
-    pub(super) fn json(&self, plan: &EnrollPlan, changes: &[String]) -> Value {
+    pub(super) fn json(
+        &self,
+        plan: &EnrollPlan,
+        changes: &[String],
+        options: &ConfirmOptions,
+    ) -> Value {
         json!({
             "id": self.args.id,
-            "dry_run": self.args.options.dry_run,
+            "dry_run": options.dry_run,
             "changes": changes,
             "region": plan.preview.region,
             "tier": plan.preview.tier,

@@ -5,6 +5,7 @@ mod folder;
 mod format;
 mod pachd;
 mod plan;
+pub mod unattended;
 
 use std::cell::OnceCell;
 use std::path::PathBuf;
@@ -34,6 +35,14 @@ use crate::pachctl::config::{ConfigFile, ContextKind};
 
 #[derive(Debug, Args)]
 pub(crate) struct Enroll {
+    #[command(flatten)]
+    args: EnrollArgs,
+    #[command(flatten)]
+    options: ConfirmOptions,
+}
+
+#[derive(Debug, Default, Args)]
+struct EnrollArgs {
     /// ID of the cluster.
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     id: String,
@@ -76,11 +85,9 @@ pub(crate) struct Enroll {
     /// Folder for the secrets, which a repetition needs. Default: `muster-ID`.
     #[arg(long, value_name = "FOLDER")]
     out: Option<PathBuf>,
-    #[command(flatten)]
-    options: ConfirmOptions,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 struct LoginArgs {
     /// Redirect URI of the cluster's login. Default: unchanged, at first
     /// `/authorization-code/callback` on port 30657 of the address for users.
@@ -101,7 +108,7 @@ struct LoginArgs {
 }
 
 // Not a doc comment: clap would print it as the description of the commands.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(super) struct Attributes {
     /// Region of the cluster.
     #[arg(long, default_value = "", hide_default_value = true)]
@@ -114,7 +121,7 @@ pub(super) struct Attributes {
     pub(super) label: Vec<(String, String)>,
 }
 
-fn redirect_uri(text: &str) -> Result<String, &'static str> {
+pub fn redirect_uri(text: &str) -> Result<String, &'static str> {
     let is_web = |uri: Uri| {
         matches!(uri.scheme_str(), Some("http" | "https"))
             && uri.host().is_some_and(|host| !host.is_empty())
@@ -125,14 +132,17 @@ fn redirect_uri(text: &str) -> Result<String, &'static str> {
 
 /// Both sides of an enrollment, and its secrets.
 struct Enrollment<'a> {
-    args: &'a Enroll,
+    args: &'a EnrollArgs,
     server: Server,
     pachd: Pachd,
     folder: Folder,
     /// Where the credentials in the folder reach Muster.
     stored_address: Option<Address>,
-    /// These two are read once for all plans, because their files may be pipes.
+    /// The token with which auth is activated, if the caller keeps it elsewhere than in the folder.
+    supplied_root_token: Option<String>,
+    /// These three are read once for all plans, because their files may be pipes.
     token: String,
+    cluster_token: String,
     given_secret: OnceCell<Result<String, Failure>>,
 }
 
@@ -142,30 +152,12 @@ impl Enroll {
         let mut server = options.remote.connect_for_plan(invocation).await?;
         let connection = &options.remote.connection;
         // The roles of a context that the user has not named must not widen an enrollment token.
-        if self.enrollment_token_file.is_some() && connection.is_only_address() {
+        if self.args.enrollment_token_file.is_some() && connection.is_only_address() {
             server.set_token("")?;
         }
-        let (pachd, token) = self.connect_to_pachd(invocation).await?;
-        let name = self.id.replace(|c: char| !c.is_alphanumeric() && !"-_.".contains(c), "_");
-        let folder = Folder(self.out.clone().unwrap_or_else(|| format!("muster-{name}").into()));
-        let credentials =
-            folder.read(CREDENTIALS)?.and_then(|text| AgentCredentials::parse(&text).ok());
-        let stored_address = credentials.and_then(|credentials| credentials.server.parse().ok());
-        let mut enrollment = Enrollment {
-            args: &self,
-            server,
-            pachd,
-            folder,
-            stored_address,
-            token: self
-                .enrollment_token_file
-                .as_deref()
-                .map(read_token)
-                .transpose()?
-                .unwrap_or_default(),
-            given_secret: OnceCell::new(),
-        };
-        let mut plan = Box::pin(enrollment.plan(&token)).await?;
+        let mut enrollment = self.args.open(server, invocation).await?;
+
+        let mut plan = Box::pin(enrollment.plan()).await?;
         let changes = enrollment.changes(&plan);
         let shown = enrollment.plan_text(&plan, &changes);
         options.show_plan(&shown)?;
@@ -174,9 +166,9 @@ impl Enroll {
         }
         if !options.dry_run {
             if !changes.is_empty() {
-                let question = format!("This will enroll the cluster {}", self.id);
+                let question = format!("This will enroll the cluster {}", self.args.id);
                 let current = Box::pin(async {
-                    let current = enrollment.plan(&token).await?;
+                    let current = enrollment.plan().await?;
                     Ok((enrollment.plan_text(&current, &enrollment.changes(&current)), current))
                 });
                 let is_same = |(text, current): &(String, EnrollPlan)| {
@@ -195,9 +187,36 @@ impl Enroll {
             })?;
         }
         output::data(&match options.remote.output {
-            Format::Json => format!("{:#}\n", enrollment.json(&plan, &changes)),
+            Format::Json => format!("{:#}\n", enrollment.json(&plan, &changes, options)),
             Format::Table if options.dry_run => String::new(),
             Format::Table => enrollment.result_text(&plan),
+        })
+    }
+}
+
+impl EnrollArgs {
+    async fn open(
+        &self,
+        server: Server,
+        invocation: &Invocation,
+    ) -> Result<Enrollment<'_>, Failure> {
+        let (pachd, cluster_token) = self.connect_to_pachd(invocation).await?;
+        let token = self.enrollment_token_file.as_deref().map(read_token).transpose()?;
+
+        let name = self.id.replace(|c: char| !c.is_alphanumeric() && !"-_.".contains(c), "_");
+        let folder = Folder(self.out.clone().unwrap_or_else(|| format!("muster-{name}").into()));
+        let credentials =
+            folder.read(CREDENTIALS)?.and_then(|text| AgentCredentials::parse(&text).ok());
+        Ok(Enrollment {
+            args: self,
+            server,
+            pachd,
+            folder,
+            stored_address: credentials.and_then(|credentials| credentials.server.parse().ok()),
+            supplied_root_token: None,
+            token: token.unwrap_or_default(),
+            cluster_token,
+            given_secret: OnceCell::new(),
         })
     }
 
@@ -276,7 +295,9 @@ impl Enrollment<'_> {
             self.folder.save(progress)?;
         }
         if let Some(token) = &plan.root_token {
-            self.folder.write(ROOT_TOKEN, &format!("{token}\n"))?;
+            if self.supplied_root_token.is_none() {
+                self.folder.write(ROOT_TOKEN, &format!("{token}\n"))?;
+            }
             self.pachd.activate_auth(token).await?;
         }
         if progress.is_activating {

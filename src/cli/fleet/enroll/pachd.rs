@@ -62,6 +62,15 @@ impl Pachd {
         }
     }
 
+    pub(super) async fn accepts_robot(&mut self, token: &str) -> Result<bool, Failure> {
+        if token.is_empty() {
+            return Ok(false);
+        }
+        self.0.set_token(token)?;
+        let caller = self.0.call(self.0.auth().who_am_i(WhoAmIRequest {})).await;
+        Ok(caller.is_ok_and(|caller| caller.username == ROBOT))
+    }
+
     /// With auth on, continues with the first of `tokens` that is an administrator's.
     pub(super) async fn inspect(
         &mut self,

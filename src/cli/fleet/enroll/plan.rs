@@ -49,33 +49,34 @@ fn fill(secret: &mut String, generate: fn() -> String) {
 }
 
 impl Enrollment<'_> {
-    /// `token` is the caller's token for pachd.
-    pub(super) async fn plan(&mut self, token: &str) -> Result<EnrollPlan, Failure> {
+    pub(super) async fn plan(&mut self) -> Result<EnrollPlan, Failure> {
         let deployment_id = self.pachd.deployment_id().await?;
         self.pachd.check_is_not_muster().await?;
-        let (stored, registered) = (self.folder.progress()?, self.registered().await?);
+        let stored = self.folder.progress()?;
+        let registered = self.registered().await?;
         let is_taken_over =
-            self.check_deployment(&deployment_id, stored.as_ref(), registered.as_ref())?;
+            self.check_deployment(&deployment_id, stored.as_ref(), registered.as_ref()).await?;
         if registered.is_none() {
             self.check_has_no_other_id(&deployment_id).await?;
         }
-        let (mut plan, mut is_secret_new) = (EnrollPlan::default(), stored.is_none());
-        let previous = registered.as_ref().map(|cluster| &cluster.cluster_deployment_id);
-        if let Some(other) = previous.filter(|it| !it.is_empty() && **it != deployment_id) {
-            plan.warnings.push(format!("the deployment {other} loses its registration"));
+
+        let mut plan = EnrollPlan::default();
+        let mut is_secret_new = stored.is_none();
+        let previous = registered.as_ref().map_or("", |cluster| &cluster.cluster_deployment_id);
+        if is_taken_over && !previous.is_empty() && previous != deployment_id {
+            plan.warnings.push(format!("the deployment {previous} loses its registration"));
         }
         plan.progress =
             Progress { id: self.args.id.clone(), deployment_id, ..stored.unwrap_or_default() };
         fill(&mut plan.progress.agent_secret, entropy::url_secret);
-        let root_token = self.folder.read(ROOT_TOKEN)?;
-        let tokens = [token, root_token.as_deref().unwrap_or_default()];
-        plan.facts = self.pachd.inspect(tokens, &plan.progress.robot_token).await?;
-        if !plan.facts.is_auth_active {
-            plan.root_token = Some(root_token.unwrap_or_else(entropy::uuid));
-            plan.progress.is_activating = true;
-        }
+        self.inspect_pachd(&mut plan).await?;
 
         plan.request = self.request(&plan.progress);
+        if let Some(login) = &plan.facts.login
+            && !self.token.is_empty()
+        {
+            plan.request.current_client_secret.clone_from(&login.client_secret);
+        }
         // It only proves the ownership. Later, it would undo a rotation.
         let is_enrolled = registered.as_ref().is_some_and(|cluster| cluster.management.is_some());
         if let Some(path) = self.args.cluster_secret_file.as_deref().filter(|_| !is_enrolled) {
@@ -83,7 +84,10 @@ impl Enrollment<'_> {
                 self.given_secret.get_or_init(|| read_token(path)).clone()?;
         }
         let found = self.send(&plan.request, true).await?;
-        if found.cluster() == EnrollAction::Update && !plan.progress.robot_token.is_empty() {
+        // An agent has only one folder, so that one cannot be outdated.
+        let may_be_outdated =
+            !plan.progress.robot_token.is_empty() && self.supplied_root_token.is_none();
+        if found.cluster() == EnrollAction::Update && may_be_outdated {
             is_secret_new = self.check_is_not_replaced(&plan.request).await?;
         }
         let has_agent = registered.as_ref().is_some_and(is_managed);
@@ -127,6 +131,17 @@ impl Enrollment<'_> {
                 .push("a repetition with an enrollment token changes no attribute".to_owned());
         }
         Ok(plan)
+    }
+
+    async fn inspect_pachd(&mut self, plan: &mut EnrollPlan) -> Result<(), Failure> {
+        let root_token = self.supplied_root_token.clone().or(self.folder.read(ROOT_TOKEN)?);
+        let tokens = [&self.cluster_token, root_token.as_deref().unwrap_or_default()];
+        plan.facts = self.pachd.inspect(tokens, &plan.progress.robot_token).await?;
+        if !plan.facts.is_auth_active {
+            plan.root_token = Some(root_token.unwrap_or_else(entropy::uuid));
+            plan.progress.is_activating = true;
+        }
+        Ok(())
     }
 
     /// Whether pachd gets its license from this Muster, at the wanted address. pachd does not tell
@@ -205,8 +220,8 @@ impl Enrollment<'_> {
     }
 
     /// Returns whether `--force` gives the ID to another deployment.
-    fn check_deployment(
-        &self,
+    async fn check_deployment(
+        &mut self,
         deployment_id: &str,
         stored: Option<&Progress>,
         registered: Option<&FleetCluster>,
@@ -216,6 +231,19 @@ impl Enrollment<'_> {
             return Err(Failure::new(format!("{folder} has the secrets of cluster {}", other.id))
                 .hint("use another folder with --out"));
         }
+        if let Some(stored) = stored
+            && stored.deployment_id != deployment_id
+        {
+            // Pachyderm's chart generates another deployment ID at each upgrade, such as the one that
+            // gives pachd the CA that the first attempt lacked.
+            let has_never_registered = !stored.cluster_secret.is_empty()
+                && stored.robot_token.is_empty()
+                && !registered.is_some_and(is_managed);
+            if has_never_registered || self.pachd.accepts_robot(&stored.robot_token).await? {
+                return Ok(false);
+            }
+        }
+
         let known = [
             registered.map(|it| (&it.cluster_deployment_id, format!("the cluster ID {id}"))),
             stored.map(|it| (&it.deployment_id, format!("the folder {folder}"))),
@@ -274,7 +302,9 @@ impl Enrollment<'_> {
         if let Some(other) = current.as_ref().filter(|_| kept.is_none() && !args.replace_login) {
             let text = format!("users log in at {} as client {}", other.issuer, other.client_id);
             if args.redirect.is_some() || args.console_redirect.is_some() || !may_keep_client {
-                return Err(Failure::new(text).hint("set --replace-login to change that"));
+                return Err(Failure::new(text).cause(
+                    "set --replace-login to change that (in Helm, enrollment.replaceLogin)",
+                ));
             }
             plan.warnings.push(format!(
                 "{text}, where a lock at Muster does not block new logins: --replace-login \

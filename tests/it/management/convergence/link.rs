@@ -16,6 +16,7 @@ use muster_pachyderm::auth_v2::{OidcConfig, Resource, ResourceType};
 use muster_pachyderm::enterprise_v2::{ActivateRequest, GetStateResponse};
 use muster_proto::v1::{SubmitSecretsRequest, SyncRequest, SyncResponse};
 use muster_state::LogTime;
+use muster_state::management::reports::ClientSecret;
 use prost::Message;
 use tonic::{Status, async_trait};
 
@@ -105,7 +106,9 @@ fn not_simulated<T>() -> Result<T, Status> {
 impl Server for Link {
     async fn sync(&self, request: SyncRequest) -> Result<SyncResponse, Status> {
         self.call(|world| {
-            if let Some(record) = world.muster.sync_record(&request, LogTime(world.now)) {
+            if let Some(record) =
+                world.muster.sync_record(&request, ClientSecret::Unknown, LogTime(world.now))
+            {
                 if world.fails() {
                     world.late_reports.push(record);
                     return Err(Status::unavailable("the leader has failed"));

@@ -27,8 +27,8 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         title: "Enroll a cluster",
         steps: vec![
             (
-                "Run this as an administrator, on a machine that reaches Muster and the cluster. \
-                 Others need an enrollment token.",
+                "With an enrollment token, the agent of a cluster enrolls it. An administrator can \
+                 also run this, on a machine that reaches Muster and the cluster:",
                 muster("fleet enroll ID --cluster PACHD_ADDRESS").to_string(),
             ),
             (INSTALL_AGENT, String::new()),
@@ -40,7 +40,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     Ok(visit.show(&page))
 }
 
-pub(super) const INSTALL_AGENT: &str = "ID is the name of the cluster in Muster, and PACHD_ADDRESS the gRPC address of its pachd. \
+const INSTALL_AGENT: &str = "ID is the name of the cluster in Muster, and PACHD_ADDRESS the gRPC address of its pachd. \
      The command shows a plan and asks before it changes anything. It ends with the commands that \
      install the agent, which applies policies and locks.";
 

@@ -4,10 +4,11 @@ use muster_proto::v1::{
     CreateEnrollmentTokenRequest, CreateEnrollmentTokenResponse, EnrollmentToken,
     ListEnrollmentTokensRequest, RevokeEnrollmentTokenRequest,
 };
+use muster_views::enrollment::{AgentSetup, uses_text};
 use muster_views::management::attributes_text;
 use tonic::Status;
 
-use super::enrollment::{INSTALL_AGENT, PATH};
+use super::enrollment::PATH;
 use super::{Button, Instructions, Page, api, facts, may};
 use crate::console::Outcome;
 use crate::console::command::{Command, muster};
@@ -17,16 +18,22 @@ use crate::console::pages::section::{Cell, Section, column, optional};
 use crate::console::text::{Time, Tone};
 use crate::console::visit::{Visit, url};
 
-const LIFETIMES: [(&str, &str); 4] =
-    [("900", "15 minutes"), ("3600", "1 hour"), ("86400", "1 day"), ("604800", "7 days")];
+const REUSABLE: &str = "reusable";
+
+const LIFETIMES: [(&str, &str); 5] = [
+    ("900", "15 minutes"),
+    ("3600", "1 hour"),
+    ("86400", "1 day"),
+    ("604800", "7 days"),
+    (REUSABLE, "10 years, reusable for one cluster"),
+];
+
+const AUTHORITIES: [(&str, &str); 2] =
+    [("private", "A private CA"), ("public", "A public CA, or no TLS")];
 
 fn name(token: &EnrollmentToken) -> String {
     let EnrollmentToken { id, description, .. } = token;
     if description.is_empty() { id.clone() } else { format!("{description} ({id})") }
-}
-
-fn uses(token: &EnrollmentToken) -> String {
-    format!("{} of {}", token.uses, token.max_uses)
 }
 
 fn scope(token: &EnrollmentToken) -> &str {
@@ -58,7 +65,7 @@ pub(super) async fn section(visit: &Visit) -> Result<Section, Status> {
     let tokens = found.into_inner().tokens.into_iter().map(|token| (name(&token), token));
     Ok(section.paged(visit, "after", tokens, |_, token| {
         vec![
-            Cell::Text(uses(&token)),
+            Cell::Text(uses_text(&token)),
             Cell::Time(visit.relative(token.expires_at)),
             Cell::text(scope(&token)),
             Cell::text(&attributes(&token)),
@@ -94,26 +101,33 @@ pub(in crate::console) async fn create(visit: &Visit) -> Outcome {
         .field(Field::new("region", "Region", ""))
         .field(Field::new("tier", "Tier", ""))
         .field(Field::new("labels", "Labels", "").hint("Such as team=data,env=test."))
+        .field(Field::new("ca", "Issuer of Muster's certificate", "private").options(&AUTHORITIES))
         .run("Create the token", async { Err(failure) })
         .await
 }
 
 async fn send(visit: &Visit) -> Result<CreateEnrollmentTokenResponse, Status> {
     let text = |name| visit.get(name).trim().to_owned();
-    let seconds =
-        text("seconds").parse().map_err(|_| Status::invalid_argument("choose a lifetime"))?;
+    let reusable = text("seconds") == REUSABLE;
+    let mut ttl = None;
+    if !reusable {
+        let seconds =
+            text("seconds").parse().map_err(|_| Status::invalid_argument("choose a lifetime"))?;
+        ttl = Some(prost_types::Duration { seconds, nanos: 0 });
+    }
+
     let max_uses = text("uses").parse().ok().filter(|uses| *uses > 0);
     let token = EnrollmentToken {
         description: text("description"),
         cluster: text("cluster"),
         region: text("region"),
         tier: text("tier"),
+        reusable,
         labels: parse_labels(visit.get("labels"))?,
         max_uses: max_uses
             .ok_or_else(|| Status::invalid_argument("the number of clusters must be 1 to 1000"))?,
         ..EnrollmentToken::default()
     };
-    let ttl = Some(prost_types::Duration { seconds, nanos: 0 });
     let request = CreateEnrollmentTokenRequest { token: Some(token), ttl };
     Ok(api(visit).create_enrollment_token(request).await?.into_inner())
 }
@@ -130,28 +144,26 @@ fn created_page(visit: &Visit, created: CreateEnrollmentTokenResponse) -> Page<'
     );
     page.facts = facts([
         ("for", scope(&token).to_owned()),
-        ("used", uses(&token)),
+        ("used", uses_text(&token)),
         ("expires", Time::exact(token.expires_at).text().to_owned()),
         ("attributes", attributes(&token)),
     ]);
-    let enroll = muster(
-        "fleet enroll --address MUSTER_ADDRESS --cluster PACHD_ADDRESS --enrollment-token-file \
-         token",
-    )
-    .argument(if token.cluster.is_empty() { "ID" } else { &token.cluster });
-    page.instructions = Some(Instructions {
-        title: "Enroll a cluster with it",
-        steps: vec![
-            ("Store the token in a file with the name token:", created.secret),
-            ("Run this on a machine that reaches Muster and the cluster:", enroll.to_string()),
-            (
-                "MUSTER_ADDRESS is the gRPC address of Muster, not that of this console, such as \
-                 grpcs://muster.example:31650.",
-                String::new(),
-            ),
-            (INSTALL_AGENT, String::new()),
-        ],
-    });
+
+    let mut steps = vec![("Save the token in the file enrollment-token:", created.secret)];
+    let mut server = created.shared_address.as_str();
+    if server.is_empty() {
+        server = "MUSTER_ADDRESS";
+        let explanation = "Below, MUSTER_ADDRESS is the gRPC address of Muster, such as \
+                           grpcs://muster.example:31650.";
+        steps.push((explanation, String::new()));
+    }
+    let setup = AgentSetup {
+        cluster: &token.cluster,
+        server,
+        has_private_ca: visit.get("ca") == "private",
+    };
+    steps.extend(setup.steps().into_iter().map(|step| (step.explanation, step.to_paste)));
+    page.instructions = Some(Instructions { title: "Enroll a cluster with it", steps });
     page
 }
 

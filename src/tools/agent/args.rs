@@ -1,22 +1,17 @@
-//! `muster agent`: the enterprise service of a member cluster.
+//! The flags of `muster agent`, and the files that they name.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use muster_agent::{
-    AgentCredentials, AgentError, AgentRegistration, LicenseServerToken, Pachd, RecordError,
-};
+use muster_agent::{AgentCredentials, AgentRegistration, LicenseServerToken, Pachd};
 use muster_base::net::address::{Address, AddressError};
 use muster_base::net::dial::TrustedCertificates;
-use muster_base::runtime::clock::SystemClock;
-use muster_base::runtime::supervisor::{Supervisor, catch_panic};
-use muster_base::runtime::telemetry;
-use muster_base::runtime::telemetry::{LogFormat, LogOptions};
 use muster_cli::environment::Environment;
+use muster_cli::fleet::enroll::redirect_uri;
+use muster_cli::fleet::enroll::unattended::{ClusterUrl, UnattendedEnrollment};
 use muster_cli::output::{Exit, Failure};
 use muster_log as log;
 use muster_pachyderm::versionpb_v2::Version;
@@ -26,16 +21,16 @@ use muster_state::monitoring::attributes::check_report;
 use muster_text::pem::{self, PemError};
 use muster_text::{file_name, go_duration};
 use prost::Message as _;
-use tokio::signal::unix::{SignalKind, signal};
 use tonic::metadata::{Ascii, MetadataValue};
 
-/// Run the enterprise service of a member cluster. Use it, for example, if its pachd has none.
+/// Run the agent of a cluster.
 ///
-/// It waits for `muster enterprise register`, or registers itself with `--enterprise-server`. While
-/// the enterprise server is unreachable, the last known license remains valid until it expires.
+/// With `--enrollment-token-file` or `--credentials`, it manages the cluster: it applies access
+/// policies, locks of users, new licenses and rotations of secrets.
 ///
-/// With `--credentials`, it manages the cluster: it applies access policies, locks of users, new
-/// licenses and rotations of secrets.
+/// Otherwise it is only the enterprise service of a cluster whose pachd has none. It waits for
+/// `muster enterprise register`, or registers itself with `--enterprise-server`. While the enterprise
+/// server is unreachable, the last known license remains valid until it expires.
 #[derive(Debug, Args)]
 pub(crate) struct AgentArgs {
     /// Address to listen on.
@@ -80,7 +75,7 @@ pub(crate) struct AgentArgs {
         requires = "cluster"
     )]
     cluster_token_file: Option<PathBuf>,
-    /// File that `muster fleet enroll` has written, read at startup. The agent then manages
+    /// File that `muster fleet enroll` has written, read again when it changes. The agent then manages
     /// `--cluster`. It checks the roles every 30s, or at a shorter `--interval`.
     #[arg(
         long,
@@ -90,6 +85,36 @@ pub(crate) struct AgentArgs {
         conflicts_with_all = ["enterprise_server", "cluster_token_file"]
     )]
     credentials: Option<PathBuf>,
+    /// File with an enrollment token, with which the agent enrolls `--cluster` and then manages it. It
+    /// stores its credentials beside `--record`, and enrolls again if it gets another token.
+    #[arg(
+        long,
+        env = "MUSTER_AGENT_ENROLLMENT_TOKEN_FILE",
+        value_name = "FILE",
+        requires_all = ["enterprise_server", "id", "cluster", "url", "root_token_file"],
+        conflicts_with_all = ["credentials", "cluster_token_file", "enterprise_server_token_file"]
+    )]
+    enrollment_token_file: Option<PathBuf>,
+    /// File with the cluster's root token, for the enrollment. If auth is off, the agent activates it
+    /// with this token.
+    #[arg(
+        long,
+        env = "MUSTER_AGENT_ROOT_TOKEN_FILE",
+        value_name = "FILE",
+        requires = "enrollment_token_file"
+    )]
+    root_token_file: Option<PathBuf>,
+    /// Where users reach the enrolled cluster: `https://HOST` of Pachyderm's proxy, or
+    /// `grpc[s]://HOST:PORT` of pachd.
+    #[arg(long, env = "MUSTER_AGENT_URL", value_name = "URL", requires = "enrollment_token_file")]
+    url: Option<ClusterUrl>,
+    /// Redirect URI of the cluster's login. Default: `/authorization-code/callback` at the proxy, or on
+    /// port 30657 of pachd.
+    #[arg(long, env = "MUSTER_AGENT_REDIRECT", value_name = "URI", value_parser = redirect_uri, requires = "enrollment_token_file")]
+    redirect: Option<String>,
+    /// Let the enrollment replace a login that uses another identity provider.
+    #[arg(long, env = "MUSTER_AGENT_REPLACE_LOGIN")]
+    replace_login: bool,
     /// PEM file of the TLS certificate chain.
     #[arg(long, env = "MUSTER_AGENT_TLS_CERT", value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<PathBuf>,
@@ -109,8 +134,8 @@ pub(crate) struct AgentArgs {
     /// Deployment ID of the cluster. Default: that of `--cluster`, or generated once and stored.
     #[arg(long, env = "CLUSTER_DEPLOYMENT_ID", value_name = "ID")]
     deployment_id: Option<String>,
-    /// Register with this enterprise server at startup; separate addresses of its replicas by commas.
-    /// The token is read from the variable `ENTERPRISE_SERVER_TOKEN`, the shared secret from `ENTERPRISE_SECRET`.
+    /// Enroll or register with this enterprise server; separate addresses of its replicas by commas.
+    /// The token of a registration is read from the variable `ENTERPRISE_SERVER_TOKEN`, the shared secret from `ENTERPRISE_SECRET`.
     #[arg(long, env = "ENTERPRISE_SERVER_ADDRESS", value_name = "ADDRESS")]
     enterprise_server: Option<String>,
     /// File with the token for the enterprise server, instead of the variable; read again for each
@@ -143,63 +168,44 @@ pub(crate) struct AgentArgs {
     user_address: Option<String>,
     /// Log level: error, warn, info, debug, trace, or a filter by module.
     #[arg(long, env = "MUSTER_LOG_LEVEL", value_name = "FILTER", default_value = "info")]
-    log_level: String,
-}
-
-pub(crate) async fn run(command: AgentArgs, environment: &Environment) -> Result<(), Failure> {
-    let log = LogOptions { format: LogFormat::Text, level: command.log_level.clone() };
-    let supervisor = Supervisor::default();
-    let (_log, _) = telemetry::start_log(&log, supervisor.guard("log-writer"))
-        .map_err(|error| Failure::new("cannot start").caused_by(&error).exit(Exit::Usage))?;
-    let options = command.options(environment)?;
-    let agent = muster_agent::Agent::bind(options, Arc::new(SystemClock));
-    let agent = agent.await.map_err(|error| agent_failure(&error))?;
-    // The API, the registration and the heartbeats are one task.
-    let served = tokio::select! {
-        served = catch_panic("agent", Box::pin(agent.serve(shutdown_signal()?))) => served,
-        failure = supervisor.failure() => Err(failure),
-    };
-    served
-        .map_err(|error| Failure::new("the agent failed").caused_by(&error).exit(Exit::Internal))?
-        .map_err(|error| agent_failure(&error))
-}
-
-fn agent_failure(error: &AgentError) -> Failure {
-    let failure = Failure::new("the agent cannot run").caused_by(error);
-    match error {
-        AgentError::Listen { .. } => failure.exit(Exit::Start).hint("use another --listen address"),
-        AgentError::Record(RecordError::Damaged { .. }) => {
-            failure.exit(Exit::Damaged).hint("move the file away and register the cluster again")
-        }
-        AgentError::Record(RecordError::Io { .. }) => {
-            failure.exit(Exit::Internal).hint("set --record to a file in a writable folder")
-        }
-        AgentError::Record(RecordError::InUse { .. }) => {
-            failure.exit(Exit::Start).hint("stop the other agent: a cluster has only one")
-        }
-        AgentError::Serve(_) | AgentError::Reflection(_) => failure.exit(Exit::Internal),
-    }
-}
-
-/// Resolves at SIGTERM or SIGINT.
-fn shutdown_signal() -> Result<impl Future<Output = ()>, Failure> {
-    let listen = |kind| {
-        signal(kind).map_err(|error| {
-            Failure::new("cannot install signal handlers").caused_by(&error).exit(Exit::Internal)
-        })
-    };
-    let (mut terminate, mut interrupt) =
-        (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
-    Ok(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-    })
+    pub(super) log_level: String,
 }
 
 impl AgentArgs {
-    fn options(self, environment: &Environment) -> Result<muster_agent::AgentOptions, Failure> {
+    /// None unless the agent enrolls its cluster.
+    pub(super) fn enrollment(&self) -> Option<UnattendedEnrollment> {
+        Some(UnattendedEnrollment {
+            enrollment_token_file: self.enrollment_token_file.clone()?,
+            root_token_file: self.root_token_file.clone()?,
+            id: self.id.clone()?,
+            server: self.enterprise_server.clone()?,
+            ca_cert: self.ca_cert.clone(),
+            cluster: self.cluster.clone()?,
+            cluster_ca_cert: self.cluster_ca_cert.clone(),
+            url: self.url.clone()?,
+            redirect: self.redirect.clone(),
+            replace_login: self.replace_login,
+            folder: self.record.with_extension("enrollment"),
+        })
+    }
+
+    fn credentials_file(&self) -> Option<PathBuf> {
+        match self.enrollment() {
+            Some(enrollment) => Some(enrollment.credentials_file()).filter(|file| file.exists()),
+            None => self.credentials.clone(),
+        }
+    }
+
+    /// The files that [`Self::options`] reads.
+    pub(super) fn files(&self) -> Vec<PathBuf> {
+        let certificates = [&self.ca_cert, &self.cluster_ca_cert, &self.tls_cert, &self.tls_key];
+        certificates.into_iter().flatten().cloned().chain(self.credentials_file()).collect()
+    }
+
+    pub(super) fn options(
+        &self,
+        environment: &Environment,
+    ) -> Result<muster_agent::AgentOptions, Failure> {
         if !self.listen.ip().is_loopback() && self.tls_cert.is_none() && !self.insecure {
             return Err(Failure::new(format!("refusing to listen on {} without TLS", self.listen))
                 .exit(Exit::InvalidConfig)
@@ -208,7 +214,7 @@ impl AgentArgs {
         let registration = self.registration(environment)?;
         let attributes = self.attributes()?;
         let (credentials, token) =
-            self.credentials.as_deref().map(read_credentials).transpose()?.unzip();
+            self.credentials_file().as_deref().map(read_credentials).transpose()?.unzip();
         let pachd = self.pachd(token)?;
         let roots = self.server_roots(credentials.as_ref())?;
         let tls = match (&self.tls_cert, &self.tls_key) {
@@ -224,12 +230,12 @@ impl AgentArgs {
         Ok(muster_agent::AgentOptions {
             listen: self.listen,
             tls,
-            record: self.record,
+            record: self.record.clone(),
             interval: self.interval,
-            version: self.report_version,
+            version: self.report_version.clone(),
             attributes,
             pachd,
-            deployment_id: self.deployment_id,
+            deployment_id: self.deployment_id.clone(),
             roots,
             registration,
             credentials,
@@ -281,6 +287,9 @@ impl AgentArgs {
         &self,
         environment: &Environment,
     ) -> Result<Option<AgentRegistration>, Failure> {
+        if self.enrollment_token_file.is_some() {
+            return Ok(None);
+        }
         let Some(server) = self.enterprise_server.clone() else { return Ok(None) };
         let variables = match &environment.enterprise_member_config {
             None => BTreeMap::new(),

@@ -1,0 +1,150 @@
+//! The enrollment as an agent runs it: with an enrollment token, and without questions.
+
+use std::path::PathBuf;
+use std::str::FromStr;
+
+use muster_base::net::address::Address;
+use muster_state::secret::token_digest;
+
+use super::folder::{CREDENTIALS, Folder};
+use super::{EnrollArgs, LoginArgs};
+use crate::client::connect::Invocation;
+use crate::client::remote::{Connection, read_token};
+use crate::output::Failure;
+
+/// The file with a digest of the token and the settings of the last complete enrollment.
+const COMPLETED: &str = "completed";
+
+/// Where users reach a cluster.
+#[derive(Clone, Debug)]
+pub struct ClusterUrl {
+    address: Address,
+    /// None if pachd serves its login on the default port.
+    redirect: Option<String>,
+}
+
+impl FromStr for ClusterUrl {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<ClusterUrl, Self::Err> {
+        let invalid =
+            "must be https://HOST for Pachyderm's proxy, or grpc[s]://HOST:PORT for pachd";
+        let text = text.trim().trim_end_matches('/');
+        let address: Address = text.parse().map_err(|_| invalid)?;
+        if text.starts_with("grpc://") || text.starts_with("grpcs://") {
+            return Ok(ClusterUrl { address, redirect: None });
+        }
+
+        Ok(ClusterUrl {
+            address: Address::of_url(text).ok_or(invalid)?,
+            redirect: Some(format!("{text}/authorization-code/callback")),
+        })
+    }
+}
+
+#[derive(Debug)]
+pub struct UnattendedEnrollment {
+    pub id: String,
+    /// The addresses of Muster, separated by commas. pachd gets the first one.
+    pub server: String,
+    pub ca_cert: Option<PathBuf>,
+    pub cluster: Address,
+    pub cluster_ca_cert: Option<PathBuf>,
+    pub url: ClusterUrl,
+    pub redirect: Option<String>,
+    pub replace_login: bool,
+    pub enrollment_token_file: PathBuf,
+    pub root_token_file: PathBuf,
+    /// Gets the agent's secrets, but never the root token.
+    pub folder: PathBuf,
+}
+
+pub struct Enrolled {
+    pub changes: Vec<String>,
+    pub warnings: Vec<String>,
+}
+
+impl UnattendedEnrollment {
+    pub fn credentials_file(&self) -> PathBuf {
+        self.folder.join(CREDENTIALS)
+    }
+
+    /// An enrolled cluster is only enrolled again with another token or other settings. Doing so after
+    /// any failure would hide a reinstallation, and undo what administrators have done.
+    pub fn is_due(&self) -> bool {
+        if !self.credentials_file().exists() {
+            return true;
+        }
+        let Ok(token) = read_token(&self.enrollment_token_file) else { return false };
+        let completed = Folder(self.folder.clone()).read(COMPLETED);
+        completed.is_ok_and(|completed| completed != Some(self.digest(&token)))
+    }
+
+    /// Makes one attempt, which continues after the steps of earlier ones.
+    pub async fn run(&self, invocation: &Invocation) -> Result<Enrolled, Failure> {
+        let root_token = read_token(&self.root_token_file)?;
+        let connection = Connection::to(&self.server, self.ca_cert.clone(), None);
+        let mut server = connection.connect(invocation).await?;
+        // A context on this host must not lend its roles to the agent.
+        server.set_token("")?;
+
+        let args = self.args(server.address.clone());
+        let mut enrollment = args.open(server, invocation).await?;
+        enrollment.supplied_root_token = Some(root_token);
+        let mut plan = Box::pin(enrollment.plan()).await?;
+        let changes = enrollment.changes(&plan);
+
+        enrollment.folder.save(&plan.progress)?;
+        Box::pin(enrollment.apply(&mut plan)).await?;
+        enrollment.folder.write(COMPLETED, &self.digest(&enrollment.token))?;
+        Ok(Enrolled { changes, warnings: plan.warnings })
+    }
+
+    fn args(&self, server: Address) -> EnrollArgs {
+        EnrollArgs {
+            id: self.id.clone(),
+            cluster: Some(self.cluster.clone()),
+            cluster_ca_cert: self.cluster_ca_cert.clone(),
+            enrollment_token_file: Some(self.enrollment_token_file.clone()),
+            pachd_address: Some(self.url.address.clone()),
+            pachd_user_address: Some(self.url.address.clone()),
+            enterprise_server_address: Some(server),
+            login: LoginArgs {
+                redirect: self.redirect().cloned(),
+                replace_login: self.replace_login,
+                ..LoginArgs::default()
+            },
+            // Muster decides by the token whether this deployment may have the ID.
+            force: true,
+            out: Some(self.folder.clone()),
+            ..EnrollArgs::default()
+        }
+    }
+
+    fn redirect(&self) -> Option<&String> {
+        self.redirect.as_ref().or(self.url.redirect.as_ref())
+    }
+
+    fn digest(&self, token: &str) -> String {
+        let UnattendedEnrollment { id, server, url, replace_login, .. } = self;
+        let redirect = self.redirect().map_or("", String::as_str);
+        let inputs = format!("{token} {id} {server} {} {redirect} {replace_login}", url.address);
+        hex::encode(token_digest(inputs))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_gives_the_address_and_the_redirect() {
+        let proxy: ClusterUrl = "https://a.example/".parse().unwrap();
+        assert_eq!(proxy.address.to_string(), "grpcs://a.example:443");
+        assert_eq!(proxy.redirect.unwrap(), "https://a.example/authorization-code/callback");
+        assert_eq!("grpc://a.example:30650".parse::<ClusterUrl>().unwrap().redirect, None);
+        for invalid in ["a.example", "CLUSTER_URL", "https://a.example/console", "https://a:b"] {
+            invalid.parse::<ClusterUrl>().unwrap_err();
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! An agent that enrolls its cluster, as in the pod of its chart.
+
+use std::fs;
+
+use tempfile::TempDir;
+use tonic::transport::Endpoint;
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_client::HealthClient;
+
+use super::administrator::Administrator;
+use crate::support::pachd_state::{PachdState, ROOT};
+use crate::support::process::{Process, tail};
+use crate::support::replicas::muster;
+use crate::support::test_pachd::{Fault, TestPachd};
+use crate::support::{ports, wait};
+
+const CREATE_TOKEN: &str = "fleet enrollment-token create --cluster a --reusable --tier test";
+const ROOT_TOKEN: &str = "the-root-token-of-the-cluster";
+
+struct Pod {
+    process: Option<Process>,
+    folder: TempDir,
+    port: u16,
+    flags: String,
+}
+
+impl Pod {
+    /// With an empty volume.
+    fn start(admin: &Administrator, pachd: &TestPachd, token: &str) -> Pod {
+        let port = ports::free();
+        let flags = format!(
+            "agent --listen 127.0.0.1:{port} --interval 500ms --record record.json --id a \
+             --url https://a.example --cluster {} --enterprise-server {} \
+             --enrollment-token-file token --root-token-file root",
+            pachd.address,
+            admin.replicas.pachd_address(0),
+        );
+        let mut pod = Pod { process: None, folder: tempfile::tempdir().unwrap(), port, flags };
+        pod.write("root", &format!("\u{feff}{ROOT_TOKEN}\r\n"));
+        pod.write("token", token);
+        pod.restart();
+        pod
+    }
+
+    fn restart(&mut self) {
+        self.process = None;
+        let mut command = muster();
+        command
+            .args(self.flags.split_whitespace())
+            .current_dir(&self.folder)
+            .env("HOME", self.folder.path());
+        self.process = Some(Process::spawn("agent", &mut command, &self.folder.path().join("log")));
+    }
+
+    fn write(&self, file: &str, text: &str) {
+        fs::write(self.folder.path().join(file), text).unwrap();
+    }
+
+    fn wait_log(&self, text: &str) {
+        wait::until(text, || tail(&self.folder.path().join("log"), 50).find(text));
+    }
+
+    async fn passes(&self, probe: &str) -> bool {
+        let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{}", self.port)).unwrap();
+        let request = HealthCheckRequest { service: probe.to_owned() };
+        let response = HealthClient::new(endpoint.connect_lazy()).check(request).await;
+        response.is_ok_and(|response| response.get_ref().status() == ServingStatus::Serving)
+    }
+
+    async fn wait_ready(&self) {
+        wait::until_ok("the agent", async || {
+            self.passes("ready").await.then_some(()).ok_or("unready")
+        })
+        .await;
+    }
+}
+
+fn assert_enforces_a_lock(admin: &Administrator, pachd: &TestPachd, user: &str) {
+    let token = pachd.sign_in(user, &[]);
+    admin.ok(&format!("auth lock {user} --wait 60s"));
+    assert!(!pachd.is_valid(&token));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_agent_enrolls_once_it_can_and_then_needs_no_token() {
+    let admin = Administrator::start().await;
+    let pachd = TestPachd::start(11).await;
+    pachd.fail_next("auth_v2.API/SetConfiguration", Fault::Always);
+
+    let mut pod = Pod::start(&admin, &pachd, "mistyped");
+    pod.wait_log("enrollment token");
+    pod.write("token", &admin.ok(CREATE_TOKEN));
+    pod.wait_log("cannot set the login");
+    assert!(pod.passes("").await && !pod.passes("ready").await);
+
+    pachd.repair();
+    pod.wait_ready().await;
+    assert_eq!(pachd.state().tokens[ROOT_TOKEN], ROOT);
+    assert_eq!(pachd.state().config.redirect_uri, "https://a.example/authorization-code/callback");
+    assert_eq!(admin.json("fleet describe a")["tier"], "test");
+    for file in fs::read_dir(pod.folder.path().join("record.enrollment")).unwrap() {
+        assert!(!fs::read_to_string(file.unwrap().path()).unwrap().contains(ROOT_TOKEN));
+    }
+
+    pod.write("token", "revoked");
+    pod.restart();
+    pod.wait_ready().await;
+    assert_enforces_a_lock(&admin, &pachd, "ann@x.example");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_stays_enrolled_and_its_copy_does_not_take_over() {
+    let admin = Administrator::with_flags(&["--heartbeat-grace=4s"]).await;
+    let pachd = TestPachd::start(11).await;
+    let token = admin.ok(CREATE_TOKEN);
+    Pod::start(&admin, &pachd, &token).wait_ready().await;
+
+    let pod = Pod::start(&admin, &pachd, &token);
+    pod.wait_ready().await;
+    assert_eq!(admin.json("fleet enrollment-token list")["tokens"][0]["uses"], 2);
+    let audit = admin.ok("audit list");
+    let uses = audit
+        .lines()
+        .filter(|line| line.contains("enrollment-token:") && line.contains("cluster:a"));
+    assert_eq!(uses.count(), 2, "{audit}");
+
+    let copy = TestPachd::start(11).await;
+    Pod::start(&admin, &copy, &token).wait_log("a copy needs its own ID");
+    assert!(!copy.state().is_auth_active());
+
+    pachd.state().deployment_id = "upgraded".to_owned();
+    wait::until("the event", || admin.ok("fleet events").find("new deployment ID upgraded"));
+    assert_enforces_a_lock(&admin, &pachd, "ann@x.example");
+
+    let issuer = pachd.state().config.issuer.replace("127.0.0.1", "localhost");
+    admin.cli.ok_with(&["idp", "set-config"], &format!("issuer: {issuer}"));
+    pod.wait_log("moved to Muster's new issuer");
+    assert_eq!(pachd.state().config.issuer, issuer);
+
+    *pachd.state() = PachdState::new(11, "reinstalled");
+    admin.wait_json("fleet describe a", "/management/locks_applied", false);
+    pod.write("token", &admin.ok(CREATE_TOKEN));
+    admin.wait_json("fleet describe a", "/management/locks_applied", true);
+    assert_enforces_a_lock(&admin, &pachd, "bob@x.example");
+}
