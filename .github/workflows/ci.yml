@@ -42,3 +42,9 @@ jobs:
           path: target/released
           key: released-${{ runner.arch }}-${{ hashFiles('tests/run', 'tests/released/build') }}
       - run: .ci/run
+        env:
+          # The next job runs this suite.
+          MUSTER_TEST_EXCEPT: kubernetes
+
+  kubernetes:
+    uses: ./.github/workflows/kubernetes.yml

@@ -1,4 +1,4 @@
-# Checks whose result can change without a commit: new seeds, and new advisories.
+# Checks whose result can change without a commit: new seeds, and new advisories. The long Kubernetes suite runs here, too.
 name: scheduled
 
 on:
@@ -31,6 +31,11 @@ jobs:
           init-shell: none
       - uses: Swatinem/rust-cache@v2
       - run: tests/run unit simulations faults
+
+  kubernetes-long:
+    uses: ./.github/workflows/kubernetes.yml
+    with:
+      long: true
 
   advisories:
     runs-on: ubuntu-24.04

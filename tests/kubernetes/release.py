@@ -1,35 +1,68 @@
-"""A Helm release in its own namespace, as an operator and as member clusters use it."""
+"""A Helm release in its own namespace, as an operator uses it."""
 
+import contextlib
 import json
 import os
+import re
+import shutil
 import subprocess
-import threading
-import time
 
 import grpc
-from network import TIMEOUT_S, until
-from rendering import CHART, ROOT
+from cluster import MUSTER, REPOSITORY, TIMEOUT_S, until
+from rendering import CHART, ROOT, load
 
-MUSTER = os.environ["MUSTER"]
+PODS = ["muster-0", "muster-1", "muster-2"]
+SERVERS = "--selector=app.kubernetes.io/component=server"
+CHECK = "job/muster-upgrade-check"
+TIMEOUT = f"--timeout={TIMEOUT_S}s"
+ONE_REPLICA = {"replicas": 1, "upgrade": {"minReadySeconds": 0, "timeout": "5s"}}
 
 
 class Release:
-    def __init__(self, node, namespace, helm):
-        self.node, self.namespace, self.helm_binary = node, namespace, helm
-        self.folder = node.network.folder / namespace
-        self.folder.mkdir()
-        path = f"{os.path.dirname(MUSTER)}:{os.environ['PATH']}"
-        self.environment = {"PATH": path, "HOME": str(self.folder), "KUBECONFIG": str(node.api.kubeconfig)}
-        self.kubectl("create", "namespace", namespace)
-        self.kubectl("label", "namespace", namespace, "pod-security.kubernetes.io/enforce=restricted")
-        self.run(MUSTER, "license", "keygen", "--out", "authority")
-        self.license = self.run(MUSTER, "license", "issue", "--key", "authority.key", "--expires", "2099-01-31").strip()
-        self.public_key = self.read("authority.pub")
+    def __init__(self, cluster, namespace):
+        self.namespace = namespace
+        self.helm_binary = "helm"
+        self.values = {"image": {"repository": REPOSITORY, "pullPolicy": "Never"}}
         self.certificate = "muster-secrets/tls/muster-0/api.crt"
-        self.values = {}
+        self.has_failed = False
+
+        self.folder = cluster.folder / namespace
+        self.folder.mkdir()
+        self.environment = {
+            "PATH": f"{os.path.dirname(MUSTER)}:{os.environ['PATH']}",
+            "HOME": str(self.folder),
+            "KUBECONFIG": shutil.copy(cluster.kubeconfig, self.folder),
+        }
+        self.own_namespaces = []
+        self.reserve(namespace)
+
+    def reserve(self, namespace):
+        """Makes sure that a namespace does not exist yet, so that `close` may delete it."""
+        found = self.kubectl("get", "namespace", namespace, "--ignore-not-found")
+        assert not found, f"the test cluster already has the namespace {namespace}"
+        self.own_namespaces.append(namespace)
+
+    def create_namespace(self):
+        self.kubectl("create", "namespace", self.namespace)
+        self.kubectl("label", "namespace", self.namespace, "pod-security.kubernetes.io/enforce=restricted")
+        self.kubectl("wait", "serviceaccount/default", "--for=create", TIMEOUT)
+
+    def close(self):
+        self.kubectl("delete", "namespace", *self.own_namespaces, "--ignore-not-found", "--wait=false")
+
+    def describe(self):
+        kubectl = ["kubectl", "--namespace", self.namespace]
+        text = self.attempt(*kubectl, "get", "pods,pvc").stdout
+        text += self.attempt(*kubectl, "events", "--types=Warning").stdout[-2000:]
+        for pod in self.attempt(*kubectl, "get", "pods", "--output=name").stdout.split():
+            text += f"\n{pod}:\n{self.log(pod, '--tail=12')}"
+        return text
 
     def read(self, name):
         return (self.folder / name).read_text()
+
+    def write(self, name, text):
+        (self.folder / name).write_text(text)
 
     def attempt(self, *command, text=None):
         options = {"cwd": self.folder, "env": self.environment, "capture_output": True, "text": True}
@@ -43,11 +76,25 @@ class Release:
     def kubectl(self, *arguments, text=None):
         return self.run("kubectl", "--namespace", self.namespace, *arguments, text=text)
 
+    def field(self, resource, path):
+        """A field of an object as text, which is empty if either is missing."""
+        return self.kubectl("get", resource, "--ignore-not-found", f"--output=jsonpath={{{path}}}")
+
+    def create(self, resource):
+        self.kubectl("create", "-f", "-", text=json.dumps(resource))
+
     def create_secrets(self, *arguments):
         return self.run(ROOT / "deploy/helm/create-secrets", "--namespace", self.namespace, *arguments)
 
+    def issue_license(self):
+        """Returns the chart's values under `license`, from a new authority."""
+        self.run(MUSTER, "license", "keygen", "--out", "authority")
+        code = self.run(MUSTER, "license", "issue", "--key", "authority.key", "--expires", "2099-01-31")
+        self.write("license.txt", code)
+        return {"key": {"value": code.strip()}, "publicKeys": [self.read("authority.pub")]}
+
     def helm(self, *arguments):
-        return [self.helm_binary, *arguments, "--namespace", self.namespace, "--timeout", f"{TIMEOUT_S}s"]
+        return [self.helm_binary, *arguments, "--namespace", self.namespace, TIMEOUT]
 
     def upgrade(self, *flags, **values):
         self.start_upgrade(*flags, **values)
@@ -59,118 +106,116 @@ class Release:
         self.run(*self.helm("upgrade", "--install", "muster", CHART, *flags, "-f", "-"), text=json.dumps(self.values))
 
     def wait_rollout(self):
-        self.kubectl("rollout", "status", "statefulset/muster", "--timeout", f"{TIMEOUT_S}s")
+        self.kubectl("rollout", "status", "statefulset/muster", TIMEOUT)
 
     def refused_upgrade(self, **values):
         """The log of the hook that refuses an upgrade before it changes anything."""
-        generation = ["get", "statefulset/muster", "--output", "jsonpath={.metadata.generation}"]
-        before = self.kubectl(*generation)
+        before = self.field("statefulset/muster", ".metadata.generation")
         done = self.attempt(*self.helm("upgrade", "muster", CHART, "-f", "-"), text=json.dumps(self.values | values))
-        assert done.returncode != 0 and self.kubectl(*generation) == before, done
-        return self.log("muster-upgrade-check")
+        assert done.returncode != 0
+        assert self.field("statefulset/muster", ".metadata.generation") == before
+        return self.log(CHECK)
+
+    def template(self, file):
+        options = ["--show-only", f"templates/{file}", "-f", "-"]
+        return load(self.run(*self.helm("template", "muster", CHART, *options), text=json.dumps(self.values)))
+
+    def run_check(self, exit_code=0, **pod_spec):
+        """Runs the upgrade check alone and returns its log, which Helm would delete after a success."""
+        job = self.template("upgrade-check.yaml")
+        job["spec"]["template"]["spec"] |= pod_spec
+        self.create(job)
+
+        query = ["--selector=app.kubernetes.io/component=upgrade-check", "--output=jsonpath={..state..exitCode}"]
+        code = until("the end of the check", lambda: self.kubectl("get", "pods", *query))
+        log = self.log(CHECK)
+        assert int(code) == exit_code, log
+
+        self.kubectl("delete", CHECK, "--cascade=foreground", TIMEOUT)
+        return log
 
     def test(self):
         self.run(*self.helm("test", "muster"))
 
-    def stop(self):
-        """Leaves the processors to the scenarios that still run."""
-        self.kubectl("delete", "statefulset/muster", "--wait=false")
+    def uid(self, pod):
+        return self.field(f"pod/{pod}", ".metadata.uid")
 
-    def pod(self, prefix):
-        """The newest pod with such a name."""
-        return [pod for pod in self.node.pods_of(self.namespace) if pod.name.startswith(prefix)][-1]
+    def is_ready(self, pod):
+        return self.field(f"pod/{pod}", ".status.containerStatuses[0].ready") == "true"
 
-    def log(self, prefix):
-        return self.pod(prefix).sandbox.log.read_text()
+    def restarts(self, pod):
+        return int(self.field(f"pod/{pod}", ".status.containerStatuses[0].restartCount") or 0)
 
-    def lose_volumes(self, *names):
-        self.kubectl("delete", "persistentvolumeclaims", *(f"data-{name}" for name in names))
-        self.kubectl("delete", "pods", *names)
+    def log(self, pod, *flags):
+        """The log of a pod or Job, which is empty until its container has started."""
+        return self.attempt("kubectl", "--namespace", self.namespace, "logs", pod, *flags).stdout
 
-    def service_address(self):
-        host = f"pach-enterprise.{self.namespace}.svc.cluster.local"
-        return self.node.network.dns.names[host][host][0]
+    @contextlib.contextmanager
+    def orderly_rollout(self):
+        """Checks that a block replaces the pods from the highest down, one at a time, and that each exits with 0."""
+        container = ".status.containerStatuses[0]"
+        paths = [".metadata.name", ".metadata.deletionTimestamp", f"{container}.ready", f"{container}.state..exitCode"]
+        template = ",".join(f"{{{path}}}" for path in paths) + '{"\\n"}'
+        command = ["kubectl", "get", "pods", "-n", self.namespace, SERVERS, "--watch", f"--output=jsonpath={template}"]
+        with subprocess.Popen(command, env=self.environment, stdout=subprocess.PIPE, text=True) as watch:
+            try:
+                yield
+            finally:
+                watch.terminate()
+            changes = watch.stdout.read().splitlines()
 
-    def command(self, *arguments, pod=None):
-        address = f"{self.pod(pod).sandbox.address}:1650" if pod else f"{self.service_address()}:31650"
+        serving = {}
+        stopped = []
+        for change in changes:
+            pod, deleted, ready, exit_code = change.split(",")
+            serving[pod] = ready == "true" and not deleted
+            assert exit_code in ("", "0"), changes
+            if deleted and pod not in stopped:
+                assert all(serving[it] for it in stopped[-1:]), changes
+                stopped.append(pod)
+        assert stopped == PODS[::-1], changes
+
+    def lose_volumes(self, *pods):
+        self.kubectl("delete", "pvc", *(f"data-{pod}" for pod in pods), "--wait=false")
+        self.kubectl("delete", "pods", *pods, "--now", TIMEOUT)
+
+    def service_address(self, name="pach-enterprise"):
+        return self.field(f"service/{name}", ".spec.clusterIP")
+
+    def command(self, *arguments):
+        """A command of `muster` that connects through the Service."""
         files = ["--server-cert", self.certificate, "--token-file", "muster-secrets/keys/root-token"]
-        return [MUSTER, *arguments, "--address", f"grpcs://{address}", *files]
+        return [MUSTER, *arguments, "--address", f"grpcs://{self.service_address()}:31650", *files]
 
-    def group(self, pod=None):
-        return json.loads(self.attempt(*self.command("replica", "list", "-o", "json", pod=pod)).stdout or "{}")
+    def command_in(self, pod, *arguments):
+        return ["kubectl", "--namespace", self.namespace, "exec", pod, "--", "muster", *arguments]
 
     def wait_voters(self, count, without=None):
         """Waits for a healthy group of so many voters, none with the ID `without`, and returns it."""
+        command = self.command("replica", "list", "-o", "json")
 
         def settled():
-            group = self.group()
+            group = json.loads(self.attempt(*command).stdout or "{}")
             members = [(it["name"], it["voter"], it["id"] == without) for it in group.get("replicas", [])]
             is_complete = members == [(f"muster-{it}", True, False) for it in range(count)]
             return is_complete and group["health"] == "healthy" and group
 
         return until(f"{count} voters", settled)
 
-    def channel(self, host, address=None):
-        """A new connection through the Service; `host` is a name in the certificate."""
+    def backups(self):
+        listing = self.attempt(*self.command_in("muster-0", "backup", "list", "--from", "/backups")).stdout
+        return set(re.findall(r"muster-\d{4}\S+", listing))
+
+    def end_quarantine(self):
+        command = self.command("restore", "confirm")
+        until("the end of the quarantine", lambda: self.attempt(*command).returncode == 0)
+
+    def channel(self, host, address):
+        """A new connection; `host` is a name in the certificate."""
         roots = grpc.ssl_channel_credentials(self.read(self.certificate.replace("api.crt", "api-ca.crt")).encode())
         options = {"ssl_target_name_override": host, "use_local_subchannel_pool": 1, "enable_http_proxy": 0}
-        options = [(f"grpc.{key}", value) for key, value in options.items()]
-        return grpc.secure_channel(address or f"{self.service_address()}:31650", roots, options)
+        return grpc.secure_channel(address, roots, [(f"grpc.{key}", value) for key, value in options.items()])
 
 
-def message(*texts):
-    """A protobuf message with short strings in the fields 1, 2 and so on."""
-    return b"".join(bytes([number << 3 | 2, len(text)]) + text.encode() for number, text in enumerate(texts, 1))
-
-
-class Members:
-    """Clusters that send heartbeats through the Service, and repeat a failed one once on a new connection."""
-
-    def __init__(self, release, host, count=4):
-        self.release, self.host = release, host
-        self.sent, self.retried, self.failures = 0, 0, []
-        self.stopped = threading.Event()
-        for number in range(count):
-            until(f"the registration of member {number}", lambda number=number: self.register(f"member-{number}"))
-        self.threads = [threading.Thread(target=self.send, args=(it,), daemon=True) for it in range(count)]
-        for thread in self.threads:
-            thread.start()
-
-    def register(self, name):
-        """Fails until the license and the root token of the values are applied."""
-        metadata = [("authn-token", self.release.read("muster-secrets/keys/root-token"))]
-        with self.release.channel(self.host) as channel:
-            try:
-                request = message(name, f"grpc://{name}.example:30650", f"secret-{name}")
-                return channel.unary_unary("/license_v2.API/AddCluster")(request, timeout=30, metadata=metadata)
-            except grpc.RpcError as error:
-                return error.code() == grpc.StatusCode.ALREADY_EXISTS
-
-    def send(self, number):
-        request = message(f"member-{number}", f"secret-member-{number}", "2.11.6")
-        channel = self.release.channel(self.host)
-        while not self.stopped.is_set():
-            for is_retry in (False, True):
-                # Half of the members keep their connection.
-                if is_retry or number % 2:
-                    channel.close()
-                    channel = self.release.channel(self.host)
-                try:
-                    channel.unary_unary("/license_v2.API/Heartbeat")(request, timeout=60)
-                    self.sent += 1
-                    break
-                except grpc.RpcError as error:
-                    self.retried += 1
-                    if is_retry or "is not valid" in error.details():
-                        self.failures.append(f"{error.code()}: {error.details()}")
-            time.sleep(0.2 if number % 2 else 0.05)
-        channel.close()
-
-    def stop_and_check(self):
-        sent = self.sent
-        until("further heartbeats", lambda: self.sent > sent + 20)
-        self.stopped.set()
-        for thread in self.threads:
-            thread.join()
-        print(f"{self.release.namespace}: {self.sent} heartbeats, {self.retried} retries")
-        assert not self.failures, self.failures
+def identities(group):
+    return group["group"], [it["id"] for it in group["replicas"]]

@@ -1,11 +1,10 @@
-"""deploy/helm/create-secrets with the real kubectl and API server."""
+"""These tests need no pods: deploy/helm/create-secrets, and the validation of all values."""
 
 import base64
 import json
 import shutil
 
-from release import Release
-from rendering import ROOT
+from rendering import CUSTOM_APIS, ROOT, VALUES, render
 
 
 def secret(release, name, namespace=None):
@@ -26,13 +25,14 @@ def refusal(release, *arguments):
     return done.stderr
 
 
-def keep_installations_apart(node):
+def test_create_secrets_keeps_installations_apart(release):
     """A folder is used for one installation, unless the user asks for the same keys."""
-    release = Release(node, "first", "helm")
+    release.reserve("second")
+    release.reserve("third")
     release.create_secrets()
     keys = secret(release, "muster")
     for other in (["--namespace", "second"], ["--name", "other"], ["--namespace", "second", "--renew"]):
-        assert "namespace=first name=muster" in refusal(release, *other)
+        assert f"namespace={release.namespace} name=muster" in refusal(release, *other)
     release.create_secrets("--namespace=second", "--out", "second")
     done = release.attempt(ROOT / "deploy/helm/create-secrets", "--host", "--renew")
     assert done.returncode == 1 and "--host needs a value" in done.stderr, done
@@ -41,8 +41,6 @@ def keep_installations_apart(node):
     assert backup_key != secret(release, "muster-backup", "second")
     assert not set(keys.values()) & set(secret(release, "muster", "second").values())
 
-    config = shutil.copy(node.api.kubeconfig, release.folder / "kubeconfig")
-    release.environment["KUBECONFIG"] = str(config)
     release.kubectl("config", "rename-context", release.kubectl("config", "current-context").strip(), "another")
     assert "context=another" in refusal(release)
     release.create_secrets("--reuse", "--namespace", "third", "--name", "us")
@@ -51,11 +49,12 @@ def keep_installations_apart(node):
     assert "us.third.svc" in names(release, "us-tls", "third")
 
 
-def renew_with_all_names(node):
+def test_create_secrets_renews_with_all_names(release):
     """In a folder that does not name its installation."""
-    release = Release(node, "renewal", "helm")
+    release.reserve("elsewhere")
     release.create_secrets("--host", "a.example", "--host", "*.b.example,192.0.2.1", "--host", "2001:db8::1")
-    before, keys = names(release), secret(release, "muster")
+    before = names(release)
+    keys = secret(release, "muster")
     (release.folder / "muster-secrets/installations").unlink()
     assert "--reuse" in refusal(release, "--namespace", "elsewhere")
     # The same names with other keys, as in another Kubernetes cluster.
@@ -63,7 +62,10 @@ def renew_with_all_names(node):
     (release.folder / "foreign/keys/bootstrap-token").write_text("another")
     assert "--reuse" in refusal(release, "--out", "foreign", "--renew")
 
+    previous = secret(release, "muster-tls")
     release.create_secrets("--renew")
+    renewed = secret(release, "muster-tls")
+    assert renewed["tls.crt"] != previous["tls.crt"] and renewed["ca.crt"] == previous["ca.crt"]
     assert names(release) == before and "*.b.example" in before
     assert "no name c.example" in refusal(release, "--renew", "--remove-host", "c.example")
     release.create_secrets("--renew", "--host", "c.example", "--remove-host", "a.example")
@@ -72,3 +74,17 @@ def renew_with_all_names(node):
     release.kubectl("delete", "secret", "muster", "muster-tls")
     release.create_secrets("--host", "d.example")
     assert secret(release, "muster") == keys and {"c.example", "d.example"} < set(names(release))
+
+
+def test_all_values_are_valid(release):
+    """The API server validates more than the schemas do, including the restricted Pod Security Standard."""
+    release.kubectl("label", "namespace", release.namespace, "pod-security.kubernetes.io/warn=restricted")
+    release.kubectl("create", "serviceaccount", VALUES["company"]["hooks"]["serviceAccountName"])
+    objects = [it for values in VALUES.values() for it in render(values).values()]
+    for it in objects:
+        it["metadata"]["namespace"] = release.namespace
+
+    builtin = {json.dumps(it) for it in objects if it["apiVersion"] not in CUSTOM_APIS}
+    done = release.attempt("kubectl", "create", "--dry-run=server", "-f", "-", text="\n".join(builtin))
+    # The values have placeholders instead of certificates.
+    assert (done.returncode, done.stderr) == (0, "Warning: tls: failed to find any PEM data in certificate input\n")

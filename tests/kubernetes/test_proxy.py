@@ -6,15 +6,14 @@ import ssl
 
 import grpc
 import pytest
-from network import until
-from release import Release, message
+from cluster import until
+from members import message
+from release import ONE_REPLICA
 from rendering import HELM_3
-from upgrade_check import FAST
 
 
-def take_over_the_proxy(node):
+def test_take_over_the_proxy(release):
     """The steps of the guide keep the Service, and so the address of its load balancer."""
-    release = Release(node, "proxy", "helm")
     labels = {"app": "pachyderm-proxy", "suite": "pachyderm"}
     ports = [
         {"name": name, "port": port, "targetPort": name} for name, port in [("http-port", 80), ("https-port", 443)]
@@ -28,18 +27,19 @@ def take_over_the_proxy(node):
     (release.folder / "old/templates").mkdir(parents=True)
     (release.folder / "old/Chart.yaml").write_text("{apiVersion: v2, name: pachyderm, version: 1.0.0}")
     (release.folder / "old/templates/service.yaml").write_text(json.dumps(service))
-    release.run(HELM_3, "install", "pachyderm", "./old", "--namespace", "proxy")
+    release.run(HELM_3, "install", "pachyderm", "./old", "--namespace", release.namespace)
     identity = ["get", "service/pachyderm-proxy", "--output", "jsonpath={.metadata.uid} {.spec.clusterIP}"]
     before = release.kubectl(*identity)
 
     release.create_secrets("--host", "es.example")
+    licensing = release.issue_license()
     proxy = {"host": "es.example", "tls": {"enabled": True, "secretName": "muster-tls"}}
     release.upgrade(
-        **FAST,
+        **ONE_REPLICA,
         enterpriseServer={"enabled": True},
-        pachd={"enabled": False, "enterpriseLicenseKey": release.license},
+        pachd={"enabled": False, "enterpriseLicenseKey": licensing["key"]["value"]},
         proxy=proxy | {"service": {"type": "LoadBalancer"}},
-        license={"publicKeys": [release.public_key]},
+        license={"publicKeys": licensing["publicKeys"]},
         settings={"drain-delay": "1s"},
         sideBySide=True,
     )
@@ -47,14 +47,15 @@ def take_over_the_proxy(node):
     release.upgrade("--no-hooks", "--take-ownership", "--force-conflicts", sideBySide=False)
     assert release.kubectl(*identity) == before
 
-    address, authority = before.split()[1], release.read("muster-secrets/tls/api-ca.crt")
+    address = before.split()[1]
+    authority = release.read("muster-secrets/tls/api-ca.crt")
     tls = ssl.create_default_context(cadata=authority)
 
     def get(port, path):
-        connection = http.client.HTTPConnection(address, port)
+        connection = http.client.HTTPConnection(address, port, timeout=30)
         try:
             connection.connect()
-        except ConnectionRefusedError:
+        except OSError:
             return None
         if port == 443:
             connection.sock = tls.wrap_socket(connection.sock, server_hostname="es.example")
@@ -67,4 +68,3 @@ def take_over_the_proxy(node):
     assert get(80, "/console") == "https://es.example/console"
     with release.channel("es.example", f"{address}:443") as channel, pytest.raises(grpc.RpcError, match="is not valid"):
         channel.unary_unary("/license_v2.API/Heartbeat")(message("unknown", "secret", "2.11.6"), timeout=30)
-    release.stop()

@@ -1,0 +1,52 @@
+"""The fixtures of the tests that need a cluster."""
+
+import contextlib
+import secrets
+import signal
+
+import pytest
+
+pytest.register_assert_rewrite("guide", "release", "members")
+
+from cluster import MUSTER, VERSION, Cluster  # noqa: E402
+from provider import Provider  # noqa: E402
+from release import Release  # noqa: E402
+
+
+@pytest.fixture(scope="session")
+def cluster(tmp_path_factory):
+    cluster = Cluster(tmp_path_factory.mktemp("cluster"))
+    cluster.load_image(MUSTER, VERSION, "next")
+    return cluster
+
+
+@pytest.fixture(scope="session")
+def provider(cluster):
+    with Provider(cluster.own_address(), cluster.folder) as provider:
+        yield provider
+        provider.shutdown()
+
+
+@pytest.fixture
+def release(cluster):
+    """A release that is not installed yet, in a new namespace."""
+    with contextlib.closing(Release(cluster, f"test-{secrets.token_hex(3)}")) as release:
+        release.create_namespace()
+        yield release
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item):
+    """Adds the pods and their logs to the report of a failure, before the namespace is deleted."""
+    report = yield
+    if report.failed and report.when == "call":
+        for fixture in item.funcargs.values():
+            if isinstance(fixture, Release):
+                fixture.has_failed = True
+                report.sections.append(("pods", fixture.describe()))
+    return report
+
+
+def pytest_configure():
+    # After SIGTERM, the fixtures still delete their namespaces.
+    signal.signal(signal.SIGTERM, signal.default_int_handler)

@@ -1,0 +1,97 @@
+"""The steps of docs/guides/kubernetes.md, with the files and commands that the page has."""
+
+import json
+import re
+from concurrent.futures import ThreadPoolExecutor
+
+import yaml
+from cluster import until
+from provider import USER
+from release import PODS
+from rendering import GUIDE, ROOT, guide_values, load
+
+NAMESPACE = "enterprise"
+HOST = "muster.example"
+PROXY = "pachyderm-proxy"
+
+
+def section(heading):
+    return GUIDE.read_text().split(f"\n{heading}\n")[1].split("\n##")[0]
+
+
+def blocks(heading, language):
+    return re.findall(rf"```{language}\n(.*?)```", section(heading), re.DOTALL)
+
+
+def commands(heading):
+    text = "".join(blocks(heading, "console")).replace("\\\n", "")
+    return re.findall(r"(?m)^\$ (.*)", text)
+
+
+def run(release, command):
+    print(f"\n$ {command}", end="", flush=True)
+    return release.run("bash", "-o", "pipefail", "-c", command)
+
+
+def write_files(release, provider):
+    """Writes the files of "Install". Only the license authority and the address of the provider are the test's."""
+    values, connectors = blocks("## Install", "yaml")
+    release.values = load(values)
+    release.values["license"]["publicKeys"] = release.issue_license()["publicKeys"]
+    release.write("muster.yaml", yaml.dump(release.values))
+    release.write("connectors.yaml", connectors.replace(load(connectors)[0]["config"]["issuer"], provider.issuer))
+    (release.folder / "deploy").symlink_to(ROOT / "deploy")
+
+
+def install(release, steps):
+    """Runs the commands, and meanwhile gives the load balancer an address, for which Helm waits."""
+    with ThreadPoolExecutor() as pool:
+        running = pool.submit(lambda: [run(release, step) for step in steps])
+        until("the Service", lambda: running.done() or release.service_address(PROXY))
+        if address := release.service_address(PROXY):
+            status = {"status": {"loadBalancer": {"ingress": [{"ip": address, "ipMode": "Proxy"}]}}}
+            release.kubectl("patch", "service", PROXY, "--subresource=status", "--patch", json.dumps(status))
+        running.result()
+
+
+def sign_in(release):
+    """Signs in at the console as a new browser does, and checks that the user may read the roles."""
+    address = release.service_address(PROXY)
+    browser = ["curl", "--silent", "--show-error", "--location", "--max-time", "120", "--fail-with-body"]
+    browser += ["--cookie", "", "--cacert", "muster-secrets/tls/api-ca.crt", "--resolve", f"{HOST}:443:{address}"]
+
+    # kube-proxy learns of ready pods a little later than Helm does.
+    def find_link():
+        page = release.attempt(*browser, f"https://{HOST}/console").stdout
+        return re.search(r'/console/sign-in/provider[^"]*', page)
+
+    link = until("the link to the provider", find_link)[0]
+    page = release.run(*browser, f"https://{HOST}{link}", f"https://{HOST}/console/access")
+    assert "<title>Overview" in page
+    assert "group:platform" in page
+    assert USER["email"] in page
+
+
+def backup_values():
+    """The values for frequent backups on a volume. On a single node, the pods can share one of the default class."""
+    values = guide_values("### Backups on a volume")
+    values["backup"]["schedule"] = "@every 5s"
+    claim = values["extraObjects"][0]["spec"]
+    claim["accessModes"] = ["ReadWriteOnce"]
+    del claim["storageClassName"]
+    return values
+
+
+def lose_all_volumes(release):
+    """The new pods find the backups, and so wait for the operator."""
+    release.lose_volumes(*PODS)
+    until("the refusal to start empty", lambda: any("no empty group" in release.log(pod) for pod in PODS))
+    assert not any(release.is_ready(pod) or release.restarts(pod) for pod in PODS)
+
+
+def restore(release, *flags):
+    release.upgrade(*flags, restore={"backup": "latest"})
+    in_quarantine = 7
+    until("the quarantine", lambda: release.attempt(*release.command("status")).returncode == in_quarantine)
+    release.end_quarantine()
+    release.test()

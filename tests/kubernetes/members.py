@@ -1,0 +1,78 @@
+"""Member clusters that send heartbeats through the Service."""
+
+import threading
+
+import grpc
+from cluster import until
+
+
+def message(*texts):
+    """A protobuf message with short strings in the fields 1, 2 and so on."""
+    return b"".join(bytes([number << 3 | 2, len(text)]) + text.encode() for number, text in enumerate(texts, 1))
+
+
+class Members:
+    """Two clusters send heartbeats during a `with` block. None may fail, and none is repeated."""
+
+    def __init__(self, release, host="pach-enterprise"):
+        self.release = release
+        self.host = host
+        self.address = f"{release.service_address()}:31650"
+        self.sent = 0
+        self.failures = []
+        self.stopped = threading.Event()
+        self.threads = [
+            threading.Thread(target=self.send_on_one_connection, args=["member-0"]),
+            threading.Thread(target=self.send_on_new_connections, args=["member-1"]),
+        ]
+
+    def register(self):
+        until("the registration of member-0", lambda: self.add_cluster("member-0"))
+        until("the registration of member-1", lambda: self.add_cluster("member-1"))
+        return self
+
+    def __enter__(self):
+        for thread in self.threads:
+            thread.start()
+
+    def __exit__(self, error, *_):
+        sent = self.sent
+        try:
+            until("further heartbeats", lambda: error or self.sent > sent + 5)
+        finally:
+            self.stopped.set()
+        for thread in self.threads:
+            thread.join()
+
+        print(f"\n{self.sent} heartbeats, {len(self.failures)} failed")
+        assert not self.failures
+
+    def connect(self):
+        return self.release.channel(self.host, self.address)
+
+    def add_cluster(self, name):
+        """Fails until the license and the root token of the values are applied."""
+        metadata = [("authn-token", self.release.read("muster-secrets/keys/root-token"))]
+        request = message(name, f"grpc://{name}.example:30650", f"secret-{name}")
+        with self.connect() as channel:
+            try:
+                return channel.unary_unary("/license_v2.API/AddCluster")(request, timeout=30, metadata=metadata)
+            except grpc.RpcError:
+                return name in self.release.attempt(*self.release.command("fleet", "list")).stdout
+
+    def send_on_one_connection(self, name):
+        with self.connect() as channel:
+            while not self.stopped.wait(0.1):
+                self.send(name, channel)
+
+    def send_on_new_connections(self, name):
+        while not self.stopped.wait(0.2):
+            with self.connect() as channel:
+                self.send(name, channel)
+
+    def send(self, name, channel):
+        try:
+            channel.unary_unary("/license_v2.API/Heartbeat")(message(name, f"secret-{name}", "2.11.6"), timeout=60)
+        except grpc.RpcError as error:
+            self.failures.append(f"{name}: {error.code()}: {error.details()}")
+        self.sent += 1

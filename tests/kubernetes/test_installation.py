@@ -1,0 +1,77 @@
+"""One installation goes through the guide. The tests run in this order, and each leaves a healthy group."""
+
+import contextlib
+
+import guide
+import pytest
+from cluster import REPOSITORY, until
+from members import Members
+from release import Release, identities
+
+
+@pytest.fixture(scope="module")
+def installation(cluster, provider):
+    with contextlib.closing(Release(cluster, guide.NAMESPACE)) as release:
+        guide.write_files(release, provider)
+        try:
+            guide.install(release, guide.commands("## Install"))
+        except AssertionError as error:
+            error.add_note(release.describe())
+            raise
+        yield release
+
+
+@pytest.fixture
+def release(installation):
+    if installation.has_failed:
+        pytest.skip("an earlier test of this installation has failed")
+    return installation
+
+
+def test_five_commands_lead_to_the_console(release):
+    assert len(guide.commands("## Install")) <= 5
+    guide.sign_in(release)
+    guide.run(release, "kubectl exec muster-0 -- muster status --wait 4m")
+
+
+def test_an_upgrade_loses_no_heartbeat(release):
+    before = release.wait_voters(3)
+
+    # The upgrade also turns on the backups, which saves the test of the restore a rollout.
+    with Members(release).register(), release.orderly_rollout():
+        image = {"repository": REPOSITORY, "tag": "next"}
+        release.upgrade(image=image, upgrade={"minReadySeconds": 2}, **guide.backup_values())
+
+    assert identities(release.wait_voters(3)) == identities(before)
+
+
+def test_a_wrong_value_stops_the_rollout_until_a_rollback(release):
+    serving = [release.uid("muster-0"), release.uid("muster-1")]
+    status = release.command_in("muster-0", "status")
+
+    with Members(release).register():
+        release.start_upgrade("--set", "auth.roleBindings.group:platform={clusterAdmn}")
+        until("the refusal", lambda: "the role binding of" in release.attempt(*status).stdout)
+        guide.sign_in(release)
+        assert not release.is_ready("muster-2")
+
+        guide.run(release, "helm rollback muster")
+        release.wait_rollout()
+        release.wait_voters(3)
+
+    assert [release.uid("muster-0"), release.uid("muster-1")] == serving
+
+
+def test_a_backup_is_restored_after_the_loss_of_all_volumes(release):
+    if "backup" not in release.values:
+        Members(release).register()
+        release.upgrade(**guide.backup_values())
+    lost = release.wait_voters(3)["group"]
+    until("a backup", release.backups)
+
+    guide.lose_all_volumes(release)
+    guide.restore(release)
+
+    assert release.wait_voters(3)["group"] != lost
+    with Members(release):
+        guide.sign_in(release)

@@ -1,0 +1,196 @@
+"""Further ways to install, upgrade, scale and recover a group."""
+
+import contextlib
+import json
+import os
+import re
+
+import guide
+import pytest
+from cluster import MUSTER, REPOSITORY, VERSION, until
+from members import Members
+from release import PODS, SERVERS, TIMEOUT, Release, identities
+from rendering import HELM_3, VALUES, guide_values
+
+RELEASED = os.environ.get("MUSTER_TEST_RELEASED")
+RELEASED_LEVEL = 4
+LEVEL = 5
+SHORT_DELAYS = {
+    "settings": {"promote-after": "1s", "replace-after": "3s", "drain-delay": "1s"},
+    "upgrade": {"minReadySeconds": 0},
+}
+
+
+def test_upgrade_from_the_previous_release_and_drain(cluster, release):
+    """From the defaults of the chart to labels, an account and IPv6."""
+    cluster.load_image(RELEASED or MUSTER, "released")
+    current = release.values["image"]
+    released = current | {"tag": "released"}
+    release.create_secrets()
+    release.upgrade(image=released, license=release.issue_license())
+    before = release.wait_voters(3)
+
+    # The check moves the leadership away from the pod that is replaced first.
+    release.values["image"] = current
+    release.attempt(*release.command("replica", "transfer-leader", "--to", "muster-2"))
+    release.run_check()
+    assert release.wait_voters(3)["leader"] != before["replicas"][2]["id"]
+
+    def levels():
+        return {it["status"]["feature_level"] for it in release.wait_voters(3)["replicas"]}
+
+    policies = {key: VALUES["company"][key] for key in ("ipv6", "commonLabels", "commonAnnotations", "serviceAccount")}
+    with Members(release).register():
+        with release.orderly_rollout():
+            release.upgrade(**policies)
+        release.test()
+        assert identities(release.wait_voters(3)) == identities(before)
+
+        # A release with a lower feature level cannot return.
+        until("the newest feature level", lambda: levels() == {LEVEL})
+        if RELEASED and RELEASED_LEVEL < LEVEL:
+            release.refused_upgrade(image=released)
+
+        # A drain evicts one pod at a time.
+        first = release.uid("muster-0")
+        until("the first eviction", lambda: evict(release, "muster-0").returncode == 0)
+        assert "disruption budget" in evict(release, "muster-1").stderr
+        until("the next pod", lambda: release.uid("muster-0") != first and release.is_ready("muster-0"))
+
+
+def evict(release, pod):
+    eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
+    path = f"/api/v1/namespaces/{release.namespace}/pods/{pod}/eviction"
+    return release.attempt("kubectl", "create", "--raw", path, "-f", "-", text=json.dumps(eviction))
+
+
+def install_with_pachyderms_values(release):
+    """The certificate lacks the name of the Service, and comes without its CA."""
+    release.kubectl("create", "secret", "generic", "pachyderm-auth", "--from-literal", "root-token=the-old-root-token")
+    release.create_secrets()
+    assert release.read("muster-secrets/keys/root-token") == "the-old-root-token"
+    assert "exists and is kept" in release.create_secrets()
+    release.kubectl("delete", "secret", "pachyderm-auth")
+
+    release.run(MUSTER, "tls", "init", "--out", "public", "--replica", "a=enterprise.example")
+    release.certificate = "public/a/api.crt"
+    certificate = {"create": True, "crt": release.read("public/a/api.crt"), "key": release.read("public/a/api.key")}
+    issuer = f"http://pach-enterprise.{release.namespace}.svc.cluster.local:31658/dex"
+    licensing = release.issue_license()
+    release.upgrade(
+        **SHORT_DELAYS,
+        enterpriseServer={"enabled": True, "tls": {"enabled": True, "secretName": "public", "newSecret": certificate}},
+        pachd={"enabled": False, "enterpriseLicenseKey": licensing["key"]["value"]},
+        oidc={"issuerURI": issuer, "mockIDP": True},
+        license={"publicKeys": licensing["publicKeys"]},
+        replicas=1,
+    )
+
+    url = f"http://{release.service_address()}:31658/dex/.well-known/openid-configuration"
+    discovery = until("the identity provider", lambda: release.attempt("curl", "--fail", "-m", "30", url).stdout)
+    assert json.loads(discovery)["issuer"] == issuer
+
+
+def test_scale(release):
+    release.helm_binary = HELM_3
+    install_with_pachyderms_values(release)
+    group = release.wait_voters(1)["group"]
+    first = release.uid("muster-0")
+
+    with Members(release, "enterprise.example").register():
+        for count in (3, 5):
+            release.upgrade(replicas=count)
+            assert release.wait_voters(count)["group"] == group
+        release.test()
+    assert release.uid("muster-0") == first
+    assert release.restarts("muster-0") == 0
+
+    assert "muster replica remove muster-3 muster-4" in release.refused_upgrade(replicas=3)
+    release.run(*release.command_in("muster-0", "replica", "remove", "muster-3", "muster-4"))
+    release.upgrade(replicas=3)
+    release.wait_voters(3)
+
+
+def test_lose_one_volume_and_then_a_majority(release):
+    release.create_secrets()
+    release.upgrade(**SHORT_DELAYS, license=release.issue_license())
+    Members(release).register()
+    before = release.wait_voters(3)
+
+    release.lose_volumes("muster-0")
+    assert release.wait_voters(3, without=before["replicas"][0]["id"])["group"] == before["group"]
+
+    # The first pod to be replaced would be the second one that is down.
+    release.kubectl("set", "image", "pod/muster-1", f"muster={REPOSITORY}:missing")
+    until("the end of the replica", lambda: not release.field("pod/muster-1", ".status..state.running"))
+    assert "muster-1 does not respond" in release.refused_upgrade(podLabels={"new": "label"}, upgrade={"timeout": "5s"})
+
+    # A majority of empty volumes waits for the operator, and does not create a second group.
+    release.lose_volumes("muster-0", "muster-1")
+    for pod in ("muster-0", "muster-1"):
+        until(f"the join request of {pod}", lambda pod=pod: "the group exists already" in release.log(pod))
+        assert "bootstrapped the group" not in release.log(pod)
+    down = json.loads(release.attempt(*release.command_in("muster-2", "replica", "list", "-o", "json")).stdout)
+    assert down["group"] == before["group"]
+    assert down["health"] == "down"
+
+    recover(release, lost=down["replicas"][:2])
+    assert release.wait_voters(3)["group"] != before["group"]
+    assert "member-1" in release.run(*release.command("fleet", "list"))
+
+
+def recover(release, lost):
+    """Creates a new group from the volume of muster-2, with the pod of the guide."""
+    pod = guide_values("### Recover from the loss of a majority")
+    container = pod["spec"]["containers"][0]
+    container["image"] = f"{REPOSITORY}:{VERSION}"
+    container["args"] += ["--survivor=muster-2", *(f"--lost={it['id']}" for it in lost)]
+
+    release.kubectl("scale", "statefulset/muster", "--replicas=0")
+    until("the end of the pods", lambda: not release.kubectl("get", "pods", SERVERS))
+    release.create(pod)
+    release.kubectl("wait", "pod/recover", "--for=jsonpath={.status.phase}=Succeeded", TIMEOUT)
+
+    release.kubectl("delete", "pod/recover", "pvc/data-muster-0", "pvc/data-muster-1", TIMEOUT)
+    release.kubectl("scale", "statefulset/muster", "--replicas=3")
+    release.end_quarantine()
+
+
+def test_restore_after_a_wrong_name_in_pods_without_tmp(release):
+    release.helm_binary = HELM_3
+    without_tmp = ["--post-renderer=sed", "--post-renderer-args=s|mountPath: /tmp|mountPath: /unused|"]
+    release.create_secrets()
+    release.upgrade(*without_tmp, **SHORT_DELAYS, **guide.backup_values(), license=release.issue_license())
+    assert "/tmp" not in release.field("pod/muster-0", ".spec..mountPath").split()
+    Members(release).register()
+
+    # The first new backup may have been started before the registrations.
+    earlier = release.backups()
+    until("two further backups", lambda: len(release.backups() - earlier) >= 2)
+    wrong_name = max(release.backups()).replace("muster-2", "muster-1", 1)
+    guide.lose_all_volumes(release)
+
+    release.start_upgrade(*without_tmp, restore={"backup": wrong_name})
+    until("the failed restore", lambda: "there is no backup" in release.log("muster-2"))
+
+    guide.restore(release, *without_tmp)
+    assert "member-1" in release.run(*release.command("fleet", "list"))
+    assert sum("backup restored" in release.log(pod) for pod in PODS) == 1
+
+
+@pytest.fixture
+def release_of_the_guide(cluster):
+    with contextlib.closing(Release(cluster, guide.NAMESPACE)) as release:
+        yield release
+
+
+def test_install_with_kubectl_apply(release_of_the_guide, provider):
+    release = release_of_the_guide
+    apply = re.search(r"`(helm template .*--no-hooks.*\| kubectl apply .*?)`", guide.section("## Install"))[1]
+    steps = [apply if step.startswith("helm install") else step for step in guide.commands("## Install")]
+    assert apply in steps
+
+    guide.write_files(release, provider)
+    guide.install(release, steps)
+    release.wait_rollout()
+    guide.sign_in(release)
