@@ -8,6 +8,7 @@ import pytest
 
 pytest.register_assert_rewrite("guide", "release", "members")
 
+import guide  # noqa: E402
 from cluster import MUSTER, VERSION, Cluster  # noqa: E402
 from provider import Provider  # noqa: E402
 from release import Release  # noqa: E402
@@ -27,6 +28,26 @@ def provider(cluster):
         provider.shutdown()
 
 
+@pytest.fixture(scope="session")
+def shared_release(cluster, provider):
+    with contextlib.closing(Release(cluster, guide.NAMESPACE)) as release:
+        guide.write_files(release, provider)
+        try:
+            guide.install(release, guide.commands("## Install"))
+        except AssertionError as error:
+            error.add_note(release.describe())
+            raise
+        yield release
+
+
+@pytest.fixture
+def installation(shared_release):
+    """The one running installation of the guide, which each test must leave healthy."""
+    if shared_release.has_failed:
+        pytest.skip("an earlier test of this installation has failed")
+    return shared_release
+
+
 @pytest.fixture
 def release(cluster):
     """A release that is not installed yet, in a new namespace."""
@@ -40,10 +61,10 @@ def pytest_runtest_makereport(item):
     """Adds the pods and their logs to the report of a failure, before the namespace is deleted."""
     report = yield
     if report.failed and report.when == "call":
-        for fixture in item.funcargs.values():
-            if isinstance(fixture, Release):
-                fixture.has_failed = True
-                report.sections.append(("pods", fixture.describe()))
+        releases = {fixture for fixture in item.funcargs.values() if isinstance(fixture, Release)}
+        for failed in releases:
+            failed.has_failed = True
+            report.sections.append(("pods", failed.describe()))
     return report
 
 

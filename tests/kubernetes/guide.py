@@ -15,16 +15,16 @@ HOST = "muster.example"
 PROXY = "pachyderm-proxy"
 
 
-def section(heading):
-    return GUIDE.read_text().split(f"\n{heading}\n")[1].split("\n##")[0]
+def section(heading, page=GUIDE):
+    return page.read_text().split(f"\n{heading}\n")[1].split("\n##")[0]
 
 
-def blocks(heading, language):
-    return re.findall(rf"```{language}\n(.*?)```", section(heading), re.DOTALL)
+def blocks(heading, language, page=GUIDE):
+    return re.findall(rf"```{language}\n(.*?)```", section(heading, page), re.DOTALL)
 
 
-def commands(heading):
-    text = "".join(blocks(heading, "console")).replace("\\\n", "")
+def commands(heading, page=GUIDE):
+    text = "".join(blocks(heading, "console", page)).replace("\\\n", "")
     return re.findall(r"(?m)^\$ (.*)", text)
 
 
@@ -54,11 +54,16 @@ def install(release, steps):
         running.result()
 
 
+def curl(release):
+    """The start of a command that reaches the guide's host name at the load balancer."""
+    address = release.service_address(PROXY)
+    command = ["curl", "--silent", "--show-error", "--max-time", "120", "--fail-with-body"]
+    return [*command, "--cacert", "muster-secrets/tls/api-ca.crt", "--resolve", f"{HOST}:443:{address}"]
+
+
 def sign_in(release):
     """Signs in at the console as a new browser does, and checks that the user may read the roles."""
-    address = release.service_address(PROXY)
-    browser = ["curl", "--silent", "--show-error", "--location", "--max-time", "120", "--fail-with-body"]
-    browser += ["--cookie", "", "--cacert", "muster-secrets/tls/api-ca.crt", "--resolve", f"{HOST}:443:{address}"]
+    browser = [*curl(release), "--location", "--cookie", ""]
 
     # kube-proxy learns of ready pods a little later than Helm does.
     def find_link():

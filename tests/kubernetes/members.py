@@ -4,11 +4,7 @@ import threading
 
 import grpc
 from cluster import until
-
-
-def message(*texts):
-    """A protobuf message with short strings in the fields 1, 2 and so on."""
-    return b"".join(bytes([number << 3 | 2, len(text)]) + text.encode() for number, text in enumerate(texts, 1))
+from protobuf import encode
 
 
 class Members:
@@ -53,7 +49,7 @@ class Members:
     def add_cluster(self, name):
         """Fails until the license and the root token of the values are applied."""
         metadata = [("authn-token", self.release.read("muster-secrets/keys/root-token"))]
-        request = message(name, f"grpc://{name}.example:30650", f"secret-{name}")
+        request = encode({1: name, 2: f"grpc://{name}.example:30650", 3: f"secret-{name}"})
         with self.connect() as channel:
             try:
                 return channel.unary_unary("/license_v2.API/AddCluster")(request, timeout=30, metadata=metadata)
@@ -71,8 +67,9 @@ class Members:
                 self.send(name, channel)
 
     def send(self, name, channel):
+        request = encode({1: name, 2: f"secret-{name}", 3: "2.11.6"})
         try:
-            channel.unary_unary("/license_v2.API/Heartbeat")(message(name, f"secret-{name}", "2.11.6"), timeout=60)
+            channel.unary_unary("/license_v2.API/Heartbeat")(request, timeout=60)
         except grpc.RpcError as error:
             self.failures.append(f"{name}: {error.code()}: {error.details()}")
         self.sent += 1

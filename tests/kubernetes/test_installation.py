@@ -1,30 +1,14 @@
 """One installation goes through the guide. The tests run in this order, and each leaves a healthy group."""
 
-import contextlib
-
 import guide
 import pytest
 from cluster import REPOSITORY, until
 from members import Members
-from release import Release, identities
-
-
-@pytest.fixture(scope="module")
-def installation(cluster, provider):
-    with contextlib.closing(Release(cluster, guide.NAMESPACE)) as release:
-        guide.write_files(release, provider)
-        try:
-            guide.install(release, guide.commands("## Install"))
-        except AssertionError as error:
-            error.add_note(release.describe())
-            raise
-        yield release
+from release import identities
 
 
 @pytest.fixture
 def release(installation):
-    if installation.has_failed:
-        pytest.skip("an earlier test of this installation has failed")
     return installation
 
 

@@ -7,7 +7,7 @@ import ssl
 import grpc
 import pytest
 from cluster import until
-from members import message
+from protobuf import encode
 from release import ONE_REPLICA
 from rendering import HELM_3
 
@@ -67,4 +67,4 @@ def test_take_over_the_proxy(release):
     assert discovery["issuer"] == "https://es.example/dex"
     assert get(80, "/console") == "https://es.example/console"
     with release.channel("es.example", f"{address}:443") as channel, pytest.raises(grpc.RpcError, match="is not valid"):
-        channel.unary_unary("/license_v2.API/Heartbeat")(message("unknown", "secret", "2.11.6"), timeout=30)
+        channel.unary_unary("/license_v2.API/Heartbeat")(encode({1: "unknown", 2: "secret", 3: "2.11.6"}), timeout=30)
