@@ -105,7 +105,7 @@ fn routes(server: &'static ServerContext, diagnostics: DiagnosticsSource) -> Ser
     let (admin, version) = (AdminService { server }, VersionService(config.compat_version.clone()));
     let snapshots = streams(&limits.operators);
     let replica = ReplicaService { server, admission: operators(), snapshots, diagnostics };
-    let auto_join_key = config.auto_join_token.as_ref().map(|it| AutoJoinKey::new(it.expose()));
+    let auto_join_key = config.admission_secret().map(|it| AutoJoinKey::new(it.expose()));
     let membership = MembershipService {
         server,
         admission: operators(),

@@ -150,14 +150,6 @@ pub fn restore_in(
     offline::create_group_in::<Machine>(folder, &new_group, state)
 }
 
-/// Creates an empty group with one replica that does not reject the clusters of a lost group.
-pub fn create_in_quarantine(folder: &mut DataFolder, name: &str) -> Result<Identity, OfflineError> {
-    let mut state = State::default();
-    let (cause, predecessor) = (RestoreCause::Unspecified, Predecessor::NONE);
-    let new_group = prepare_new_group(&mut state, cause, name, predecessor, (0, 0), false);
-    offline::create_group_in::<Machine>(folder, &new_group, state)
-}
-
 /// A stopped replica with its state.
 #[derive(Debug)]
 pub struct InspectedReplica {

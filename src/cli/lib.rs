@@ -12,6 +12,7 @@ pub mod fleet;
 pub mod format;
 mod health;
 mod incident;
+mod installation;
 pub mod key_files;
 pub mod license_authority;
 mod login;
@@ -47,6 +48,9 @@ pub enum Command {
     Enterprise(enterprise::Enterprise),
     #[command(subcommand)]
     Config(contexts::Config),
+    Init(Box<installation::Init>),
+    Install(installation::Install),
+    Bundle(installation::Pack),
     Connect(create_context::Connect),
     Login(login::Login),
     Logout(login::Logout),
@@ -89,6 +93,9 @@ pub fn run(command: Command, invocation: Invocation) -> Result<(), Failure> {
         Command::Enterprise(command) => block_on(enterprise::run(command, &invocation)),
         Command::Config(command) => block_on(contexts::run(command, &invocation)),
         Command::Connect(command) => create_context::connect(&command, &invocation.environment),
+        Command::Init(command) => command.run(&invocation.environment),
+        Command::Install(command) => command.run(),
+        Command::Bundle(command) => command.run(),
         Command::Login(command) => block_on(command.run(&invocation)),
         Command::Logout(command) => block_on(command.run(&invocation)),
         Command::Whoami(command) => block_on(command.run(&invocation)),

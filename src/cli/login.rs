@@ -217,7 +217,7 @@ impl Login {
 }
 
 /// Saves the context as the enterprise context. It also becomes the active one, unless that is a pachd's.
-fn select(named: &NamedContext, environment: &Environment) -> Result<(), Failure> {
+pub(crate) fn select(named: &NamedContext, environment: &Environment) -> Result<(), Failure> {
     let mut file = ConfigFile::load_to_change(environment)?;
     match file.select(ContextKind::Active, environment) {
         Ok(active) if active.name != named.name && active.may_be_for_pachd(&file, environment) => {

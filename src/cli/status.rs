@@ -407,7 +407,11 @@ mod tests {
     #[test]
     fn problems_have_the_next_command() {
         let mut leader = report("a", Some("a"));
-        let expiry = Expiry { what: "the license".to_owned(), seconds_left: 212 * 86_400 };
+        let expiry = Expiry {
+            what: "the license".to_owned(),
+            seconds_left: 212 * 86_400,
+            warning_seconds: 0,
+        };
         leader.status.as_mut().unwrap().expiries = vec![expiry];
         let group = group(vec![leader, report("b", Some("a")), report("c", None)]);
         let (health, fleet) = (health_of(&group), fleet());

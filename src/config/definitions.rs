@@ -288,6 +288,13 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
          of the file applies without a restart.",
     ),
     single(
+        "setup-file",
+        "FILE",
+        "",
+        "TOML file with Pachyderm's variables, such as `LICENSE_KEY`, as `muster init` writes it. They \
+         apply only to a group without clusters and a login, and commands can change them later.",
+    ),
+    single(
         "new-issuer",
         "URL",
         "",

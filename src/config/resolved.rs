@@ -98,6 +98,8 @@ pub struct Config {
     pub drain_timeout: Duration,
     pub log: LogOptions,
     pub environment: PachydermEnvironment,
+    /// Unlike `environment`, it applies only to a new group, and commands can change it later.
+    pub setup: Option<PachydermEnvironment>,
     pub brand: Brand,
 }
 
@@ -126,6 +128,27 @@ pub struct Brand {
 pub struct ListenAddress {
     pub address: SocketAddr,
     pub is_default: bool,
+}
+
+impl Config {
+    /// The secret with which this replica admits others without an operator. The initial members of a
+    /// restored group have only their bootstrap token to recognize each other.
+    pub fn admission_secret(&self) -> Option<&Secret> {
+        let restores =
+            matches!(self.restore, Some(RestoreChoice::Latest | RestoreChoice::Named(_)));
+        if restores && self.auto_join_token.is_none() {
+            return self.bootstrap_token.as_ref();
+        }
+        self.auto_join_token.as_ref()
+    }
+}
+
+impl ApiTlsFiles {
+    /// The CA that `muster tls` or a Kubernetes Secret has put beside the certificate.
+    pub fn ca(&self) -> Option<PathBuf> {
+        let files = ["api-ca.crt", "ca.crt"].map(|name| self.cert.with_file_name(name));
+        files.into_iter().find(|file| file.is_file())
+    }
 }
 
 /// How a new replica joins an existing group.

@@ -43,7 +43,7 @@ pub struct Settings {
 }
 
 /// Environment variables of Pachyderm's enterprise server that are read.
-const PACHYDERM: [&str; 23] = [
+pub(super) const PACHYDERM: [&str; 23] = [
     "LICENSE_KEY",
     "ENTERPRISE_SECRET",
     "CLUSTER_DEPLOYMENT_ID",
@@ -208,7 +208,7 @@ fn read_file(
 }
 
 /// The parse error and its line number, without the line itself, which may contain a secret.
-fn toml_error(text: &str, error: &toml::de::Error) -> String {
+pub(super) fn toml_error(text: &str, error: &toml::de::Error) -> String {
     let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
     let line = before.matches('\n').count() + 1;
     format!("line {line}: invalid TOML: {}", error.message())

@@ -3,6 +3,11 @@
 use clap::Command;
 
 const EXAMPLES: &[&str] = &[
+    "init --url http://localhost:31660",
+    "init --url https://muster.example --replica a.example,b.example,c.example --proxy 10.0.0.5 --backup-to s3://backups/muster",
+    "install a.tar --restore latest",
+    "tls renew installation",
+    "fleet enrollment-token create --cluster payroll --reusable --tier production > enrollment-token",
     "login muster.example --ca-cert api-ca.crt",
     "login grpcs://test.example:31650 --context test --token-file root-token",
     "logout --context test",

@@ -6,7 +6,7 @@ use clap::Command;
 
 /// The headings of `muster --help`, each with its commands.
 pub const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
-    ("Run Muster", &["demo", "serve", "agent"]),
+    ("Run Muster", &["demo", "init", "install", "bundle", "serve", "agent"]),
     (
         "Connect to a server",
         &["login", "logout", "whoami", "connect", "console", "config", "version", "inspect"],

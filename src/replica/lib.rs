@@ -66,7 +66,6 @@ struct ReplicaIdentity {
 struct ReplicaFlags {
     is_ready: AtomicBool,
     is_draining: AtomicBool,
-    has_ignored_backups: AtomicBool,
     expiries: Mutex<Vec<Expiry>>,
     api_watchdog: OnceLock<RuntimeWatchdog>,
     health: Findings,
@@ -80,17 +79,31 @@ pub struct Expiry {
     pub name: &'static str,
     /// Zero or less if it has expired.
     pub seconds_left: i64,
+    /// Of a certificate. The short-lived ones of an automatic CA are reported later.
+    pub lifetime_seconds: Option<i64>,
 }
 
 impl Expiry {
-    /// How long before the expiry it is reported.
-    pub const WARNING_SECONDS: i64 = 30 * 24 * 60 * 60;
-    pub const CRITICAL_SECONDS: i64 = 3 * 24 * 60 * 60;
+    const DAY: i64 = 24 * 60 * 60;
+
+    /// How long before the expiry it is reported. Automatic renewals begin with a third of the
+    /// lifetime left.
+    pub fn warning_seconds(&self) -> i64 {
+        (self.lifetime_seconds.unwrap_or(i64::MAX) / 4).clamp(1, 30 * Self::DAY)
+    }
+
+    pub fn critical_seconds(&self) -> i64 {
+        (self.lifetime_seconds.unwrap_or(i64::MAX) / 10).clamp(1, 3 * Self::DAY)
+    }
 
     /// `now` is in seconds since the Unix epoch.
     pub fn of_license(state: &State, now: i64) -> Option<Expiry> {
         let end = license::effective_expiry(state.licensing().record()?)?;
-        Some(Expiry { name: "the license", seconds_left: end.seconds - now })
+        Some(Expiry {
+            name: "the license",
+            seconds_left: end.seconds - now,
+            lifetime_seconds: None,
+        })
     }
 }
 
@@ -209,11 +222,6 @@ impl Replica {
     /// Includes the API's runtime in the problems. Only the first call has an effect.
     pub fn set_api_watchdog(&self, watchdog: RuntimeWatchdog) {
         self.flags.api_watchdog.get_or_init(|| watchdog);
-    }
-
-    /// Sets whether this process has created an empty group although there are backups.
-    pub fn set_ignored_backups(&self, has_ignored: bool) {
-        self.flags.has_ignored_backups.store(has_ignored, Ordering::Relaxed);
     }
 
     /// The time of the voters' clocks, if the group's time may only jump there after an operator

@@ -16,10 +16,11 @@ use muster_base::secrets::entropy;
 use muster_cluster::bootstrap::{BootstrapError, BootstrapRejection, BootstrappedReplica};
 use muster_cluster::folder::DataFolder;
 use muster_cluster::offline::{Obstacle, Vacancy};
-use muster_config::{Config, JoinOptions};
+use muster_config::{ApiTlsFiles, Config, JoinOptions, Secret};
 use muster_pachyderm::versionpb_v2::api_client::ApiClient as VersionClient;
-use muster_proto::v1::{JoinRequest, JoinResponse};
+use muster_proto::v1::{JoinRequest, JoinResponse, ReplicaStatus};
 use muster_web::ops::Ops;
+use prost::Message as _;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -30,6 +31,8 @@ use super::{ServeError, join};
 /// Also delays the first start of a single replica.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// They last while the peer loads its backup, and admits other replicas.
+const RESTORED_ATTEMPTS: u32 = 60;
 
 pub(super) async fn create_or_join(
     start: &mut FirstStart<'_>,
@@ -40,7 +43,7 @@ pub(super) async fn create_or_join(
     if folder.bootstrap_record().is_some() {
         return start.complete_bootstrap(folder).await;
     }
-    let request = signed_request(config, options);
+    let request = signed_request(config, &options.token);
     let mut joiner = Joiner { config, options, ops: start.ops, request, logged: String::new() };
     if !config.initial_cluster.iter().any(|member| member.name == config.name) {
         if config.initial_cluster.is_empty() && config.restore.is_some() {
@@ -87,10 +90,12 @@ async fn wait(
         if !is_alone || joiner.logged.is_empty() {
             let member = match start.decide(vacancy).await {
                 Ok(origin) => return Ok(ControlFlow::Continue(origin)),
-                Err(Some(Obstacle::Running(name))) => Some(joiner.address_for(&name).await?),
+                Err(Some(Obstacle::Running(name))) => {
+                    Some(joiner.address_for(vacancy, &name).await?)
+                }
                 // Without TLS, the only member of a group does not listen for peers.
                 Err(Some(Obstacle::Unconfirmed(_))) => {
-                    let is_serving = joiner.probe().await? == Probe::Serving;
+                    let is_serving = joiner.is_serving().await?;
                     if !is_serving && !std::mem::replace(&mut has_explained, true) {
                         tracing::info!(address = %configured, "no group answers at --auto-join: to join one, it must lead to a member");
                     }
@@ -111,13 +116,41 @@ async fn wait(
     }
 }
 
-/// What is at the address of the group.
-#[derive(PartialEq, Eq)]
-enum Probe {
-    Serving,
-    /// Accepts connections and does not respond, like a replica that waits for its group.
-    Silent,
-    Unavailable,
+/// Joins the group of the initial member `name` with the bootstrap token, which that member accepts
+/// only if it has restored the group. None if it has not.
+pub(super) async fn join_restored(
+    config: &Config,
+    vacancy: &Vacancy,
+    name: &str,
+) -> Option<JoinResponse> {
+    let token = config.bootstrap_token.clone()?;
+    config.initial_cluster.iter().find(|member| member.name == name)?;
+    let ca = config.api_tls.as_ref().and_then(ApiTlsFiles::ca);
+    let request = signed_request(config, &token);
+
+    for _ in 0..RESTORED_ATTEMPTS {
+        tokio::time::sleep(join::RETRY_DELAY).await;
+        let Some(address) = api_of_member(config, vacancy, name).await else { continue };
+        let options = JoinOptions { address, ca: ca.clone(), token: token.clone() };
+        let Ok(channel) = connect(config, &options, &options.address).await.ok()? else { continue };
+        match join::send_join_request(channel, &request).await {
+            Ok(admission) => return Some(admission),
+            Err(error) if error.code() == Code::PermissionDenied => return None,
+            Err(error) => {
+                tracing::warn!(reason = error.message(), "join request not accepted yet, retrying")
+            }
+        }
+    }
+    None
+}
+
+/// The host of a running initial member, with the port that it reports for its API.
+async fn api_of_member(config: &Config, vacancy: &Vacancy, name: &str) -> Option<Address> {
+    let member = config.initial_cluster.iter().find(|member| member.name == name)?;
+    let Ok(Address::Tcp { host, .. }) = member.address.parse() else { return None };
+    let status = ReplicaStatus::decode(vacancy.report_of(name).await?).ok()?;
+    let port = u16::try_from(status.api_port).ok().filter(|port| *port != 0)?;
+    Some(Address::Tcp { host, port, secured: config.api_tls.is_some() })
 }
 
 struct Joiner<'a> {
@@ -130,38 +163,24 @@ struct Joiner<'a> {
 }
 
 impl Joiner<'_> {
-    /// Not by a join request: a replica that waits, too, would execute it after its start, when this
-    /// one may have created the group.
-    async fn probe(&self) -> Result<Probe, ServeError> {
-        let channel = match connect(self.config, self.options, &self.options.address).await? {
-            Ok(channel) => channel,
-            // The TLS handshake was not answered.
-            Err(DialError::TimedOut { reason, .. }) if reason == dial::NO_RESPONSE => {
-                return Ok(Probe::Silent);
-            }
-            Err(_) => return Ok(Probe::Unavailable),
+    /// Whether a replica answers at the address of the group.
+    async fn is_serving(&self) -> Result<bool, ServeError> {
+        let Ok(channel) = connect(self.config, self.options, &self.options.address).await? else {
+            return Ok(false);
         };
-        Ok(match timeout(PROBE_TIMEOUT, VersionClient::new(channel).get_version(())).await {
-            Ok(Ok(_)) => Probe::Serving,
-            Ok(Err(_)) => Probe::Unavailable,
-            Err(_) => Probe::Silent,
-        })
+        let version = timeout(PROBE_TIMEOUT, VersionClient::new(channel).get_version(())).await;
+        Ok(matches!(version, Ok(Ok(_))))
     }
 
-    /// Where to join the group of the initial member `name`. Without a load balancer, the address of
-    /// the group can lead to a replica that waits, even to this one. Then it is the same port at the
-    /// host of that member.
-    async fn address_for(&self, name: &str) -> Result<Address, ServeError> {
-        let mut address = self.options.address.clone();
-        let member = self.config.initial_cluster.iter().find(|it| it.name == name);
-        if let Some(Ok(Address::Tcp { host: peer, .. })) = member.map(|it| it.address.parse())
-            && let Address::Tcp { host, .. } = &mut address
-            && *host != peer
-            && self.probe().await? == Probe::Silent
+    /// Where to join the group of the initial member `name`. The address of the group can lead to a
+    /// replica that waits, or to a proxy that is lost, too.
+    async fn address_for(&self, vacancy: &Vacancy, name: &str) -> Result<Address, ServeError> {
+        if !self.is_serving().await?
+            && let Some(member) = api_of_member(self.config, vacancy, name).await
         {
-            *host = peer;
+            return Ok(member);
         }
-        Ok(address)
+        Ok(self.options.address.clone())
     }
 
     /// Sends one request. With `may_be_absent`, it is no failure if there has never been a response.
@@ -196,10 +215,10 @@ impl Joiner<'_> {
     }
 }
 
-fn signed_request(config: &Config, options: &JoinOptions) -> JoinRequest {
+fn signed_request(config: &Config, secret: &Secret) -> JoinRequest {
     let nonce = entropy::uuid();
     let request = JoinRequest { nonce, ..join::join_request(config, "") };
-    JoinRequest { token: AutoJoinKey::new(options.token.expose()).token(&request), ..request }
+    JoinRequest { token: AutoJoinKey::new(secret.expose()).token(&request), ..request }
 }
 
 /// Also trusts a member that has the same certificate as this replica: a certificate for clients

@@ -11,7 +11,8 @@ use muster_config::Config;
 use muster_text::{TextError, pem};
 use tokio::signal::unix::Signal;
 use tokio::sync::watch;
-use x509_parser::parse_x509_certificate;
+
+use super::validity::Validity;
 
 /// Mounted Kubernetes secrets change without a signal.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -25,8 +26,18 @@ struct ReloadableCertificate {
     /// The certificate first.
     files: Vec<PathBuf>,
     /// The content of the files that is in use.
-    loaded: watch::Sender<Vec<String>>,
+    loaded: Vec<String>,
+    ca_file: Option<PathBuf>,
     target: TlsTarget,
+    in_use: watch::Sender<CertificateInUse>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct CertificateInUse {
+    pub(super) chain: Option<Validity>,
+    pub(super) ca: Option<Validity>,
+    /// The files have another content, which cannot be loaded.
+    pub(super) has_failed_reload: bool,
 }
 
 enum TlsTarget {
@@ -44,20 +55,30 @@ impl CertificateReloader {
     ) -> CertificateReloader {
         let for_clients = [("api", &config.api_tls, api), ("shared", &config.shared_tls, shared)];
         let for_clients = for_clients.into_iter().filter_map(|(listener, files, tls)| {
-            let muster_config::ApiTlsFiles { cert, key } = files.as_ref()?;
-            Some(ReloadableCertificate::new(listener, &[cert, key], TlsTarget::Api(tls?.clone())))
+            let files = files.as_ref()?;
+            Some(ReloadableCertificate::new(
+                listener,
+                &[&files.cert, &files.key],
+                files.ca(),
+                TlsTarget::Api(tls?.clone()),
+            ))
         });
         let peers = config.peer_tls.as_ref().zip(peers).map(|(files, tls)| {
             let muster_config::PeerTlsFiles { ca, cert, key } = files;
-            ReloadableCertificate::new("peer", &[cert, key, ca], TlsTarget::Peers(tls.clone()))
+            ReloadableCertificate::new(
+                "peer",
+                &[cert, key, ca],
+                Some(ca.clone()),
+                TlsTarget::Peers(tls.clone()),
+            )
         });
         CertificateReloader { certificates: for_clients.chain(peers).collect() }
     }
 
-    /// The files that a listener uses, its certificate first; `None` without TLS.
-    pub(super) fn in_use(&self, listener: &str) -> Option<watch::Receiver<Vec<String>>> {
+    /// `None` for a listener without TLS.
+    pub(super) fn in_use(&self, listener: &str) -> Option<watch::Receiver<CertificateInUse>> {
         let found = self.certificates.iter().find(|certificate| certificate.listener == listener);
-        found.map(|certificate| certificate.loaded.subscribe())
+        found.map(|certificate| certificate.in_use.subscribe())
     }
 
     /// Reloads changed files; never returns.
@@ -69,7 +90,7 @@ impl CertificateReloader {
                 _ = every.tick() => {}
             }
             let checked = supervisor::blocking(move || {
-                self.certificates.iter_mut().for_each(ReloadableCertificate::reload_if_changed);
+                self.certificates.iter_mut().for_each(ReloadableCertificate::check);
                 self
             });
             self = checked.await;
@@ -78,32 +99,54 @@ impl CertificateReloader {
 }
 
 impl ReloadableCertificate {
-    fn new(listener: &'static str, files: &[&PathBuf], target: TlsTarget) -> ReloadableCertificate {
+    fn new(
+        listener: &'static str,
+        files: &[&PathBuf],
+        ca_file: Option<PathBuf>,
+        target: TlsTarget,
+    ) -> ReloadableCertificate {
         let files: Vec<PathBuf> = files.iter().map(|file| (*file).clone()).collect();
         let loaded = read_files(&files).unwrap_or_default();
-        set_expiry_gauge(listener, loaded.first());
-        ReloadableCertificate { listener, files, loaded: watch::Sender::new(loaded), target }
+        let in_use = watch::Sender::default();
+        let mut certificate =
+            ReloadableCertificate { listener, files, loaded, ca_file, target, in_use };
+        certificate.check();
+        certificate
     }
 
-    /// Reloads the files if they changed. If they do not match because they are being written, the
-    /// next check retries.
-    fn reload_if_changed(&mut self) {
-        let now = match read_files(&self.files) {
-            Ok(now) if now == *self.loaded.borrow() => return,
-            Ok(now) => now,
-            Err((file, error)) => {
-                return self.log_failure(&format!("cannot read {}: {error}", file.display()));
-            }
-        };
-        match self.reload(&now) {
-            Ok(()) => {
-                tracing::info!(listener = self.listener, "certificate reloaded");
-                self.count_reload("ok");
-                set_expiry_gauge(self.listener, now.first());
-                self.loaded.send_replace(now);
-            }
-            Err(reason) => self.log_failure(&reason),
+    /// If the files do not match because they are being written, the next check retries.
+    fn check(&mut self) {
+        if let Err(reason) = self.reload_if_changed() {
+            self.log_failure(&reason);
+            self.in_use.send_modify(|in_use| in_use.has_failed_reload = true);
+            return;
         }
+
+        let Some(chain) = self.loaded.first() else { return };
+        let authorities = self.ca_file.as_ref().and_then(|file| pem::read(file).ok());
+        let in_use = CertificateInUse {
+            chain: Validity::of_chain(chain),
+            ca: authorities.and_then(|authorities| Validity::of_issuer(chain, &authorities)),
+            has_failed_reload: false,
+        };
+        if let Some(validity) = in_use.chain {
+            set_gauges(self.listener, validity);
+        }
+        self.in_use.send_replace(in_use);
+    }
+
+    fn reload_if_changed(&mut self) -> Result<(), String> {
+        let current = read_files(&self.files)
+            .map_err(|(file, error)| format!("cannot read {}: {error}", file.display()))?;
+        if current == self.loaded {
+            return Ok(());
+        }
+
+        self.reload(&current)?;
+        self.loaded = current;
+        tracing::info!(listener = self.listener, "certificate reloaded");
+        self.count_reload("ok");
+        Ok(())
     }
 
     fn reload(&self, now: &[String]) -> Result<(), String> {
@@ -137,17 +180,14 @@ fn read_files(files: &[PathBuf]) -> Result<Vec<String>, (&Path, TextError)> {
     files.iter().map(|file| pem::read(file).map_err(|error| (file.as_path(), error))).collect()
 }
 
-/// Ignores certificates that cannot be parsed: the TLS library reports their errors.
 #[expect(
     clippy::as_conversions,
     clippy::cast_precision_loss,
     reason = "gauges do not need full precision"
 )]
-fn set_expiry_gauge(listener: &'static str, pem: Option<&String>) {
-    let chain = pem.and_then(|pem| pem::certificates(pem).ok()).unwrap_or_default();
-    let Some(certificate_der) = chain.first() else { return };
-    let Ok((_, certificate)) = parse_x509_certificate(certificate_der) else { return };
-    let end = certificate.validity().not_after.timestamp();
+fn set_gauges(listener: &'static str, Validity { start, end }: Validity) {
     metrics::gauge!("muster_tls_certificate_expiry_timestamp_seconds", "listener" => listener)
         .set(end as f64);
+    metrics::gauge!("muster_tls_certificate_lifetime_seconds", "listener" => listener)
+        .set((end - start) as f64);
 }

@@ -9,36 +9,57 @@ use muster_replica::health::{Check, Problem, ProblemKind};
 use muster_replica::{Expiry, Replica};
 use muster_server::context::ServerContext;
 use muster_text::pem;
-use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use x509_parser::parse_x509_certificate;
 
 use super::ServeError;
-use super::certificates::CertificateReloader;
+use super::certificates::{CertificateInUse, CertificateReloader};
+use super::validity::Validity;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Between two log lines about the same expiry.
 const REMINDER_INTERVAL: Duration = Duration::from_hours(24);
 
-const API_CERTIFICATE: &str = "the API certificate";
-const SHARED_CERTIFICATE: &str = "the shared port's certificate";
-const PEER_CERTIFICATE: &str = "the peer certificate";
+/// A listener with TLS, and what messages call its certificates.
+struct Listener {
+    name: &'static str,
+    certificate: &'static str,
+    ca: &'static str,
+    when_expired: ProblemKind,
+}
 
-/// The certificates in use, with their names in log messages.
+const LISTENERS: &[Listener] = &[
+    Listener {
+        name: "api",
+        certificate: "the API certificate",
+        ca: "the API's CA",
+        when_expired: ProblemKind::CertificateExpired,
+    },
+    Listener {
+        name: "shared",
+        certificate: "the shared port's certificate",
+        ca: "the shared port's CA",
+        when_expired: ProblemKind::CertificateExpired,
+    },
+    Listener {
+        name: "peer",
+        certificate: "the peer certificate",
+        ca: "the peer CA",
+        when_expired: ProblemKind::PeerCertificateExpired,
+    },
+];
+
 #[derive(Clone)]
 pub(super) struct ExpiryMonitor {
-    certificates: Vec<(&'static str, watch::Receiver<Vec<String>>)>,
+    certificates: Vec<(&'static Listener, watch::Receiver<CertificateInUse>)>,
     logged: BTreeMap<&'static str, (bool, Instant)>,
 }
 
 impl ExpiryMonitor {
     pub(super) fn new(reloader: &CertificateReloader) -> ExpiryMonitor {
-        let names =
-            [("api", API_CERTIFICATE), ("shared", SHARED_CERTIFICATE), ("peer", PEER_CERTIFICATE)];
-        let in_use = names
-            .into_iter()
-            .filter_map(|(listener, name)| Some((name, reloader.in_use(listener)?)));
+        let in_use = LISTENERS
+            .iter()
+            .filter_map(|listener| Some((listener, reloader.in_use(listener.name)?)));
         ExpiryMonitor { certificates: in_use.collect(), logged: BTreeMap::new() }
     }
 
@@ -57,18 +78,28 @@ impl ExpiryMonitor {
     }
 
     pub(super) fn report(&self, replica: &Replica) {
-        let expiries = self.certificates(to_message(replica.time()).seconds);
-        let expired = expiries.iter().filter(|expiry| expiry.seconds_left <= 0);
-        let problems = expired.map(|Expiry { name, .. }| {
-            let kind = if *name == PEER_CERTIFICATE {
-                ProblemKind::PeerCertificateExpired
-            } else {
-                ProblemKind::CertificateExpired
-            };
-            Problem::new(kind, format!("{name} has expired: renew it"))
-        });
+        let now = to_message(replica.time()).seconds;
+        let mut problems = Vec::new();
+        for (listener, in_use) in &self.certificates {
+            let in_use = *in_use.borrow();
+            let name = listener.certificate;
+            if in_use.chain.is_some_and(|chain| chain.end <= now) {
+                problems.push(Problem::new(
+                    listener.when_expired,
+                    format!("{name} has expired: renew it"),
+                ));
+            }
+            if in_use.has_failed_reload {
+                problems.push(Problem::about(ProblemKind::CertificateReloadFailed, listener.name, |_| {
+                    format!(
+                        "the new files of {name} cannot be loaded, so a restart would fail: install a \
+                         certificate together with its key"
+                    )
+                }));
+            }
+        }
         replica.report(Check::Certificates, problems);
-        replica.set_expiries(expiries);
+        replica.set_expiries(self.certificates(now));
     }
 
     /// Checks the certificates once at the start, as the group may not start without valid ones.
@@ -77,19 +108,28 @@ impl ExpiryMonitor {
         self.log(&expiries);
     }
 
-    /// Ignores certificates that cannot be parsed: the TLS library reports their errors.
     fn certificates(&self, now: i64) -> Vec<Expiry> {
-        let expiries = self.certificates.iter().filter_map(|(name, files)| {
-            let end = earliest_expiry(files.borrow().first()?.as_bytes())?;
-            Some(Expiry { name, seconds_left: end - now })
-        });
-        expiries.collect()
+        let mut expiries = Vec::new();
+        for (listener, in_use) in &self.certificates {
+            let in_use = *in_use.borrow();
+            for (name, validity) in [(listener.certificate, in_use.chain), (listener.ca, in_use.ca)]
+            {
+                let Some(Validity { start, end }) = validity else { continue };
+                expiries.push(Expiry {
+                    name,
+                    seconds_left: end - now,
+                    lifetime_seconds: Some(end - start),
+                });
+            }
+        }
+        expiries
     }
 
     fn log(&mut self, expiries: &[Expiry]) {
-        for Expiry { name, seconds_left } in expiries {
+        for expiry in expiries {
+            let Expiry { name, seconds_left, .. } = expiry;
             let has_ended = *seconds_left <= 0;
-            if *seconds_left > Expiry::WARNING_SECONDS {
+            if *seconds_left > expiry.warning_seconds() {
                 self.logged.remove(name);
                 continue;
             }
@@ -116,39 +156,8 @@ pub(crate) fn check_api_certificate(config: &Config) -> impl Iterator<Item = Ser
     let chains = [("tls-cert", &config.api_tls), ("shared-tls-cert", &config.shared_tls)];
     chains.into_iter().filter_map(|(setting, files)| {
         let path = files.as_ref()?.cert.clone();
-        let end = earliest_expiry(&std::fs::read(&path).ok()?)?;
+        let end = Validity::of_chain(&pem::read(&path).ok()?)?.end;
         let has_expired = end <= to_message(SystemClock.now()).seconds;
         has_expired.then_some(ServeError::ApiCertificateExpired { setting, path })
     })
-}
-
-/// The earliest expiry in a certificate chain, in seconds since the Unix epoch.
-fn earliest_expiry(pem: &[u8]) -> Option<i64> {
-    let chain = pem::certificates(&pem::decode(pem).ok()?).ok()?;
-    let end = |certificate: &CertificateDer<'_>| {
-        let (_, parsed) = parse_x509_certificate(certificate).ok()?;
-        Some(parsed.validity().not_after.timestamp())
-    };
-    chain.iter().filter_map(end).min()
-}
-
-#[cfg(test)]
-mod tests {
-    use rcgen::{CertificateParams, KeyPair};
-    use time::OffsetDateTime;
-
-    use super::*;
-
-    #[test]
-    fn a_chain_expires_with_its_earliest_certificate() {
-        let until = |seconds| {
-            let mut params = CertificateParams::default();
-            params.not_after = OffsetDateTime::from_unix_timestamp(seconds).unwrap();
-            params.self_signed(&KeyPair::generate().unwrap()).unwrap().pem()
-        };
-        let chain = until(2_000_000_000) + &until(1_900_000_000);
-        assert_eq!(earliest_expiry(chain.as_bytes()), Some(1_900_000_000));
-        assert_eq!(earliest_expiry(chain.replace('\n', " ").as_bytes()), Some(1_900_000_000));
-        assert_eq!(earliest_expiry(b"no certificate"), None);
-    }
 }

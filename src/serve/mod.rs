@@ -20,6 +20,7 @@ mod shutdown;
 mod startup;
 mod startup_config;
 mod systemd;
+mod validity;
 
 use std::sync::Arc;
 
@@ -179,16 +180,15 @@ async fn start(
     systemd.enter(Phase::WaitingForPeers);
     let mut first = FirstStart::new(&config, &peer, peer_tls.clone(), &ops);
     let joined = Box::pin(startup::start_or_join_group(&mut first, &mut folder)).await?;
-    let has_ignored_backups = first.has_ignored_backups;
     systemd.enter(Phase::Loading);
     let (group, group_end) = startup::start_group(&config, folder, &joined, peer, peer_tls).await?;
+    let clients = clients.open(&config)?;
     let reader = Reader::new(group.clone(), config.max_staleness);
     let (cipher, port) =
         (ActivationCodeCipher::new(config.data_key.clone()), clients.api.local_addr()?.port());
     let drain_delay = live.drain_delay.subscribe();
     let replica =
         Replica::new(group, joined.identity, cipher, drain_delay, port, supervisor.clone());
-    replica.set_ignored_backups(has_ignored_backups);
     resources.expiry.report(&replica);
     replica.set_status_response(muster_api::report);
     ops.joined_group(replica.clone(), reader.clone());

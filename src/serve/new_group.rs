@@ -5,6 +5,7 @@
 //! ready.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use muster_backup::disaster_recovery;
@@ -15,13 +16,14 @@ use muster_cluster::folder::{DataFolder, FolderError};
 use muster_cluster::net::PeerTls;
 use muster_cluster::offline::{Obstacle, Vacancy};
 use muster_config::{Config, RestoreChoice};
+use muster_proto::v1::JoinResponse;
 use muster_web::ops::Ops;
 use tokio::net::TcpListener;
 use tokio::task::block_in_place;
 use tokio::time::{Instant, timeout};
 
 use super::restore::{self, RestoreError, SelectedBackup};
-use super::{ServeError, startup};
+use super::{ServeError, auto_join, join, startup};
 
 /// Between attempts that read the backup location.
 const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
@@ -48,8 +50,6 @@ pub(super) struct FirstStart<'a> {
     /// The last failure to read the backups, and the time of the next attempt.
     failure: Option<(RestoreError, Instant)>,
     logged: BTreeSet<String>,
-    /// Whether an empty group was created although there are backups.
-    pub(super) has_ignored_backups: bool,
 }
 
 impl<'a> FirstStart<'a> {
@@ -67,7 +67,6 @@ impl<'a> FirstStart<'a> {
             delays: RETRY_DELAYS,
             failure: None,
             logged: BTreeSet::new(),
-            has_ignored_backups: false,
         }
     }
 
@@ -81,25 +80,47 @@ impl<'a> FirstStart<'a> {
         &mut self,
         folder: &mut DataFolder,
     ) -> Result<BootstrappedReplica, ServeError> {
-        match self.config.restore {
-            _ if folder.bootstrap_record().is_some() => self.complete_bootstrap(folder).await,
-            None => self.create_empty(folder).await,
-            Some(RestoreChoice::Nothing) => self.create(folder, Origin::Bootstrap).await,
-            Some(RestoreChoice::Latest | RestoreChoice::Named(_)) => {
-                let vacancy = self.vacancy()?;
-                let origin = vacancy.respond_during(self.listener, self.wait_for_backup(&vacancy));
-                let origin = origin.await?;
-                self.create(folder, origin).await
-            }
+        if folder.bootstrap_record().is_some() {
+            return self.complete_bootstrap(folder).await;
+        }
+        let starts_empty = match self.config.restore {
+            None => !self.finds_backups().await,
+            Some(choice) => choice == RestoreChoice::Nothing,
+        };
+        if starts_empty {
+            return self.create(folder, Origin::Bootstrap).await;
+        }
+
+        let vacancy = self.vacancy()?;
+        match vacancy
+            .respond_during(self.listener, Box::pin(self.wait_for_restore(&vacancy)))
+            .await?
+        {
+            ControlFlow::Break(admission) => join::initialize_folder(folder, &admission),
+            ControlFlow::Continue(origin) => self.create(folder, origin).await,
         }
     }
 
-    /// Waits for peers and for the store, but not for an operator.
-    async fn wait_for_backup(&mut self, vacancy: &Vacancy) -> Result<Origin, ServeError> {
+    /// Waits until this replica may create the group, or has joined the one that a peer has restored.
+    async fn wait_for_restore(
+        &mut self,
+        vacancy: &Vacancy,
+    ) -> Result<ControlFlow<JoinResponse, Origin>, ServeError> {
         loop {
             match self.decide(vacancy).await {
-                Ok(origin) => return Ok(origin),
-                Err(Some(it @ Obstacle::Running(_))) => return Err(ServeError::GroupExists(it)),
+                Ok(origin) => return Ok(ControlFlow::Continue(origin)),
+                Err(Some(Obstacle::Running(name))) => {
+                    if let Some(admission) =
+                        auto_join::join_restored(self.config, vacancy, &name).await
+                    {
+                        return Ok(ControlFlow::Break(admission));
+                    }
+                    // The bootstrap explains that this replica has lost its disk.
+                    if self.config.restore.is_none() {
+                        return Ok(ControlFlow::Continue(Origin::Bootstrap));
+                    }
+                    return Err(ServeError::GroupExists(Obstacle::Running(name)));
+                }
                 Err(_) => (),
             }
             if let Some((error, _)) = self.failure.take_if(|(error, _)| !error.is_temporary()) {
@@ -109,36 +130,20 @@ impl<'a> FirstStart<'a> {
         }
     }
 
-    /// Backups do not prevent this start, as they may be those of another group.
-    async fn create_empty(
-        &mut self,
-        folder: &mut DataFolder,
-    ) -> Result<BootstrappedReplica, ServeError> {
-        let config = self.config;
-        match timeout(SEARCH_TIMEOUT, restore::require_no_backups(config)).await {
-            Ok(Ok(())) => (),
-            Ok(Err(RestoreError::HasBackups(location))) => {
-                self.has_ignored_backups = true;
-                tracing::warn!(
-                    location,
-                    "creating an empty group although there are backups: to restore one, start \
-                     again with an empty data folder and --restore"
-                );
-            }
-            unknown => {
-                let error = unknown.ok().and_then(Result::err);
-                tracing::warn!(
-                    reason = error.map_or_else(|| "no response".to_owned(), |it| it.to_string()),
-                    "creating an empty group, and cannot check for backups: to restore one, start \
-                     again with an empty data folder and --restore"
-                );
-            }
-        }
-        if self.has_ignored_backups && config.initial_cluster.len() <= 1 {
-            block_in_place(|| disaster_recovery::create_in_quarantine(folder, &config.name))?;
-            return created(folder, config);
-        }
-        self.create(folder, Origin::Bootstrap).await
+    /// A destination that cannot be read does not prevent a first installation.
+    async fn finds_backups(&self) -> bool {
+        let reason = match timeout(SEARCH_TIMEOUT, restore::require_no_backups(self.config)).await {
+            Ok(Ok(())) => return false,
+            Ok(Err(RestoreError::HasBackups(_))) => return true,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => "no response".to_owned(),
+        };
+        tracing::warn!(
+            reason,
+            "creating an empty group, and cannot check for backups: to restore one, start again with \
+             an empty data folder and --restore"
+        );
+        false
     }
 
     /// One attempt to find out how to create the group. A failure has the obstacle among the peers,

@@ -3,6 +3,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use muster_api::ApiTls;
 use muster_base::license::TrustRoots;
 use muster_cluster::net::PeerTls;
 use muster_config::Config;
@@ -30,10 +31,51 @@ pub(super) struct Resources {
 }
 
 pub(super) struct Endpoints {
-    pub(super) clients: ClientPorts,
+    pub(super) clients: ClosedPorts,
     pub(super) peer: TcpListener,
     pub(super) ops: TcpListener,
     pub(super) peer_tls: Option<PeerTls>,
+}
+
+/// The ports for clients stay closed until the replica has its group, so that clients and proxies go
+/// to another replica at once.
+pub(super) struct ClosedPorts {
+    loopback: TcpListener,
+    api_tls: Option<ApiTls>,
+    shared_tls: Option<ApiTls>,
+}
+
+impl ClosedPorts {
+    fn check_are_free(config: &Config) -> Result<(), ServeError> {
+        let mut held = vec![startup::listen("grpc-listen", config.grpc_listen)?];
+        if let Some(address) = config.shared_listen {
+            held.push(startup::listen("shared-listen", address)?);
+        }
+        for (setting, port) in
+            [("login-listen", config.login_listen), ("identity-listen", config.identity_listen)]
+        {
+            if !port.is_default {
+                held.push(startup::listen(setting, port.address)?);
+            }
+        }
+        drop(held);
+        Ok(())
+    }
+
+    pub(super) fn open(self, config: &Config) -> Result<ClientPorts, ServeError> {
+        let api = startup::listen("grpc-listen", config.grpc_listen)?;
+        // The shared port comes before those that may be missing, in case it has the address of one.
+        let shared = config.shared_listen.map(|address| startup::listen("shared-listen", address));
+        Ok(ClientPorts {
+            api,
+            shared: shared.transpose()?,
+            login: startup::listen_for_logins("login-listen", config.login_listen)?,
+            identity: startup::listen_for_logins("identity-listen", config.identity_listen)?,
+            loopback: self.loopback,
+            api_tls: self.api_tls,
+            shared_tls: self.shared_tls,
+        })
+    }
 }
 
 impl Resources {
@@ -70,20 +112,10 @@ impl Resources {
             certificates,
             expiry,
         };
-        let api = startup::listen("grpc-listen", config.grpc_listen)?;
         let peer = startup::listen("peer-listen", config.peer_listen)?;
         let ops = startup::listen("ops-listen", config.ops_listen)?;
-        // Before the ports that may be missing, in case it has the default address of one.
-        let shared = config.shared_listen.map(|address| startup::listen("shared-listen", address));
-        let clients = ClientPorts {
-            api,
-            shared: shared.transpose()?,
-            login: startup::listen_for_logins("login-listen", config.login_listen)?,
-            identity: startup::listen_for_logins("identity-listen", config.identity_listen)?,
-            loopback,
-            api_tls,
-            shared_tls,
-        };
+        ClosedPorts::check_are_free(config)?;
+        let clients = ClosedPorts { loopback, api_tls, shared_tls };
         let endpoints = Endpoints { clients, peer, ops, peer_tls };
         Ok((resources, endpoints))
     }

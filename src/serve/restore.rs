@@ -63,9 +63,14 @@ fn older_backup_remedy(error: &BackupError) -> String {
 }
 
 impl RestoreError {
-    /// Whether the store failed, which may end without a change of the settings.
+    /// Whether it may end without a change of these settings: the store returns, or a peer restores.
     pub(super) fn is_temporary(&self) -> bool {
-        matches!(self, Self::List { .. } | Self::Load { error: BackupError::Store(_), .. })
+        matches!(
+            self,
+            Self::HasBackups(_)
+                | Self::List { .. }
+                | Self::Load { error: BackupError::Store(_), .. }
+        )
     }
 
     pub(super) fn is_damage(&self) -> bool {

@@ -145,6 +145,11 @@ pub fn has_identity(path: &Path) -> bool {
     path.join(IDENTITY).is_file()
 }
 
+/// The name of the replica whose data is in a folder.
+pub fn replica_name(path: &Path) -> Option<String> {
+    Some(read_identity(path).ok()?.name)
+}
+
 impl DataFolder {
     /// Opens or creates the folder, locks and verifies it, and increments the incarnation.
     pub fn open(path: &Path) -> Result<DataFolder, FolderError> {

@@ -159,6 +159,20 @@ impl Vacancy {
         Err(Obstacle::Unconfirmed(what))
     }
 
+    /// The status of an initial member that belongs to a running group; opaque here.
+    pub async fn report_of(&self, name: &str) -> Option<bytes::Bytes> {
+        let (_, address) = self.plan.others().find(|(other, _)| *other == name)?;
+        let request = InfoRequest { requester: self.plan.me.clone(), report: true, member: None };
+        let response = connection::request_info(
+            (address, &self.resolver),
+            name,
+            self.tls.as_ref(),
+            &request,
+            REQUEST_TIMEOUT,
+        );
+        Some(response.await.ok()?.report)
+    }
+
     /// Also fails if a group still has this replica's address, which shows members that are not
     /// initial ones. Retry after a random delay.
     pub async fn claim(&self) -> Result<Claim<'_>, Obstacle> {

@@ -261,7 +261,11 @@ fn replica_status(info: ReplicaInfo) -> ReplicaStatus {
 }
 
 fn expiry(expiry: muster_replica::Expiry) -> Expiry {
-    Expiry { what: expiry.name.to_owned(), seconds_left: expiry.seconds_left }
+    Expiry {
+        what: expiry.name.to_owned(),
+        seconds_left: expiry.seconds_left,
+        warning_seconds: expiry.warning_seconds(),
+    }
 }
 
 impl replica_server::Replica for ReplicaService {

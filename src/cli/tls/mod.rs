@@ -4,6 +4,7 @@
 //! one of the API CA only identifies the server to its clients.
 
 mod ca;
+mod renew;
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -11,16 +12,20 @@ use std::net::IpAddr;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use ca::{CERTIFICATE_VALIDITY, CertificateAuthority, CertificateUse};
+use ca::{CertificateAuthority, CertificateUse};
 use clap::{Args, Subcommand};
 use muster_base::runtime::clock::{Clock, SystemClock};
 use muster_cluster::types::is_valid_replica_name;
 use muster_text::pem::{self, PemError};
+use rcgen::KeyPair;
 use rustls::pki_types::ServerName;
 use time::OffsetDateTime;
 use time::format_description::well_known::Iso8601;
 
 use super::output::{self, Exit, Failure};
+
+/// Every API certificate has these names.
+const LOCAL_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// Create certificates for replicas and their API.
 #[derive(Debug, Subcommand)]
@@ -29,6 +34,9 @@ pub(crate) enum Tls {
     Init(Init),
     /// Create the certificates and keys of additional replicas with the CAs of `muster tls init`.
     Add(Add),
+    /// Renew the certificates in a directory of `muster init` or `muster tls init`. They keep their
+    /// names and keys.
+    Renew(renew::Renew),
 }
 
 #[derive(Debug, Args)]
@@ -65,7 +73,7 @@ struct Replica {
     hosts: Vec<String>,
 }
 
-struct Authorities {
+pub(crate) struct Authorities {
     peers: CertificateAuthority,
     api: CertificateAuthority,
 }
@@ -74,40 +82,107 @@ pub(crate) fn run(command: &Tls) -> Result<(), Failure> {
     match command {
         Tls::Init(command) => command.run(),
         Tls::Add(command) => command.run(),
+        Tls::Renew(command) => command.run(),
     }
+}
+
+impl Authorities {
+    /// Writes two new CAs into an existing folder.
+    pub(crate) fn create(folder: &Path) -> Result<Authorities, CreateError> {
+        let create = |file: &str, name| -> Result<CertificateAuthority, CreateError> {
+            let authority = CertificateAuthority::new(name, now())?;
+            write_public(&folder.join(format!("{file}.crt")), &authority.certificate)?;
+            write_secret(&folder.join(format!("{file}.key")), &authority.key())?;
+            Ok(authority)
+        };
+        Ok(Authorities {
+            peers: create("peer-ca", "Muster peer CA")?,
+            api: create("api-ca", "Muster API CA")?,
+        })
+    }
+
+    pub(crate) fn load(folder: &Path) -> Result<Authorities, Failure> {
+        Ok(Authorities {
+            peers: load_authority(folder, "peer-ca")?,
+            api: load_authority(folder, "api-ca")?,
+        })
+    }
+
+    /// Creates the folder of a replica in `parent`. Clients also reach the replica at `shared_host`.
+    pub(crate) fn add_replica(
+        &self,
+        parent: &Path,
+        name: &str,
+        host: &str,
+        shared_host: &str,
+    ) -> Result<(), Failure> {
+        let replica = Replica { name: name.to_owned(), hosts: vec![host.to_owned()] };
+        let wanted =
+            CertificateArgs { replicas: vec![replica], client_hosts: vec![shared_host.to_owned()] };
+        wanted.add_to(parent, self)
+    }
+
+    /// Creates a folder with only a certificate for clients, which gives no access to the group.
+    pub(crate) fn add_proxy(&self, folder: &Path, host: &str) -> Result<(), CreateError> {
+        let key = KeyPair::generate()?;
+        let certificate =
+            self.api.issue("proxy", vec![host.to_owned()], CertificateUse::Server, &key, now())?;
+        fs::create_dir(folder)?;
+        write_public(&folder.join("api.crt"), &certificate)?;
+        Ok(write_secret(&folder.join("api.key"), &key.serialize_pem())?)
+    }
+
+    /// The date at which certificates expire that are issued now.
+    fn expiration_date(&self) -> String {
+        let end = self.peers.end_of_issued(now()).min(self.api.end_of_issued(now()));
+        let date = end.date().format(&Iso8601::DATE).unwrap_or_default();
+        if end == self.peers.end.min(self.api.end) {
+            return format!("{date}, when their CA ends: replace the CA before then");
+        }
+        date
+    }
+}
+
+fn load_authority(folder: &Path, name: &str) -> Result<CertificateAuthority, Failure> {
+    let certificate = folder.join(format!("{name}.crt"));
+    let key = folder.join(format!("{name}.key"));
+    let read = || -> Result<CertificateAuthority, CreateError> {
+        let certificate = pem::certificates_as_pem(&read_pem(&certificate)?)?;
+        let key = pem::private_key_as_pem(&read_pem(&key)?)?;
+        Ok(CertificateAuthority::from_pem(certificate, &key)?)
+    };
+    let authority = read().map_err(|error| {
+        let what = format!("cannot use {} with {}", certificate.display(), key.display());
+        Failure::new(what).caused_by(&error).hint("name the folder of muster tls init")
+    })?;
+
+    if authority.end <= now() {
+        return Err(Failure::new(format!("the CA {} has expired", certificate.display()))
+            .hint("follow the runbook \"Replace the CA\""));
+    }
+    Ok(authority)
+}
+
+fn read_pem(path: &Path) -> Result<String, PemError> {
+    Ok(pem::read(path)?)
 }
 
 impl Init {
     fn run(&self) -> Result<(), Failure> {
-        let now = now();
         self.certificates.check()?;
         let out = &self.out;
-        let parent = out.parent().filter(|parent| !parent.as_os_str().is_empty());
-        let parent = parent.unwrap_or(Path::new("."));
-        fs::create_dir_all(parent).map_err(|error| create_failure(out, error.into()))?;
-        create_folder(parent, out, |folder| {
-            let authorities = Authorities {
-                peers: CertificateAuthority::new("Muster peer CA", now)?,
-                api: CertificateAuthority::new("Muster API CA", now)?,
-            };
-            for (name, authority) in [("peer-ca", &authorities.peers), ("api-ca", &authorities.api)]
-            {
-                write_public(&folder.join(format!("{name}.crt")), &authority.certificate)?;
-                write_secret(&folder.join(format!("{name}.key")), &authority.key())?;
-            }
-            for replica in &self.certificates.replicas {
-                let folder = folder.join(&replica.name);
-                fs::create_dir(&folder)?;
-                self.certificates.write_certificates(replica, &folder, &authorities, now)?;
-            }
-            Ok(())
+        let expiration = create_folder(out, |folder| {
+            let authorities =
+                Authorities::create(folder).map_err(|error| create_failure(out, error))?;
+            self.certificates.add_to(folder, &authorities)?;
+            Ok(authorities.expiration_date())
         })?;
+
         let out = out.display();
         output::data(&format!(
-            "created {out}, certificates valid until {}\n{}\
+            "created {out}, certificates valid until {expiration}\n{}\
              clients need {out}/api-ca.crt; do not store {out}/peer-ca.key and {out}/api-ca.key on \
              replicas\n",
-            expiration_date(now),
             self.certificates.serve_commands(&self.out),
         ))
     }
@@ -115,35 +190,22 @@ impl Init {
 
 impl Add {
     fn run(&self) -> Result<(), Failure> {
-        let now = now();
         self.certificates.check()?;
-        let authority = |name: &str| {
-            let (certificate, key) =
-                (self.to.join(format!("{name}.crt")), self.to.join(format!("{name}.key")));
-            let read = || -> Result<CertificateAuthority, CreateError> {
-                let certificate = pem::read(&certificate).map_err(PemError::from)?;
-                let key = pem::read(&key).map_err(PemError::from)?;
-                let certificate = pem::certificates_as_pem(&certificate)?;
-                Ok(CertificateAuthority::from_pem(certificate, &pem::private_key_as_pem(&key)?)?)
-            };
-            read().map_err(|error| {
-                let what = format!("cannot use {} with {}", certificate.display(), key.display());
-                Failure::new(what)
-                    .caused_by(&error)
-                    .hint("set --to to the folder of muster tls init")
-            })
-        };
-        let authorities = Authorities { peers: authority("peer-ca")?, api: authority("api-ca")? };
-        for replica in &self.certificates.replicas {
-            create_folder(&self.to, &self.to.join(&replica.name), |folder| {
-                self.certificates.write_certificates(replica, folder, &authorities, now)
-            })?;
+        let authorities = Authorities::load(&self.to)?;
+        for host in renew::client_hosts(&self.to) {
+            if !self.certificates.client_hosts.contains(&host) {
+                output::write_stderr_line(&format!(
+                    "warning: the other replicas have --client-host {host}"
+                ));
+            }
         }
-        let to = self.to.display();
-        let commands = self.certificates.serve_commands(&self.to);
+        self.certificates.add_to(&self.to, &authorities)?;
+
         output::data(&format!(
-            "added to {to}, certificates valid until {}\n{commands}",
-            expiration_date(now)
+            "added to {}, certificates valid until {}\n{}",
+            self.to.display(),
+            authorities.expiration_date(),
+            self.certificates.serve_commands(&self.to),
         ))
     }
 }
@@ -155,6 +217,17 @@ impl CertificateArgs {
                 let what = format!("the replica {} is given twice", replica.name);
                 return Err(Failure::new(what).exit(Exit::Usage));
             }
+        }
+        Ok(())
+    }
+
+    fn add_to(&self, parent: &Path, authorities: &Authorities) -> Result<(), Failure> {
+        for replica in &self.replicas {
+            let target = parent.join(&replica.name);
+            create_folder(&target, |folder| {
+                let written = self.write_certificates(replica, folder, authorities, now());
+                written.map_err(|error| create_failure(&target, error))
+            })?;
         }
         Ok(())
     }
@@ -174,15 +247,16 @@ impl CertificateArgs {
             ("peer", peer_names, CertificateUse::Peer, peers),
             ("api", self.api_names(replica), CertificateUse::Server, api),
         ] {
-            let (certificate, key) = authority.issue(&replica.name, names, of, now)?;
+            let key = KeyPair::generate()?;
+            let certificate = authority.issue(&replica.name, names, of, &key, now)?;
             write_public(&folder.join(format!("{kind}.crt")), &certificate)?;
-            write_secret(&folder.join(format!("{kind}.key")), &key)?;
+            write_secret(&folder.join(format!("{kind}.key")), &key.serialize_pem())?;
         }
         Ok(())
     }
 
     fn api_names(&self, replica: &Replica) -> Vec<String> {
-        let own = ["localhost", "127.0.0.1", "::1"].map(str::to_owned);
+        let own = LOCAL_HOSTS.map(str::to_owned);
         let mut names = vec![replica.name.clone()];
         for name in replica.hosts.iter().chain(&self.client_hosts).chain(&own) {
             if !names.contains(name) {
@@ -207,7 +281,7 @@ impl CertificateArgs {
 }
 
 #[derive(Debug, thiserror::Error)]
-enum CreateError {
+pub(crate) enum CreateError {
     #[error(transparent)]
     Certificate(#[from] rcgen::Error),
     #[error(transparent)]
@@ -217,23 +291,25 @@ enum CreateError {
 }
 
 /// Creates a folder atomically: fills a temporary folder, then renames it.
-fn create_folder(
-    parent: &Path,
+pub(crate) fn create_folder<T>(
     folder: &Path,
-    fill: impl FnOnce(&Path) -> Result<(), CreateError>,
-) -> Result<(), Failure> {
-    let make = || -> Result<(), CreateError> {
-        let temporary = tempfile::Builder::new().prefix(".muster-tls-").tempdir_in(parent)?;
-        fill(temporary.path())?;
-        fs::rename(temporary.path(), folder)?;
-        // It was renamed, so there is nothing to delete.
-        drop(temporary.keep());
-        Ok(())
-    };
-    make().map_err(|error| create_failure(folder, error))
+    fill: impl FnOnce(&Path) -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    let failed = |error: io::Error| create_failure(folder, error.into());
+    let parent = folder.parent().filter(|parent| !parent.as_os_str().is_empty());
+    let parent = parent.unwrap_or(Path::new("."));
+    fs::create_dir_all(parent).map_err(failed)?;
+    let temporary =
+        tempfile::Builder::new().prefix(".muster-").tempdir_in(parent).map_err(failed)?;
+
+    let result = fill(temporary.path())?;
+    fs::rename(temporary.path(), folder).map_err(failed)?;
+    // It was renamed, so there is nothing to delete.
+    drop(temporary.keep());
+    Ok(result)
 }
 
-fn create_failure(folder: &Path, error: CreateError) -> Failure {
+pub(crate) fn create_failure(folder: &Path, error: CreateError) -> Failure {
     let failure = Failure::new(format!("cannot create {}", folder.display())).caused_by(&error);
     match error {
         CreateError::File(error) if error.kind() == io::ErrorKind::DirectoryNotEmpty => {
@@ -241,11 +317,6 @@ fn create_failure(folder: &Path, error: CreateError) -> Failure {
         }
         CreateError::File(_) | CreateError::Pem(_) | CreateError::Certificate(_) => failure,
     }
-}
-
-/// The expiration date of certificates that are issued at `now`.
-fn expiration_date(now: OffsetDateTime) -> String {
-    (now + CERTIFICATE_VALIDITY).date().format(&Iso8601::DATE).unwrap_or_default()
 }
 
 fn parse_replica(text: &str) -> Result<Replica, String> {
@@ -265,7 +336,7 @@ pub(crate) fn replica_name(name: &str) -> Result<String, String> {
     }
 }
 
-fn parse_host(text: &str) -> Result<String, String> {
+pub(crate) fn parse_host(text: &str) -> Result<String, String> {
     let wildcard = text.strip_prefix("*.").unwrap_or(text);
     if text.parse::<IpAddr>().is_ok() || ServerName::try_from(wildcard).is_ok() {
         Ok(text.to_owned())

@@ -19,18 +19,21 @@ const IGNORED_VARIABLES: [&str; 5] =
 impl PachydermEnvironment {
     /// Parses the variables of a running replica again.
     pub fn read(settings: &Settings) -> PachydermEnvironment {
-        let mut check = Check {
+        Check::of_variables(settings).environment()
+    }
+}
+
+impl Check<'_> {
+    pub(super) fn of_variables(settings: &Settings) -> Check<'_> {
+        Check {
             settings,
             problems: Vec::new(),
             warnings: Vec::new(),
             invalid: BTreeSet::new(),
             has_started: true,
-        };
-        check.environment()
+        }
     }
-}
 
-impl Check<'_> {
     pub(super) fn environment(&mut self) -> PachydermEnvironment {
         let earlier_problems = self.problems.len();
         let mut environment = self.parse_variables();

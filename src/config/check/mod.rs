@@ -9,6 +9,7 @@ mod group;
 mod identity;
 mod records;
 mod secrets;
+mod setup;
 #[cfg(test)]
 mod tests;
 
@@ -207,6 +208,7 @@ impl Check<'_> {
             drain_delay: drain_delay?,
             drain_timeout: drain_timeout?,
             log: log?,
+            setup: self.setup(),
             environment,
             brand,
         })
@@ -354,11 +356,9 @@ impl Check<'_> {
                 "is required with --auto-join: the other replicas connect to it",
             );
         }
-        if config.initial_cluster.is_empty() {
+        // A replica that joins uses the list only to find its peers.
+        if config.initial_cluster.is_empty() || config.join.is_some() {
             return;
-        }
-        if config.join.is_some() {
-            self.problem("join", "cannot be combined with --initial-cluster");
         }
         let is_initial = config.initial_cluster.iter().any(|seed| seed.name == config.name);
         if !is_initial && self.text("auto-join").is_none() {

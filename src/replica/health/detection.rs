@@ -7,7 +7,7 @@ use muster_base::runtime::clock;
 use muster_cluster::disk::DiskHealth;
 use muster_cluster::group::GroupStatus;
 use muster_log::IncidentKind;
-use muster_state::{State, fleet};
+use muster_state::State;
 
 use super::{MemberHealth, Problem, ProblemKind as Kind};
 use crate::Replica;
@@ -65,12 +65,6 @@ impl Replica {
             let text =
                 "the scheduled backup was not written: see \"backup failed\" in the leader's log";
             problems.push(Problem::new(Kind::BackupsFailing, text));
-        }
-        let has_ignored = self.flags.has_ignored_backups.load(Ordering::Relaxed);
-        if has_ignored && state.fleet().iter().all(|(id, _)| id == fleet::OWN_ID) {
-            let text = "the group was created empty although there are backups: to restore one, \
-                        start again with empty data folders and --restore";
-            problems.push(Problem::new(Kind::BackupsIgnored, text));
         }
         problems
     }

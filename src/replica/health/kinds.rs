@@ -107,6 +107,8 @@ kinds! {
     /// Settings differ, but not for longer than a rolling change takes.
     SettingsChanging: "settings_changing", Ready, MINOR, Notice;
     PeerCertificateExpired: "peer_certificate_expired", Ready, MINOR, Status;
+    /// The files of a certificate have changed and are unusable, so the next start would fail.
+    CertificateReloadFailed: "certificate_reload_failed", Ready, NONE, Warning;
     AuditFileFailing: "audit_file_failing", Ready, MINOR, Status;
     ClockSkew: "clock_off", Ready, MINOR, LateWarning;
     TaskRestarted: "task_restarted", Ready, MINOR, Warning;
@@ -114,8 +116,6 @@ kinds! {
     Unregistered: "unregistered", Ready, NONE, Status;
     /// No replica has written the last scheduled backup.
     BackupsFailing: "backups_failing", Ready, NONE, Status;
-    /// This process has created an empty group although there are backups.
-    BackupsIgnored: "backups_ignored", Ready, NONE, Status;
 }
 
 impl ProblemKind {

@@ -17,6 +17,8 @@ use muster_base::runtime::supervisor;
 use muster_config::{PachydermEnvironment, Settings};
 use muster_replica::health::{Check, Problem, ProblemKind};
 use muster_server::context::ServerContext;
+use muster_state::State;
+use muster_state::fleet::OWN_ID;
 use tokio::time::Instant;
 
 use self::plan::{Mistake, Plan, Planner};
@@ -53,6 +55,8 @@ impl StartupConfig {
     }
 
     async fn apply_and_follow(mut self) {
+        Box::pin(self.set_up_new_group()).await;
+
         let mut has_started = false;
         loop {
             // Unchanged parts stay as they are, because a newer replica may have written others.
@@ -88,6 +92,17 @@ impl StartupConfig {
         }
     }
 
+    /// A replaced host brings the file of the first day, which must not undo a later license or root
+    /// token. The login is written last, so an interrupted set-up is repeated.
+    async fn set_up_new_group(&self) {
+        let Some(setup) = &self.server.config.setup else { return };
+        let state = self.current_state().await;
+        let has_clusters = state.fleet().iter().any(|(id, _)| id != OWN_ID);
+        if !has_clusters && state.auth().configuration().is_none() {
+            write::environment(self.server, setup).await;
+        }
+    }
+
     /// A leaked token must end even while another file has a mistake.
     async fn apply_changed_root_token(&mut self) {
         let Some(applied) = &mut self.applied else { return };
@@ -103,21 +118,19 @@ impl StartupConfig {
     }
 
     async fn plan(&self, wanted: &PachydermEnvironment) -> Plan {
+        let state = self.current_state().await;
+        Planner { server: self.server, trust_roots: &self.trust_roots, state: &state, wanted }
+            .plan()
+    }
+
+    async fn current_state(&self) -> State {
         let server = self.server;
         loop {
             let read = || async {
                 server.reader.read_linearizable(Instant::now() + COMMAND_TIMEOUT).await
             };
             match retry_until_decided("the configuration", read).await {
-                Ok(state) => {
-                    return Planner {
-                        server,
-                        trust_roots: &self.trust_roots,
-                        state: &state,
-                        wanted,
-                    }
-                    .plan();
-                }
+                Ok(state) => return state,
                 Err(error) => tracing::warn!(
                     error = error_text(error),
                     "cannot read the stored configuration, retrying"

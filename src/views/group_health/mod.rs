@@ -149,19 +149,23 @@ fn group_problems(leader: &ReplicaStatus) -> impl Iterator<Item = String> {
         .map(|(_, problem)| problem.clone())
 }
 
-/// What has expired, and what will within [`EXPIRY_NOTICE_SECONDS`]. The license, which all
+/// What has expired, and what will soon. The license, which all
 /// replicas report, is listed once.
 fn expiries(group: &GroupStatus) -> (Vec<String>, Vec<String>) {
     let (mut expired, mut soon) = (BTreeSet::new(), BTreeSet::new());
     for report in &group.replicas {
-        for Expiry { what, seconds_left } in report.status.iter().flat_map(|it| &it.expiries) {
+        for Expiry { what, seconds_left, warning_seconds } in
+            report.status.iter().flat_map(|it| &it.expiries)
+        {
             let subject = match what.as_str() {
                 LICENSE => what.clone(),
                 _ => format!("{what} of {}", report.name),
             };
+            let notice =
+                if *warning_seconds == 0 { EXPIRY_NOTICE_SECONDS } else { *warning_seconds };
             if *seconds_left <= 0 {
                 expired.insert(format!("{subject} has expired: renew it"));
-            } else if *seconds_left <= EXPIRY_NOTICE_SECONDS {
+            } else if *seconds_left <= notice {
                 let left = format_duration(seconds_left.unsigned_abs().saturating_mul(1000));
                 soon.insert(format!("{subject} expires in {left}: renew it"));
             }
@@ -336,7 +340,7 @@ mod tests {
         let with = |what: &str, seconds_left| {
             let replica = |name| {
                 let mut report = report(name, Some("a"));
-                let expiry = Expiry { what: what.to_owned(), seconds_left };
+                let expiry = Expiry { what: what.to_owned(), seconds_left, warning_seconds: 0 };
                 report.status.as_mut().unwrap().expiries = vec![expiry];
                 report
             };

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
-use tonic::Code;
 
 use crate::support::authority::code;
 use crate::support::cli::Cli;
@@ -187,6 +186,28 @@ async fn an_unreadable_destination_prevents_an_empty_group_unless_it_is_requeste
 }
 
 #[tokio::test]
+async fn initial_members_without_auto_join_are_restored_and_replaced_with_their_settings() {
+    let mut site = Site::with_peer_tls(3, false, true);
+    let list = site.replicas.initial_cluster();
+    let installed = ["--initial-cluster", &list, "--bootstrap-token-file=join"];
+    site.start(&installed);
+    site.back_up_with("a", &[]).await;
+
+    site.lose(2);
+    let address = site.replicas.pachd_address(0);
+    let token = site.cli.ok(&["replica", "token", "--address", &address]);
+    site.launch(2, &[&installed[..], &["--join", &address, "--join-token", token.trim()]].concat());
+    site.replicas.wait_ready();
+
+    site.lose_all();
+    site.start(&[&installed[..], &["--restore=latest"]].concat());
+    assert_eq!(site.restores(), 1);
+    for at in 0..3 {
+        assert_eq!(site.clusters(at).await, ["a"]);
+    }
+}
+
+#[tokio::test]
 async fn a_failed_restore_names_the_cause_and_can_be_corrected() {
     let mut site = Site::new(1, false);
     site.start(&[]);
@@ -274,25 +295,19 @@ async fn a_replica_whose_group_still_runs_does_not_restore() {
 }
 
 #[tokio::test]
-async fn an_empty_group_beside_backups_rejects_no_cluster_and_hides_no_damage() {
+async fn an_empty_group_beside_backups_must_be_requested_and_hides_no_damage() {
     let mut site = Site::new(1, false);
     site.start(&[]);
     let name = site.back_up_with("a", &[]).await;
     assert_eq!(site.status().0, 0);
     site.lose_all();
 
-    site.start(&[]);
-    site.replicas.wait_log_line(0, &["WARN", "creating an empty group although there are backups"]);
-    let (exit, status) = site.status();
-    assert!(exit == 7 && status.contains("created empty although there are backups"), "{status}");
-    let client = site.replicas.client(0);
-    client.wait_newest_level().await;
-    client.activate(&code()).await.unwrap();
-    let heartbeat = client.heartbeat("a", "secret", "2.11.6").await.unwrap_err();
-    assert_eq!(heartbeat.code(), Code::Unavailable, "{heartbeat}");
+    site.launch(0, &[]);
+    site.wait_unready(0, "has backups, so no empty group is created");
+    std::net::TcpStream::connect(("127.0.0.1", site.replicas.replica(0).grpc)).unwrap_err();
+    site.replicas.kill(0);
+    site.start(&["--restore=none"]);
     let other = site.back_up_with("b", &[]).await;
-    site.cli.ok(&["restore", "confirm", "--yes", "--address", &site.replicas.pachd_address(0)]);
-    assert!(!site.status().1.contains("backups"));
 
     let verify =
         |flags: &[&str]| site.cli.run(&[&["backup", "verify", "--from=backups"], flags].concat());

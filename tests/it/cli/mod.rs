@@ -9,6 +9,7 @@ mod failover;
 mod flags;
 mod health_checks;
 mod help;
+mod installation;
 mod login;
 mod pachctl;
 mod pachctl_auth;

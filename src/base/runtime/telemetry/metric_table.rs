@@ -123,6 +123,7 @@ pub static METRICS: &[(&str, &[Metric])] = &[
         metric("muster_tls_handshakes_total", Counter, &["listener", "result"], "TLS handshakes of `api`, `shared`, `login`, `identity` and `peer`: `ok`, `failed`, `late` (timeout)"),
         metric("muster_tls_reloads_total", Counter, &["listener", "result"], "Certificate reloads of `api`, `shared` and `peer`: `ok`, `failed`"),
         metric("muster_tls_certificate_expiry_timestamp_seconds", Gauge, &["listener"], "Expiry time of the certificate in use"),
+        metric("muster_tls_certificate_lifetime_seconds", Gauge, &["listener"], "Time from the start to the expiry of that certificate"),
         metric("muster_login_callbacks_total", Counter, &["outcome"], "Returns from an external identity provider"),
         metric("muster_provider_logins_total", Counter, &["outcome"], "Logins at the built-in identity provider"),
         metric("muster_backchannel_logouts_total", Counter, &["outcome"], "Attempts to tell an application of a logout: `delivered`, `failed`"),

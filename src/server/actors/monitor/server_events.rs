@@ -115,9 +115,9 @@ impl ServerEvents {
 }
 
 fn urgency(certificate: &Expiry) -> Severity {
-    if certificate.seconds_left <= Expiry::CRITICAL_SECONDS {
+    if certificate.seconds_left <= certificate.critical_seconds() {
         Severity::Critical
-    } else if certificate.seconds_left <= Expiry::WARNING_SECONDS {
+    } else if certificate.seconds_left <= certificate.warning_seconds() {
         Severity::Warning
     } else {
         Severity::None

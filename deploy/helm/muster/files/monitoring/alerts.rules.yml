@@ -324,7 +324,9 @@ groups:
             enterprise features.{{ else }}All clusters have lost their enterprise features.{{ end }}
           runbook_url: https://git.example/muster/docs/runbooks.md#musterlicenseexpired
       - alert: MusterCertificateExpiring
-        expr: (muster_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400) >= 3 * 86400
+        expr: |
+          (muster_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400) >= 3 * 86400
+          unless muster_tls_certificate_expiry_timestamp_seconds - time() > muster_tls_certificate_lifetime_seconds / 4
         for: 1h
         labels: {severity: warning, replaceable: certificate_warning}
         annotations:
@@ -334,7 +336,9 @@ groups:
             humanizeDuration }}.
           runbook_url: https://git.example/muster/docs/runbooks.md#mustercertificateexpiring
       - alert: MusterCertificateExpiring
-        expr: muster_tls_certificate_expiry_timestamp_seconds - time() < 3 * 86400
+        expr: |
+          muster_tls_certificate_expiry_timestamp_seconds - time() < 3 * 86400
+          unless muster_tls_certificate_expiry_timestamp_seconds - time() > muster_tls_certificate_lifetime_seconds / 10
         labels: {severity: critical, replaceable: certificate_critical}
         annotations:
           summary: A certificate expires within 3 days, or has expired

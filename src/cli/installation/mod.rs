@@ -1,0 +1,150 @@
+//! Installations on hosts. `muster init` writes a folder with all settings and keys, `muster bundle`
+//! packs one archive for each host from it, and `muster install` unpacks such a bundle on its host.
+
+mod bundle;
+mod files;
+mod init;
+mod install;
+mod license;
+mod proxy;
+mod settings;
+mod site;
+mod systemd;
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use muster_views::shell::quote;
+
+use self::bundle::{Bundle, ENVIRONMENT, SETTINGS};
+pub(crate) use self::init::Init;
+pub(crate) use self::install::Install;
+use self::site::{Host, Site};
+use crate::output::{self, Failure};
+use crate::tls::Authorities;
+
+/// Every host gets all files of this folder.
+const KEYS: &str = "keys";
+const BUNDLES: &str = "bundles";
+/// The unpacked bundle of a single server.
+const SERVER: &str = "server";
+/// The user's own certificate for the URL, and its key.
+const PUBLIC_FILES: [&str; 2] = ["public.crt", "public.key"];
+
+/// Pack the bundles of an installation again. Run it after you have changed its files.
+///
+/// A new entry in `initial-cluster` gets its certificates, settings and bundle.
+#[derive(Debug, Args)]
+pub(crate) struct Pack {
+    /// Directory that `muster init` created.
+    #[arg(value_name = "DIR")]
+    folder: PathBuf,
+}
+
+impl Pack {
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        Installation(self.folder).pack_and_explain()
+    }
+}
+
+/// The folder of `muster init`.
+pub(crate) struct Installation(PathBuf);
+
+impl Installation {
+    /// The installation that is this folder, or has its certificates there.
+    pub(crate) fn around(folder: &Path) -> Option<Installation> {
+        let root = if folder.ends_with("tls") { folder.parent()? } else { folder };
+        let is_installation = root.join(BUNDLES).is_dir() && root.join(SETTINGS).is_file();
+        is_installation.then(|| Installation(root.to_owned()))
+    }
+
+    pub(crate) fn tls_folder(&self) -> PathBuf {
+        self.0.join("tls")
+    }
+
+    pub(crate) fn pack_and_explain(&self) -> Result<(), Failure> {
+        let site = self.pack()?;
+        let mut lines =
+            vec!["The bundles are packed. Install them, one after the other:".to_owned()];
+        lines.extend(self.install_commands(&site).iter().map(|command| format!("  {command}")));
+        output::data(&output::lines(lines))
+    }
+
+    fn pack(&self) -> Result<Site, Failure> {
+        let shared = files::read(&self.0.join(SETTINGS))?;
+        let site = Site::from_settings(&shared)?;
+        for host in &site.hosts {
+            self.complete(&site, host)?;
+            self.bundle_of(&site, host, &shared)?.write(&self.bundle_file(host))?;
+        }
+        if !site.proxies.is_empty() {
+            proxy::pack(self, &site)?;
+        }
+        Ok(site)
+    }
+
+    /// Creates what a new host lacks.
+    fn complete(&self, site: &Site, host: &Host) -> Result<(), Failure> {
+        let tls = self.tls_folder();
+        if !tls.join(&host.name).exists() {
+            Authorities::load(&tls)?.add_replica(
+                &tls,
+                &host.name,
+                &host.address,
+                &site.url.host,
+            )?;
+        }
+        if !self.host_file(host).exists() {
+            files::write(&self.host_file(host), settings::of_host(site, host))?;
+        }
+        Ok(())
+    }
+
+    fn bundle_of(&self, site: &Site, host: &Host, shared: &str) -> Result<Bundle, Failure> {
+        let mut bundle = Bundle::default();
+        bundle.add_folder(&self.0.join(KEYS))?;
+        bundle.add_folder(&self.tls_folder().join(&host.name))?;
+        bundle.add_if_present(&self.0.join(ENVIRONMENT))?;
+        if site.proxies.is_empty() {
+            for name in PUBLIC_FILES {
+                bundle.add_if_present(&self.tls_folder().join(name))?;
+            }
+        }
+
+        let own = files::read(&self.host_file(host))?;
+        let settings = format!("{own}\n{shared}");
+        settings::parse(&settings)?;
+        bundle.add(SETTINGS, settings);
+        Ok(bundle)
+    }
+
+    fn host_file(&self, host: &Host) -> PathBuf {
+        self.0.join(format!("hosts/{}.toml", host.name))
+    }
+
+    fn bundle_file(&self, host: &Host) -> PathBuf {
+        self.0.join(format!("{BUNDLES}/{}.tar", host.name))
+    }
+
+    /// A path in this folder as a word of a command.
+    fn word(&self, path: &str) -> String {
+        quote(&self.0.join(path).to_string_lossy())
+    }
+
+    fn install_commands(&self, site: &Site) -> Vec<String> {
+        let is_started_here = self.0.join(SERVER).join("data").exists();
+        let mut commands = Vec::new();
+        for host in &site.hosts {
+            let bundle = quote(&self.bundle_file(host).to_string_lossy());
+            commands.push(if site.hosts.len() == 1 && (is_started_here || host.is_local()) {
+                format!("muster install {bundle} --to {}", self.word(SERVER))
+            } else if host.is_local() {
+                format!("muster install {bundle} --to {}", host.name)
+            } else {
+                format!("ssh {} sudo muster install < {bundle}", host.address)
+            });
+        }
+        commands.extend(proxy::install_commands(self, site));
+        commands
+    }
+}

@@ -1,0 +1,189 @@
+//! The user and the unit of an installed replica.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::{PermissionsExt as _, chown};
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::Command;
+
+use super::files::{self, Owner};
+use super::settings::{BACKUP_FOLDER, CONFIG_FOLDER, DATA_FOLDER};
+use crate::output::{self, Exit, Failure};
+
+const USER: &str = "muster";
+const UNIT: &str = "muster.service";
+const UNIT_TEXT: &str = include_str!("../../../deploy/systemd/muster.service");
+
+/// The unit hides these folders from the replica, or gives it temporary ones.
+const HIDDEN_FOLDERS: [&str; 4] = ["/home", "/root", "/tmp", "/var/tmp"];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Activation {
+    Reload,
+    Restart,
+}
+
+/// Creates the user and the folder of the settings, unless a package has done so.
+pub(super) fn prepare_host() -> Result<Owner, Failure> {
+    if run("id", &["-u"])? != "0" || run("systemctl", &["daemon-reload"]).is_err() {
+        return Err(Failure::new("installing the service needs root and systemd")
+            .hint("use sudo, or install into a directory with --to DIR"));
+    }
+    if run("id", &[USER]).is_err() {
+        run(
+            "useradd",
+            &["--system", "--user-group", "--home-dir", DATA_FOLDER, "--shell", "/bin/false", USER],
+        )?;
+    }
+    create_public_folder(CONFIG_FOLDER.as_ref())?;
+
+    let id = |flag| {
+        let id = run("id", &[flag, USER])?.parse::<u32>();
+        id.map_err(|error| Failure::new("cannot look up the user muster").caused_by(&error))
+    };
+    Ok(Owner { user: id("-u")?, group: id("-g")? })
+}
+
+/// A shared folder is never created: if its mount is missing, the backups would scatter over the
+/// hosts, and a lost group would start empty.
+pub(super) fn prepare_backup_folder(folder: &Path, owner: Owner) -> Result<(), Failure> {
+    if folder == Path::new(BACKUP_FOLDER) && !folder.exists() {
+        create_public_folder(folder.parent().unwrap_or(folder))?;
+        files::create_private_folder(folder)?;
+        chown(folder, Some(owner.user), Some(owner.group))
+            .map_err(|error| files::failure("create", folder, &error))?;
+    }
+
+    let refusal = Failure::new(format!(
+        "nothing was installed: the replica cannot write backups to {}",
+        folder.display()
+    ))
+    .exit(Exit::InvalidConfig);
+    if let Some(hidden) = HIDDEN_FOLDERS.into_iter().find(|hidden| folder.starts_with(hidden)) {
+        return Err(refusal
+            .hint(format!("set backup-to to a folder outside {hidden}, and run muster bundle")));
+    }
+    let tested =
+        Command::new("test").arg("-w").arg(folder).uid(owner.user).gid(owner.group).status();
+    if !tested.is_ok_and(|status| status.success()) {
+        return Err(refusal.hint(
+            "mount that folder, and give it to the user muster, who needs the same ID on all hosts",
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn configure(
+    backup_folder: Option<&Path>,
+    restore: Option<&str>,
+) -> Result<(), Failure> {
+    if run("systemctl", &["cat", UNIT]).is_err() {
+        let program = std::env::current_exe();
+        let program =
+            program.map_err(|error| Failure::new("cannot find this program").caused_by(&error))?;
+        let unit = UNIT_TEXT
+            .replace("=/usr/bin/muster", &format!("={}", word(&program.to_string_lossy())));
+        write_public(&Path::new("/etc/systemd/system").join(UNIT), &unit)?;
+    }
+
+    // The minus lets the replica start while the server of that folder is down.
+    let writable = backup_folder
+        .map(|folder| format!("ReadWritePaths={}", word(&format!("-{}", folder.display()))));
+    set_drop_in(&format!("/etc/systemd/system/{UNIT}.d/backups.conf"), writable)?;
+    // This one ends with the next boot, so that it does not decide about a later loss.
+    let restore =
+        restore.map(|backup| format!("Environment={}", word(&format!("MUSTER_RESTORE={backup}"))));
+    set_drop_in(&format!("/run/systemd/system/{UNIT}.d/restore.conf"), restore)?;
+
+    run("systemctl", &["daemon-reload"])?;
+    run("systemctl", &["enable", UNIT]).map(drop)
+}
+
+pub(super) fn activate(activation: Activation) -> Result<(), Failure> {
+    let verb = match activation {
+        Activation::Reload => "reload-or-restart",
+        Activation::Restart => "restart",
+    };
+    let started = run("systemctl", &[verb, UNIT]);
+    started.map(drop).map_err(|failure| failure.hint("journalctl --unit muster --lines 20"))
+}
+
+/// What the replica has last told systemd.
+pub(super) fn status() -> String {
+    run("systemctl", &["show", "--property=StatusText", "--value", UNIT]).unwrap_or_default()
+}
+
+/// Reads lines `NAME=value`, also in the form of a shell script.
+pub(super) fn variables(text: &str) -> Result<BTreeMap<&str, &str>, Failure> {
+    let mut variables = BTreeMap::new();
+    for (line, number) in text.lines().map(str::trim).zip(1..) {
+        if line.is_empty() || line.starts_with(['#', ';']) {
+            continue;
+        }
+        let Some((name, value)) = line.trim_start_matches("export ").split_once('=') else {
+            return Err(Failure::new(format!(
+                "line {number} of the file environment is not NAME=value"
+            )));
+        };
+        variables.insert(name.trim(), value.trim().trim_matches(['"', '\'']));
+    }
+    Ok(variables)
+}
+
+/// systemd ignores lines that start with `export`.
+pub(super) fn environment_file(text: &str) -> Result<String, Failure> {
+    variables(text)?;
+    Ok(output::lines(text.lines().map(|line| line.trim().trim_start_matches("export "))))
+}
+
+/// One word in a unit file.
+fn word(text: &str) -> String {
+    serde_json::json!(text).to_string().replace('%', "%%")
+}
+
+fn set_drop_in(path: &str, setting: Option<String>) -> Result<(), Failure> {
+    let path = Path::new(path);
+    match setting {
+        Some(setting) => write_public(
+            path,
+            &format!("# muster install writes this file.\n[Service]\n{setting}\n"),
+        ),
+        None if path.exists() => {
+            fs::remove_file(path).map_err(|error| files::failure("remove", path, &error))
+        }
+        None => Ok(()),
+    }
+}
+
+fn write_public(path: &Path, text: &str) -> Result<(), Failure> {
+    create_public_folder(path.parent().unwrap_or(path))?;
+    files::write(path, text)?;
+    set_mode(path, 0o644)
+}
+
+fn create_public_folder(path: &Path) -> Result<(), Failure> {
+    if path.exists() {
+        return Ok(());
+    }
+    files::create_private_folder(path)?;
+    set_mode(path, 0o755)
+}
+
+fn set_mode(path: &Path, mode: u32) -> Result<(), Failure> {
+    fs::set_permissions(path, fs::Permissions::from_mode(mode))
+        .map_err(|error| files::failure("write", path, &error))
+}
+
+/// Returns the output of a program that has succeeded.
+fn run(program: &str, arguments: &[&str]) -> Result<String, Failure> {
+    let failed = || Failure::new(format!("{program} {} has failed", arguments.join(" ")));
+    let ran = Command::new(program)
+        .args(arguments)
+        .output()
+        .map_err(|error| failed().caused_by(&error))?;
+    if !ran.status.success() {
+        return Err(failed().cause(String::from_utf8_lossy(&ran.stderr)));
+    }
+    Ok(String::from_utf8_lossy(&ran.stdout).trim().to_owned())
+}

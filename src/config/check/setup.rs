@@ -1,0 +1,46 @@
+//! Reads the file with Pachyderm's variables that set up a new group.
+
+use std::collections::BTreeMap;
+
+use super::Check;
+use crate::resolved::PachydermEnvironment;
+use crate::secret::Secret;
+use crate::settings::{PACHYDERM, Settings, toml_error};
+
+const SETTING: &str = "setup-file";
+
+impl Check<'_> {
+    pub(super) fn setup(&mut self) -> Option<PachydermEnvironment> {
+        let path = self.text(SETTING)?;
+        self.at_first_start(|check| {
+            let read = read_variables(&path).inspect_err(|reason| check.problem(SETTING, reason));
+            let settings = Settings {
+                pachyderm: read.ok()?,
+                values: BTreeMap::new(),
+                ..check.settings.clone()
+            };
+
+            let mut inner = Check::of_variables(&settings);
+            let setup = inner.environment();
+            for problem in inner.problems {
+                check.problem(SETTING, &format!("is invalid: {problem}"));
+            }
+            Some(setup)
+        })
+    }
+}
+
+fn read_variables(path: &str) -> Result<BTreeMap<&'static str, Secret>, String> {
+    let text =
+        muster_text::read(path.as_ref()).map_err(|error| format!("cannot be read: {error}"))?;
+    let table: toml::Table = text.parse().map_err(|error| toml_error(&text, &error))?;
+
+    let mut variables = BTreeMap::new();
+    for (name, value) in table {
+        let known = PACHYDERM.into_iter().find(|known| *known == name);
+        let known = known.ok_or_else(|| format!("has the unknown variable {name}"))?;
+        let value = value.as_str().ok_or_else(|| format!("must have a string for {name}"))?;
+        variables.insert(known, Secret::new(value.to_owned()));
+    }
+    Ok(variables)
+}

@@ -1,0 +1,82 @@
+//! `muster init` and `muster install` without root. `tests/hosts` follows the guide on three hosts.
+
+use std::fs;
+
+use crate::support::cli::Cli;
+use crate::support::ports;
+use crate::support::process::Process;
+use crate::support::replicas::muster;
+
+const BUNDLE: &str = "installation/bundles/muster.tar";
+const INSTALL: [&str; 4] = ["install", BUNDLE, "--to", "installation/server"];
+
+fn serve(cli: &Cli) -> Process {
+    let mut command = muster();
+    command.args(["serve", "--config", "installation/server/muster.toml"]).current_dir(cli.home());
+    for listener in ["grpc", "ops", "peer", "login", "identity"] {
+        command.arg(format!("--{listener}-listen=127.0.0.1:{}", ports::free()));
+    }
+    let server = Process::spawn("server", &mut command, &cli.home().join("log"));
+    cli.ok(&["status", "--wait", "90s"]);
+    server
+}
+
+fn append(cli: &Cli, file: &str, line: &str) {
+    let file = cli.home().join(file);
+    fs::write(&file, fs::read_to_string(&file).unwrap() + line).unwrap();
+}
+
+#[test]
+fn a_single_server_is_complete_and_no_bundle_damages_it() {
+    let cli = Cli::new();
+    let url = format!("https://localhost:{}", ports::free());
+    cli.ok(&["init", "--url", &url]);
+    assert!(cli.fails(&["init", "--url", &url]).contains("never overwritten"));
+    let mut server = serve(&cli);
+    assert!(cli.ok(&["whoami"]).contains("pach:root"));
+    assert!(cli.ok(&["idp", "get-config"]).contains(&format!("{url}/dex")));
+
+    let renewed =
+        cli.ok(&["license", "issue", "--key=installation/authority.key", "--expires=2099-01-31"]);
+    cli.ok_with(&["license", "activate"], &renewed);
+    cli.ok(&["tls", "renew", "installation"]);
+    assert!(cli.ok(&INSTALL).contains("needs no restart"));
+    assert!(
+        cli.fails(&[&INSTALL[..], &["--restore=latest"]].concat()).contains("nothing is restored")
+    );
+
+    append(&cli, "installation/keys/data-key", "changed");
+    append(&cli, "installation/muster.toml", "log-levl = 'debug'\n");
+    cli.ok(&["bundle", "installation"]);
+    let mistyped = cli.run(&INSTALL);
+    assert!(mistyped.code == 78 && mistyped.err.contains("log-levl"), "{mistyped:?}");
+    append(&cli, "installation/server/muster.toml", "zone = 'west'\n");
+    assert_eq!(cli.run(&INSTALL).err.matches("is kept").count(), 2);
+
+    let other = Cli::new();
+    other.ok(&["init", "--url", &url]);
+    fs::copy(other.home().join(BUNDLE), cli.home().join(BUNDLE)).unwrap();
+    assert!(cli.run(&INSTALL).err.contains("another installation"));
+
+    server.kill();
+    let _server = serve(&cli);
+    assert!(cli.ok(&["license", "get-state"]).contains("2099"));
+}
+
+#[test]
+fn a_mistake_in_the_arguments_leaves_nothing() {
+    let cli = Cli::new();
+    cli.ok(&["tls", "init", "--out=tls", "--replica=other"]);
+    for (flags, text) in [
+        ("--replica a.example,b.example,c.example", "--backup-to"),
+        ("--replica a.example,b.example --backup-to /b", "an even number"),
+        ("--replica m.a.example,m.b.example,m.c.example --backup-to /b", "its own name"),
+        ("--license tls/api-ca.crt", "would reject this license"),
+        ("--tls-cert tls/other/api.crt --tls-key tls/other/api.key", "cannot serve m.example"),
+    ] {
+        let line = format!("init --url https://m.example {flags}");
+        let ran = cli.run(&line.split(' ').collect::<Vec<_>>());
+        assert!(ran.code != 0 && ran.err.contains(text), "{flags}: {ran:?}");
+        assert!(!cli.home().join("installation").exists());
+    }
+}
