@@ -1,0 +1,88 @@
+"""The hosts and their network. The namespaces of this process are the administrator's machine."""
+
+import contextlib
+import os
+import signal
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+WORK = Path(os.environ["WORK"])
+OWN_ADDRESS = "10.0.0.1"
+REPLICAS = {"a.example": "10.0.0.2", "b.example": "10.0.0.3", "c.example": "10.0.0.4"}
+PROXIES = ["10.0.0.5", "10.0.0.6"]
+COMMAND_SECONDS = 360
+
+
+def attempt(command):
+    bash = ["bash", "-e", "-o", "pipefail", "-c", command]
+    return subprocess.run(bash, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=COMMAND_SECONDS)
+
+
+def shell(command):
+    result = attempt(command)
+    assert result.returncode == 0, f"{command}\nexit code {result.returncode}\n{result.stdout}{result.stderr}"
+    return result.stdout
+
+
+def create():
+    assert os.getppid() == 1, "start the test with tests/hosts/run, which isolates it"
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "mode=755", "work", WORK], check=True)
+    os.chdir(WORK)
+    shell("mkdir bin backups")
+
+    Path("bin/muster").symlink_to(os.environ["MUSTER"])
+    Path("bin/ssh").symlink_to(HERE / "stand-ins/ssh")
+    os.environ["HOME"] = str(WORK)
+    os.environ["PATH"] = f"{WORK}/bin:{os.environ['PATH']}"
+    os.environ["HOST_PATH"] = f"/usr/sbin:/usr/bin:/sbin:/bin:{sys.base_prefix}/bin"
+
+    names = REPLICAS | {"localhost": "127.0.0.1", "muster.example": PROXIES[0]}
+    Path("names").write_text("".join(f"{address} {name}\n" for name, address in names.items()))
+    shell("mount --bind names /etc/hosts")
+    shell("ip link set lo up")
+    shell(f"ip link add switch address {hardware_address(OWN_ADDRESS)} up type bridge")
+    shell(f"ip address add {OWN_ADDRESS}/24 dev switch")
+
+
+def hardware_address(address):
+    """A replacement gets the same one, so that nobody waits for a stale ARP entry to expire."""
+    return "02:00:" + ":".join(f"{int(part):02x}" for part in address.split("."))
+
+
+class Host:
+    def __init__(self, name, address):
+        self.name = name
+        self.address = address
+        self.boot()
+
+    def boot(self):
+        disk = tempfile.mkdtemp(prefix="disk-", dir=WORK)
+        command = ["unshare", "--net", "--mount", "--uts", HERE / "boot", self.name, disk]
+        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+        assert self.process.stdout.readline() == "booted\n"
+        (WORK / f"{self.name}.pid").write_text(str(self.process.pid))
+
+        self.port = f"port{self.process.pid}"
+        shell(f"ip link add {self.port} master switch up type veth peer name eth0 netns {self.process.pid}")
+        self.run("ip link set lo up")
+        self.run(f"ip link set eth0 address {hardware_address(self.address)} up")
+        self.run(f"ip address add {self.address}/24 dev eth0")
+
+    def run(self, command):
+        return shell(f"ssh {self.name} {command}")
+
+    def read(self, path):
+        return Path(f"/proc/{self.process.pid}/root{path}").read_text()
+
+    def die(self):
+        """The host is unplugged first, so its packets are dropped, and no peer sees a connection close."""
+        shell(f"ip link delete {self.port}")
+        namespace = Path(f"/proc/{self.process.pid}/ns/net").readlink()
+        for process in Path("/proc").glob("[0-9]*"):
+            with contextlib.suppress(OSError):
+                if (process / "ns/net").readlink() == namespace:
+                    os.kill(int(process.name), signal.SIGKILL)
+        self.process.wait()
