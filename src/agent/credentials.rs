@@ -42,6 +42,10 @@ impl std::fmt::Debug for AgentCredentials {
 }
 
 impl AgentCredentials {
+    pub(crate) fn address_for_pachd(&self) -> &str {
+        if self.license_server.is_empty() { &self.server } else { &self.license_server }
+    }
+
     /// # Errors
     /// What is wrong, without any of the text.
     pub fn parse(text: &str) -> Result<AgentCredentials, String> {

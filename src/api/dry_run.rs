@@ -1,13 +1,16 @@
 //! Runs the real commands of a request on a copy of the state, with the caller's permissions. Every plan
 //! comes from here, and so do the checks before a change that takes several log entries.
 
+use std::collections::BTreeSet;
+
 use muster_log::Caller;
-use muster_proto::v1::Effects;
+use muster_proto::v1::{Effect, EffectKind, Effects};
 use muster_replica::{Call, CallError, Command};
+use muster_state::auth::bindings::Resource;
 use muster_state::{LogTime, State, rpcs};
 use tonic::Status;
 
-use crate::effects::Comparison;
+use crate::effects::{Comparison, named};
 use crate::middleware::admission::RequestAdmission;
 use crate::search::Search;
 
@@ -62,6 +65,23 @@ impl DryRun<'_> {
         for id in self.search.scan(ids) {
             comparison.add_cluster(id);
         }
-        comparison.into_effects()
+        let mut effects = comparison.into_effects();
+        effects.effects.extend(self.lost_own_roles());
+        effects
+    }
+
+    fn lost_own_roles(&self) -> Option<Effect> {
+        let caller = &self.before.authenticate(Some(&self.caller), self.now).ok()?.subject;
+        let roles_in = |state: &State| -> BTreeSet<&str> {
+            state.auth().roles_on(&Resource::Cluster, caller).iter().map(|role| role.name).collect()
+        };
+        let remaining = roles_in(&self.after);
+        let lost: Vec<String> =
+            roles_in(self.before).difference(&remaining).map(|role| (*role).to_owned()).collect();
+
+        if lost.is_empty() || remaining.contains("clusterAdmin") {
+            return None;
+        }
+        Some(Effect { roles: lost, ..named(EffectKind::OwnRolesEnd, caller) })
     }
 }

@@ -7,6 +7,7 @@ use muster_proto::v1::{Effect, EffectKind, Effects};
 use muster_state::fleet::Cluster;
 use muster_state::incidents::{CLUSTER_KINDS, IncidentExt as _};
 use muster_state::management::policies::Policy;
+use muster_state::monitoring::evaluation::resembles_production;
 use muster_state::monitoring::events::severity_name;
 use muster_state::notifications::{Route, name_of};
 use muster_state::{LogTime, State};
@@ -147,6 +148,9 @@ impl<'a> Comparison<'a> {
         for routes in self.receivers.iter().filter(|routes| is_changed || routes.is_changed) {
             effects.extend(routes.effect(old, new));
         }
+        if resembles_production(new.tier()) && old.is_none_or(|old| old.tier() != new.tier()) {
+            effects.push(named(EffectKind::SimilarTier, new.tier()));
+        }
         if is_changed || !effects.is_empty() {
             self.digest.update(format!("{id:?} {}:", effects.len()));
             for effect in &effects {
@@ -184,12 +188,11 @@ impl<'a> Routes<'a> {
 
     fn effect(&self, old: Option<&Cluster>, new: &Cluster) -> Option<Effect> {
         let change = |severity| {
-            let had = self
-                .before
-                .as_ref()
-                .zip(old)
-                .is_some_and(|(route, old)| route.selects(old, severity));
-            let has = self.after.as_ref().is_some_and(|route| route.selects(new, severity));
+            let gets = |route: &Route<'_>, cluster| {
+                route.gets_loss_of(cluster) && route.selects(cluster, severity)
+            };
+            let had = self.before.as_ref().zip(old).is_some_and(|(route, old)| gets(route, old));
+            let has = self.after.as_ref().is_some_and(|route| gets(route, new));
             (had != has).then_some(if has {
                 EffectKind::RoutingBegins
             } else {

@@ -6,9 +6,15 @@ use muster_log::{AccessPolicy, BoundRole};
 use muster_proto::v1::{Effect, EffectKind};
 use muster_state::State;
 use muster_state::fleet::Cluster;
+use muster_state::management::policies::version;
 use muster_state::management::restores::AgentPolicies::{Current, Newer, Unknown};
+use muster_types::sync_report::BOUND_ROLES_BYTES_MAX;
+use prost::Message as _;
 
 use crate::effects::named;
+
+/// A list with less room than this may lack further roles.
+const ROLE_BYTES: usize = 512;
 
 /// `old` is none if no policies were in force. `is_touched`: its attributes or one of its policies change.
 pub(crate) fn of_cluster(
@@ -21,9 +27,14 @@ pub(crate) fn of_cluster(
     let changes = |had: Vec<&AccessPolicy>| -> Vec<Effect> {
         let has = policies(after, new);
         let unmanaged = u64::from(after.management().clusters().report(id).is_none());
-        let begun = roles_only_in(EffectKind::RolesBegin, &has, &had).into_iter();
-        let roles = begun.chain(roles_only_in(EffectKind::RolesEnd, &had, &has));
-        roles.map(|effect| Effect { unmanaged, ..effect }).collect()
+        let by_hand = given_by_hand(before, id, &had);
+        let by_hand: Vec<&AccessPolicy> = by_hand.iter().collect();
+        let remaining = [has.as_slice(), &by_hand].concat();
+
+        let mut roles = roles_only_in(EffectKind::RolesBegin, &has, &had);
+        roles.extend(roles_only_in(EffectKind::RolesEnd, &had, &remaining));
+        roles.extend(roles_only_in(EffectKind::RolesStay, &by_hand, &has));
+        roles.into_iter().map(|effect| Effect { unmanaged, ..effect }).collect()
     };
     let is_confirmed = after.management().unconfirmed_restore().is_none();
     let adoption = is_confirmed.then(|| named(EffectKind::NewerPoliciesEnd, ""));
@@ -42,6 +53,45 @@ pub(crate) fn of_cluster(
     };
     roles.extend(warning);
     roles
+}
+
+/// The parts of the applied `policies` that the agent has found in its cluster, and never removes.
+fn given_by_hand(state: &State, id: &str, policies: &[&AccessPolicy]) -> Vec<AccessPolicy> {
+    let Some(report) = state.management().clusters().report(id) else { return Vec::new() };
+    let Some(cluster) = state.fleet().get(id) else { return Vec::new() };
+    let is_applied = report.policies == version(state.management().policies().of(cluster));
+    let bytes: usize = report.bound_roles.iter().map(|role| role.encoded_len() + 2).sum();
+    let is_list_complete =
+        report.observation.is_some() && bytes < BOUND_ROLES_BYTES_MAX - ROLE_BYTES;
+    if !is_applied || !is_list_complete {
+        return Vec::new();
+    }
+
+    // A role with drift is one that the agent could not bind, or has bound again.
+    let own = report.bound_roles.iter().filter(|bound| !bound.is_withdrawn);
+    let mut explained: BTreeSet<_> =
+        own.map(|bound| (&bound.project, &bound.role, &bound.principal)).collect();
+    explained
+        .extend(report.drift.iter().map(|drift| (&drift.project, &drift.role, &drift.principal)));
+
+    let mut found = Vec::new();
+    for policy in policies {
+        for role in &policy.roles {
+            let principals = policy
+                .principals
+                .iter()
+                .filter(|name| !explained.contains(&(&policy.project, role, *name)));
+            let principals: Vec<String> = principals.cloned().collect();
+            if !principals.is_empty() {
+                found.push(AccessPolicy {
+                    principals,
+                    roles: vec![role.clone()],
+                    ..(*policy).clone()
+                });
+            }
+        }
+    }
+    found
 }
 
 fn policies<'a>(state: &'a State, cluster: &Cluster) -> Vec<&'a AccessPolicy> {

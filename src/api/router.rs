@@ -22,6 +22,7 @@ use super::middleware::body::Bodies;
 use super::middleware::metadata_size;
 use super::middleware::rate_limit::{self, ClientAddress};
 use super::middleware::request_metrics::MethodMetrics;
+use crate::middleware::drill;
 
 /// The metadata key of the log index at which the response was produced.
 const LOG_INDEX: &str = "muster-log-index";
@@ -143,7 +144,8 @@ impl Router {
             Some(rpc) => self.bodies.receive(rpc, &mut request).await,
             None => Ok(()),
         };
-        let response = match received {
+        let response = match received.and_then(|()| drill::check(self.server, request.uri().path()))
+        {
             Ok(()) => self.services.call(request).await,
             Err(status) => status.into_http(),
         };

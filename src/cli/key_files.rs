@@ -50,7 +50,7 @@ impl DataKeyFiles {
     }
 }
 
-pub(crate) fn read_data_key(file: &Path) -> Result<DataKey, Failure> {
+pub fn read_data_key(file: &Path) -> Result<DataKey, Failure> {
     let text = muster_text::read(file).map_err(|error| {
         Failure::new(format!("cannot read {}", file_name(file))).caused_by(&error)
     })?;

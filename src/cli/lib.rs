@@ -7,6 +7,7 @@ mod audit;
 pub mod client;
 pub mod console;
 mod data_key;
+mod doctor;
 pub mod environment;
 pub mod fleet;
 pub mod format;
@@ -62,6 +63,7 @@ pub enum Command {
     Tls(tls::Tls),
     Console(console::Console),
     Status(status::ShowStatus),
+    Doctor(doctor::Doctor),
     Health(health::CheckHealth),
     #[command(subcommand)]
     Upgrade(upgrade::Upgrade),
@@ -104,6 +106,7 @@ pub fn run(command: Command, invocation: Invocation) -> Result<(), Failure> {
         Command::Tls(command) => tls::run(&command),
         Command::Console(command) => block_on(command.run(&invocation)),
         Command::Status(command) => block_on(command.run(&invocation)),
+        Command::Doctor(command) => block_on(command.run(&invocation)),
         Command::Health(command) => block_on(command.run()),
         Command::Upgrade(command) => block_on(upgrade::run(command, &invocation)),
         Command::Replica(command) => block_on(replica::run(command, &invocation)),

@@ -12,7 +12,6 @@ use muster_base::runtime::clock::{Clock, SystemClock};
 use muster_text::file_name;
 use prost_types::Timestamp;
 use serde_json::{Value, json};
-use time::format_description::well_known::Rfc3339;
 use time::macros::format_description;
 use time::{Date, OffsetDateTime};
 
@@ -244,8 +243,8 @@ pub fn parse_time(text: &str) -> Result<OffsetDateTime, String> {
     if let Ok(date) = Date::parse(text, format_description!("[year]-[month]-[day]")) {
         return Ok(date.midnight().assume_utc());
     }
-    OffsetDateTime::parse(text, &Rfc3339)
-        .map_err(|_| "must be like 2030-12-31 or 2030-12-31T23:59:59Z".to_owned())
+    muster_text::parse_time(text)
+        .ok_or_else(|| "must be like 2030-12-31 or 2030-12-31T23:59:59Z".to_owned())
 }
 
 pub(crate) fn to_message(time: OffsetDateTime) -> Timestamp {

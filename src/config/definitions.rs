@@ -475,6 +475,11 @@ pub(super) const SETTINGS: &[SettingDefinition] = &[
         "Directory or bucket with the backup to restore, in the form of backup-to. [default: \
          backup-to]",
     ),
+    switch(
+        "drill",
+        "Whether this is a restored copy for a test. It runs alone, sends no notifications or logouts, \
+         writes no backups and no audit file, and accepts no heartbeats or agents.",
+    ),
     single("request-timeout", "DURATION", "30s", "Time limit for a request."),
     single(
         "max-staleness",

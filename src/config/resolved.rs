@@ -32,6 +32,8 @@ pub struct Config {
     /// `None`: plaintext on `shared_listen`.
     pub shared_tls: Option<ApiTlsFiles>,
     pub allow_mock_connectors: bool,
+    /// The replica is a copy for a test, and must have no outside effect.
+    pub drill: bool,
     pub pod_uid: Option<String>,
     /// The issuer that may replace one that clusters use.
     pub new_issuer: Option<String>,
@@ -131,6 +133,19 @@ pub struct ListenAddress {
 }
 
 impl Config {
+    /// A drill may have the settings of production. So it must neither find that group nor be found
+    /// by it, and must leave its files alone.
+    pub(crate) fn isolate_for_drill(&mut self) {
+        self.initial_cluster.clear();
+        self.join = None;
+        self.auto_join = None;
+        self.peer_address = None;
+        self.peer_tls = None;
+        self.peer_listen = SocketAddr::from(([127, 0, 0, 1], 0));
+        self.backups = None;
+        self.audit.file = None;
+    }
+
     /// The secret with which this replica admits others without an operator. The initial members of a
     /// restored group have only their bootstrap token to recognize each other.
     pub fn admission_secret(&self) -> Option<&Secret> {

@@ -14,6 +14,8 @@ const EXAMPLES: &[&str] = &[
     "whoami -o json",
     "status",
     "status --wait=2m --voters 3",
+    "doctor --ignore tls -o json",
+    "backup test --from s3://backups/muster --data-key-file data-key --backup-key-file backup-key",
     "console --context test",
     "license activate < license.txt",
     "license get-state -o json",

@@ -17,7 +17,10 @@ pub const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
     ),
     ("Manage users and their access", &["user", "auth", "idp", "audit"]),
     ("Configure with files", &["apply", "diff", "export"]),
-    ("Operate the replicas", &["status", "health", "replica", "upgrade", "tls", "data-key"]),
+    (
+        "Operate the replicas",
+        &["status", "doctor", "health", "replica", "upgrade", "tls", "data-key"],
+    ),
     ("Back up, recover and migrate", &["snapshot", "backup", "restore", "recover", "migrate"]),
     ("Tools", &["bench", "debug", "completion", "man"]),
 ];

@@ -16,9 +16,11 @@ use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use muster_cli::client::connect::Invocation;
 use muster_cli::client::connection::Connection;
 use muster_cli::environment::Environment;
+use muster_cli::output::Exit;
 use muster_cli::output::{self, Failure};
 use muster_config::Flags;
 use muster_text::go_duration;
+use muster_text::no_break_space;
 use tokio::time::Instant;
 
 pub use self::help::COMMAND_GROUPS;
@@ -95,15 +97,21 @@ fn parse() -> Result<(Cli, Connection), clap::Error> {
 }
 
 pub fn main(serve: Serve) -> ExitCode {
-    let (cli, connection) = match parse() {
-        Ok(parsed) => parsed,
-        Err(error) => {
-            let arguments: Vec<String> =
-                env::args_os().skip(1).map(|it| it.to_string_lossy().into_owned()).collect();
-            return usage_error::report(&error, definitions(), &arguments);
-        }
+    let arguments: Vec<String> =
+        env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
+    no_break_space::note_in_arguments(&arguments);
+
+    let exit = match parse() {
+        Ok((cli, connection)) => output::report(run(cli, connection, serve)),
+        Err(error) => usage_error::report(&error, definitions(), &arguments),
     };
-    output::report(run(cli, connection, serve))
+    let is_mistake = [Exit::Failed, Exit::Usage, Exit::InvalidConfig]
+        .iter()
+        .any(|kind| exit == kind.code().into());
+    if is_mistake && let Some(note) = no_break_space::note() {
+        output::write_stderr_line(&note);
+    }
+    exit
 }
 
 fn run(cli: Cli, connection: Connection, serve: Serve) -> Result<(), Failure> {

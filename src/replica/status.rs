@@ -162,7 +162,7 @@ fn rejection_status(rejection: &Rejection) -> Status {
         RejectionKind::EnrollmentOfOtherCluster => (
             Code::PermissionDenied,
             format!(
-                "the enrollment token has enrolled another cluster with this ID, as {subject}: a \
+                "another cluster is enrolled with this ID, as {subject}: a \
                  copy needs its own ID and token, and a reinstalled cluster needs a new token"
             ),
         ),
@@ -486,7 +486,7 @@ mod tests {
 
     #[test]
     fn callers_cannot_inject_matched_texts() {
-        // The subject of the first five is a fixed name, never text from a caller. The others are
+        // The subject of the first six is a fixed name, never text from a caller. The others are
         // Pachyderm's own texts, which contain the ID or the principal.
         let carriers = [
             RejectionKind::FieldTooLong,
@@ -494,6 +494,7 @@ mod tests {
             RejectionKind::FieldEmpty,
             RejectionKind::FieldInvalid,
             RejectionKind::TooMany,
+            RejectionKind::EnrollmentOfOtherCluster,
             RejectionKind::IdOrSecretInvalid,
             RejectionKind::NotAuthorized,
             RejectionKind::GateClosed,

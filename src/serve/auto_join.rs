@@ -137,7 +137,7 @@ pub(super) async fn join_restored(
             Ok(admission) => return Some(admission),
             Err(error) if error.code() == Code::PermissionDenied => return None,
             Err(error) => {
-                tracing::warn!(reason = error.message(), "join request not accepted yet, retrying")
+                tracing::warn!(reason = error.message(), "join request not accepted yet, retrying");
             }
         }
     }

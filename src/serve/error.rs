@@ -61,6 +61,10 @@ pub(crate) enum ServeError {
     /// Writing the data of a new group failed.
     #[error(transparent)]
     NewGroup(#[from] OfflineError),
+    #[error("this data is that of a drill: set --drill, or delete {} to let the copy notify and write backups", .0.display())]
+    DataOfDrill(PathBuf),
+    #[error("a replica has used {} before, so it is no copy for a drill: restore into an empty folder", .0.display())]
+    DrillOnRealData(PathBuf),
     #[error("join request rejected: {0}")]
     JoinRejected(String),
     #[error(transparent)]
@@ -105,6 +109,8 @@ impl ServeError {
             | ServeError::PeerCertificate(_)
             | ServeError::ApiCertificateExpired { .. }
             | ServeError::BootstrapSettings(_)
+            | ServeError::DataOfDrill(_)
+            | ServeError::DrillOnRealData(_)
             | ServeError::JoinRejected(_)
             | ServeError::Restore(_)
             | ServeError::GroupExists(_)

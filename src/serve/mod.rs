@@ -6,6 +6,7 @@ mod certificates;
 mod clock_skew;
 pub(crate) mod command;
 mod diagnostics;
+mod drill;
 mod error;
 mod expiry;
 mod join;
@@ -173,6 +174,7 @@ async fn start(
     let (resources, endpoints) = Resources::open(&config)?;
     let Endpoints { clients, peer, peer_tls, .. } = endpoints;
     let mut folder = startup::open_folder(&config)?;
+    drill::check_and_mark(&config, &folder)?;
     let audit_sink = startup::audit_sink(&config)?;
     let ops_server = ops::serve(endpoints.ops.into_std()?, ops.clone(), listeners.ops.clone())?;
     let ops_server = start_server(supervisor, "ops", ops_server);
@@ -189,6 +191,7 @@ async fn start(
     let drain_delay = live.drain_delay.subscribe();
     let replica =
         Replica::new(group, joined.identity, cipher, drain_delay, port, supervisor.clone());
+    replica.report(Check::Drill, config.drill.then(drill::notice));
     resources.expiry.report(&replica);
     replica.set_status_response(muster_api::report);
     ops.joined_group(replica.clone(), reader.clone());
@@ -282,6 +285,7 @@ async fn start_actors(
         server.backup.start(supervisor, Restartable, || BackupActor::new(server, options)).await?;
     } else {
         server.replica.report(Check::Backups, None);
+        server.replica.report(Check::StoredBackups, None);
     }
     Ok(())
 }

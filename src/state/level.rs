@@ -75,6 +75,12 @@ pub enum Feature {
     LastingEnrollments,
     /// A login that nobody can use fails a condition, and each further failed condition notifies.
     CompleteConditions,
+    /// Administrators through a group can work without a valid license.
+    GroupAdministrators,
+    /// A policy can take over roles that were given by hand.
+    PolicyTakeover,
+    /// Descriptions and reasons can contain composed emoji.
+    ComposedEmoji,
 }
 
 impl Feature {
@@ -107,7 +113,10 @@ impl Feature {
             | Self::People
             | Self::ClusterKeys
             | Self::LastingEnrollments
-            | Self::CompleteConditions => 5,
+            | Self::CompleteConditions
+            | Self::GroupAdministrators
+            | Self::PolicyTakeover
+            | Self::ComposedEmoji => 5,
         }
     }
 }

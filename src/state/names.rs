@@ -6,6 +6,7 @@ use muster_log::{Rejection, RejectionKind};
 use muster_text::escape;
 
 use crate::auth::bindings::Resource;
+use crate::level::Feature;
 use crate::{State, rejection};
 
 pub(super) fn check_visible(field: &'static str, text: &str) -> Result<(), Rejection> {
@@ -13,6 +14,26 @@ pub(super) fn check_visible(field: &'static str, text: &str) -> Result<(), Rejec
         return Err(rejection::with_subject(RejectionKind::FieldHasControlCharacters, field));
     }
     Ok(())
+}
+
+/// Which invisible characters a description or a reason may contain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NoteRule {
+    None,
+    ThoseOfEmoji,
+}
+
+impl NoteRule {
+    pub(crate) fn of(state: &State) -> NoteRule {
+        if state.has(Feature::ComposedEmoji) { NoteRule::ThoseOfEmoji } else { NoteRule::None }
+    }
+
+    pub(crate) fn check(self, field: &'static str, text: &str) -> Result<(), Rejection> {
+        if self == NoteRule::ThoseOfEmoji && !escape::has_hidden_characters(text) {
+            return Ok(());
+        }
+        check_visible(field, text)
+    }
 }
 
 /// A principal that has roles or a token exists already.

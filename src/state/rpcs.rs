@@ -61,7 +61,7 @@ pub enum RateClass {
     LoginFinish,
 }
 
-const FLEET_READ: AccessRule = PermissionIfAuthOn(P::ClusterLicenseListClusters);
+pub const FLEET_READ: AccessRule = PermissionIfAuthOn(P::ClusterLicenseListClusters);
 /// For reading the state of replicas.
 const OPERATOR_READ: AccessRule = View(P::ClusterDebugDump);
 /// For changing the group; only administrators have this permission.
@@ -217,6 +217,7 @@ pub static RPCS: &[Rpc] = &[
     rpc("/muster.v1.Provider/RotateSigningKey", Permission(P::ClusterIdentitySetConfig), Always, USUAL, General),
     rpc("/muster.v1.Provider/UnlockPassword", UnlockPassword::ACCESS, Always, USUAL, General),
     rpc("/muster.v1.Replica/Diagnostics", PermissionIfAuthOn(P::ClusterDebugDump), Always, USUAL, General),
+    rpc("/muster.v1.Replica/Doctor", OPERATOR_READ, Denials, USUAL, General),
     rpc("/muster.v1.Replica/FetchSnapshot", OPERATOR_CHANGE, Always, USUAL, General),
     rpc("/muster.v1.Replica/Group", OPERATOR_READ, Denials, USUAL, General),
     rpc("/muster.v1.Replica/SaveSnapshot", OPERATOR_CHANGE, Deferred, USUAL, General),

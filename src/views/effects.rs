@@ -118,6 +118,9 @@ fn line(effect: &Effect) -> String {
         EffectKind::RoutingEnds => format!("Receiver {name} gets no new {incidents} of"),
         EffectKind::IncidentsBegin => format!("New {name} incidents open for"),
         EffectKind::IncidentsEnd => format!("Open {name} incidents end without a recovery for"),
+        EffectKind::RolesStay => format!("{principals} keeps {roles}{on}, which was given by hand (to end it, first set policy {name} with --take-over), in"),
+        EffectKind::SimilarTier => format!("Only the tier production makes a loss critical, not the tier {name} of"),
+        EffectKind::OwnRolesEnd => return format!("You ({name}) lose {roles} at Muster, which only another administrator can give back"),
         EffectKind::Unspecified => format!("{name} affects"),
     };
     format!("{what} {}", clusters_text(effect.clusters, &effect.ids, effect.unmanaged))

@@ -4,6 +4,8 @@ use muster_proto::v1::EnrollmentToken;
 
 use crate::shell::quote;
 
+pub const ID_PLACEHOLDER: &str = "CLUSTER_ID";
+
 pub struct AgentSetup<'a> {
     /// Empty if the token is for any new cluster.
     pub cluster: &'a str,
@@ -21,7 +23,8 @@ impl AgentSetup<'_> {
     /// They expect the token in the file `enrollment-token`.
     pub fn steps(&self) -> Vec<Step> {
         let mut steps = vec![Step {
-            explanation: "In the namespace of pachd, save the cluster's root token, or generate one \
+            explanation: "Use one folder for each cluster. In the namespace of pachd, save the \
+                          cluster's root token, or generate one \
                           for a new cluster. Keep this file, because the values below delete the \
                           Secret pachyderm-auth:",
             to_paste: "test -s root-token || kubectl get secret pachyderm-auth --ignore-not-found \
@@ -97,7 +100,7 @@ impl AgentSetup<'_> {
     }
 
     fn id(&self) -> &str {
-        if self.cluster.is_empty() { "CLUSTER_ID" } else { self.cluster }
+        if self.cluster.is_empty() { ID_PLACEHOLDER } else { self.cluster }
     }
 }
 

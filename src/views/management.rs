@@ -87,10 +87,11 @@ pub fn resource_text(project: &str) -> String {
 
 /// Names and values; a value may be empty.
 pub fn policy_fields(policy: &AccessPolicy) -> [(&'static str, String); 5] {
+    let take_over = if policy.take_over { ", also where given by hand" } else { "" };
     [
         ("selector", selector_text(policy).to_owned()),
         ("principals", policy.principals.join(", ")),
-        ("roles", policy.roles.join(", ")),
+        ("roles", policy.roles.join(", ") + take_over),
         ("on", resource_text(&policy.project)),
         ("description", policy.description.clone()),
     ]

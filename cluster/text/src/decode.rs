@@ -68,6 +68,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
         [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
         _ => utf8(bytes)?,
     };
+    crate::no_break_space::note_in_file(&text);
     if text.contains('\0') {
         let is_utf16 = text.contains(|c: char| c.is_ascii_graphic());
         return Err(if is_utf16 {

@@ -28,15 +28,43 @@ pub fn is_invisible(c: char) -> bool {
     )
 }
 
+/// Whether a text has invisible characters other than those that compose an emoji. The replicated
+/// state uses this rule, too.
+pub fn has_hidden_characters(text: &str) -> bool {
+    let mut is_in_emoji = false;
+    let mut characters = text.chars().peekable();
+    while let Some(c) = characters.next() {
+        if !is_invisible(c) {
+            is_in_emoji =
+                matches!(c, '©' | '®' | '\u{203c}'..='\u{2bff}' | '\u{1f000}'..='\u{1faff}');
+            continue;
+        }
+
+        // These are the joiner, the selectors of a style, and the tags of a region's flag.
+        let composes =
+            matches!(c, '\u{200d}' | '\u{fe0e}' | '\u{fe0f}' | '\u{e0061}'..='\u{e007f}');
+        let is_keycap = characters.peek() == Some(&'\u{20e3}');
+        if !composes || !(is_in_emoji || is_keycap) {
+            return true;
+        }
+    }
+    false
+}
+
 /// Escapes these characters as `\u{202e}`, and control characters except line breaks and tabs.
 pub fn escape(text: &str) -> Cow<'_, str> {
     let needs_escape = |c: char| is_invisible(c) || (c.is_control() && c != '\n' && c != '\t');
     replace_chars(text, needs_escape, |c| c.escape_unicode().collect())
 }
 
-/// Like [`escape`], and also line breaks and tabs.
+/// Like [`escape`], and also line breaks and tabs. Composed emoji stay as they are.
 pub fn escape_line(text: &str) -> Cow<'_, str> {
-    replace_chars(text, |c| is_invisible(c) || c.is_control(), |c| c.escape_default().collect())
+    let is_suspect = has_hidden_characters(text);
+    replace_chars(
+        text,
+        |c| (is_suspect && is_invisible(c)) || c.is_control(),
+        |c| c.escape_default().collect(),
+    )
 }
 
 /// Like [`escape_line`], but JSON keeps its meaning.
@@ -76,6 +104,14 @@ fn replace_chars(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_emoji_may_have_joiners() {
+        for emoji in ["👩\u{200d}💻 team", "⚠\u{fe0f}", "1\u{fe0f}\u{20e3}"] {
+            assert_eq!(escape_line(emoji), emoji);
+        }
+        assert!(has_hidden_characters("ad\u{200d}min") && has_hidden_characters("👩\u{202e}"));
+    }
 
     #[test]
     fn only_invisible_characters_are_escaped() {

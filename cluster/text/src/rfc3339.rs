@@ -1,4 +1,4 @@
-//! The format of times in all output.
+//! The format of times in input and output.
 
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -7,4 +7,13 @@ use time::format_description::well_known::Rfc3339;
 pub fn format_time(seconds: i64, nanoseconds: i128) -> Option<String> {
     let since = i128::from(seconds) * 1_000_000_000 + nanoseconds;
     OffsetDateTime::from_unix_timestamp_nanos(since).ok()?.format(&Rfc3339).ok()
+}
+
+/// Also reads an offset without a colon, such as the `+0100` that `date` prints.
+pub fn parse_time(text: &str) -> Option<OffsetDateTime> {
+    if let Ok(time) = OffsetDateTime::parse(text, &Rfc3339) {
+        return Some(time);
+    }
+    let (start, minutes) = text.split_at_checked(text.len().checked_sub(2)?)?;
+    OffsetDateTime::parse(&format!("{start}:{minutes}"), &Rfc3339).ok()
 }

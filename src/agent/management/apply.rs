@@ -10,7 +10,6 @@ use tracing::{info, warn};
 
 use super::record::NewSecrets;
 use super::{ManagementRecord, Manager, Task};
-use crate::AgentCredentials;
 
 /// The default lifetime of a user's token in pachd. The next login replaces the user's groups.
 const SESSION_US: u64 = 30 * 24 * 3600 * 1_000_000;
@@ -235,8 +234,8 @@ impl Manager {
         let of_server = |status: Status| Status::unavailable(status.message());
         self.server.submit_secrets(request).await.map_err(of_server)?;
         if !cluster_secret.is_empty() {
-            let AgentCredentials { id, server, license_server, .. } = credentials.clone();
-            let license_server = if license_server.is_empty() { server } else { license_server };
+            let id = credentials.id.clone();
+            let license_server = credentials.address_for_pachd().to_owned();
             self.cluster
                 .register(ActivateRequest { license_server, id, secret: cluster_secret })
                 .await?;

@@ -207,6 +207,11 @@ impl Cluster for Connection {
         Ok(response.configuration.unwrap_or_default())
     }
 
+    async fn start_login(&self) -> Result<(), Status> {
+        let request = self.request(auth::GetOidcLoginRequest {});
+        self.call(self.auth().await?.get_oidc_login(request)).await.map(drop)
+    }
+
     async fn set_login_config(&self, config: OidcConfig) -> Result<(), Status> {
         let request = self.request(auth::SetConfigurationRequest { configuration: Some(config) });
         self.call(self.auth().await?.set_configuration(request)).await.map(drop)

@@ -106,6 +106,8 @@ impl Shared {
 pub struct Manager {
     /// Differs for each start, so that Muster notices two agents with the same credentials.
     instance: String,
+    /// When a login last began at pachd without a problem.
+    login_started: parking_lot::Mutex<Option<tokio::time::Instant>>,
     credentials: AgentCredentials,
     server: Box<dyn Server>,
     cluster: Box<dyn Cluster>,
@@ -129,6 +131,7 @@ impl Manager {
         let (shared, change_lock) = (watch::Sender::new(shared), Mutex::new(()));
         Manager {
             instance: String::new(),
+            login_started: parking_lot::Mutex::default(),
             credentials,
             server,
             cluster,

@@ -1,7 +1,10 @@
 //! Reads the facts from which Muster derives the conditions of the cluster.
 
+use std::time::Duration;
+
 use muster_types::v1::ClusterObservation;
 use sha2::{Digest as _, Sha256};
+use tokio::time::Instant;
 use tonic::Status;
 
 use super::Manager;
@@ -9,6 +12,12 @@ use crate::pachd::{AUTH_NOT_ACTIVATED, PROBLEM_BYTES_MAX, limit_text, shows_acti
 
 /// Bytes of an ID or a URL, so that a report always fits into a request.
 const NAME_BYTES_MAX: usize = 2 << 10;
+
+/// pachd stores each login that has begun for some minutes, so the agent begins one only rarely.
+const LOGIN_CHECK_INTERVAL: Duration = Duration::from_mins(1);
+
+/// pachd names this path in every error about the connection to its issuer.
+const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 
 impl Manager {
     pub(super) async fn observe(&self) {
@@ -28,6 +37,7 @@ impl Manager {
         let deployment_id = limit_text(&self.cluster.deployment_id().await?, NAME_BYTES_MAX);
         let mut seen = ClusterObservation { deployment_id, ..ClusterObservation::default() };
         if let Some(license) = self.cluster.license().await? {
+            seen.license_server = limit_text(self.credentials.address_for_pachd(), NAME_BYTES_MAX);
             license.state().as_str_name().clone_into(&mut seen.license_state);
             seen.license_expires =
                 license.info.and_then(|info| info.expires).map_or(0, |end| end.seconds);
@@ -49,6 +59,25 @@ impl Manager {
             }
             Err(status) => return Err(status),
         }
+        if !seen.issuer.is_empty() {
+            seen.login_problem = self.login_problem().await.unwrap_or_default();
+        }
         Ok(seen)
+    }
+
+    /// Notices a pachd that has lost Muster's CA, or its route to the issuer.
+    async fn login_problem(&self) -> Option<String> {
+        let last_success = *self.login_started.lock();
+        if last_success.is_some_and(|time| time.elapsed() < LOGIN_CHECK_INTERVAL) {
+            return None;
+        }
+
+        if let Err(status) = self.cluster.start_login().await
+            && status.message().contains(DISCOVERY_PATH)
+        {
+            return Some(limit_text(status.message(), PROBLEM_BYTES_MAX));
+        }
+        *self.login_started.lock() = Some(Instant::now());
+        None
     }
 }

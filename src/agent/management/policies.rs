@@ -147,12 +147,16 @@ impl Policies {
                 tracked.withdrawn_us = Some(now.0);
             }
         }
-        for AccessPolicy { name, principals, roles, project, .. } in policies {
+        for AccessPolicy { name, principals, roles, project, take_over, .. } in policies {
             for principal in &principals {
                 for role in roles.iter().cloned() {
                     let grant =
                         Grant { project: project.clone(), principal: principal.clone(), role };
-                    self.0.entry(grant).or_default().policy.get_or_insert_with(|| name.clone());
+                    let tracked = self.0.entry(grant).or_default();
+                    tracked.policy.get_or_insert_with(|| name.clone());
+                    if take_over && tracked.origin != Some(Origin::Bound) {
+                        tracked.origin = Some(Origin::Claimed);
+                    }
                 }
             }
         }

@@ -4,6 +4,7 @@ pub(crate) mod admission;
 pub(crate) mod audit;
 pub(crate) mod body;
 pub(crate) mod concurrency;
+pub(crate) mod drill;
 pub(crate) mod field_limits;
 pub(crate) mod metadata_size;
 pub(crate) mod rate_limit;

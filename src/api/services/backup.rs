@@ -49,6 +49,7 @@ impl backup_server::Backup for BackupService {
             name: it.name.to_string(),
             time: Some(time(it.name.seconds)),
             bytes: it.bytes,
+            written: Some(time(whole_seconds(it.written))),
             manual: it.name.kind != BackupKind::Scheduled,
         });
         let max_age = Some(options.retention.max_age).filter(|age| !age.is_zero());

@@ -15,7 +15,9 @@ use muster_proto::v1::{
     SaveSnapshotRequest, SaveSnapshotResponse, SecretLeft, SnapshotChunk, StateDigest,
     StatusRequest, TransferLeaderRequest, TransferLeaderResponse, replica_server,
 };
+use muster_proto::v1::{DoctorRequest, DoctorResponse};
 use muster_replica::{Call, CallOrigin, DiskHealth, Replica, ReplicaInfo};
+use muster_server::actors::backup::BackUpSoon;
 use muster_server::actors::identity::ReencryptSecrets;
 use muster_server::context::ServerContext;
 use muster_state::LogTime;
@@ -26,6 +28,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
+use crate::doctor;
 use crate::middleware::admission::RequestAdmission;
 use crate::stream::{ResponseStream, StreamAdmission, StreamSender};
 
@@ -66,6 +69,9 @@ impl ReplicaService {
         }
         let done = self.server.identity.send(call.clone(), ReencryptSecrets).await?;
         let names: Vec<String> = done.reencrypted.into_iter().collect();
+        if !names.is_empty() && self.server.config.backups.is_some() {
+            self.server.backup.notify(BackUpSoon);
+        }
         let left = done.remaining.into_iter().map(|(secret, reason)| SecretLeft { secret, reason });
         Ok(ReencryptedSecrets { reencrypted: names, left: left.collect() })
     }
@@ -269,6 +275,16 @@ fn expiry(expiry: muster_replica::Expiry) -> Expiry {
 }
 
 impl replica_server::Replica for ReplicaService {
+    async fn doctor(
+        &self,
+        request: Request<DoctorRequest>,
+    ) -> Result<Response<DoctorResponse>, Status> {
+        let (_permit, call) = self.admission.admit(&request)?;
+        self.authorize_read(&call)?;
+        let group = self.group_status().await;
+        Ok(Response::new(Box::pin(doctor::examine(&self.admission, &call, group)).await?))
+    }
+
     async fn status(
         &self,
         request: Request<StatusRequest>,

@@ -8,6 +8,7 @@ mod claims;
 mod envelope;
 pub mod issue;
 mod key;
+pub mod replacement;
 mod trust_roots;
 
 pub use self::claims::{Claims, earlier_expiry};

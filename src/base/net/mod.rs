@@ -10,5 +10,6 @@ pub mod failover;
 pub mod http_client;
 pub mod metadata;
 pub mod outbound;
+pub mod place;
 pub mod rate_limits;
 pub mod server_certificate;

@@ -28,6 +28,7 @@ impl Configuration {
             );
             let policy = AccessPolicy {
                 name: name.clone(),
+                take_over: false,
                 selector: pick(&[
                     "none",
                     "",

@@ -127,6 +127,15 @@ fn entry<K: Kind>(mut value: Value) -> Result<K, Vec<Problem>> {
         return Err(vec![Problem::new("", format!("expected {expected}"))]);
     }
     if let Some(fields) = value.as_object_mut() {
+        if let Some(field) =
+            K::NARROWING_FIELDS.iter().find(|field| fields.get(**field) == Some(&Value::Null))
+        {
+            return Err(vec![Problem::new(
+                field,
+                "it has no value: give it one, or remove the line",
+            )]);
+        }
+
         // `null` leaves a field out, but only one that exists.
         let is_unknown = |field: &String| {
             K::deserialize(json!({ field: null }))

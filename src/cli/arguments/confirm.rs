@@ -91,6 +91,15 @@ pub(crate) fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal()
 }
 
+/// For a harmful side effect of one of pachctl's commands, which have no flag to confirm it.
+pub(crate) fn ask_or_warn(effect: &str) -> Result<(), Failure> {
+    if is_interactive() {
+        return require_yes(effect, "");
+    }
+    output::write_stderr_line(&format!("warning: {effect}"));
+    Ok(())
+}
+
 /// Succeeds only if the user types exactly `wanted`. Without a terminal it fails, and `flag` names
 /// the flags that a script has to set.
 pub fn require_typed(question: &str, wanted: &str, flag: &str) -> Result<(), Failure> {

@@ -5,9 +5,8 @@ use std::time::Duration;
 use muster_base::runtime::clock;
 use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_text::go_duration;
+use muster_text::parse_time;
 use prost_types::Timestamp;
-use time::OffsetDateTime;
-use time::format_description::well_known::Rfc3339;
 
 use crate::license_authority::to_message;
 
@@ -21,8 +20,7 @@ pub(crate) enum PastTime {
 impl PastTime {
     /// Parses a time in RFC 3339, a date, which means its start in UTC, or an age such as `24h`.
     pub(crate) fn parse(text: &str) -> Result<PastTime, String> {
-        let parse = |text: &str| OffsetDateTime::parse(text, &Rfc3339);
-        if let Ok(time) = parse(text).or_else(|_| parse(&format!("{text}T00:00:00Z"))) {
+        if let Some(time) = parse_time(text).or_else(|| parse_time(&format!("{text}T00:00:00Z"))) {
             return Ok(PastTime::At(to_message(time)));
         }
         go_duration::parse(text).map(PastTime::Ago).map_err(|_| {

@@ -67,6 +67,9 @@ pub(crate) struct Set {
     /// Bind the roles on this project. Default: on the cluster.
     #[arg(long, value_parser = NonEmptyStringValueParser::new())]
     project: Option<String>,
+    /// Also manage these roles where they were given by hand, so that they end with the policy.
+    #[arg(long)]
+    take_over: bool,
     /// A note for other administrators.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     description: String,
@@ -78,8 +81,17 @@ impl Policy {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         match self {
             Policy::Set(set) => {
-                let Set { name, selector, all: _, principal, role, project, description, options } =
-                    *set;
+                let Set {
+                    name,
+                    selector,
+                    all: _,
+                    principal,
+                    role,
+                    project,
+                    take_over,
+                    description,
+                    options,
+                } = *set;
                 let policy = AccessPolicy {
                     name: name.clone(),
                     selector: selector.unwrap_or_default(),
@@ -87,6 +99,7 @@ impl Policy {
                     roles: role,
                     project: project.unwrap_or_default(),
                     description,
+                    take_over,
                 };
                 change(&name, Some(&policy), &options, invocation).await
             }

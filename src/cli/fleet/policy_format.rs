@@ -123,6 +123,7 @@ pub(super) fn policy_json(policy: &AccessPolicy) -> Value {
         "roles": policy.roles,
         "project": policy.project,
         "description": policy.description,
+        "take_over": policy.take_over,
     })
 }
 

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use clap::Args;
 use muster_proto::v1::SetAttributesRequest;
-use muster_state::monitoring::evaluation::PRODUCTION;
 use muster_text::go_duration;
 use prost_types::Timestamp;
 
@@ -12,7 +11,7 @@ use super::change::{ChangeOptions, targets};
 use super::filter::HealthFilter;
 use super::fleet_failure;
 use crate::client::connect::{Invocation, Server};
-use crate::output::{self, Failure};
+use crate::output::Failure;
 
 #[derive(Debug, Args)]
 pub(crate) struct Set {
@@ -64,13 +63,6 @@ struct Changes {
 impl Set {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let Changes { region, tier, interval, mute, unmute } = self.changes;
-        let is_similar = |it: &&str| *it != PRODUCTION && it.to_lowercase().starts_with("prod");
-        if let Some(tier) = tier.as_deref().filter(is_similar) {
-            output::write_stderr_line(&format!(
-                "warning: a loss in the tier {tier:?} is only a warning: it is critical only in \
-                 the tier {PRODUCTION:?}"
-            ));
-        }
         let request = SetAttributesRequest {
             filter: Some(targets(self.ids, self.filter.to_message())?),
             region,

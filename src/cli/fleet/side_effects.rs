@@ -32,8 +32,12 @@ impl SpelledOut {
             EffectKind::RoutingEnds => !self.receivers.contains(&effect.name),
             EffectKind::MaintenanceBegins => !self.maintenance.contains(&effect.name),
             EffectKind::IncidentsEnd => !self.silences,
-            EffectKind::NewerPoliciesEnd | EffectKind::Unspecified => true,
+            EffectKind::NewerPoliciesEnd | EffectKind::OwnRolesEnd | EffectKind::Unspecified => {
+                true
+            }
             EffectKind::RoutingBegins
+            | EffectKind::RolesStay
+            | EffectKind::SimilarTier
             | EffectKind::MaintenanceEnds
             | EffectKind::MaintenanceShortens
             | EffectKind::IncidentsBegin

@@ -255,7 +255,8 @@ impl Init {
              muster status --wait 2m\n  \
              muster idp create-connector --config connector.yaml\n  \
              muster auth set enterprise clusterAdmin group:ADMINISTRATORS\n  \
-             muster login"
+             muster login\n  \
+             muster doctor"
         ));
         output::lines(lines)
     }

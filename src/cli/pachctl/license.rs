@@ -4,6 +4,7 @@ use std::fmt::Write as _;
 use std::io::{self, BufRead, IsTerminal};
 
 use clap::{Args, Subcommand};
+use muster_base::license::replacement;
 use muster_base::license::{CODE_BYTES_MAX, SELF_ADDRESS, SELF_ID, TrustRoots};
 use muster_pachyderm::enterprise_v2::{
     ActivateRequest as EnterpriseActivateRequest, GetStateRequest, State,
@@ -18,6 +19,7 @@ use serde_json::{Value, json};
 
 use super::config::ContextKind;
 use super::delete_cluster::DeleteCluster;
+use crate::arguments::confirm::ask_or_warn;
 use crate::arguments::shown::{Shown, ShownWithIgnored};
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::{failure_without_code, raw};
@@ -85,6 +87,7 @@ pub(crate) async fn run(command: License, invocation: &Invocation) -> Result<(),
         License::Activate { no_register } => {
             let code = read_activation_code()?;
             let server = Server::open(invocation, ContextKind::Enterprise).await?;
+            confirm_losses(&server, &code).await?;
             activate(&server, code, no_register).await?;
             server.confirm("Activated the license");
             note_pending_clusters(&server).await;
@@ -153,6 +156,16 @@ async fn send(command: License, server: &Server) -> Result<(), Failure> {
         }
         License::Activate { .. } | License::Authority(_) => Ok(()),
     }
+}
+
+async fn confirm_losses(server: &Server, code: &str) -> Result<(), Failure> {
+    if !server.is_muster() {
+        return Ok(());
+    }
+    let active =
+        server.call(server.license().get_activation_code(GetActivationCodeRequest {})).await;
+    let losses = replacement::losses(&active.unwrap_or_default().activation_code, code);
+    losses.iter().try_for_each(|loss| ask_or_warn(loss))
 }
 
 /// Stores the license, then registers the server with itself, so that the license applies to it.

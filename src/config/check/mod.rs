@@ -58,8 +58,11 @@ impl Config {
             has_started: data.is_some_and(|data| folder::has_identity(Path::new(data))),
         };
         check.reject_file_contents();
-        let config = check.config();
-        if let Some(config) = &config {
+        let mut config = check.config();
+        if let Some(config) = &mut config {
+            if config.drill {
+                config.isolate_for_drill();
+            }
             check.check_combinations(config);
             check.at_first_start(|check| check.check_first_start(config));
         }
@@ -159,6 +162,7 @@ impl Check<'_> {
             shared_listen,
             shared_tls,
             allow_mock_connectors: self.switch("allow-mock-connectors"),
+            drill: self.switch("drill"),
             pod_uid: self.text("pod-uid"),
             new_issuer: self.text("new-issuer"),
             connector_check_interval: connector_checks?,

@@ -40,7 +40,13 @@ pub fn verify(file: impl BufRead) -> Result<VerifiedChain, VerifyError> {
     let mut found =
         VerifiedChain { anchor: ChainLink::default(), last: ChainLink::default(), records: 0 };
     for (number, text) in (1..).zip(file.lines()) {
-        let line = AuditLine::read(&text?).map_err(|source| VerifyError::Line {
+        let text = text?;
+        let text = text.trim_start_matches('\u{feff}').trim();
+        if text.is_empty() {
+            continue;
+        }
+
+        let line = AuditLine::read(text).map_err(|source| VerifyError::Line {
             line: number,
             after: found.last.sequence,
             source,

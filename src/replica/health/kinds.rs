@@ -116,6 +116,9 @@ kinds! {
     Unregistered: "unregistered", Ready, NONE, Status;
     /// No replica has written the last scheduled backup.
     BackupsFailing: "backups_failing", Ready, NONE, Status;
+    /// The destination lacks the newest backup, or a later one is overdue.
+    BackupsMissing: "backups_missing", Ready, NONE, Warning;
+    Drill: "drill", Ready, NONE, Notice;
 }
 
 impl ProblemKind {

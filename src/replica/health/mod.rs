@@ -49,11 +49,13 @@ pub enum Check {
     Certificates,
     Configuration,
     Connectors,
+    Drill,
     Log,
     Receivers,
     Secrets,
     Settings,
     State,
+    StoredBackups,
 }
 
 #[derive(Default)]

@@ -16,6 +16,7 @@ use muster_base::license::TrustRoots;
 use muster_base::runtime::supervisor;
 use muster_config::{PachydermEnvironment, Settings};
 use muster_replica::health::{Check, Problem, ProblemKind};
+use muster_server::actors::backup::BackUpSoon;
 use muster_server::context::ServerContext;
 use muster_state::State;
 use muster_state::fleet::OWN_ID;
@@ -100,6 +101,8 @@ impl StartupConfig {
         let has_clusters = state.fleet().iter().any(|(id, _)| id != OWN_ID);
         if !has_clusters && state.auth().configuration().is_none() {
             write::environment(self.server, setup).await;
+            // The first scheduled backup may have been written before there was anything to keep.
+            self.server.backup.notify(BackUpSoon);
         }
     }
 

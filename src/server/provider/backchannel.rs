@@ -41,6 +41,10 @@ pub struct LogoutSender {
 impl LogoutSender {
     /// Sends the notices that are due. Returns the IDs of those that need no further attempt.
     pub async fn send_due(&mut self, server: &ServerContext) -> Vec<String> {
+        if server.config.drill {
+            return Vec::new();
+        }
+
         let state = server.reader.local();
         let identity = state.identity();
         let notices = &identity.sign_ins().logout_notices;

@@ -11,6 +11,7 @@ use crate::auth::principal::Principal;
 use crate::auth::roles::Role;
 use crate::auth::tokens::AuthToken;
 use crate::auth::{AuthState, principal, roles};
+use crate::level::Feature;
 use crate::time::LogTime;
 use crate::{State, rejection, secret};
 
@@ -93,7 +94,13 @@ impl State {
             .and_then(|digest| self.auth.tokens.get(&digest))
             .ok_or_else(|| rejection::new(RejectionKind::TokenUnknown))?;
         let now = now.max(self.time);
-        self.auth.require_enterprise(&token.subject, self.enterprise.state(now))?;
+        let enterprise_state = self.enterprise.state(now);
+        let may_renew = enterprise_state != LicenseState::Active
+            && self.has(Feature::GroupAdministrators)
+            && self.auth.has_admin_group(&token.subject, None);
+        if !may_renew {
+            self.auth.require_enterprise(&token.subject, enterprise_state)?;
+        }
         if token.is_expired(now) {
             return Err(rejection::new(RejectionKind::TokenExpired));
         }
@@ -102,6 +109,19 @@ impl State {
 }
 
 impl AuthState {
+    /// Whether a group makes the principal an administrator. The `claimed` groups of a login count
+    /// instead of the stored ones.
+    pub(super) fn has_admin_group(&self, name: &str, claimed: Option<&[String]>) -> bool {
+        let Some(binding) = self.bindings.get(&Resource::Cluster) else { return false };
+        let is_admin = |group: &str| {
+            binding.get(group).is_some_and(|roles| roles.contains(&&roles::CLUSTER_ADMIN))
+        };
+        match claimed {
+            Some(groups) => groups.iter().any(|group| is_admin(group)),
+            None => self.groups.of(name).any(|group| is_admin(group)),
+        }
+    }
+
     /// Fails if the server's enterprise state is not ACTIVE. Exempt are root, pipelines, internal
     /// components, and principals with the role clusterAdmin of their own, not through a group.
     pub(super) fn require_enterprise(
@@ -226,7 +246,7 @@ impl AuthState {
 
     /// The roles that one binding gives a principal: directly, through `allClusterUsers` and
     /// through groups.
-    fn roles_on(&self, resource: &Resource, principal: &str) -> Vec<&'static Role> {
+    pub fn roles_on(&self, resource: &Resource, principal: &str) -> Vec<&'static Role> {
         let Some(binding) = self.bindings.get(resource) else {
             return Vec::new();
         };

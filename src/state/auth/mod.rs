@@ -276,7 +276,11 @@ impl ReplicatedCommand for IssueUserToken {
         if let Some(digest) = &login {
             claim = groups_of_login(auth, digest, at.time, &self.subject)?;
         }
-        auth.require_enterprise(&self.subject, enterprise_state)?;
+        let claimed = claim.as_ref().map(|claim| claim.groups.as_slice());
+        let counts_groups = state.level >= Feature::GroupAdministrators.level();
+        if !(counts_groups && auth.has_admin_group(&self.subject, claimed)) {
+            auth.require_enterprise(&self.subject, enterprise_state)?;
+        }
         if let Some(claim) = &claim {
             if state.identity.revoked_grants().contains_session(&claim.session_id) {
                 return Err(rejection::new(RejectionKind::TokenRevoked));

@@ -15,7 +15,7 @@ use crate::level::Feature;
 use crate::monitoring::Monitoring;
 use crate::monitoring::events::{event_id, kind_name};
 use crate::monitoring::sentences::format_seconds;
-use crate::names::check_visible;
+use crate::names::NoteRule;
 use crate::{LogTime, State, limits, rejection};
 
 impl Monitoring {
@@ -236,8 +236,8 @@ impl ReplicatedCommand for AcknowledgeIncidents {
         Some(format!("incident:{}", ids.join(",")))
     }
 
-    fn check_names(&self, _: &State) -> Result<(), Rejection> {
-        check_visible("note", &self.note)
+    fn check_names(&self, state: &State) -> Result<(), Rejection> {
+        NoteRule::of(state).check("note", &self.note)
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {

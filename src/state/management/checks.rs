@@ -231,6 +231,9 @@ impl<'a> Checks<'a> {
         if let Some(change) = self.state.issuer_change(&self.row.id) {
             return fail(&format!("pachd has not moved to Muster's new issuer {}", change.current));
         }
+        if !seen.login_problem.is_empty() {
+            return fail(&format!("pachd cannot use its issuer ({})", seen.login_problem));
+        }
 
         let id = &seen.client_id;
         let Some(client) = self.state.identity.clients.get(id) else { return Ok(()) };

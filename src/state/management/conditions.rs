@@ -23,7 +23,7 @@ const CONDITIONS: [(Kind, &str, &str); 13] = [
     (Kind::Locks, "locks", "Read the log of the agent, and find out how locked users get tokens of the cluster."),
     (Kind::Policies, "policies", "Read the logs of the agent and of pachd."),
     (Kind::Login, "login", "Repeat muster fleet enroll with --replace-login. If the agent enrolls itself, give it that flag (in Helm, enrollment.replaceLogin) and a new enrollment token."),
-    (Kind::Client, "client", "Check that pachd reaches Muster's issuer. Then repeat muster fleet enroll, which repairs the login and its OIDC client. If the agent enrolls itself, give it a new enrollment token instead."),
+    (Kind::Client, "client", "Check that pachd reaches Muster's issuer and trusts its CA. Then repeat muster fleet enroll, which repairs the login and its OIDC client. If the agent enrolls itself, give it a new enrollment token instead."),
     (Kind::LicenseServer, "license-server", "Repeat muster fleet enroll with an --enterprise-server-address that pachd reaches."),
     (Kind::Roles, "roles", "Correct the policy or the role that muster fleet describe lists as drift."),
 ];

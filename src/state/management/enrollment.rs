@@ -18,12 +18,15 @@ use crate::fleet::{Cluster, cluster_unknown};
 use crate::level::Feature;
 use crate::monitoring::attributes::{AttributeChange, describe_change, invalid};
 use crate::monitoring::protection;
-use crate::names::check_visible;
+use crate::names::{NoteRule, check_visible};
 use crate::secret::Digest;
-use crate::{State, limits, rejection, secret};
+use crate::{LogTime, State, limits, rejection, secret};
 
 /// How long the replaced secret of a client stays valid, in which the enrollment configures pachd.
 const PREVIOUS_SECRET_SECONDS: u64 = 60 * 60;
+
+/// How long the agent of a cluster may still report after its successor has started.
+const HANDOVER_SECONDS: u64 = 5;
 
 /// The command that sets these attributes, without clusters.
 pub(super) fn attribute_change(attributes: Option<&EnrolledAttributes>) -> SetClusterAttributes {
@@ -157,9 +160,7 @@ impl Enrollment<'_> {
             return Err(rejection::new(RejectionKind::EnrollmentIdDenied));
         }
         if token.is_reusable {
-            if token.uses > 0 {
-                self.check_is_same_cluster(state)?;
-            }
+            self.check_takes_nothing_over(state, token)?;
             state.management.enrollment_tokens.end_reuse(id, Some(&self.token_id()));
         }
 
@@ -170,7 +171,11 @@ impl Enrollment<'_> {
 
     /// A reusable token is easily copied with the files of its cluster. The agent of the copy keeps
     /// trying to enroll, and its success would take the license and the login from the original.
-    fn check_is_same_cluster(&self, state: &State) -> Result<(), Rejection> {
+    fn check_takes_nothing_over(
+        &self,
+        state: &State,
+        token: &EnrollmentToken,
+    ) -> Result<(), Rejection> {
         let id = &self.command.id;
         let Some(cluster) = state.fleet.get(id) else { return Ok(()) };
         let Some(row) = state.management.clusters.get(id) else { return Ok(()) };
@@ -179,12 +184,27 @@ impl Enrollment<'_> {
         let refuse =
             |why| Err(rejection::with_subject(RejectionKind::EnrollmentOfOtherCluster, why));
 
-        if !row.clients.is_empty() && !self.command.knows_client_secret {
+        let deployment = &self.command.cluster_deployment_id;
+        let is_registered = cluster.deployment_id() == deployment;
+        // This deployment has begun an enrollment, which its agent has not finished.
+        if is_registered && protection.is_superseded {
+            return Ok(());
+        }
+        if token.uses > 0 && !row.clients.is_empty() && !self.command.knows_client_secret {
             return refuse("this pachd lacks the enrolled login");
         }
-        let is_other_deployment = cluster.deployment_id() != self.command.cluster_deployment_id;
-        if is_other_deployment && !protection::is_expired(protection, state.time) {
-            return refuse("the agent of another deployment still reports");
+
+        // The agent of a reinstalled cluster reports the new deployment.
+        let seen = row.report.as_ref().and_then(|report| report.observation.as_ref());
+        if is_registered || seen.is_some_and(|seen| seen.deployment_id == *deployment) {
+            return Ok(());
+        }
+        let waited = self.command.waiting_seconds.saturating_sub(HANDOVER_SECONDS);
+        if waited > 0 && LogTime(protection.renewed_us).plus_seconds(waited) > state.time {
+            return refuse("the agent of another deployment has run at the same time");
+        }
+        if !protection::is_expired(protection, state.time) {
+            return refuse("the agent of another deployment still reports, or has just stopped");
         }
         Ok(())
     }
@@ -264,7 +284,8 @@ impl Enrollment<'_> {
         let asked = attribute_change(self.command.attributes.as_ref());
         for (change, is_asked) in [(&fixed, false), (&asked, true)] {
             let cluster = state.fleet.get(id).ok_or_else(|| cluster_unknown(id))?;
-            let new = AttributeChange::new(change)?.apply_to(cluster, &state.fleet)?;
+            let new = AttributeChange::new(change, NoteRule::of(state))?
+                .apply_to(cluster, &state.fleet)?;
             let old = cluster.attributes.as_deref();
             if new == old.cloned().unwrap_or_default() {
                 continue;

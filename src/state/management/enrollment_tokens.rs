@@ -16,7 +16,7 @@ use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
 use crate::level::Feature;
 use crate::monitoring::attributes::{AttributeChange, invalid};
-use crate::names::check_visible;
+use crate::names::{NoteRule, check_visible};
 use crate::{LogTime, State, limits, rejection, secret};
 
 /// Bytes of a token's digest that form its ID.
@@ -107,10 +107,10 @@ impl ReplicatedCommand for CreateEnrollmentToken {
         let token = self.token.clone().unwrap_or_default();
         secret::read("digest", &token.digest)?;
         limits::check_text("description", &token.description, limits::NOTE_BYTES_MAX)?;
-        check_visible("description", &token.description)?;
+        NoteRule::of(state).check("description", &token.description)?;
         limits::check_text("cluster", &token.cluster, limits::TEXT_BYTES_MAX)?;
         check_visible("cluster", &token.cluster)?;
-        AttributeChange::new(&attribute_change(token.attributes.as_ref()))?;
+        AttributeChange::new(&attribute_change(token.attributes.as_ref()), NoteRule::of(state))?;
         if !(1..=limits::ENROLLMENT_TOKEN_USES_MAX).contains(&token.max_uses) {
             return Err(invalid("number of uses", "it must be 1 to 1000"));
         }

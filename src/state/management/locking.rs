@@ -16,7 +16,7 @@ use crate::identity::end_access::Scope;
 use crate::identity::user::User;
 use crate::level::Feature;
 use crate::monitoring::attributes::invalid;
-use crate::names::check_visible;
+use crate::names::NoteRule;
 use crate::{LogTime, State, limits};
 
 impl ReplicatedCommand for LockUser {
@@ -33,8 +33,8 @@ impl ReplicatedCommand for LockUser {
         Some(self.reason.clone()).filter(|it| !it.is_empty())
     }
 
-    fn check_names(&self, _: &State) -> Result<(), Rejection> {
-        check_visible("reason", &self.reason)
+    fn check_names(&self, state: &State) -> Result<(), Rejection> {
+        NoteRule::of(state).check("reason", &self.reason)
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {

@@ -25,7 +25,7 @@ use crate::monitoring::attributes::{Attributes, invalid};
 use crate::monitoring::keyed_selector::KeyedSelector;
 use crate::monitoring::selector;
 use crate::monitoring::selector::Selector;
-use crate::names::check_visible;
+use crate::names::{NoteRule, check_visible};
 use crate::secret::Digest;
 use crate::{State, limits, rejection};
 
@@ -46,14 +46,14 @@ pub struct Policy {
 
 impl Policy {
     /// Checks a policy, and brings its lists in order.
-    pub(super) fn new(record: PolicyRecord) -> Result<Policy, Rejection> {
+    pub(super) fn new(record: PolicyRecord, notes: NoteRule) -> Result<Policy, Rejection> {
         let given = record.policy.unwrap_or_default();
         let definition = AccessPolicy {
             principals: sorted(&given.principals),
             roles: sorted(&given.roles),
             ..given
         };
-        check(&definition)?;
+        check(&definition, notes)?;
         let mut policy = Policy {
             selector: KeyedSelector::new(Selector::parse(&definition.selector)?),
             definition,
@@ -80,9 +80,9 @@ impl Policy {
     }
 
     pub fn message(&self) -> v1::AccessPolicy {
-        let AccessPolicy { name, selector, principals, roles, project, description } =
+        let AccessPolicy { name, selector, principals, roles, project, description, take_over } =
             self.definition.clone();
-        v1::AccessPolicy { name, selector, principals, roles, project, description }
+        v1::AccessPolicy { name, selector, principals, roles, project, description, take_over }
     }
 
     /// Without what tells about other clusters.
@@ -110,7 +110,7 @@ fn labels(attributes: Option<&Attributes>) -> impl Iterator<Item = (&str, &str)>
     })
 }
 
-fn check(policy: &AccessPolicy) -> Result<(), Rejection> {
+fn check(policy: &AccessPolicy, notes: NoteRule) -> Result<(), Rejection> {
     for (field, is_empty) in [
         ("name", policy.name.is_empty()),
         ("principals", policy.principals.is_empty()),
@@ -130,7 +130,7 @@ fn check(policy: &AccessPolicy) -> Result<(), Rejection> {
         return Err(invalid("project", "it must have only letters, digits, '-' and '_'"));
     }
     limits::check_text("description", &policy.description, limits::NOTE_BYTES_MAX)?;
-    check_visible("description", &policy.description)?;
+    notes.check("description", &policy.description)?;
     policy.principals.iter().try_for_each(|it| check_principal(it))?;
     let kind =
         if policy.project.is_empty() { ResourceType::Cluster } else { ResourceType::Project };
@@ -250,11 +250,12 @@ impl ReplicatedCommand for SetAccessPolicy {
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         require_feature(state)?;
-        let policy = Policy::new(PolicyRecord {
+        let record = PolicyRecord {
             policy: self.policy.clone(),
             updated_by: caller.name().to_owned(),
             updated_us: state.time.0,
-        })?;
+        };
+        let policy = Policy::new(record, NoteRule::of(state))?;
         let policies = &mut state.management.policies;
         let known = policies.get(&policy.definition.name);
         if known.is_some_and(|it| it.definition == policy.definition) {

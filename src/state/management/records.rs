@@ -5,6 +5,7 @@ use muster_log::{ManagementCounters, ManagementRecords};
 
 use super::Management;
 use super::policies::Policy;
+use crate::names::NoteRule;
 use crate::snapshot::{RecordChunks, StateLoadError};
 use crate::{State, limits};
 
@@ -62,7 +63,8 @@ impl Management {
             self.clusters.set(cluster);
         }
         for record in policies {
-            let policy = Policy::new(record).map_err(|_| StateLoadError::FieldDamaged("policy"))?;
+            let policy = Policy::new(record, NoteRule::ThoseOfEmoji)
+                .map_err(|_| StateLoadError::FieldDamaged("policy"))?;
             self.policies.set(policy);
         }
         for token in enrollment_tokens {

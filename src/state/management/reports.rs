@@ -128,6 +128,8 @@ impl State {
                 record.has_wrong_client_secret = secret == ClientSecret::Wrong;
                 record.redirect_uri = observed_name(&seen.redirect_uri);
                 record.agent_instance = observed_name(&seen.agent_instance);
+                record.license_server = observed_name(&seen.license_server);
+                record.login_problem = observed_name(&seen.login_problem);
             }
             report.observation = Some(record);
         }

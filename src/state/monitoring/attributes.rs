@@ -17,7 +17,7 @@ use crate::level::Feature;
 use crate::monitoring::maintenance::check_texts;
 use crate::monitoring::selector;
 use crate::monitoring::sentences::format_seconds;
-use crate::names::check_visible;
+use crate::names::{NoteRule, check_visible};
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
 
@@ -105,14 +105,17 @@ pub struct AttributeChange<'a> {
 }
 
 impl AttributeChange<'_> {
-    pub fn new(command: &SetClusterAttributes) -> Result<AttributeChange<'_>, Rejection> {
+    pub(crate) fn new(
+        command: &SetClusterAttributes,
+        notes: NoteRule,
+    ) -> Result<AttributeChange<'_>, Rejection> {
         check_value("region", command.region.as_deref().unwrap_or_default())?;
         check_value("tier", command.tier.as_deref().unwrap_or_default())?;
         check_labels(&command.set_labels)?;
         check_interval(command.interval_ms.unwrap_or(0))?;
         limits::check_text("reason", &command.mute_reason, limits::NOTE_BYTES_MAX)?;
-        check_visible("reason", &command.mute_reason)?;
-        check_texts(&command.maintenance_name, &command.maintenance_reason)?;
+        notes.check("reason", &command.mute_reason)?;
+        check_texts(&command.maintenance_name, &command.maintenance_reason, notes)?;
         let removed_labels = command.remove_labels.iter().map(String::as_str).collect();
         Ok(AttributeChange { command, removed_labels })
     }
@@ -322,7 +325,7 @@ impl ReplicatedCommand for SetClusterAttributes {
                 u64::try_from(limits::CLUSTERS_PER_COMMAND_MAX).unwrap_or(u64::MAX),
             ));
         }
-        let change = AttributeChange::new(self)?;
+        let change = AttributeChange::new(self, NoteRule::of(state))?;
         let mut changed: Vec<(&str, Arc<Attributes>)> = Vec::new();
         let mut changes_policies = false;
         for id in &self.clusters {

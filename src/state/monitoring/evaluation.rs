@@ -15,6 +15,12 @@ use crate::time::LogTime;
 /// The tier whose lost clusters are critical.
 pub const PRODUCTION: &str = "production";
 
+/// Whether somebody has probably meant [`PRODUCTION`], the only tier whose losses are critical.
+pub fn resembles_production(tier: &str) -> bool {
+    let lower = tier.to_ascii_lowercase();
+    tier != PRODUCTION && (lower.starts_with("prod") || ["prd", "live"].contains(&lower.as_str()))
+}
+
 /// A cluster is unobserved after this many intervals and grace periods without a heartbeat: later
 /// than it would be LOST after one excused heartbeat.
 const UNOBSERVED_AFTER: (u64, u64) = (4, 15);
@@ -310,6 +316,6 @@ pub(super) fn event_kind(status: Status) -> FleetEventKind {
 }
 
 /// How urgent the loss of a cluster is.
-pub(super) fn loss_severity(tier: &str) -> Severity {
+pub fn loss_severity(tier: &str) -> Severity {
     if tier == PRODUCTION { Severity::Critical } else { Severity::Warning }
 }

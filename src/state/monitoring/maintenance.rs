@@ -17,7 +17,7 @@ use crate::monitoring::attributes::invalid;
 use crate::monitoring::selector::Selector;
 use crate::monitoring::selector_index::{SELECTORS_MAX, SelectorIndex};
 use crate::monitoring::sentences::format_seconds;
-use crate::names::check_visible;
+use crate::names::{NoteRule, check_visible};
 use crate::snapshot::StateLoadError;
 use crate::time::LogTime;
 use crate::{State, limits, rejection};
@@ -130,15 +130,15 @@ fn required(window: Option<&MaintenanceWindow>) -> Result<&MaintenanceWindow, Re
     window.ok_or_else(|| rejection::with_subject(RejectionKind::CommandIncomplete, "window"))
 }
 
-fn check_window_names(window: &MaintenanceWindow) -> Result<(), Rejection> {
+fn check_window_names(window: &MaintenanceWindow, notes: NoteRule) -> Result<(), Rejection> {
     check_visible("name", &window.name)?;
-    check_visible("reason", &window.reason)
+    notes.check("reason", &window.reason)
 }
 
 /// Checks the name and the reason of a maintenance.
-pub(super) fn check_texts(name: &str, reason: &str) -> Result<(), Rejection> {
+pub(super) fn check_texts(name: &str, reason: &str, notes: NoteRule) -> Result<(), Rejection> {
     check_visible("name", name)?;
-    check_visible("reason", reason)?;
+    notes.check("reason", reason)?;
     limits::check_text("name", name, limits::MAINTENANCE_NAME_BYTES_MAX)?;
     limits::check_text("reason", reason, limits::MAINTENANCE_REASON_BYTES_MAX)
 }
@@ -162,11 +162,11 @@ fn check_window(
     state: &State,
     now: LogTime,
 ) -> Result<Selector, Rejection> {
-    check_window_names(window)?;
+    check_window_names(window, NoteRule::of(state))?;
     if window.name.is_empty() {
         return Err(rejection::with_subject(RejectionKind::FieldEmpty, "name"));
     }
-    check_texts(&window.name, &window.reason)?;
+    check_texts(&window.name, &window.reason, NoteRule::of(state))?;
     let selector = Selector::parse(&window.selector)?;
     if window.end_us <= now.0 {
         return Err(invalid("end", "it is in the past"));
@@ -225,8 +225,8 @@ impl ReplicatedCommand for StartMaintenance {
         Some(format!("for {}{when}", format_seconds(micros.div_ceil(1_000_000))))
     }
 
-    fn check_names(&self, _: &State) -> Result<(), Rejection> {
-        check_window_names(required(self.window.as_ref())?)
+    fn check_names(&self, state: &State) -> Result<(), Rejection> {
+        check_window_names(required(self.window.as_ref())?, NoteRule::of(state))
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {

@@ -153,7 +153,10 @@ pub fn event_sentence(event: &FleetEvent) -> String {
         Kind::UserLocked => format!("{subject} locked"),
         Kind::UserUnlocked => format!("{subject} unlocked"),
         Kind::BackupSucceeded => format!("replica {subject} wrote the backup {current}"),
-        Kind::BackupFailed => format!("replica {subject} cannot write a backup: see its log"),
+        Kind::BackupFailed if current.is_empty() => {
+            format!("replica {subject} cannot write a backup: see its log")
+        }
+        Kind::BackupFailed => format!("replica {subject} cannot write a backup: {current}"),
         Kind::CertificateExpiring if subject.is_empty() => {
             format!("the certificate of {current} expires soon or has expired: renew it")
         }

@@ -12,6 +12,7 @@ use crate::State;
 use crate::fleet::Cluster;
 use crate::incidents::IncidentExt as _;
 use crate::level::Feature;
+use crate::monitoring::evaluation::loss_severity;
 use crate::monitoring::events::is_about_cluster;
 use crate::monitoring::selector::Selector;
 
@@ -47,6 +48,16 @@ impl Route<'_> {
         self.is_urgent(severity)
             && self.is_in_region(cluster.region())
             && cluster.matches(&self.selector)
+    }
+
+    /// Whether the receiver learns that a cluster is lost or unprotected, which is its worst incident.
+    pub fn gets_loss_of(&self, cluster: &Cluster) -> bool {
+        self.selects(cluster, loss_severity(cluster.tier()))
+    }
+
+    /// Whether the receiver gets the warnings about Muster itself, which have no labels.
+    pub fn gets_own_warnings(&self) -> bool {
+        self.is_urgent(Severity::Warning) && self.selector.matches(|_| None)
     }
 
     fn matches_event(&self, event: &FleetEvent, state: &State) -> bool {

@@ -198,6 +198,7 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Provider/RotateSigningKey: clusterAdmin identityAdmin root
         /muster.v1.Provider/UnlockPassword: clusterAdmin idpAdmin root
         /muster.v1.Replica/Diagnostics: (off) clusterAdmin debugger root
+        /muster.v1.Replica/Doctor: (off) clusterAdmin debugger fleetViewer root
         /muster.v1.Replica/FetchSnapshot: (off) clusterAdmin root
         /muster.v1.Replica/Group: (off) clusterAdmin debugger fleetViewer root
         /muster.v1.Replica/SaveSnapshot: (off) clusterAdmin root

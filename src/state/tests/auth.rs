@@ -633,7 +633,7 @@ fn expired_license_locks_out_all_but_direct_administrators() {
             done
             pach:root until=0
             robot:admin until=0
-            rejected: GATE_CLOSED robot:member
+            robot:member until=0
             rejected: GATE_CLOSED robot:plain
             rejected: GATE_CLOSED user:a
             RECORDED license=Some("a")

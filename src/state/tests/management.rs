@@ -31,6 +31,7 @@ impl ScriptLine<'_> {
                 address: format!("grpc://{id}:1650"),
                 cluster_deployment_id: self.text("deployment"),
                 knows_client_secret: self.values.contains_key("login"),
+                waiting_seconds: self.text("waiting").parse().unwrap_or(0),
                 agent_secret_digest: digest(&id, &self.text("agent")),
                 secret_digest: self.secret().unwrap_or_default(),
                 attributes: Some(self.enrolled_attributes()),
@@ -61,7 +62,7 @@ impl ScriptLine<'_> {
                     principals: items("for"),
                     roles: items("roles"),
                     project: self.text("project"),
-                    description: String::new(),
+                    ..AccessPolicy::default()
                 }),
                 keep_newer: self.values.contains_key("keep"),
             }),

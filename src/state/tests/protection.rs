@@ -202,7 +202,12 @@ fn a_reusable_token_enrolls_only_the_same_cluster_again() {
 
     expect("enroll c1 agent=b token=t deployment=d1", "lacks the enrolled login");
     expect("enroll c1 agent=b token=t deployment=d2 login=same", "still reports");
+    expect("invite v for=c1 uses=any as=root", "done");
+    expect("enroll c1 agent=b token=v deployment=d2", "still reports");
     expect("enroll c1 agent=b token=t deployment=d1 login=same", "done");
+    expect("enroll c1 agent=unfinished token=t deployment=d1", "done");
+    let waiting_copy = "enroll c1 agent=c token=t deployment=d2 login=same waiting=20000000";
+    expect(&format!("{waiting_copy} at=19000000"), "at the same time");
     expect("enroll c1 agent=c token=t deployment=d2 login=same at=20000000", "done");
 
     expect("invite u for=c1 uses=any as=root", "done");
@@ -210,4 +215,11 @@ fn a_reusable_token_enrolls_only_the_same_cluster_again() {
     expect("enroll c1 agent=e token=t deployment=d3 login=same", "ENROLLMENT_TOKEN_INVALID");
     expect("delete c1 as=root", "done");
     expect("enroll c1 agent=d token=u deployment=d3", "ENROLLMENT_TOKEN_INVALID");
+}
+
+#[test]
+fn a_pachd_that_cannot_reach_its_issuer_fails_a_condition() {
+    let mut world = World::managed(level::NEWEST);
+    world.seen().login_problem = "x509: certificate signed by unknown authority".to_owned();
+    assert_eq!(world.pass(600, RUNNING), "client open");
 }

@@ -5,6 +5,7 @@ use actix_web::http::StatusCode;
 use askama::Template;
 use futures::future::LocalBoxFuture;
 use muster_proto::v1::plan_step::Request as Step;
+use muster_text::no_break_space::NO_BREAK_SPACES;
 use tonic::Status;
 
 use super::command::Command;
@@ -202,6 +203,13 @@ impl<'a> Form<'a> {
             }
         };
         self.error = error;
+        let has_no_break_space = |field: &&Field| visit.get(field.name).contains(NO_BREAK_SPACES);
+        if status == StatusCode::BAD_REQUEST
+            && let Some(field) = self.fields.iter().find(has_no_break_space)
+        {
+            self.error =
+                format!("{} The field “{}” has a no-break space.", self.error, field.label);
+        }
         if self.plan.has_changed(visit) {
             self.error.push_str(" The plan is no longer the one shown before. Check it again.");
         }

@@ -35,6 +35,7 @@ const USERS: &[&str] = &["/muster.v1.Management/ListUsers"];
 const ROLES: &[&str] = &["/auth_v2.API/GetRoleBinding"];
 const AUDIT: &[&str] = &["/muster.v1.Audit/List"];
 const REPLICAS: &[&str] = &["/muster.v1.Replica/Group"];
+const CHECKLIST: &[&str] = &["/muster.v1.Replica/Doctor"];
 const BACKUPS: &[&str] = &["/muster.v1.Backup/List"];
 
 #[rustfmt::skip]
@@ -60,6 +61,7 @@ pub(super) static NAVIGATION: [(&str, &[Entry]); 3] = [
         entry("/console/replicas", "Replicas", REPLICAS, "M4 4h16v6H4zM4 14h16v6H4zM8 7h.1M8 17h.1"),
         entry("/console/license", "License", FLEET, "M12 3l8 3v6c0 5-4 8-8 9-4-1-8-4-8-9V6zM9 12l2 2 4-4"),
         entry("/console/backups", "Backups", BACKUPS, "M3 4h18v5H3zM5 9v11h14V9M10 13h4"),
+        entry("/console/checklist", "Checklist", CHECKLIST, "M4 7l2 2 3-4M13 7h7M4 17l2 2 3-4M13 17h7"),
     ]),
 ];
 

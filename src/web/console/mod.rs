@@ -33,8 +33,8 @@ use self::pages::management::{
     user_access, users,
 };
 use self::pages::{
-    access, audit, backups, cluster, cluster_actions, clusters, events, identity, incidents,
-    license, maintenance, notifications, overview, replicas,
+    access, audit, backups, checklist, cluster, cluster_actions, clusters, events, identity,
+    incidents, license, maintenance, notifications, overview, replicas,
 };
 pub(super) use self::sign_in::continue_login;
 use self::visit::Visit;
@@ -97,6 +97,7 @@ static ROUTES: &[Route] = routes! {
     Page "/events.csv" => events::export,
     Page "/maintenance" => maintenance::page,
     Form "/maintenance/start" => maintenance::start,
+    Form "/maintenance/extend" => maintenance::extend,
     Form "/maintenance/end" => maintenance::end,
     Page "/notifications" => notifications::page,
     Form "/notifications/test" => notifications::test,
@@ -130,6 +131,7 @@ static ROUTES: &[Route] = routes! {
     Page "/license" => license::page,
     Form "/license/activate" => license::activate,
     Page "/backups" => backups::page,
+    Page "/checklist" => checklist::page,
     Page "/audit" => audit::page,
     Page "/audit.csv" => audit::export,
     Page "/live" => live::stream,

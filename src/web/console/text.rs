@@ -118,7 +118,7 @@ pub(super) fn cluster_url(id: &str) -> String {
 }
 
 /// A colour with its symbol. It is displayed as its class in the style sheet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Tone {
     Good,
     Info,

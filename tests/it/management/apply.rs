@@ -343,7 +343,7 @@ async fn attributes_come_from_spreadsheets() {
         run(&cli, "diff --prune -f -", &cli.ok(&["fleet", "list", "-o", "csv"]), 0);
     }
     let capital = run(&cli, "diff -f -", "id,tier\na,Production\n", 1).out;
-    assert!(capital.contains("# only the tier production, in lower case, is"), "{capital}");
+    assert!(capital.contains("Only the tier production makes a loss critical"), "{capital}");
     let invalid = run(&cli, "apply -f -", "id,tier,label:costCenter\na,x,1\nb,x,1 2\n", 2).err;
     assert!(invalid.contains("input:3: cluster b: labels.costCenter: it must have"), "{invalid}");
     run(&cli, "apply -f -", "id,region,label:team,tier\na,-,-,test\nb,,,test\n", 0);

@@ -6,12 +6,14 @@ mod apply;
 mod conditions;
 mod confirmation;
 mod convergence;
+mod doctor;
 mod enroll;
 mod locks;
 mod plans;
 mod plans_after_restore;
 mod policies;
 mod rotation;
+mod routine;
 mod self_enrollment;
 mod server;
 

@@ -157,7 +157,7 @@ async fn plans_name_the_clusters_that_a_receiver_gains_and_loses() {
     assert_ne!(admin.run(&format!("{add} --dry-run")).code, 0, "it exists");
     let stricter = admin.ok(&format!("{add} --replace --min-severity critical --dry-run"));
     assert!(
-        stricter.ends_with("gets no new warning incidents of 2 clusters: a, b\n"),
+        stricter.ends_with("gets no new incidents of 2 clusters: a, b\n"),
         "{stricter}"
     );
 

@@ -43,9 +43,14 @@ pub(super) async fn enroll(
     // The RPC is open, because an enrollment token is part of its request.
     let token = (!request.enrollment_token.is_empty()).then(|| digest(&request.enrollment_token));
     let mut knows_client_secret = false;
+    let mut waiting_seconds = 0;
     if let Some(digest) = &token {
         let token = state.management().enrollment_tokens().find(digest, server.now());
-        knows_client_secret = token.map_err(CallError::Rejected)?.is_reusable
+        let is_reusable = token.map_err(CallError::Rejected)?.is_reusable;
+        if is_reusable {
+            waiting_seconds = request.waiting_seconds;
+        }
+        knows_client_secret = is_reusable
             && client_secrets::is_of_cluster(
                 server,
                 &state,
@@ -71,6 +76,7 @@ pub(super) async fn enroll(
         clients: clients.collect::<Result<_, _>>()?,
         enrollment_token_digest: token.unwrap_or_default(),
         knows_client_secret,
+        waiting_seconds,
     };
     let planned = command.clone();
     let plan = move |run: &mut DryRun<'_>| {

@@ -37,9 +37,16 @@ pub(super) async fn set(
 }
 
 pub(super) fn command(state: &State, request: SetPolicyRequest) -> Result<SetAccessPolicy, Status> {
-    let AccessPolicy { name, selector, principals, roles, project, description } =
+    let AccessPolicy { name, selector, principals, roles, project, description, take_over } =
         request.policy.ok_or_else(|| required("SetPolicyRequest", "policy"))?;
-    let policy = log::AccessPolicy { name, selector, principals, roles, project, description };
+    if take_over && !state.has(Feature::PolicyTakeover) {
+        return Err(Status::failed_precondition(
+            "taking over roles needs feature level 5: upgrade all replicas",
+        ));
+    }
+
+    let policy =
+        log::AccessPolicy { name, selector, principals, roles, project, description, take_over };
     Ok(SetAccessPolicy {
         policy: Some(policy),
         keep_newer: request.keep_newer && state.has(Feature::KeptPolicies),

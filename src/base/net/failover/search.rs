@@ -121,6 +121,8 @@ impl Servers {
         if search.known != known
             && let Some(cache) = &self.cache
             && let Err(error) = cache.write(&search.known)
+            // A container without a writable home has no cache on purpose.
+            && error.kind() != std::io::ErrorKind::ReadOnlyFilesystem
         {
             tracing::warn!(%error, "cannot store the addresses of the replicas");
         }

@@ -6,7 +6,6 @@ use muster_log::{AgentReport, Label};
 use muster_proto::v1::{FleetCluster, IntervalSource, ListRequest, SetAttributesRequest};
 use muster_state::limits;
 use muster_state::monitoring::attributes::check_report;
-use muster_state::monitoring::evaluation::PRODUCTION;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
@@ -102,8 +101,6 @@ impl Kind for Cluster {
         removed.try_for_each(|(key, _)| check_label(key, ""))?;
         let request = new.request(&old);
         request.set_labels.iter().try_for_each(|(key, value)| check_label(key, value))?;
-        let tier = request.tier.as_deref().unwrap_or_default();
-        let is_misspelled = tier != PRODUCTION && tier.eq_ignore_ascii_case(PRODUCTION);
         let adopted = stored
             .reported_labels
             .iter()
@@ -115,9 +112,6 @@ impl Kind for Cluster {
             .collect();
         let mut change = Change::new(Request::SetAttributes(request)).compare(Some(&old), &new);
         change.notes = notes;
-        if is_misspelled {
-            change.notes.push(format!("only the tier {PRODUCTION}, in lower case, is critical"));
-        }
         Ok(Outcome::Change(Change { prunes: new != self.merged(&old, false), ..change }))
     }
 

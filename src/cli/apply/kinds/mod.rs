@@ -47,6 +47,8 @@ pub(super) trait Kind: DeserializeOwned + Serialize + PartialEq {
     const COUNT_MAX: usize;
     /// An entry is a list instead of a map.
     const IS_LIST: bool = false;
+    /// Without these, an entry grants more. So an unset variable in a template must not leave them out.
+    const NARROWING_FIELDS: &'static [&'static str] = &[];
 
     /// An entry as the server returns it, possibly with secrets.
     type Stored;

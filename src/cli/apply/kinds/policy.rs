@@ -29,12 +29,16 @@ pub(in crate::apply) struct Policy {
     /// The roles are bound on this project instead of the cluster.
     #[serde(default, skip_serializing_if = "is_default")]
     project: String,
+    /// The roles also end with the policy where they were given by hand before.
+    #[serde(default, skip_serializing_if = "is_default")]
+    take_over: bool,
 }
 
 impl Kind for Policy {
     const SECTION: &'static str = "policies";
     const NOUN: &'static str = "policy";
     const COUNT_MAX: usize = limits::POLICIES_MAX;
+    const NARROWING_FIELDS: &'static [&'static str] = &["project"];
 
     type Stored = AccessPolicy;
 
@@ -49,8 +53,9 @@ impl Kind for Policy {
     }
 
     fn exported(stored: &AccessPolicy) -> Policy {
-        let AccessPolicy { selector, principals, roles, project, description, .. } = stored.clone();
-        Policy { description, selector, principals, roles, project }
+        let AccessPolicy { selector, principals, roles, project, description, take_over, .. } =
+            stored.clone();
+        Policy { description, selector, principals, roles, project, take_over }
     }
 
     async fn plan(
@@ -58,9 +63,17 @@ impl Kind for Policy {
         context: &Context<'_>,
         target: Target<'_, AccessPolicy>,
     ) -> Result<Outcome, Problem> {
-        let Policy { description, selector, principals, roles, project } = self.clone();
+        let Policy { description, selector, principals, roles, project, take_over } = self.clone();
         let name = target.name.to_owned();
-        let policy = Some(AccessPolicy { name, selector, principals, roles, project, description });
+        let policy = Some(AccessPolicy {
+            name,
+            selector,
+            principals,
+            roles,
+            project,
+            description,
+            take_over,
+        });
         let check = SetPolicyRequest { policy: policy.clone(), dry_run: true, keep_newer: false };
         let plan = context.server.call(context.server.management().set_policy(check)).await?;
         let old = target.stored.map(Policy::exported);

@@ -140,6 +140,8 @@ struct Enrollment<'a> {
     stored_address: Option<Address>,
     /// The token with which auth is activated, if the caller keeps it elsewhere than in the folder.
     supplied_root_token: Option<String>,
+    /// Since the first attempt of an agent.
+    waiting_seconds: u64,
     /// These three are read once for all plans, because their files may be pipes.
     token: String,
     cluster_token: String,
@@ -214,6 +216,7 @@ impl EnrollArgs {
             folder,
             stored_address: credentials.and_then(|credentials| credentials.server.parse().ok()),
             supplied_root_token: None,
+            waiting_seconds: 0,
             token: token.unwrap_or_default(),
             cluster_token,
             given_secret: OnceCell::new(),
@@ -268,7 +271,9 @@ impl Enrollment<'_> {
         server.call(server.management().enroll(request)).await.map_err(|status| {
             let failure = fleet_failure(server, "cannot enroll the cluster at", &status);
             if status.code() == Code::AlreadyExists && has_clients {
-                failure.hint("give the cluster its own client with --client-id and --replace-login")
+                failure
+                    .cause("a copy of a cluster needs --replace-login (in Helm, enrollment.replaceLogin)")
+                    .hint("give the cluster its own client with --client-id and --replace-login")
             } else if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied) {
                 failure.hint("ask an administrator for muster fleet enrollment-token create")
             } else {

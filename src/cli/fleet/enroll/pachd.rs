@@ -120,9 +120,11 @@ impl Pachd {
             reason.get_or_insert(refusal);
         }
         let address = &self.0.address;
-        Err(Failure::new(format!("auth is active at pachd {address}: an administrator is needed"))
-            .cause(reason.unwrap_or_else(|| "no token is given".to_owned()))
-            .hint("set --cluster-token-file to a file with the cluster's root token"))
+        Err(Failure::new(format!(
+            "auth is active at pachd {address}: an administrator is needed, such as the root token"
+        ))
+        .cause(reason.unwrap_or_else(|| "no token is given".to_owned()))
+        .hint("set --cluster-token-file to a file with the cluster's root token"))
     }
 
     async fn robot_roles(&self) -> Result<Vec<String>, Failure> {
@@ -138,7 +140,8 @@ impl Pachd {
         let response = self.0.call(self.0.enterprise().activate(to)).await;
         response.map(drop).map_err(|status| {
             self.failure(&action, &status).cause(
-                "pachd must reach --enterprise-server-address, and trusts only its system's CAs",
+                "pachd must reach that address, and trusts only its system's CAs (in its chart, \
+                 global.customCaCerts adds one)",
             )
         })
     }

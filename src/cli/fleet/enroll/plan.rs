@@ -280,6 +280,7 @@ impl Enrollment<'_> {
             tier: attributes.tier.clone(),
             labels: attributes.label.iter().cloned().collect(),
             enrollment_token: self.token.clone(),
+            waiting_seconds: self.waiting_seconds,
             ..EnrollRequest::default()
         }
     }

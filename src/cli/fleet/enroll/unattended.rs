@@ -4,7 +4,9 @@ use std::path::PathBuf;
 use std::str::FromStr;
 
 use muster_base::net::address::Address;
+use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_state::secret::token_digest;
+use muster_views::enrollment::ID_PLACEHOLDER;
 
 use super::folder::{CREDENTIALS, Folder};
 use super::{EnrollArgs, LoginArgs};
@@ -14,6 +16,9 @@ use crate::output::Failure;
 
 /// The file with a digest of the token and the settings of the last complete enrollment.
 const COMPLETED: &str = "completed";
+
+/// The file with the same digest for an unfinished enrollment, and the time of its first attempt.
+const FIRST_ATTEMPT: &str = "first-attempt";
 
 /// Where users reach a cluster.
 #[derive(Clone, Debug)]
@@ -82,6 +87,7 @@ impl UnattendedEnrollment {
 
     /// Makes one attempt, which continues after the steps of earlier ones.
     pub async fn run(&self, invocation: &Invocation) -> Result<Enrolled, Failure> {
+        self.check_id()?;
         let root_token = read_token(&self.root_token_file)?;
         let connection = Connection::to(&self.server, self.ca_cert.clone(), None);
         let mut server = connection.connect(invocation).await?;
@@ -91,6 +97,7 @@ impl UnattendedEnrollment {
         let args = self.args(server.address.clone());
         let mut enrollment = args.open(server, invocation).await?;
         enrollment.supplied_root_token = Some(root_token);
+        enrollment.waiting_seconds = self.waiting_seconds(&enrollment.token)?;
         let mut plan = Box::pin(enrollment.plan()).await?;
         let changes = enrollment.changes(&plan);
 
@@ -98,6 +105,34 @@ impl UnattendedEnrollment {
         Box::pin(enrollment.apply(&mut plan)).await?;
         enrollment.folder.write(COMPLETED, &self.digest(&enrollment.token))?;
         Ok(Enrolled { changes, warnings: plan.warnings })
+    }
+
+    fn check_id(&self) -> Result<(), Failure> {
+        if self.id == ID_PLACEHOLDER {
+            return Err(Failure::new(format!("replace {ID_PLACEHOLDER} by the ID of the cluster")));
+        }
+        match Folder(self.folder.clone()).progress()? {
+            Some(earlier) if earlier.id != self.id => Err(Failure::new(format!(
+                "this agent has enrolled the cluster as {}: for another ID, run muster fleet delete \
+                 for that one, delete the agent's volume, and use a new token with --replace-login",
+                earlier.id
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// The time is stored, so that a restart does not hide that this agent has run beside another one.
+    fn waiting_seconds(&self, token: &str) -> Result<u64, Failure> {
+        let folder = Folder(self.folder.clone());
+        let prefix = format!("{} ", self.digest(token));
+        let now = SystemClock.now().0 / 1_000_000;
+
+        let stored = folder.read(FIRST_ATTEMPT)?.unwrap_or_default();
+        if let Some(first) = stored.strip_prefix(&prefix).and_then(|time| time.parse().ok()) {
+            return Ok(now.saturating_sub(first));
+        }
+        folder.write(FIRST_ATTEMPT, &format!("{prefix}{now}"))?;
+        Ok(0)
     }
 
     fn args(&self, server: Address) -> EnrollArgs {

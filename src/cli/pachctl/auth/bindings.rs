@@ -7,8 +7,11 @@ use muster_pachyderm::auth_v2::{
     GetPermissionsForPrincipalRequest, GetPermissionsRequest, GetRoleBindingRequest,
     ModifyRoleBindingRequest, Permission, Resource, ResourceType, RoleBinding,
 };
+use muster_proto::v1::plan_step::Request as Step;
+use muster_proto::v1::{PlanRequest, PlanStep, ServerRoles};
 use serde_json::{Value, json};
 
+use crate::arguments::confirm;
 use crate::arguments::shown::Shown;
 use crate::client::connect::{Invocation, Server};
 use crate::client::failures::failure_without_code;
@@ -197,6 +200,13 @@ pub(super) async fn set(command: SetRoles, invocation: &Invocation) -> Result<()
         "none" => Vec::new(),
         roles => roles.split(',').map(str::to_owned).collect(),
     };
+    if server.is_muster() && matches!(on, BindingResource::Cluster | BindingResource::Enterprise) {
+        confirm_own_loss(
+            &server,
+            ServerRoles { principal: principal.clone(), roles: roles.clone() },
+        )
+        .await?;
+    }
     let resource = Some(on.resource(&server));
     let grants_robot_user = roles.iter().any(|role| role == "robotUser");
     let request = ModifyRoleBindingRequest { resource, principal, roles };
@@ -207,6 +217,19 @@ pub(super) async fn set(command: SetRoles, invocation: &Invocation) -> Result<()
         output::write_stderr_line(ROBOT_USER);
     }
     Ok(())
+}
+
+/// The change itself reports all errors, so a failed plan is ignored.
+async fn confirm_own_loss(server: &Server, change: ServerRoles) -> Result<(), Failure> {
+    // Whoever may change roles is an administrator, and loses nothing while that role stays.
+    if change.roles.iter().any(|role| role == "clusterAdmin") {
+        return Ok(());
+    }
+    let steps = vec![PlanStep { request: Some(Step::SetRoles(change)) }];
+    let request = PlanRequest { steps, ..PlanRequest::default() };
+    let plan = Box::pin(server.call(server.management().plan(request))).await.unwrap_or_default();
+    let lines = muster_views::effects::lines(&plan.effects.unwrap_or_default());
+    lines.iter().try_for_each(|line| confirm::ask_or_warn(line))
 }
 
 pub(super) async fn check(

@@ -170,6 +170,10 @@ async fn send_heartbeat(server: &ServerContext, call: Call) -> Result<LicenseSta
 fn is_heartbeat_due(server: &ServerContext) -> bool {
     let state = server.reader.local();
     let Some(stored) = state.enterprise().registration() else { return false };
+    if server.config.drill && stored.is_remote() {
+        return false;
+    }
+
     let now = server.now();
     let age = Duration::from_micros(now.0.saturating_sub(stored.last_heartbeat.0));
     age >= server.config.own_heartbeat_interval

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use self::member_reports::MemberReports;
 use self::replica_health::{Compare, ReplicaHealth, UpdateIncidents, WatchHealth};
-pub use self::server_events::BackupWritten;
+pub use self::server_events::{BackupFailed, BackupWritten};
 use self::server_events::{ServerEvents, WriteEvents};
 use super::{ENTRY_TIMEOUT, own_call};
 use crate::context::ServerContext;

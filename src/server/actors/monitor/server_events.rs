@@ -19,6 +19,11 @@ use crate::context::ServerContext;
 #[rtype(result = "()")]
 pub struct BackupWritten(pub String);
 
+/// Why this replica cannot write a backup; empty if only its log tells.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct BackupFailed(pub &'static str);
+
 #[derive(Clone, Copy, Message)]
 #[rtype(result = "()")]
 pub(super) struct WriteEvents;
@@ -26,6 +31,7 @@ pub(super) struct WriteEvents;
 #[derive(Default)]
 pub(super) struct ServerEvents {
     last_backup: Option<String>,
+    backup_failure: &'static str,
     /// The current events that the log has. Without an incident, the state does not show that.
     recorded: Vec<RecordServerEvent>,
 }
@@ -35,6 +41,14 @@ impl Handler<BackupWritten> for MonitorActor {
 
     fn handle(&mut self, BackupWritten(name): BackupWritten, _: &mut Self::Context) {
         self.events.last_backup = Some(name);
+    }
+}
+
+impl Handler<BackupFailed> for MonitorActor {
+    type Result = ();
+
+    fn handle(&mut self, BackupFailed(cause): BackupFailed, _: &mut Self::Context) {
+        self.events.backup_failure = cause;
     }
 }
 
@@ -76,7 +90,7 @@ impl ServerEvents {
             && let Some(is_failing) = replica.is_failing(Check::Backups)
         {
             let severity = if is_failing { Severity::Warning } else { Severity::None };
-            add(FleetEventKind::BackupFailed, "", severity);
+            add(FleetEventKind::BackupFailed, self.backup_failure, severity);
         }
         if let Some(is_failing) = replica.is_failing(Check::AuditFile) {
             let severity = if is_failing { Severity::Critical } else { Severity::None };

@@ -58,6 +58,10 @@ impl ReplicaActor for NotifierActor {
     const NAME: &'static str = "notifier";
 
     fn start_timers(&self, context: &mut Self::Context) {
+        if self.server.config.drill {
+            return;
+        }
+
         // On all replicas, because a former leader must stop its deliveries.
         self.server.notifier.every((TICK, On::AllReplicas), UpdateDeliveries, self.server, context);
         self.server.notifier.every((TICK, On::AllReplicas), CheckReceivers, self.server, context);

@@ -126,9 +126,15 @@ pub(in crate::console) async fn set_roles(visit: &Visit) -> Outcome {
     let wanted = if visit.is_post() { roles.join(",") } else { checked.clone() };
     let wanted = if wanted.is_empty() { "none" } else { &wanted };
     let command = muster("auth set enterprise").argument(wanted).argument(subject);
-    let check = if visit.is_post() { check_roles(visit, principal, &roles).await } else { Ok(()) };
-    let is_planned = visit.is_post() && check.is_ok();
-    let plan = if is_planned { plan_roles(principal, &current, &roles) } else { Plan::default() };
+    let check = if visit.is_post() {
+        check_roles(visit, principal, &roles).await
+    } else {
+        Ok(Plan::default())
+    };
+    let plan = match &check {
+        Ok(effects) if visit.is_post() => plan_roles(principal, &current, &roles, effects),
+        Ok(_) | Err(_) => Plan::default(),
+    };
     let save = async {
         // The denial of the change itself is audited, and names the right role.
         if let Some(status) = check.err().filter(|status| status.code() != Code::PermissionDenied) {
@@ -152,21 +158,21 @@ pub(in crate::console) async fn set_roles(visit: &Visit) -> Outcome {
         .await
 }
 
-async fn check_roles(visit: &Visit, principal: &str, roles: &[String]) -> Result<(), Status> {
+async fn check_roles(visit: &Visit, principal: &str, roles: &[String]) -> Result<Plan, Status> {
     if principal.ends_with(':') {
         return Err(Status::invalid_argument("the principal has no name after the colon"));
     }
     let roles = ServerRoles { principal: principal.to_owned(), roles: roles.to_vec() };
-    Box::pin(Plan::request(visit, Step::SetRoles(roles))).await.map(drop)
+    Box::pin(Plan::request(visit, Step::SetRoles(roles))).await
 }
 
-fn plan_roles(principal: &str, old: &[String], new: &[String]) -> Plan {
+fn plan_roles(principal: &str, old: &[String], new: &[String], effects: &Plan) -> Plan {
     let changes = [("gets", new, old), ("loses", old, new)].into_iter();
     let lines = changes.flat_map(|(verb, roles, others)| {
         let changed: BTreeSet<_> = roles.iter().filter(|role| !others.contains(role)).collect();
         changed.into_iter().map(move |role| format!("{principal} {verb} the role {role}"))
     });
-    Plan::of_lines(lines.collect())
+    Plan::of_lines(lines.chain(effects.lines.clone()).collect())
 }
 
 pub(in crate::console) async fn revoke(visit: &Visit) -> Outcome {

@@ -27,8 +27,7 @@ struct Backups<'a> {
     /// Empty without a schedule.
     facts: Vec<(&'static str, String)>,
     run: Command,
-    verify: Command,
-    restore: Command,
+    test: Command,
 }
 
 struct Row {
@@ -44,10 +43,11 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let command = |words: &str| muster(words).flag("--from", destination);
     let rows = list.backups.iter().map(|backup| Row {
         name: backup.name.clone(),
-        time: visit.relative(backup.time),
+        time: visit.relative(backup.written),
         size: format!("{} KiB", number(backup.bytes.div_ceil(1024))),
         origin: if backup.manual { "Manual" } else { "Scheduled" },
     });
+    let backup_key = if list.key_id.is_empty() { "" } else { "BACKUP_KEY" };
     let quarantine = quarantine(visit).await.unwrap_or_default();
     Ok(visit.show(&Backups {
         frame: visit.frame("Backups", command("backup list")).without_updates(),
@@ -57,8 +57,9 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         summary: format!("{} of {}", list.backups.len(), count(list.total, "backup")),
         facts: if list.schedule.is_empty() { Vec::new() } else { facts(&list) },
         run: muster("backup run").flag("--to", destination),
-        verify: command("backup verify"),
-        restore: command("backup restore").flag("--data", "DIR").argument("latest"),
+        test: command("backup test")
+            .flag("--data-key-file", "DATA_KEY")
+            .flag("--backup-key-file", backup_key),
     }))
 }
 
@@ -81,7 +82,7 @@ fn verdict(visit: &Visit, list: &ListBackupsResponse) -> Verdict {
         ),
         None => (Tone::Idle, "No backup yet".to_owned(), next),
         Some(last) => {
-            (Tone::Good, format!("Last backup {}", visit.relative(last.time).text()), next)
+            (Tone::Good, format!("Last backup {}", visit.relative(last.written).text()), next)
         }
     };
     Verdict { subject: "Backups", url: "", tone, headline, detail }

@@ -13,7 +13,7 @@ use super::events::EventList;
 use super::incidents::{IncidentList, next_step};
 use super::management::cluster::{ManagementCard, drift};
 use super::section::Section;
-use super::verdict::Verdict;
+use super::verdict::{Verdict, worst_open};
 use crate::console::command::muster;
 use crate::console::frame::Frame;
 use crate::console::problem::present;
@@ -78,17 +78,19 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let results = RESULTS.map(|(result, badge)| {
         (badge, described.heartbeats.iter().filter(|record| record.result() == result).count())
     });
+
+    let worst = worst_open(incidents.iter());
+    let mut availability = available(availability.as_ref());
+    if worst.is_some() {
+        availability.tone = availability.tone.max(Tone::Idle);
+    }
     Ok(visit.show(&Cluster {
         frame: visit.frame(id, muster("fleet describe").argument(id)),
         query: url("", &[("id", id)]),
         filter: url("", &[("cluster", id)]),
         is_muted: cluster.muted,
         is_own: is_own(&cluster),
-        verdicts: vec![
-            state(visit, &cluster),
-            next(visit, &cluster, incidents.first()),
-            available(availability.as_ref()),
-        ],
+        verdicts: vec![state(visit, &cluster, worst), next(visit, &cluster, worst), availability],
         remarks: remarks(visit, &cluster),
         is_in_maintenance: cluster.maintenance_until.is_some(),
         windows: described.maintenance,
@@ -123,8 +125,20 @@ fn heartbeat(record: &HeartbeatRecord) -> Option<(Badge, String)> {
     Some((badge, Time::exact(record.time).text().to_owned()))
 }
 
-fn state(visit: &Visit, cluster: &FleetCluster) -> Verdict {
+fn state(visit: &Visit, cluster: &FleetCluster, worst: Option<&FleetIncident>) -> Verdict {
     let Badge { tone, text } = Badge::of_state(cluster.state());
+    if let Some(incident) = worst
+        && Badge::of_severity(&incident.severity).tone > tone
+    {
+        return Verdict {
+            subject: "State",
+            url: "",
+            tone: Badge::of_severity(&incident.severity).tone,
+            headline: sentence(&incident.problem).trim_end_matches('.').to_owned(),
+            detail: wording::message(&incident.message, &incident.subject),
+        };
+    }
+
     let since = cluster.state_since.map_or(0, |time| visit.seconds_until(time).unsigned_abs());
     let headline = format!("{text} for {}", span(since));
     Verdict {
@@ -138,7 +152,7 @@ fn state(visit: &Visit, cluster: &FleetCluster) -> Verdict {
 
 fn next(visit: &Visit, cluster: &FleetCluster, incident: Option<&FleetIncident>) -> Verdict {
     let (subject, url) = ("Next deadline", "");
-    if cluster.next_state() == ClusterState::Unspecified {
+    if incident.is_some() || cluster.next_state() == ClusterState::Unspecified {
         let (tone, headline, detail) = match incident.and_then(next_step) {
             Some(step) => (Tone::Info, "Check the cluster", step),
             None => (Tone::Idle, "Wait for a heartbeat", "The state changes when one arrives."),

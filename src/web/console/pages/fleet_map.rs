@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use askama::Template;
-use muster_proto::v1::{ClusterCount, ClusterState, FleetCluster};
+use muster_proto::v1::{ClusterCount, ClusterState, ClusterUrgency, FleetCluster};
 use muster_state::monitoring::evaluation::PRODUCTION;
 use muster_views::fleet::STATES;
 
@@ -138,7 +138,7 @@ impl Region {
 
 impl Tile {
     fn new(visit: &Visit, cluster: &FleetCluster, has_detail: bool) -> Tile {
-        let state = Badge::of_state(cluster.state());
+        let state = badge_with_incidents(cluster);
         let heard = || visit.relative(cluster.last_heartbeat);
         let detail = match cluster.state() {
             _ if !has_detail => String::new(),
@@ -154,4 +154,30 @@ impl Tile {
         };
         Tile { id: cluster.id.clone(), url: cluster_url(&cluster.id), state, detail }
     }
+}
+
+/// The state of the heartbeats, unless the cluster has a worse incident.
+fn badge_with_incidents(cluster: &FleetCluster) -> Badge {
+    let state = Badge::of_state(cluster.state());
+    let tone = match cluster.urgency() {
+        ClusterUrgency::Critical => Tone::Bad,
+        ClusterUrgency::Warning => Tone::Warn,
+        ClusterUrgency::Unspecified | ClusterUrgency::Muted | ClusterUrgency::Normal => {
+            return state;
+        }
+    };
+    if tone <= state.tone {
+        return state;
+    }
+
+    let is_unprotected =
+        cluster.management.as_ref().is_some_and(muster_views::management::is_unprotected);
+    let problems = [
+        (is_unprotected, "Unprotected"),
+        (cluster.secret_rejected, "Wrong secret"),
+        (cluster.restarting, "Restarting"),
+        (cluster.flapping, "Flapping"),
+    ];
+    let problem = problems.into_iter().find(|(is_present, _)| *is_present);
+    Badge::new(tone, problem.map_or(state.text, |(_, text)| text))
 }

@@ -104,7 +104,7 @@ pub(super) fn critical(list: &ListIncidentsResponse) -> u64 {
     list.counts.iter().filter(|part| part.severity == "critical").map(|part| part.incidents).sum()
 }
 
-fn title(incident: &FleetIncident) -> String {
+pub(super) fn title(incident: &FleetIncident) -> String {
     if incident.subject.is_empty() {
         return sentence(&incident.problem).trim_end_matches('.').to_owned();
     }

@@ -1,14 +1,14 @@
 //! The license, its use, and its activation.
 
 use askama::Template;
-use muster_base::license::{SELF_ADDRESS, SELF_ID};
+use muster_base::license::{SELF_ADDRESS, SELF_ID, replacement};
 use muster_pachyderm::admin_v2::InspectClusterRequest;
 use muster_pachyderm::admin_v2::api_client::ApiClient as AdminClient;
 use muster_pachyderm::enterprise_v2;
 use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
 use muster_pachyderm::enterprise_v2::{GetStateRequest, State};
 use muster_pachyderm::license_v2::api_client::ApiClient as LicenseClient;
-use muster_pachyderm::license_v2::{ActivateRequest, AddClusterRequest};
+use muster_pachyderm::license_v2::{ActivateRequest, AddClusterRequest, GetActivationCodeRequest};
 use muster_proto::v1::ReportRequest;
 use tonic::Status;
 
@@ -16,6 +16,7 @@ use super::verdict::Verdict;
 use crate::console::command::muster;
 use crate::console::form::{Field, Form};
 use crate::console::frame::Frame;
+use crate::console::plan::Plan;
 use crate::console::problem::present;
 use crate::console::text::{Time, number, or_dash};
 use crate::console::visit::Visit;
@@ -66,11 +67,22 @@ pub(in crate::console) async fn activate(visit: &Visit) -> Outcome {
             "The code replaces the stored license. Each cluster gets it with its next heartbeat.",
         )
     };
+
+    let activation_code: String = visit.get("code").split_whitespace().collect();
+    let mut losses = Vec::new();
+    if visit.is_post() && !is_first {
+        let active = LicenseClient::new(visit.channel())
+            .get_activation_code(GetActivationCodeRequest {})
+            .await;
+        let active = active.map(|active| active.into_inner().activation_code).unwrap_or_default();
+        losses = replacement::losses(&active, &activation_code);
+    }
+
     Form::new(visit, "Activate a license", muster(command), "/console/license")
         .effect(effect)
+        .with_plan(Plan::of_lines(losses))
         .field(Field::new("code", "Activation code", "").multiline().required())
         .run("Activate", async {
-            let activation_code = visit.get("code").split_whitespace().collect();
             let request = ActivateRequest { activation_code, expires: None };
             LicenseClient::new(visit.channel()).activate(request).await?;
             if is_first && let Err(status) = register_server(visit).await {

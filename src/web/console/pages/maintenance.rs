@@ -20,6 +20,7 @@ use crate::console::text::{Badge, Time, Tone, cluster_url, count, number, or_das
 use crate::console::visit::{Visit, url};
 
 const PATH: &str = "/console/maintenance";
+const EXTEND_PATH: &str = "/console/maintenance/extend";
 /// The API returns no more than this of single clusters.
 const ROWS_MAX: usize = 100;
 /// IDs that a row names.
@@ -69,12 +70,15 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         .map(|window| Row::new(visit, window, window_actions(visit, window)));
     let may_change = visit.may("/muster.v1.Fleet/SetAttributes");
     let single = fleet.cluster_maintenance.iter().map(|window| {
-        let id = window.clusters.first().filter(|_| may_change);
-        let end = id.map(|id| Link {
-            text: "End",
-            url: url("/console/maintenance/end", &[("cluster", id)]),
-        });
-        Row::new(visit, window, end.into_iter().collect())
+        let mut actions = Vec::new();
+        if may_change && let Some(id) = window.clusters.first() {
+            actions.push(Link { text: "Extend", url: url(EXTEND_PATH, &[("cluster", id)]) });
+            actions.push(Link {
+                text: "End",
+                url: url("/console/maintenance/end", &[("cluster", id)]),
+            });
+        }
+        Row::new(visit, window, actions)
     });
     let is_cut = fleet.maintenance.len() + fleet.cluster_maintenance.len() >= ROWS_MAX;
     let cut =
@@ -103,7 +107,10 @@ fn window_actions(visit: &Visit, window: &MaintenanceWindow) -> Vec<Link> {
     };
     match (window.waiting, window.schedule.is_empty()) {
         _ if !visit.may("/muster.v1.Fleet/EndMaintenance") => Vec::new(),
-        (false, true) => vec![link("End", "")],
+        (false, true) => vec![
+            Link { text: "Extend", url: url(EXTEND_PATH, &[("name", &window.name)]) },
+            link("End", ""),
+        ],
         (false, false) => vec![link("End", ""), link("Delete", "1")],
         (true, true) => vec![link("Cancel", "")],
         (true, false) => vec![link("Delete", "1")],
@@ -172,16 +179,25 @@ pub(in crate::console) async fn start(visit: &Visit) -> Outcome {
     let seconds = if visit.is_post() { visit.get("seconds") } else { "3600" };
     let form = form
         .effect(START_EFFECT)
+        .field(
+            Field::new("start", "Start", "")
+                .hint("Such as 2030-01-31 22:00, in UTC. Leave it empty to start now."),
+        )
         .field(Field::new("seconds", "Duration", seconds).options(&DURATIONS).required())
         .field(Field::new("reason", "Reason", "").hint("For other operators; optional."));
     let seconds = seconds.parse().ok().filter(|seconds| *seconds > 0);
-    let end = seconds.and_then(|seconds| visit.server.now().plus_seconds(seconds).to_proto());
+    let start_at = match entered_start(visit) {
+        Ok(start_at) => start_at,
+        Err(status) => return form.run("Start maintenance", async { Err(status) }).await,
+    };
+    let start = start_at.or(visit.server.now().to_proto());
+    let end = start.zip(seconds).map(|(start, seconds)| later(start, seconds));
     let notice = |clusters: u64| {
         let (clusters, until) = (count(clusters, "cluster"), Time::exact(end));
         format!("The maintenance {name} covers {clusters} until {}.", until.text())
     };
     let end = end.ok_or_else(|| Status::invalid_argument("choose a duration"));
-    if !cluster.is_empty() {
+    if !cluster.is_empty() && start_at.is_none() {
         let request = end.map(|end| SetAttributesRequest {
             maintenance_until: Some(end),
             maintenance_name: name.to_owned(),
@@ -191,7 +207,7 @@ pub(in crate::console) async fn start(visit: &Visit) -> Outcome {
         return change(visit, form, "Start maintenance", of_cluster(cluster, request), &notice(1))
             .await;
     }
-    let request = end.and_then(|end| entered_window(visit, end));
+    let request = end.and_then(|end| entered_window(visit, start_at, end));
     form.planned(request.clone().map(Step::StartMaintenance))
         .run("Start maintenance", async {
             Ok(notice(visit.fleet().start_maintenance(request?).await?.into_inner().clusters))
@@ -199,20 +215,88 @@ pub(in crate::console) async fn start(visit: &Visit) -> Outcome {
         .await
 }
 
-fn entered_window(visit: &Visit, end: Timestamp) -> Result<StartMaintenanceRequest, Status> {
+fn later(time: Timestamp, seconds: u32) -> Timestamp {
+    Timestamp { seconds: time.seconds + i64::from(seconds), ..time }
+}
+
+/// None for now.
+fn entered_start(visit: &Visit) -> Result<Option<Timestamp>, Status> {
+    let text = visit.get("start").trim().replacen(' ', "T", 1);
+    if text.is_empty() {
+        return Ok(None);
+    }
+
+    let time = ["", "Z", ":00Z"]
+        .into_iter()
+        .find_map(|end| muster_text::parse_time(&format!("{text}{end}")));
+    let time =
+        time.ok_or_else(|| Status::invalid_argument("the start must be like 2030-01-31 22:00"))?;
+    let start = Timestamp { seconds: time.unix_timestamp(), nanos: 0 };
+    if visit.seconds_until(start) < 0 {
+        return Err(Status::invalid_argument("the start is in the past: times are in UTC"));
+    }
+    Ok(Some(start))
+}
+
+fn entered_window(
+    visit: &Visit,
+    start_at: Option<Timestamp>,
+    end: Timestamp,
+) -> Result<StartMaintenanceRequest, Status> {
     let selector = visit.get("selector").trim();
     let is_empty = selector.split(',').all(|term| term.trim().is_empty());
-    if is_empty != (visit.get("scope") == "all") {
+    let cluster = visit.get("cluster");
+    if cluster.is_empty() && is_empty != (visit.get("scope") == "all") {
         return Err(Status::invalid_argument("either enter a selector, or choose all clusters"));
     }
     let window = MaintenanceWindow {
         name: visit.get("name").trim().to_owned(),
         selector: selector.to_owned(),
+        clusters: if cluster.is_empty() { Vec::new() } else { vec![cluster.to_owned()] },
         end: Some(end),
         reason: visit.get("reason").trim().to_owned(),
         ..MaintenanceWindow::default()
     };
-    Ok(StartMaintenanceRequest { window: Some(window), dry_run: false, start_at: None })
+    Ok(StartMaintenanceRequest { window: Some(window), dry_run: false, start_at })
+}
+
+pub(in crate::console) async fn extend(visit: &Visit) -> Outcome {
+    let cluster = visit.get("cluster");
+    let fleet = visit.fleet().summary(SummaryRequest {}).await?.into_inner();
+    let found = if cluster.is_empty() {
+        fleet.maintenance.into_iter().find(|window| window.name == visit.get("name"))
+    } else {
+        fleet.cluster_maintenance.into_iter().find(|window| window.clusters == [cluster])
+    };
+    let running = found.filter(|window| !window.waiting && window.schedule.is_empty());
+    let MaintenanceWindow { name, selector, clusters, reason, end, .. } = running
+        .ok_or_else(|| Status::not_found("this maintenance is not running, or has a schedule"))?;
+
+    let form = Form::new(
+        visit,
+        &format!("Extend the maintenance {name}"),
+        muster("fleet maintenance list"),
+        PATH,
+    )
+    .effect(format!("It now ends at {}.", Time::exact(end).text()))
+    .field(Field::new("seconds", "Further time", "3600").options(&DURATIONS).required());
+    let end = end.map(|end| later(end, visit.get("seconds").parse().unwrap_or(0)));
+    let notice = format!("The maintenance {name} lasts until {}.", Time::exact(end).text());
+
+    if !cluster.is_empty() {
+        let request = SetAttributesRequest {
+            maintenance_until: end,
+            maintenance_name: name,
+            maintenance_reason: reason,
+            ..SetAttributesRequest::default()
+        };
+        return change(visit, form, "Extend", of_cluster(cluster, Ok(request)), &notice).await;
+    }
+    let window =
+        MaintenanceWindow { name, selector, end, reason, clusters, ..MaintenanceWindow::default() };
+    let request = StartMaintenanceRequest { window: Some(window), dry_run: false, start_at: None };
+    form.run("Extend", async { visit.fleet().start_maintenance(request).await.map(|_| notice) })
+        .await
 }
 
 pub(in crate::console) async fn end(visit: &Visit) -> Outcome {

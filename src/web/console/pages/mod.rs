@@ -3,6 +3,7 @@
 pub(super) mod access;
 pub(super) mod audit;
 pub(super) mod backups;
+pub(super) mod checklist;
 pub(super) mod cluster;
 pub(super) mod cluster_actions;
 pub(super) mod clusters;

@@ -1,12 +1,14 @@
 //! Whether Muster and all clusters are healthy, what has changed, and what to do.
 
 use askama::Template;
+use muster_base::license::SELF_ID;
 use muster_proto::v1::{
-    EventsRequest, FleetCluster, GroupStatusRequest, ListIncidentsRequest, ListOrder, ListRequest,
-    ReportRequest, SummaryRequest, SummaryResponse,
+    DescribeRequest, EventsRequest, FleetCluster, FleetIncident, GroupStatusRequest,
+    ListIncidentsRequest, ListOrder, ListRequest, ReportRequest, SummaryRequest, SummaryResponse,
 };
 use tonic::{Response, Status};
 
+use super::cluster::is_own;
 use super::events::{self, EventList};
 use super::fleet_map::{FleetMap, SQUARES_MAX};
 use super::incidents::{IncidentList, critical};
@@ -38,7 +40,14 @@ struct Overview<'a> {
 }
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let summary = visit.fleet().summary(SummaryRequest {}).await?.into_inner();
+    let summary = summary_without_muster(visit).await?;
+    let one_of_each = ListIncidentsRequest { limit_per_alert: 1, ..Default::default() };
+    let one_of_each = visit.incident().list(one_of_each).await?.into_inner().incidents;
+    let with_incidents = |verdict: Verdict| {
+        let subject = verdict.subject;
+        verdict.with_worst(one_of_each.iter().filter(|incident| card_of(incident) == subject))
+    };
+
     let incidents = ListIncidentsRequest { limit: INCIDENTS, ..Default::default() };
     let group = async {
         let may = visit.may("/muster.v1.Replica/Group");
@@ -73,7 +82,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
             ..visit.frame("Overview", muster("status"))
         },
         is_unheard: summary.receivers == 0 && !incidents.incidents.is_empty(),
-        verdicts: verdicts.into_iter().chain(license).collect(),
+        verdicts: verdicts.into_iter().chain(license).map(with_incidents).collect(),
         open_incidents: number(incidents.counts.iter().map(|part| part.incidents).sum()),
         incidents: IncidentList::new(visit, &incidents.incidents),
         map: (summary.total > 0).then(|| FleetMap::new(visit, &summary.counts, &clusters)),
@@ -98,5 +107,37 @@ async fn all_clusters(
         critical_first: true,
         ..ListRequest::default()
     };
-    Ok(visit.fleet().list(request).await?.into_inner().clusters)
+    let mut clusters = visit.fleet().list(request).await?.into_inner().clusters;
+    clusters.retain(|cluster| !is_own(cluster));
+    Ok(clusters)
+}
+
+/// Muster registers itself for its license, but is no cluster to its users.
+async fn summary_without_muster(visit: &Visit) -> Result<SummaryResponse, Status> {
+    let mut summary = visit.fleet().summary(SummaryRequest {}).await?.into_inner();
+    let own = visit.fleet().describe(DescribeRequest { id: SELF_ID.to_owned() }).await;
+    let Some(own) = own.ok().and_then(|own| own.into_inner().cluster).filter(is_own) else {
+        return Ok(summary);
+    };
+
+    summary.total = summary.total.saturating_sub(1);
+    for part in &mut summary.counts {
+        if part.state == own.state && part.region == own.region && part.tier == own.tier {
+            part.clusters = part.clusters.saturating_sub(1);
+        }
+    }
+    summary.counts.retain(|part| part.clusters > 0);
+    Ok(summary)
+}
+
+/// The subject of the card that an incident belongs to.
+fn card_of(incident: &FleetIncident) -> &'static str {
+    let alert = incident.alert.trim_start_matches("Muster");
+    if alert.starts_with("Cluster") || alert.ends_with("Disrupted") {
+        "Fleet"
+    } else if alert.starts_with("License") || ["QuotaNear", "Unregistered"].contains(&alert) {
+        "License"
+    } else {
+        "Server"
+    }
 }

@@ -2,11 +2,13 @@
 
 use askama::Template;
 use muster_proto::v1::{
-    ClusterCount, ClusterState, GroupHealth, HealthLevel, LicenseUse, SummaryResponse,
+    ClusterCount, ClusterState, FleetIncident, GroupHealth, HealthLevel, LicenseUse,
+    SummaryResponse,
 };
 use muster_state::monitoring::evaluation::PRODUCTION;
 use muster_views::fleet::STATES;
 
+use super::incidents::{next_step, title};
 use crate::console::text::{Badge, Time, Tone, count, number, sentence, span};
 use crate::console::visit::Visit;
 use crate::console::wording;
@@ -26,6 +28,22 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
+    /// Shows the worst of the open incidents if the card would look better than that one.
+    pub(super) fn with_worst<'a>(
+        mut self,
+        incidents: impl Iterator<Item = &'a FleetIncident>,
+    ) -> Verdict {
+        let Some(incident) = worst_open(incidents) else { return self };
+        let tone = Badge::of_severity(&incident.severity).tone;
+        if tone > self.tone {
+            self.tone = tone;
+            self.headline = title(incident);
+            self.detail.clear();
+        }
+        self.detail = format!("{} {}", self.detail, next_step(incident).unwrap_or_default());
+        self
+    }
+
     /// `None` if the visitor may not see the replicas.
     pub(super) fn of_group(visit: &Visit, health: Option<&GroupHealth>) -> Verdict {
         let level = health.map(GroupHealth::level);
@@ -130,4 +148,11 @@ impl Verdict {
         };
         Verdict { subject: "License", url: "/console/license", tone, headline, detail }
     }
+}
+
+pub(super) fn worst_open<'a>(
+    incidents: impl Iterator<Item = &'a FleetIncident>,
+) -> Option<&'a FleetIncident> {
+    let open = incidents.filter(|incident| incident.resolved_at.is_none());
+    open.min_by_key(|incident| std::cmp::Reverse(Badge::of_severity(&incident.severity).tone))
 }

@@ -20,8 +20,10 @@ use crate::console::text::{Tone, count, or_dash};
 use crate::console::visit::{Visit, url};
 
 /// The fields of the form, which the plan sends again.
-const FIELDS: [&str; 7] =
-    ["name", "scope", "selector", "principals", "roles", "project", "description"];
+const FIELDS: [&str; 8] =
+    ["name", "scope", "selector", "principals", "roles", "project", "by_hand", "description"];
+const BY_HAND: [(&str, &str); 2] =
+    [("stay", "They stay when the policy ends"), ("take-over", "The policy takes them over")];
 const SCOPES: [(&str, &str); 2] =
     [("selector", "Those that match the selector"), ("all", "All clusters")];
 
@@ -97,6 +99,7 @@ fn entered(visit: &Visit) -> AccessPolicy {
         roles: list("roles", &[',', ' ']),
         project: text("project"),
         description: text("description"),
+        take_over: text("by_hand") == "take-over",
     }
 }
 
@@ -113,6 +116,7 @@ fn form<'a>(visit: &'a Visit, policy: &AccessPolicy) -> Form<'a> {
         stored => (format!("Edit the policy {stored}"), Field::hidden("name", stored)),
     };
     let scope = if is_for_all(policy) { "all" } else { "selector" };
+    let by_hand = if policy.take_over { "take-over" } else { "stay" };
     let principals = Field::new("principals", "Principals", &policy.principals.join("\n"))
         .hint("One in each line: user:EMAIL, group:NAME, robot:NAME or allClusterUsers.");
     let roles = Field::new("roles", "Roles", &policy.roles.join(", "))
@@ -134,6 +138,9 @@ fn form<'a>(visit: &'a Visit, policy: &AccessPolicy) -> Form<'a> {
         .field(roles.required())
         .field(project)
         .field(
+            Field::new("by_hand", "Equal roles that were given by hand", by_hand).options(&BY_HAND),
+        )
+        .field(
             Field::new("description", "Description", &policy.description)
                 .hint("For other administrators; optional."),
         )
@@ -146,7 +153,8 @@ fn command(policy: &AccessPolicy) -> Command {
         );
     }
     let start = if is_for_all(policy) { "fleet policy set --all" } else { "fleet policy set" };
-    let start = muster(start).flag("--selector", &policy.selector);
+    let take_over = if policy.take_over { " --take-over" } else { "" };
+    let start = muster(&format!("{start}{take_over}")).flag("--selector", &policy.selector);
     let command =
         policy.principals.iter().fold(start, |line, principal| line.flag("--principal", principal));
     command

@@ -1,5 +1,7 @@
 //! `muster backup …`: writes, lists, verifies and restores backups. Only `run` needs a group.
 
+mod trial;
+
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use muster_backup::disaster_recovery::RestorableSnapshot;
@@ -38,6 +40,9 @@ pub(crate) enum Backup {
     List(List),
     /// Read backups and verify their checksums, state and invariants.
     Verify(Verify),
+    /// Restore a backup into a temporary copy, check it with the data key, print what it contains, and
+    /// remove it. This has no effect on the running group.
+    Test(trial::Trial),
     /// Create the data directory of the first replica of a new group from a backup, as `muster
     /// snapshot restore` does.
     Restore(Restore),
@@ -110,6 +115,7 @@ pub(crate) async fn run(command: Backup, invocation: &Invocation) -> Result<(), 
         Backup::Run(command) => command.run(invocation).await,
         Backup::List(command) => command.run().await,
         Backup::Verify(command) => command.run().await,
+        Backup::Test(command) => command.run().await,
         Backup::Restore(command) => command.run().await,
     }
 }
@@ -166,6 +172,25 @@ fn group_of(name: BackupName) -> String {
 }
 
 impl Source {
+    async fn select_one(
+        &self,
+        store: &BackupStore,
+        backups: &[StoredBackup],
+        wanted: &str,
+    ) -> Result<BackupName, Failure> {
+        let names = self.select(store, backups, Some(wanted)).await?;
+        // After a loss of all data, the newest backup may be that of a new, empty group.
+        let [name] = names[..] else {
+            let what = format!("{} has backups of several groups", self.from);
+            let failure = Failure::new(what).hint(
+                "name the backup or its --group; muster backup verify shows the numbers of clusters",
+            );
+            let cause = |name| format!("the latest of one group is {name}");
+            return Err(names.iter().map(cause).fold(failure, Failure::cause));
+        };
+        Ok(name)
+    }
+
     /// The backups of all groups.
     async fn list(&self) -> Result<(BackupStore, Vec<StoredBackup>), Failure> {
         let destination = parse_destination(&self.from)?;
@@ -388,16 +413,7 @@ impl Restore {
         let keys = self.keys.read()?;
         let (store, backups) = self.source.list().await?;
         let store = store.with_keys(keys);
-        let names = self.source.select(&store, &backups, Some(&self.backup)).await?;
-        // After a loss of all data, the newest backup may be that of a new, empty group.
-        let [name] = names[..] else {
-            let what = format!("{} has backups of several groups", self.source.from);
-            let failure = Failure::new(what).hint(
-                "name the backup or its --group; muster backup verify shows the numbers of clusters",
-            );
-            let cause = |name| format!("the latest of one group is {name}");
-            return Err(names.iter().map(cause).fold(failure, Failure::cause));
-        };
+        let name = self.source.select_one(&store, &backups, &self.backup).await?;
         let verified = load(&store, name, "reading the backup").await;
         let verified = verified.map_err(|error| cannot_verify(name, &error))?;
         output::write_stderr_line(&format!("restoring {name}"));

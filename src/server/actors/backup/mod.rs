@@ -1,9 +1,11 @@
 //! The backup actor owns the scheduled backups: it writes and verifies them, and deletes expired
 //! ones. It runs only if a schedule is set.
 //!
-//! Messages: none besides its timer.
-//! Timers: the check whether a backup is due. A former leader whose backups have failed keeps trying,
-//! because nothing else would show that they work again.
+//! Messages: [`BackUpSoon`].
+//! Timers: the checks whether a backup is due, and whether the newest one exists. A former leader
+//! whose backups have failed keeps trying, because nothing else would show that they work again.
+
+mod presence;
 
 use std::time::Duration;
 
@@ -19,8 +21,9 @@ use muster_cluster::types::{GroupId, Timestamp};
 use muster_replica::health::{Check, Problem, ProblemKind, lacks_majority};
 use tokio::time::{Instant, timeout};
 
+use self::presence::{CheckPresence, Presence};
 use super::ENTRY_TIMEOUT;
-use super::monitor::BackupWritten;
+use super::monitor::{BackupFailed, BackupWritten};
 use crate::context::ServerContext;
 use crate::context::mailbox::{On, ReplicaActor};
 
@@ -36,12 +39,16 @@ const CLOCK_SKEW_SECONDS_MAX: i64 = 60;
 /// After each backup. An immutability policy can protect thousands of expired backups; as the oldest
 /// are tried first, the remaining ones are protected, too.
 const REFUSED_DELETIONS_MAX: usize = 100;
+const NO_RESPONSE: &str = "the destination does not respond";
 const RETENTION_SETTINGS: [&str; 4] =
     ["backup-keep", "backup-max-age", "backup-keep-daily", "backup-keep-weekly"];
 
 pub struct BackupActor {
     backups: Backups,
     known: Known,
+    presence: Presence,
+    /// A backup from this time or a later one is wanted, whatever the schedule says.
+    wanted_since: i64,
     /// After a failure: the time of the next attempt, and the delays after further failures.
     retry: Option<(Instant, Backoff)>,
 }
@@ -68,6 +75,19 @@ struct Backups {
 #[rtype(result = "()")]
 struct BackUpIfDue;
 
+/// Asks the leader for a backup outside the schedule, because the newest one is of no use.
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+pub struct BackUpSoon;
+
+impl Handler<BackUpSoon> for BackupActor {
+    type Result = ();
+
+    fn handle(&mut self, _: BackUpSoon, _: &mut Self::Context) {
+        self.wanted_since = self.backups.now() + 1;
+    }
+}
+
 impl Actor for BackupActor {
     type Context = Context<BackupActor>;
 }
@@ -84,6 +104,7 @@ impl ReplicaActor for BackupActor {
         // Until the store was read, the last scheduled backup counts as missing.
         set_due(options.schedule.up_to(self.backups.now()));
         server.backup.every((CHECK_INTERVAL, On::AllReplicas), BackUpIfDue, server, context);
+        server.backup.every((presence::INTERVAL, On::AllReplicas), CheckPresence, server, context);
     }
 }
 
@@ -100,9 +121,12 @@ impl Handler<BackUpIfDue> for BackupActor {
 
         let has_failed = replica
             .is_failing(Check::Backups)
-            .unwrap_or_else(|| replica.has_incident(&unwritable()));
-        let is_due = has_failed || (replica.is_leader() && !backups.is_current(known.verified));
-        if !has_failed && !replica.is_leader() && !replica.has_incident(&unwritable()) {
+            .unwrap_or_else(|| replica.has_incident(&unwritable("")));
+        let wanted_since = self.wanted_since;
+        let is_current =
+            known.verified.is_some() && backups.due_after(known.verified, wanted_since).is_none();
+        let is_due = has_failed || (replica.is_leader() && !is_current);
+        if !has_failed && !replica.is_leader() && !replica.has_incident(&unwritable("")) {
             // At its next election, an old success would end the incident of the previous leader.
             replica.forget(Check::Backups);
         } else if !is_due {
@@ -113,7 +137,8 @@ impl Handler<BackUpIfDue> for BackupActor {
             return Box::pin(actix::fut::ready(()));
         }
         let attempt = async move {
-            let attempt = timeout(ATTEMPT_TIMEOUT, Box::pin(backups.back_up(&mut known)));
+            let attempt =
+                timeout(ATTEMPT_TIMEOUT, Box::pin(backups.back_up(&mut known, wanted_since)));
             (backups.server.stopping.run_until_cancelled(attempt).await, known)
         };
         Box::pin(attempt.into_actor(self).map(|(result, known), this, _| {
@@ -126,7 +151,7 @@ impl Handler<BackUpIfDue> for BackupActor {
                 }
                 Some(Ok(Err(error))) => this.fail(&error),
                 Some(Err(_)) => {
-                    this.fail(&BackupError::Store("the destination does not respond".into()));
+                    this.fail(&BackupError::Store(NO_RESPONSE.into()));
                 }
             }
         }))
@@ -135,14 +160,22 @@ impl Handler<BackUpIfDue> for BackupActor {
 
 impl BackupActor {
     pub fn new(server: &'static ServerContext, options: &'static BackupOptions) -> BackupActor {
-        BackupActor { backups: Backups { server, options }, known: Known::default(), retry: None }
+        BackupActor {
+            backups: Backups { server, options },
+            known: Known::default(),
+            presence: Presence::new(),
+            wanted_since: 0,
+            retry: None,
+        }
     }
 
     fn fail(&mut self, error: &BackupError) {
         let Backups { server, options } = self.backups;
         metrics::counter!("muster_backup_failures_total", "operation" => "backup").increment(1);
         tracing::error!(destination = %options.destination, %error, "backup failed, will retry");
-        server.replica.report(Check::Backups, [unwritable()]);
+        let cause = public_cause(error);
+        server.monitor.notify(BackupFailed(cause));
+        server.replica.report(Check::Backups, [unwritable(cause)]);
         let mut delays = self.retry.map_or(RETRY_DELAYS, |(_, delays)| delays);
         let delay = delays.next_delay().min(6 * server.delays().retry());
         self.retry = Some((Instant::now() + delay, delays));
@@ -150,18 +183,20 @@ impl BackupActor {
 }
 
 impl Backups {
-    /// Whether no backup is due after this one.
-    fn is_current(&self, newest: Option<BackupName>) -> bool {
-        let now = self.now();
-        newest.is_some_and(|it| self.options.schedule.due(Some(it.seconds), now).is_none())
+    /// The time in the name of the backup that is due, if any.
+    fn due_after(&self, newest: Option<BackupName>, wanted_since: i64) -> Option<i64> {
+        let newest = newest.map(|name| name.seconds);
+        if newest.is_some_and(|seconds| seconds < wanted_since) {
+            return Some(wanted_since.max(self.now()));
+        }
+        self.options.schedule.due(newest, self.now())
     }
 
     /// Writes the backup that is due, if any.
-    async fn back_up(&self, known: &mut Known) -> Result<(), BackupError> {
-        let schedule = &self.options.schedule;
+    async fn back_up(&self, known: &mut Known, wanted_since: i64) -> Result<(), BackupError> {
         let (store, mut backups) = self.open().await?;
         let newest = backups.last().map(|it| (it.name, it.written));
-        let mut due = schedule.due(newest.map(|(name, _)| name.seconds), self.now());
+        let mut due = self.due_after(newest.map(|(name, _)| name), wanted_since);
         // The previous leader may have stopped between writing and verifying it.
         if let Some((name, written)) = newest.filter(|(name, _)| Some(*name) != known.verified) {
             match self.verify(&store, name, written).await {
@@ -201,7 +236,7 @@ impl Backups {
 
         // Another attempt would only block another thread.
         tracing::error!(%destination, "backup failed so far: the destination does not respond");
-        self.server.replica.report(Check::Backups, [unwritable()]);
+        self.server.replica.report(Check::Backups, [unwritable(NO_RESPONSE)]);
         opening.await
     }
 
@@ -337,9 +372,30 @@ impl Backups {
     }
 }
 
-fn unwritable() -> Problem {
-    let text = "it cannot write backups: see \"backup failed\" in its log, and check its access to \
-                the destination";
+/// The usual causes; empty for others. Probes show them to anybody, and a whole error can name the
+/// bucket and its account.
+fn public_cause(error: &BackupError) -> &'static str {
+    const CAUSES: [&str; 12] = [
+        "No space left on device",
+        "Disk quota exceeded",
+        "Read-only file system",
+        "Permission denied",
+        "Stale file handle",
+        "Not a directory",
+        "Connection refused",
+        "NoSuchBucket",
+        "AccessDenied",
+        "InvalidAccessKeyId",
+        "AuthenticationFailed",
+        NO_RESPONSE,
+    ];
+    let text = error.to_string();
+    CAUSES.into_iter().find(|cause| text.contains(cause)).unwrap_or_default()
+}
+
+fn unwritable(cause: &str) -> Problem {
+    let cause = if cause.is_empty() { "see \"backup failed\" in its log" } else { cause };
+    let text = format!("it cannot write backups: {cause}; check its access to the destination");
     Problem::new(ProblemKind::BackupsUnwritable, text)
 }
 

@@ -1,0 +1,118 @@
+//! Checks of who can use Muster and its clusters.
+
+use muster_proto::v1::DoctorFinding;
+use muster_state::auth::bindings::Resource;
+use muster_state::auth::principal::{GROUP_PREFIX, USER_PREFIX};
+use muster_views::shell::quote;
+
+use super::{Facts, advice, clusters};
+
+pub(super) fn license(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
+    if state.licensing().record().is_some() || state.enterprise().registration().is_some() {
+        return Vec::new();
+    }
+    vec![advice(
+        "There is no license, so no cluster can register.",
+        "Enter your activation code.",
+        "muster license activate",
+    )]
+}
+
+pub(super) fn auth(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
+    if state.auth().is_on() {
+        return Vec::new();
+    }
+
+    let mut command = "muster auth activate --enterprise --only-activate".to_owned();
+    if state.enterprise().registration().is_none() {
+        command.insert_str(0, "muster license activate && ");
+    }
+    vec![advice(
+        "Auth is off, so everybody is an administrator.",
+        "Activate it, and keep the root token safe.",
+        &command,
+    )]
+}
+
+pub(super) fn tls(Facts { config, group, .. }: &Facts) -> Vec<DoctorFinding> {
+    let mut findings = Vec::new();
+    let has_only_shared_port = config.shared_tls.is_some() && config.grpc_listen.ip().is_loopback();
+    if config.api_tls.is_none() && !has_only_shared_port {
+        findings.push(advice(
+            "The API has no TLS, so tokens travel in plaintext.",
+            "Restart the replicas with --tls-cert and --tls-key (in Helm, tls.enabled), and give clients a grpcs:// address.",
+            "",
+        ));
+    }
+    if config.peer_tls.is_none() && group.replicas.len() > 1 {
+        findings.push(advice(
+            "The replicas talk to each other without TLS.",
+            "Restart all of them at once with --peer-ca, --peer-cert and --peer-key, as muster tls init prints them.",
+            "",
+        ));
+    }
+    findings
+}
+
+pub(super) fn login(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {
+    if config.allow_mock_connectors {
+        return vec![advice(
+            "Mock connectors are allowed, through which anybody can log in.",
+            "Restart the replicas without --allow-mock-connectors.",
+            "",
+        )];
+    }
+    let Some(login) = state.auth().configuration() else {
+        return vec![advice(
+            "Muster has no login for users.",
+            "Set it up with the URL of the shared port.",
+            "muster auth activate --enterprise --issuer URL/dex --redirect URL/authorization-code/callback",
+        )];
+    };
+
+    let uses_own_provider = state.identity().config().is_some_and(|own| own.issuer == login.issuer);
+    if !uses_own_provider || !state.identity().connectors().is_empty() {
+        return Vec::new();
+    }
+    let text = "There is no connector, so nobody can log in.";
+    if config.environment.identity.connectors.is_some() {
+        return vec![advice(text, "Add one to IDP_CONNECTORS (in Helm, identity.connectors).", "")];
+    }
+    vec![advice(text, "Add your identity provider.", "muster idp create-connector --config FILE")]
+}
+
+pub(super) fn administrators(Facts { state, config, .. }: &Facts) -> Vec<DoctorFinding> {
+    let mut bindings = state.auth().bindings().get(&Resource::Cluster).into_iter().flatten();
+    let has_administrator = bindings.any(|(name, roles)| {
+        let is_person = name.starts_with(GROUP_PREFIX) || name.starts_with(USER_PREFIX);
+        is_person && roles.iter().any(|role| role.name == "clusterAdmin")
+    });
+    if has_administrator {
+        return Vec::new();
+    }
+
+    let text = "No user or group is an administrator, so people share the root token.";
+    if config.environment.cluster_roles.is_some() {
+        return vec![advice(
+            text,
+            "Give a group clusterAdmin in AUTH_CLUSTER_RBAC (in Helm, auth.roleBindings).",
+            "",
+        )];
+    }
+    vec![advice(
+        text,
+        "Give that role to a group.",
+        "muster auth set enterprise clusterAdmin group:NAME",
+    )]
+}
+
+pub(super) fn agents(Facts { state, .. }: &Facts) -> Vec<DoctorFinding> {
+    let rows = state.management().clusters().iter().filter(|row| row.report.is_none());
+    let ids: Vec<String> = rows.map(|row| row.id.clone()).collect();
+    let Some(first) = ids.first() else { return Vec::new() };
+    vec![advice(
+        &format!("No agent applies locks and policies in {}.", clusters(&ids)),
+        "Install it, or read its log. This command prints the steps.",
+        &format!("muster fleet enrollment-token create --reusable --cluster={}", quote(first)),
+    )]
+}

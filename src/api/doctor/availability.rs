@@ -1,0 +1,153 @@
+//! Checks of what the installation survives.
+
+use std::collections::BTreeSet;
+use std::path::{Path, absolute};
+
+use futures::future::join_all;
+use muster_backup::Destination;
+use muster_base::net::address::Address;
+use muster_base::net::place::Place;
+use muster_log::ManagedCluster;
+use muster_proto::v1::{DoctorFinding, GroupStatus, Report};
+use muster_state::State;
+
+use super::{FINDINGS_MAX, Facts, advice, clusters};
+
+/// With a longer time between two backups, a restore loses too many locks and enrollments.
+const BACKUP_GAP_SECONDS_MAX: i64 = 8 * 24 * 60 * 60;
+
+pub(super) fn voters(Facts { group, .. }: &Facts) -> Vec<DoctorFinding> {
+    if group.replicas.iter().filter(|replica| replica.voter).count() >= 3 {
+        return Vec::new();
+    }
+    vec![advice(
+        "The group has fewer than three voters, so it stops when one fails.",
+        "Run three. In Helm, set replicas. After muster init, extend initial-cluster and run muster bundle. \
+         Otherwise, start each with --join and a token of this command.",
+        "muster replica token",
+    )]
+}
+
+pub(super) fn zones(Facts { group, .. }: &Facts) -> Vec<DoctorFinding> {
+    let voters: Vec<&Report> = group.replicas.iter().filter(|replica| replica.voter).collect();
+    let [first, _, ..] = voters.as_slice() else { return Vec::new() };
+    let is_one_zone =
+        voters.iter().all(|voter| voter.zone == first.zone && voter.region == first.region);
+    if !is_one_zone || first.zone.is_empty() {
+        return Vec::new();
+    }
+    vec![advice(
+        &format!("All voters are in the zone {}, so they fail together.", first.zone),
+        "Move replicas to other zones, and start each with its --zone.",
+        "",
+    )]
+}
+
+/// Those among the issuer and the license servers of managed clusters that lead to one replica.
+pub(super) async fn single_addresses(state: &State, group: &GroupStatus) -> Vec<String> {
+    let replicas: Vec<Address> = group.replicas.iter().filter_map(api_address).collect();
+    if replicas.len() < 2 {
+        return Vec::new();
+    }
+    let replicas = join_all(replicas.iter().map(Place::of)).await;
+
+    let servers: BTreeSet<&str> =
+        state.management().clusters().iter().filter_map(license_server).collect();
+    let mut in_use: Vec<String> =
+        servers.into_iter().take(FINDINGS_MAX).map(str::to_owned).collect();
+    in_use.extend(state.identity().config().map(|config| config.issuer.clone()));
+    let found = join_all(in_use.into_iter().map(|text| if_single(text, &replicas))).await;
+    found.into_iter().flatten().collect()
+}
+
+async fn if_single(text: String, replicas: &[Place]) -> Option<String> {
+    let address = Address::of_url(&text).or_else(|| text.parse().ok())?;
+    Place::of(&address).await.is_one_of(replicas).then_some(text)
+}
+
+fn api_address(replica: &Report) -> Option<Address> {
+    let Ok(Address::Tcp { host, secured, .. }) = replica.peer_address.parse() else { return None };
+    let port = replica.status.as_ref().map_or(0, |status| status.api_port);
+    Some(Address::Tcp { host, port: port.try_into().ok()?, secured })
+}
+
+fn license_server(row: &ManagedCluster) -> Option<&str> {
+    Some(&row.report.as_ref()?.observation.as_ref()?.license_server)
+}
+
+pub(super) fn addresses(Facts { state, single_addresses, .. }: &Facts) -> Vec<DoctorFinding> {
+    let finding = |address: &String| {
+        let rows =
+            state.management().clusters().iter().filter(|row| license_server(row) == Some(address));
+        let ids: Vec<String> = rows.map(|row| row.id.clone()).collect();
+        if ids.is_empty() {
+            return advice(
+                &format!("The issuer {address} is on one replica, so all logins end with it."),
+                "Move it to the URL of a load balancer, and tell your identity provider. The agents follow.",
+                "muster auth activate --enterprise --issuer URL/dex --redirect URL/authorization-code/callback",
+            );
+        }
+        advice(
+            &format!(
+                "{address} leads to one replica, and is the license server of {}.",
+                clusters(&ids)
+            ),
+            "Give their agents the address of a load balancer. For a cluster that you have enrolled by hand, \
+             run this in the same directory, and give its agent the new credentials.",
+            "muster fleet enroll ID --cluster PACHD --enterprise-server-address BALANCER",
+        )
+    };
+    single_addresses.iter().map(finding).collect()
+}
+
+pub(super) fn backups(Facts { config, group, now, .. }: &Facts) -> Vec<DoctorFinding> {
+    let Some(options) = &config.backups else {
+        return vec![advice(
+            "No backups are scheduled.",
+            "Restart the replicas with --backup-schedule @hourly and a --backup-to that they share (in Helm, \
+             backup.schedule and backup.to).",
+            "",
+        )];
+    };
+
+    let mut findings = Vec::new();
+    if let Destination::Folder(folder) = &options.destination
+        && is_inside(folder, &config.data)
+    {
+        findings.push(advice(
+            "The backups are in the data folder, and would be lost with it.",
+            "Restart the replicas with a --backup-to on other storage.",
+            "",
+        ));
+    }
+
+    let now = i64::try_from(now.0 / 1_000_000).unwrap_or_default();
+    let last = options.schedule.up_to(now).unwrap_or(now);
+    if options.schedule.after(now).is_none_or(|next| next - last > BACKUP_GAP_SECONDS_MAX) {
+        findings.push(advice(
+            "Backups are more than a week apart.",
+            "Restart the replicas with --backup-schedule @hourly.",
+            "",
+        ));
+    }
+
+    let mut labels = group
+        .replicas
+        .iter()
+        .flat_map(|replica| &replica.status)
+        .flat_map(|status| &status.problem_labels);
+    if labels.any(|label| label.starts_with("backups_")) {
+        let finding = advice(
+            "A backup has failed or is missing.",
+            "Apply the remedy among the problems below.",
+            "",
+        );
+        findings.push(DoctorFinding { severity: "warning".to_owned(), ..finding });
+    }
+    findings
+}
+
+fn is_inside(folder: &Path, outer: &Path) -> bool {
+    absolute(folder)
+        .is_ok_and(|folder| absolute(outer).is_ok_and(|outer| folder.starts_with(outer)))
+}

@@ -1,0 +1,40 @@
+//! Keeps the data of a drill and that of production apart, with a mark in the data folder.
+
+use std::fs::File;
+
+use muster_cluster::folder::DataFolder;
+use muster_config::Config;
+use muster_replica::health::{Problem, ProblemKind};
+
+use super::ServeError;
+
+const MARK: &str = "drill";
+
+/// The restore has opened the folder once, and so has this start.
+const FIRST_START_AFTER_RESTORE: u64 = 2;
+
+pub(super) fn check_and_mark(config: &Config, folder: &DataFolder) -> Result<(), ServeError> {
+    let mark = folder.path().join(MARK);
+    if mark.exists() == config.drill {
+        return Ok(());
+    }
+    if !config.drill {
+        return Err(ServeError::DataOfDrill(mark));
+    }
+
+    // A real replica would fall silent, and nobody would be told.
+    if let Some(identity) = folder.identity()
+        && (identity.lineage.epoch == 0 || folder.incarnation() > FIRST_START_AFTER_RESTORE)
+    {
+        return Err(ServeError::DrillOnRealData(folder.path().to_owned()));
+    }
+    File::create(mark)?;
+    Ok(File::open(folder.path())?.sync_all()?)
+}
+
+pub(super) fn notice() -> Problem {
+    Problem::new(
+        ProblemKind::Drill,
+        "this is a drill: it notifies nobody, writes no backup and accepts no cluster",
+    )
+}

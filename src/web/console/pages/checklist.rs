@@ -1,0 +1,33 @@
+//! The checks of `muster doctor`.
+
+use askama::Template;
+use muster_proto::v1::{DoctorCheck, DoctorRequest};
+
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::frame::Frame;
+use crate::console::text::{Badge, Tone};
+use crate::console::visit::Visit;
+
+#[derive(Template)]
+#[template(path = "console/checklist.html")]
+struct Checklist<'a> {
+    frame: Frame<'a>,
+    passed: Vec<DoctorCheck>,
+    failed: Vec<DoctorCheck>,
+}
+
+pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
+    let checks = visit.replica().doctor(DoctorRequest {}).await?.into_inner().checks;
+    let (passed, failed) = checks.into_iter().partition(|check| check.findings.is_empty());
+    let frame = visit.frame("Checklist", muster("doctor")).without_updates();
+    Ok(visit.show(&Checklist { frame, passed, failed }))
+}
+
+fn badge(severity: &str) -> Badge {
+    if severity == "advice" {
+        Badge::new(Tone::Info, "Advice")
+    } else {
+        Badge::of_severity(severity)
+    }
+}

@@ -1,0 +1,100 @@
+//! Routine work does no harm: drills, plans and ordinary input.
+
+use tonic::Code;
+
+use super::administrator::Administrator;
+use crate::support::authority::code;
+use crate::support::cli::Cli;
+use crate::support::process::EXIT_REJECTED;
+use crate::support::replicas::{Replicas, Setup};
+use crate::support::wait;
+use crate::support::webhook_server::WebhookServer;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drill_has_no_outside_effect_and_stays_a_drill() {
+    let replicas = Replicas::prepare(2, Setup::with_flags(&["--heartbeat-grace=1s"]));
+    let mut admin = Administrator { cli: Cli::connected(&replicas.pachd_address(0)), replicas };
+    let settings = "--data-key-file key --backup-schedule @yearly --backup-to backups";
+    admin.write("key", &"k".repeat(32));
+    admin.write("other", &"o".repeat(32));
+    admin.relaunch(0, settings);
+    admin.replicas.client(0).wait_newest_level().await;
+    admin.cli.ok_with(&["license", "activate"], &code());
+    admin.ok("license add-cluster --id a --address grpc://a.example:30650 --secret s");
+    let receiver = WebhookServer::start(|_| Some(200));
+    admin.ok(&format!("notification add slack pager {} --min-severity critical", receiver.url));
+    admin.ok("backup run --to backups");
+    let backups = admin.ok("backup list --from backups");
+
+    assert_eq!(admin.json("backup test --from backups --data-key-file key")["clusters"], 1);
+    admin.fails("backup test --from backups --data-key-file other", 1, "could not be restored");
+
+    admin.relaunch(1, &format!("{settings} --restore latest --drill"));
+    let drill = format!("--address {}", admin.replicas.pachd_address(1));
+    wait::until("its incident", || admin.ok(&format!("incident list {drill}")).find("restore"));
+    assert!(admin.run(&format!("status {drill}")).out.contains("this is a drill"));
+    admin.fails(&format!("notification test pager {drill}"), 1, "drill");
+    admin.fails(&format!("backup run --to backups {drill}"), 1, "drill");
+    let refused = admin.replicas.client(1).heartbeat("a", "s", "2.11.6").await.unwrap_err();
+    assert_eq!(refused.code(), Code::Unavailable);
+
+    for (at, flag, text) in
+        [(0, "--drill", "no copy for a drill"), (1, "--drill=false", "that of a drill")]
+    {
+        admin.replicas.kill(at);
+        let mut command = admin.replicas.command_without_peers(at);
+        admin.replicas.launch_command(at, command.arg(flag));
+        assert_eq!(admin.replicas.wait_exit(at).code(), Some(EXIT_REJECTED));
+        assert!(admin.replicas.log_text(at).contains(text));
+    }
+    assert!(receiver.requests(Some(200)).is_empty());
+    assert_eq!(admin.ok("backup list --from backups"), backups);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plans_show_a_role_that_stays_and_the_loss_of_own_access() {
+    let admin = Administrator::start().await;
+    let (pachd, _agent) = admin.manage("a", 12, "").await;
+    pachd.set_roles("", "group:hr", &["repoReader"]);
+    let plan_of_removal = |flags: &str| {
+        admin.ok(&format!("fleet policy set hr --all --principal group:hr,group:it --role repoReader --yes {flags}"));
+        admin.wait_json("fleet describe a", "/management/policies_applied", true);
+        admin.ok("fleet policy remove hr --dry-run")
+    };
+
+    let plan = plan_of_removal("");
+    assert!(
+        plan.contains("group:hr keeps repoReader") && plan.contains("from group:it in"),
+        "{plan}"
+    );
+    assert!(plan_of_removal("--take-over").contains("from group:hr, group:it in"));
+    admin.ok("fleet policy remove hr --yes");
+    wait::until("the end of the role", || pachd.roles("", "group:hr").is_empty().then_some(()));
+
+    admin.with_roles("clusterAdmin", || {
+        admin.fails(
+            "auth set enterprise none robot:limited",
+            0,
+            "You (robot:limited) lose clusterAdmin",
+        );
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ordinary_input_works_or_is_explained() {
+    let admin = Administrator::start().await;
+    let policy =
+        "policies:\n  p:\n    selector: a=b\n    principals: ['group:a']\n    roles: [repoOwner]\n";
+    admin.write("p.yaml", &format!("{policy}    project:\n"));
+    assert!(admin.run("apply -f p.yaml").err.contains("project: it has no value"));
+    admin.write("p.yaml", &format!("{policy}    project:\u{a0}default\n"));
+    assert!(admin.run("apply -f p.yaml").err.contains("line 6 of an input has a no-break space"));
+    assert!(admin.cli.run(&["fleet\u{a0}list"]).err.contains("no-break space"));
+    admin.write("p.yaml", &format!("{policy}    description: 👩\u{200d}💻\n"));
+    admin.ok("apply -f p.yaml --yes");
+    assert!(admin.ok("fleet policy describe p").contains("👩\u{200d}💻"));
+
+    assert!(admin.ok("audit list --since 2020-01-31T12:00:00+0100").contains("policy:p"));
+    admin.write("audit", &(admin.ok("audit export") + "\r\n"));
+    admin.ok("audit verify --file audit");
+}
