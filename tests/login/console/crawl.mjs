@@ -13,7 +13,7 @@ const NARROW = { '200 % zoom': { width: 640, height: 360 }, '320 px': { width: 3
 /// The crawl must find at least these.
 const EXPECTED = [
   '/cluster', '/cluster/delete', '/cluster/unmute', '/cluster/rotate', '/incidents/N', '/incidents/acknowledge', '/maintenance/start', '/audit',
-  '/policies/edit', '/policies/remove', '/locks/user', '/locks/lock', '/locks/unlock', '/enrollment/revoke', '/users',
+  '/policies/edit', '/policies/remove', '/locks/user', '/locks/lock', '/locks/unlock', '/enrollment/revoke', '/users', '/checklist',
 ];
 
 /// Pages that differ only in their query or in a number are of one kind.
