@@ -7,6 +7,7 @@ mod audit;
 pub mod client;
 pub mod console;
 mod data_key;
+mod directory;
 mod doctor;
 pub mod environment;
 pub mod fleet;
@@ -45,6 +46,8 @@ pub enum Command {
     Idp(idp::Idp),
     #[command(subcommand)]
     User(user::User),
+    #[command(subcommand)]
+    Directory(directory::Directory),
     #[command(subcommand)]
     Enterprise(enterprise::Enterprise),
     #[command(subcommand)]
@@ -92,6 +95,7 @@ pub fn run(command: Command, invocation: Invocation) -> Result<(), Failure> {
         Command::Auth(command) => block_on(auth::run(command, &invocation)),
         Command::Idp(command) => block_on(idp::run(command, &invocation)),
         Command::User(command) => block_on(user::run(command, &invocation)),
+        Command::Directory(command) => block_on(directory::run(command, &invocation)),
         Command::Enterprise(command) => block_on(enterprise::run(command, &invocation)),
         Command::Config(command) => block_on(contexts::run(command, &invocation)),
         Command::Connect(command) => create_context::connect(&command, &invocation.environment),

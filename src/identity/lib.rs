@@ -11,5 +11,6 @@ pub mod oidc_client;
 pub mod oidc_config;
 pub mod pkce;
 pub mod protobuf_struct;
+pub mod scim;
 pub mod secrets;
 pub mod validation;

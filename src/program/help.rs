@@ -15,7 +15,7 @@ pub const COMMAND_GROUPS: [(&str, &[&str]); 8] = [
         "License, enroll and monitor clusters",
         &["license", "enterprise", "fleet", "incident", "notification"],
     ),
-    ("Manage users and their access", &["user", "auth", "idp", "audit"]),
+    ("Manage users and their access", &["user", "directory", "auth", "idp", "audit"]),
     ("Configure with files", &["apply", "diff", "export"]),
     (
         "Operate the replicas",

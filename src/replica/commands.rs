@@ -45,6 +45,7 @@ reply_types! {
     AcceptAssertion, CountWrongPassword, UnlockPassword, StartDeviceLogin, DenyDeviceLogin,
     LeaseRefresh, RecordRefusal, RecordProblems, CompareStates,
     StartConsoleSession, EndConsoleSession,
+    RecordFindings, RemoveAccess, DecideRemovals, ChangeScimResource,
     EvaluateFleet, ConfigureMonitoring, SetClusterAttributes, DeclareOutage, StartMaintenance,
     EndMaintenance, RecordServerEvent, AcknowledgeIncidents, SetReceiver, RemoveReceiver,
     EnrollCluster, CreateEnrollmentToken, RevokeEnrollmentToken, SetAccessPolicy, RemoveAccessPolicy,

@@ -178,6 +178,16 @@ fn rejection_status(rejection: &Rejection) -> Status {
              policies apply: leave it out, or ask for a token that has it"
                 .to_owned(),
         ),
+        RejectionKind::RemovalsChanged => (
+            Code::FailedPrecondition,
+            "the held removals have changed since you saw them: look at them again".to_owned(),
+        ),
+        RejectionKind::ScimResourceChanged => {
+            (Code::Aborted, "another request has changed this user or group".to_owned())
+        }
+        RejectionKind::ScimNameTaken => {
+            (Code::AlreadyExists, "another user or group has this name".to_owned())
+        }
         RejectionKind::ClientTaken => (
             Code::AlreadyExists,
             format!(

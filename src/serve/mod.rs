@@ -42,6 +42,7 @@ use muster_replica::health::Check;
 use muster_replica::{ActivationCodeCipher, Reader, Replica};
 use muster_server::actors::audit::{AuditActor, Auditor};
 use muster_server::actors::backup::BackupActor;
+use muster_server::actors::directory::DirectoryActor;
 use muster_server::actors::heartbeat::{HeartbeatActor, Heartbeats};
 use muster_server::actors::identity::IdentityActor;
 use muster_server::actors::license::LicenseActor;
@@ -179,7 +180,7 @@ async fn start(
     let ops_server = ops::serve(endpoints.ops.into_std()?, ops.clone(), listeners.ops.clone())?;
     let ops_server = start_server(supervisor, "ops", ops_server);
 
-    systemd.enter(Phase::WaitingForPeers);
+    systemd.enter(Phase::WaitingForPeers(ops.clone()));
     let mut first = FirstStart::new(&config, &peer, peer_tls.clone(), &ops);
     let joined = Box::pin(startup::start_or_join_group(&mut first, &mut folder)).await?;
     systemd.enter(Phase::Loading);
@@ -203,6 +204,7 @@ async fn start(
         identity: Mailbox::default(),
         auditor: Auditor::new(reader.clone()),
         monitor: Mailbox::default(),
+        directory: Mailbox::default(),
         management: Mailbox::default(),
         notifier: Mailbox::default(),
         backup: Mailbox::default(),
@@ -277,6 +279,7 @@ async fn start_actors(
     server.session.start(supervisor, Restartable, || SessionActor::new(server)).await?;
     server.heartbeats.mailbox.start(supervisor, Essential, || HeartbeatActor::new(server)).await?;
     server.identity.start(supervisor, Restartable, || IdentityActor::new(server)).await?;
+    server.directory.start(supervisor, Restartable, || DirectoryActor::new(server)).await?;
     server.auditor.mailbox.start(supervisor, Essential, || AuditActor::new(server)).await?;
     server.monitor.start(supervisor, Restartable, || MonitorActor::new(server)).await?;
     server.management.start(supervisor, Restartable, || ManagementActor::new(server)).await?;

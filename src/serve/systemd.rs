@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use muster_cluster::group::RaftRole;
 use muster_replica::Replica;
+use muster_web::ops::Ops;
 use parking_lot::{Mutex, MutexGuard};
 use sd_notify::NotifyState;
 
@@ -21,7 +22,7 @@ pub(super) enum Phase {
     /// Reads the configuration and the data folder, for as long as that takes.
     Loading,
     /// A first start waits for the initial replicas, or for the group that it joins.
-    WaitingForPeers,
+    WaitingForPeers(Ops),
     Serving(Replica),
     Stopping,
 }
@@ -125,9 +126,7 @@ impl ServiceState {
         let has_waited = self.phase_since.elapsed() >= PEER_WAIT;
         let (mut status, is_started) = match &self.phase {
             Phase::Loading => ("loading the data folder".to_owned(), false),
-            Phase::WaitingForPeers => {
-                ("first start: waiting for the other replicas".to_owned(), has_waited)
-            }
+            Phase::WaitingForPeers(ops) => (first_start_text(&ops.start_status()), has_waited),
             Phase::Serving(replica) => match replica.unready_reason() {
                 None => (role_text(replica), true),
                 Some(problem) => (format!("not ready: {problem}"), has_waited),
@@ -153,6 +152,12 @@ impl ServiceState {
             tracing::warn!(%error, "cannot notify systemd: check NOTIFY_SOCKET");
         }
     }
+}
+
+/// `muster install` prints this, so it must name backups that keep the group from starting empty.
+fn first_start_text(obstacle: &str) -> String {
+    const WAITING: &str = "first start: waiting for the other replicas";
+    if obstacle.is_empty() { WAITING.to_owned() } else { format!("{WAITING} ({obstacle})") }
 }
 
 /// Such as `leader, term 12` or `follower of b, term 12`.

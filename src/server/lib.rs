@@ -7,3 +7,4 @@ pub mod context;
 pub mod local_api;
 pub mod login;
 pub mod provider;
+pub mod scim;

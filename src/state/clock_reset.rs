@@ -203,7 +203,8 @@ impl ClockReset {
                 | Kind::SigningKeys(_)
                 | Kind::Codes(_)
                 | Kind::Refreshes(_)
-                | Kind::SignIns(_),
+                | Kind::SignIns(_)
+                | Kind::Directory(_),
             )
             | None => {}
         }

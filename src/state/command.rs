@@ -257,4 +257,8 @@ commands![
     RecordSyncs,
     RequestRotation,
     SubmitSecrets,
+    RecordFindings,
+    RemoveAccess,
+    DecideRemovals,
+    ChangeScimResource,
 ];

@@ -81,6 +81,8 @@ pub enum Feature {
     PolicyTakeover,
     /// Descriptions and reasons can contain composed emoji.
     ComposedEmoji,
+    /// Access follows the directories of connectors, through LDAP and SCIM.
+    Directories,
 }
 
 impl Feature {
@@ -116,7 +118,8 @@ impl Feature {
             | Self::CompleteConditions
             | Self::GroupAdministrators
             | Self::PolicyTakeover
-            | Self::ComposedEmoji => 5,
+            | Self::ComposedEmoji
+            | Self::Directories => 5,
         }
     }
 }

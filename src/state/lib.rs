@@ -10,6 +10,7 @@ pub mod auth;
 mod clock_reset;
 pub mod command;
 mod comparison;
+pub mod directory;
 pub mod enterprise;
 pub mod fleet;
 pub mod idempotency;

@@ -378,6 +378,19 @@ pub const FORGOTTEN_ACCOUNTS_MAX: usize = 100;
 /// The default lifetime of a user's token in pachd.
 pub const CLUSTER_SESSION_SECONDS: u64 = 30 * 24 * 60 * 60;
 
+/// Findings about accounts in one command.
+pub const FINDINGS_PER_COMMAND_MAX: usize = 1000;
+/// Removals in one command. Each lock searches all sessions, and heartbeats wait meanwhile.
+pub const REMOVALS_PER_COMMAND_MAX: usize = 25;
+
+/// SCIM users and groups of one connector, their size, and their memberships.
+pub const SCIM_RESOURCES_MAX: usize = 200_000;
+pub const SCIM_BYTES_MAX: usize = 64 << 20;
+pub const SCIM_MEMBERSHIPS_MAX: usize = 1_000_000;
+/// The stored attributes of one SCIM user or group.
+pub const SCIM_RESOURCE_BYTES_MAX: usize = 16 << 10;
+pub const SCIM_EARLIER_NAMES_MAX: usize = 8;
+
 /// An account is kept this long after its last login, so that a lock finds it after a long leave.
 pub const ACCOUNT_SECONDS: u64 = 400 * 24 * 60 * 60;
 

@@ -204,6 +204,7 @@ impl State {
             Kind::Refreshes(records) => self.identity.load_refresh_tokens(records)?,
             Kind::EndedGrants(records) => self.identity.load_revoked_grants(&records),
             Kind::SignIns(records) => self.identity.sign_ins.load(records),
+            Kind::Directory(records) => self.identity.directories.load(records),
             Kind::UnusedRootToken(record) => {
                 self.auth.unused_root = Some(UnusedRoot::load(&record)?);
             }

@@ -112,6 +112,18 @@ fn staleness_value(max: Duration) -> Option<MetadataValue<Ascii>> {
 
 pub(crate) type AuthorizedChannel = InterceptedService<ServerChannel, RequestMetadata>;
 
+/// A proxy without a working replica answers with a page, which gRPC takes for a damaged message.
+fn explain_proxy_error(status: Status) -> Status {
+    let Some((_, answer)) = status.message().split_once("while receiving response with status: ")
+    else {
+        return status;
+    };
+    if ["502", "503"].iter().any(|code| answer.starts_with(code)) {
+        return Status::unavailable(format!("the proxy reaches no replica that serves: {answer}"));
+    }
+    status
+}
+
 impl Server {
     pub(super) fn new(invocation: &Invocation, target: Target, channel: ServerChannel) -> Server {
         Server {
@@ -357,7 +369,7 @@ impl Server {
                 .await
                 .unwrap_or_else(|_| Err(Status::deadline_exceeded("context deadline exceeded"))),
         };
-        let response = response?;
+        let response = response.map_err(explain_proxy_error)?;
         if let Some(age) = response.metadata().get(STALENESS_KEY).and_then(|age| age.to_str().ok())
         {
             output::write_stderr_line(&format!("this response may be {age} old"));

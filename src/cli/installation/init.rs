@@ -263,7 +263,7 @@ impl Init {
 }
 
 /// The chain and its key as PEM, if they belong together and are for this host.
-fn checked_certificate(
+pub(super) fn checked_certificate(
     chain: &Path,
     key: &Path,
     host: &str,

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::bundle::{Bundle, ENVIRONMENT, SETTINGS};
 use super::files::{self, Owner};
 use super::settings::{self, BACKUP_FOLDER, CONFIG_FOLDER, DATA_FOLDER, KEY_FILES};
+use super::site::{Host, Site};
 use super::systemd::{self, Activation};
 use crate::output::{self, Exit, Failure};
 
@@ -77,7 +78,14 @@ impl Install {
                 "{} has the data of a replica, so nothing is restored",
                 target.data.display()
             ))
-            .hint("if the group is really lost, stop all replicas and move their data away"));
+            .cause("a replica that waits joins by itself once another host has restored the backup")
+            .hint(
+                "check muster restore status; only if the group is really lost, stop all replicas \
+                 and move their data away",
+            ));
+        }
+        if self.to.is_none() && !target.has_data() {
+            check_is_for_this_host(&bundle)?;
         }
 
         let plan = target.plan(bundle)?;
@@ -168,6 +176,25 @@ impl Install {
             ))?;
         }
         Ok(())
+    }
+}
+
+/// A host behind NAT has none of the addresses, so only the address of another replica is refused.
+fn check_is_for_this_host(bundle: &Bundle) -> Result<(), Failure> {
+    let text = bundle.text(SETTINGS);
+    let table = settings::parse(&text)?;
+    let name = settings::text(&table, "name");
+    let mut here = Site::from_settings(&text)?.hosts;
+    here.retain(Host::is_this_machine);
+
+    match here.as_slice() {
+        [other] if other.name != name => Err(Failure::new(format!(
+            "nothing was installed: this host is {}, but this is the bundle of {name}",
+            other.address
+        ))
+        .hint(format!("use {}.tar", other.name))
+        .exit(Exit::InvalidConfig)),
+        _ => Ok(()),
     }
 }
 

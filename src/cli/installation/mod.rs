@@ -73,6 +73,8 @@ impl Installation {
     fn pack(&self) -> Result<Site, Failure> {
         let shared = files::read(&self.0.join(SETTINGS))?;
         let site = Site::from_settings(&shared)?;
+        self.check_public_certificate(&site)?;
+
         for host in &site.hosts {
             self.complete(&site, host)?;
             self.bundle_of(&site, host, &shared)?.write(&self.bundle_file(host))?;
@@ -81,6 +83,20 @@ impl Installation {
             proxy::pack(self, &site)?;
         }
         Ok(site)
+    }
+
+    /// Users replace these files by hand, and a mistake would end TLS for all clients.
+    fn check_public_certificate(&self, site: &Site) -> Result<(), Failure> {
+        let [chain, key] = PUBLIC_FILES.map(|name| self.tls_folder().join(name));
+        if chain.exists()
+            && let Err(error) = init::checked_certificate(&chain, &key, &site.url.host)
+        {
+            let text = format!("{} and its key cannot serve {}", chain.display(), site.url.host);
+            return Err(Failure::new(text)
+                .caused_by(&*error)
+                .hint("correct them, and run muster bundle"));
+        }
+        Ok(())
     }
 
     /// Creates what a new host lacks.

@@ -48,7 +48,7 @@ pub(super) fn pack(installation: &Installation, site: &Site) -> Result<(), Failu
             files::write(&file, program.configuration(site))?;
         }
         let configuration = files::read(&file)?;
-        if let Some(host) = site.hosts.iter().find(|host| !configuration.contains(&host.address)) {
+        for host in site.hosts.iter().filter(|host| !configuration.contains(&host.address)) {
             output::write_stderr_line(&format!(
                 "warning: {} lacks {}: add it or delete that file, and run muster bundle again",
                 file.display(),

@@ -105,6 +105,11 @@ impl Host {
         self.address == "localhost" || self.address.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
     }
 
+    /// Only the addresses of this machine can be bound.
+    pub(super) fn is_this_machine(&self) -> bool {
+        std::net::UdpSocket::bind(self.with_port(0)).is_ok()
+    }
+
     pub(super) fn with_port(&self, port: u16) -> String {
         let address = &self.address;
         if address.contains(':') {

@@ -5,6 +5,7 @@ use muster_views::users::{account_name, account_state, fields};
 use prost_types::Timestamp;
 use serde_json::{Value, json};
 
+use crate::directory::format::removal_json;
 use crate::fleet::access::{access_json, access_text};
 use crate::fleet::cluster::time_json;
 use crate::format::relative_time::ago;
@@ -39,12 +40,14 @@ pub(super) fn account_json(account: &UserAccount) -> Value {
         "last_login_at": time_json(account.last_login_at.as_ref()),
         "state": account_state(account),
         "lock": account.lock,
+        "last_removal": account.last_removal.as_ref().map(removal_json),
+        "directory_checked_at": time_json(account.directory_checked_at.as_ref()),
     })
 }
 
 pub(super) fn description(user: &DescribeUserResponse) -> String {
-    let facts: Vec<_> =
-        fields(user).into_iter().map(|(name, value)| (name, or_dash(&value))).collect();
+    let facts = fields(user, &|time| ago(Some(&time), user.time.as_ref()));
+    let facts: Vec<_> = facts.into_iter().map(|(name, value)| (name, or_dash(&value))).collect();
     let mut parts = vec![properties(&facts), accounts_table(&user.accounts, user.time.as_ref())];
     parts.extend(user.access.iter().map(access_text));
     parts.join("\n")

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
     Connectors,
+    Directories,
     Scrape,
     Scan,
 }

@@ -116,6 +116,17 @@ impl<'a> ConfigObject<'a> {
         }
     }
 
+    /// A number from 0 to 100. It may be a text, as in values from the environment.
+    pub(super) fn percent(&mut self, key: &str) -> Result<Option<u8>, ConnectorConfigError> {
+        let Some(value) = self.take(key) else { return Ok(None) };
+        let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        // The numbers of a protobuf message have a fraction.
+        match text.trim_end_matches(".0").parse() {
+            Ok(percent @ 0..=100) => Ok(Some(percent)),
+            _ => Err(self.type_error(key, "a whole number from 0 to 100")),
+        }
+    }
+
     /// A list of strings, or one string; empty if absent.
     pub(super) fn strings(&mut self, key: &str) -> Result<Vec<String>, ConnectorConfigError> {
         let text = |value: &Value| value.as_str().map(str::to_owned);

@@ -7,12 +7,13 @@ use muster_state::identity::connector_type::ConnectorType;
 use serde_json::Value;
 
 use super::config_object::ConfigObject;
+use super::directory::{DirectorySettings, KnownAccount, Question, Standing};
 use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
 use super::interface::{
     AssertionConnector, CheckRequest, IdentitySource, LoginMethod, PasswordConnector,
     RedirectConnector,
 };
-use super::restrictions::Restrictions;
+use super::restrictions::{GroupAffixes, Restrictions};
 use super::{
     BrowserRequest, CheckReport, ConnectorCallback, ConnectorIdentity, ConnectorLoginRequest,
     ConnectorOptions, LoginRequirements, VerifiedAssertion, constructor, limits, with_timeout,
@@ -29,6 +30,7 @@ pub struct Connector(Arc<Inner>);
 struct Inner {
     method: LoginMethod,
     restrictions: Restrictions,
+    directory: DirectorySettings,
     warnings: Vec<String>,
 }
 
@@ -49,6 +51,7 @@ impl Connector {
             .ok_or_else(|| ConnectorConfigError::UnknownType(kind.to_owned()))?;
         let mut config = ConfigObject::new(config)?;
         let restrictions = Restrictions::new(kind, &mut config)?;
+        let directory = DirectorySettings::new(kind, &mut config)?;
         let method = constructor(kind)(&mut config, options)?;
         if let LoginMethod::Redirect(connector) = &method
             && let Some(setting) = connector.missing_restriction()
@@ -59,7 +62,7 @@ impl Connector {
         }
         config.warn_unknown_keys();
         let warnings = config.warnings();
-        let connector = Connector(Arc::new(Inner { method, restrictions, warnings }));
+        let connector = Connector(Arc::new(Inner { method, restrictions, directory, warnings }));
         if connector.0.restrictions.needs_groups() && !connector.source().has_groups() {
             let reason = "allowedGroups would deny every user, because the connector reads no \
                           groups: enable them as the guide for its type describes, or remove it";
@@ -228,6 +231,36 @@ impl Connector {
         let known = restrictions.remove_prefix(known);
         let found = with_timeout(self.source().refresh(known, requirements)).await?;
         found.map(|identity| self.restrict(identity)).transpose()
+    }
+
+    pub fn directory(&self) -> &DirectorySettings {
+        &self.0.directory
+    }
+
+    /// Whether [`Connector::look_up`] works.
+    pub fn can_look_up(&self) -> bool {
+        self.source().as_directory().is_some()
+    }
+
+    /// What a login of each account would find now. Unlike a refresh, it ignores the password.
+    pub async fn look_up(
+        &self,
+        accounts: Vec<KnownAccount>,
+        question: Question,
+    ) -> Result<Vec<Standing>, ConnectorError> {
+        let directory = self.source().as_directory().ok_or_else(|| unsupported("LDAP"))?;
+        let standings = directory.look_up(accounts, question).await?;
+        Ok(standings.into_iter().map(|it| self.0.restrictions.apply_to_standing(it)).collect())
+    }
+
+    /// Whether users need one of the `allowedGroups`.
+    pub fn admits_by_group(&self) -> bool {
+        self.0.restrictions.needs_groups()
+    }
+
+    /// All that a login adds to the name of a group at the identity provider.
+    pub fn group_affixes(&self) -> GroupAffixes {
+        self.0.restrictions.all_affixes()
     }
 
     fn source(&self) -> &dyn IdentitySource {

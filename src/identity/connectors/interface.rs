@@ -4,6 +4,7 @@ use std::fmt;
 
 use async_trait::async_trait;
 
+use super::directory::SearchableDirectory;
 use super::restrictions::Restrictions;
 use super::{CheckReport, ConnectorError};
 
@@ -38,6 +39,10 @@ pub(super) trait IdentitySource: Send + Sync {
     /// Whether `check` can search a user.
     fn can_search_users(&self) -> bool {
         false
+    }
+
+    fn as_directory(&self) -> Option<&dyn SearchableDirectory> {
+        None
     }
 }
 

@@ -10,6 +10,7 @@ pub mod check;
 mod config_object;
 mod connector;
 mod crowd;
+pub mod directory;
 mod error;
 mod interface;
 mod keystone;
@@ -40,7 +41,7 @@ pub use self::interface::{
     VerifiedAssertion,
 };
 pub use self::ldap::{MessageDecoder, MessageError};
-pub use self::restrictions::{drop_reserved_groups, reserved_group_prefix};
+pub use self::restrictions::{GroupAffixes, drop_reserved_groups, reserved_group_prefix};
 
 fn constructor(kind: ConnectorType) -> Constructor {
     match kind {

@@ -126,6 +126,7 @@ fn incident_for(
         Alarm::LateWarning => (own, Severity::Warning, 2 * delays.incident()),
         Alarm::Critical => (own, Severity::Critical, Duration::ZERO),
         Alarm::GroupCritical => (None, Severity::Critical, delays.leadership()),
+        Alarm::GroupWarning => (None, Severity::Warning, delays.leadership()),
     };
 
     let mut incident = LastingProblem {

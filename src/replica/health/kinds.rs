@@ -30,6 +30,7 @@ pub(super) enum Alarm {
     Critical,
     /// One critical incident for the group, whichever replicas report it.
     GroupCritical,
+    GroupWarning,
 }
 
 pub(super) struct Rule {
@@ -94,6 +95,12 @@ kinds! {
     DiskLow: "disk_low", Ready, FAILS_SOME_REQUESTS, Outage;
     DiskSlow: "disk_slow", UnreadyIfMostServe, DELAYS_REQUESTS, Warning;
     ConnectorFailing: "connector_failing", UnreadyIfMostServe, MINOR, Outage;
+    /// The brake holds a mass removal of users.
+    RemovalsHeld: "removals_held", Ready, NONE, GroupCritical;
+    /// The leader's last checks of a followed directory have failed.
+    DirectoryFailing: "directory_failing", Ready, NONE, GroupWarning;
+    /// This replica could not follow a directory as the leader.
+    DirectoryUnreachable: "directory_unreachable", Ready, FAILS_TASK, Notice;
     ReceiverUnreachable: "receiver_unreachable", Ready, FAILS_TASK, WarningUnlessAll;
     /// A receiver has accepted nothing from this replica as the leader, nor from a later leader.
     DeliveriesFailing: "deliveries_failing", Ready, FAILS_TASK, Notice;

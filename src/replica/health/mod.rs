@@ -49,6 +49,7 @@ pub enum Check {
     Certificates,
     Configuration,
     Connectors,
+    Directories,
     Drill,
     Log,
     Receivers,

@@ -6,6 +6,7 @@
 //! | [`session`] | tokens, logins, locks of users, roles and groups, and the deletion of expired ones |
 //! | [`heartbeat`] | the batches in which heartbeats are written |
 //! | [`identity`] | connectors, clients, grants and signing keys of the identity provider; the re-encryption of all secrets |
+//! | [`directory`] | the checks of LDAP directories, changes through SCIM, and the removal of leavers |
 //! | [`audit`] | audit records of requests without a log entry of their own |
 //! | [`monitor`] | the health of the clusters, their attributes and maintenance, and events |
 //! | [`management`] | enrollments, access policies, rotations, and the reports of agents |
@@ -41,6 +42,7 @@ macro_rules! accept_commands {
 
 pub mod audit;
 pub mod backup;
+pub mod directory;
 pub mod heartbeat;
 pub mod identity;
 pub mod license;

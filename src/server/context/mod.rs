@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use self::mailbox::Mailbox;
 use crate::actors::audit::Auditor;
 use crate::actors::backup::BackupActor;
+use crate::actors::directory::DirectoryActor;
 use crate::actors::heartbeat::Heartbeats;
 use crate::actors::identity::IdentityActor;
 use crate::actors::license::LicenseActor;
@@ -38,6 +39,7 @@ pub struct ServerContext {
     pub session: Mailbox<SessionActor>,
     pub heartbeats: Heartbeats,
     pub identity: Mailbox<IdentityActor>,
+    pub directory: Mailbox<DirectoryActor>,
     pub auditor: Auditor,
     pub monitor: Mailbox<MonitorActor>,
     pub management: Mailbox<ManagementActor>,

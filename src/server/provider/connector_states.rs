@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use muster_identity::connectors::{CheckReport, ConnectorOptions};
+use muster_identity::connectors::{CheckReport, Connector, ConnectorOptions};
 use muster_identity::validation::callback_url;
 use muster_log as log;
 use muster_replica::health::{Check, Problem, ProblemKind};
@@ -161,15 +161,11 @@ impl ConnectorStates {
         });
         due.collect()
     }
+}
 
-    /// Whether an expired certificate of the connector can only be replaced by hand. Those of TLS
-    /// servers may be valid for days, and are renewed automatically.
-    pub fn has_pinned_certificates(
-        &self,
-        connector: &log::Connector,
-        server: &ServerContext,
-    ) -> bool {
-        let opened = server.data_key().and_then(|key| self.cache.open(connector, key).ok());
-        opened.is_some_and(|it| it.uses_assertions())
+impl ServerContext {
+    /// None if this replica cannot decrypt the configuration, or finds it invalid.
+    pub fn open_connector(&self, record: &log::Connector) -> Option<Connector> {
+        self.connector_states.cache.open(record, self.data_key()?).ok()
     }
 }

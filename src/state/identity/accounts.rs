@@ -17,6 +17,7 @@ use super::table::Row;
 use crate::access::AccessRule;
 use crate::auth::principal::{Principal, USER_PREFIX};
 use crate::command::{DONE, ReplicatedCommand};
+use crate::directory::findings::is_absent;
 use crate::level::Feature;
 use crate::{LogTime, State, limits};
 
@@ -185,6 +186,10 @@ impl State {
             account.other_names = other_names(person);
             account.refused_address.clear();
         }
+        // An administrator has ended the lock of the directory, which can remove the user again.
+        if are_new && is_absent(&account) {
+            account.last_removal = None;
+        }
         if is_for_cluster && has_groups {
             account.cluster_login_us = self.time.0;
         }
@@ -206,6 +211,7 @@ impl State {
             self.hand_over_address(&address.email);
         }
         self.note_login(&account);
+        self.link_to_scim_user(&account);
         self.derive_groups(AccountRef::of_row(&account), &lost_groups);
         self.identity.sign_ins.accounts.shrink_to(limits::ACCOUNTS_BYTES_MAX);
     }

@@ -139,7 +139,9 @@ impl ReplicatedCommand for IssueCode {
             .ok_or_else(|| rejection::with_subject(RejectionKind::CommandIncomplete, "grant"))?;
         check(grant)?;
         state.management.locks().require_unlocked(&user_of(grant))?;
-        if state.management.locks().is_account_locked(AccountRef::of_grant(grant)) {
+        if state.management.locks().is_account_locked(AccountRef::of_grant(grant))
+            || state.is_first_login_of_leaver(grant)
+        {
             return Err(rejection::new(RejectionKind::UserLocked));
         }
         let is_new_login = grant.session_id.is_empty() || self.session.is_some();

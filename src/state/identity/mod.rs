@@ -49,6 +49,7 @@ use self::sign_ins::SignIns;
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
 use crate::command::{DONE, ReplicatedCommand};
+use crate::directory::Directories;
 use crate::level::Feature;
 use crate::time::LogTime;
 use crate::{State, limits};
@@ -64,6 +65,7 @@ pub struct IdentityState {
     refresh_tokens: RefreshTokens,
     revoked_grants: RevokedGrants,
     pub(super) sign_ins: SignIns,
+    pub(super) directories: Directories,
 }
 
 impl IdentityState {
@@ -177,6 +179,7 @@ impl IdentityState {
     pub(super) fn delete_keys_and_sessions(&mut self) {
         self.delete_sessions();
         self.sign_ins = SignIns::default();
+        self.directories.forget_times();
         self.keys = SigningKeys::default();
         self.cluster_keys = SigningKeys::default();
         self.revoked_grants.delete_users();

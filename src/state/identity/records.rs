@@ -29,7 +29,8 @@ impl IdentityState {
         let ended = self.revoked_grants.records().map(Kind::EndedGrants);
         let sign_ins = self.sign_ins.records().map(Kind::SignIns);
         let granted = keys.chain(codes).chain(refreshes).chain(ended);
-        config.into_iter().chain(connectors).chain(clients).chain(granted).chain(sign_ins)
+        let users = sign_ins.chain(self.directories.records().map(Kind::Directory));
+        config.into_iter().chain(connectors).chain(clients).chain(granted).chain(users)
     }
 
     pub(crate) fn load_config(&mut self, config: IdentityConfig) {

@@ -143,6 +143,8 @@ impl State {
         if !self.has(Feature::Accounts) {
             return self.identity.delete_orphans(self.time);
         }
+        self.forget_directories_of_deleted_connectors();
+
         let before = self.identity.clone();
         for session in before.sign_ins.sessions.iter() {
             if before.connectors.get(&session.connector_id).is_none() {

@@ -103,7 +103,7 @@ impl<R: Row> Table<R> {
     }
 
     /// Adds or replaces a row. Beyond a limit, it displaces the row that expires first.
-    pub(super) fn set(&mut self, row: R) {
+    pub(crate) fn set(&mut self, row: R) {
         self.remove(row.id());
         let owner = row.owner();
         if let Some(id) = self.displaceable(&row).first().map(|first| first.id().to_owned()) {

@@ -53,6 +53,11 @@ impl ReplicatedCommand for LockUser {
             None => state.new_lock(&self.user, &person, caller)?,
         };
 
+        // The lock of a directory becomes the caller's, so that it outlasts the user's return.
+        if !lock.connector_id.is_empty() {
+            lock.connector_id.clear();
+            caller.name().clone_into(&mut lock.locked_by);
+        }
         if !self.reason.is_empty() {
             lock.reason.clone_from(&self.reason);
         }
@@ -79,7 +84,7 @@ impl State {
         refused.into_iter().find_map(|account| locks.of_account(AccountRef::of_row(account)).next())
     }
 
-    fn lock_of_person(&self, name: &str, person: &User) -> Option<&UserLock> {
+    pub(super) fn lock_of_person(&self, name: &str, person: &User) -> Option<&UserLock> {
         let locks = &self.management.locks;
         let by_account =
             person.accounts.iter().flat_map(|id| locks.of_account(AccountRef::of_id(id)));
@@ -87,7 +92,7 @@ impl State {
         locks.of_address(name).chain(by_account).chain(by_address).next()
     }
 
-    fn new_lock(
+    pub(super) fn new_lock(
         &mut self,
         name: &str,
         person: &User,
@@ -131,7 +136,7 @@ impl State {
     }
 
     /// Adds a person to a lock, ends all their access at Muster, and publishes the lock to the agents.
-    fn enforce(&mut self, mut lock: UserLock, mut person: User) -> LockApplied {
+    pub(super) fn enforce(&mut self, mut lock: UserLock, mut person: User) -> LockApplied {
         for account in std::mem::take(&mut person.accounts) {
             if !lock.accounts.contains(&account) && lock.accounts.len() < limits::LOCK_ACCOUNTS_MAX
             {
@@ -172,6 +177,10 @@ impl State {
             return self.extend_lock_to_anybody(user, account);
         }
         let Some(lock) = self.management.locks.of_address(user).next().cloned() else { return };
+        if !lock.connector_id.is_empty() {
+            return self.yield_address_to(AccountRef::of_id(&account), user);
+        }
+
         let stored = self.stored_account(AccountRef::of_id(&account));
         let is_at_further_connector =
             lock.accounts.iter().all(|locked| locked.connector_id != account.connector_id);

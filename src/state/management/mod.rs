@@ -8,6 +8,7 @@
 mod checks;
 pub mod clusters;
 pub mod conditions;
+pub(crate) mod connector_locks;
 mod continuity;
 mod derived_groups;
 mod enrollment;

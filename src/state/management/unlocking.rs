@@ -99,7 +99,7 @@ impl State {
         Some(lock)
     }
 
-    fn release_address(&mut self, name: &str) -> Result<(), Rejection> {
+    pub(super) fn release_address(&mut self, name: &str) -> Result<(), Rejection> {
         let locks: BTreeMap<_, _> = self
             .management
             .locks
@@ -138,7 +138,7 @@ impl State {
         Ok(())
     }
 
-    fn name_for_former_owner(&self, email: &str) -> String {
+    pub(super) fn name_for_former_owner(&self, email: &str) -> String {
         let mut name = format!("{USER_PREFIX}former/{}", email.to_ascii_lowercase());
         while self.management.locks.get(&name).is_some() {
             name = name.replacen("former/", "former/former/", 1);

@@ -152,12 +152,14 @@ fn rpcs_accept_only_callers_with_access() {
         /muster.v1.Incident/List: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Management/ConfirmPolicies: (off) clusterAdmin root
         /muster.v1.Management/CreateEnrollmentToken: (off) clusterAdmin root
+        /muster.v1.Management/DecideRemovals: (off) clusterAdmin root
         /muster.v1.Management/DescribeLock: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Management/DescribeUser: (off) clusterAdmin root
         /muster.v1.Management/Enroll: anonymous every token
         /muster.v1.Management/ForgetUsers: (off) clusterAdmin root
         /muster.v1.Management/GetAccess: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Management/GetLicenseDelivery: (off) clusterAdmin fleetViewer licenseAdmin root
+        /muster.v1.Management/ListDirectories: (off) clusterAdmin root
         /muster.v1.Management/ListEnrollmentTokens: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Management/ListLocks: (off) clusterAdmin fleetViewer licenseAdmin root
         /muster.v1.Management/ListPolicies: (off) clusterAdmin fleetViewer licenseAdmin root

@@ -606,7 +606,7 @@ fn only_expired_logins_are_deleted() {
 }
 
 #[test]
-fn expired_license_locks_out_all_but_direct_administrators() {
+fn expired_license_locks_out_all_but_administrators() {
     check(
         "robot admin token=t1 as=root
          robot member token=t2 as=root

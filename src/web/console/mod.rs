@@ -29,8 +29,8 @@ use tokio::sync::Semaphore;
 use tonic::Status;
 
 use self::pages::management::{
-    self, enrollment, enrollment_tokens, lock_actions, locks, policies, policy_actions,
-    user_access, users,
+    self, directories, enrollment, enrollment_tokens, lock_actions, locks, policies,
+    policy_actions, user_access, users,
 };
 use self::pages::{
     access, audit, backups, checklist, cluster, cluster_actions, clusters, events, identity,
@@ -114,6 +114,8 @@ static ROUTES: &[Route] = routes! {
     Form "/policies/confirm" => policy_actions::confirm,
     Page "/users" => users::page,
     Page "/users/user" => users::describe,
+    Page "/users/directory" => directories::describe,
+    Form "/users/approve" => directories::approve,
     Page "/locks" => locks::page,
     Page "/locks/user" => locks::describe,
     Form "/locks/new" => lock_actions::choose,

@@ -46,6 +46,10 @@ impl Ops {
         *self.start_status.lock() = status;
     }
 
+    pub fn start_status(&self) -> String {
+        self.start_status.lock().clone()
+    }
+
     fn not_started(&self) -> String {
         let status = self.start_status.lock();
         let separator = if status.is_empty() { "" } else { ": " };

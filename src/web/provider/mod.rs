@@ -7,6 +7,7 @@ mod login;
 mod logout;
 mod pages;
 mod request;
+mod scim;
 mod tokens;
 
 use std::future::ready;
@@ -69,6 +70,7 @@ fn routes() -> Scope {
         .route("/logout", login::page(get_or_post(), ProviderRequest::logout))
         .route("/saml/{connector}/metadata", login::page(get_or_head(), saml_metadata))
         .route("/callback/{connector}", login::page(web::get(), ProviderRequest::handle_callback))
+        .route("/scim/{path:.*}", web::to(scim::respond))
         .route("/userinfo", get_head_or_post().to(tokens::userinfo))
         .route("/auth", login::page(get_head_or_post(), ProviderRequest::select_connector))
         .route("/auth/{connector}", login::page(get_head_or_post(), ProviderRequest::start_login))

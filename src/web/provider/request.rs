@@ -26,7 +26,7 @@ use muster_state::secret::{is_same, token_digest};
 use tokio::time::Instant;
 
 use super::cookies::Cookie;
-use super::pages;
+use super::{pages, scim};
 use crate::page::Message;
 use crate::server::{Encrypted, FORM_TIMEOUT, client_addresses, is_from_trusted_proxy};
 
@@ -58,6 +58,12 @@ impl ServerState {
         }
     }
 
+    fn is_scim(&self, path: &str) -> bool {
+        let below_issuer = || path_below(self.provider.view()?.issuer(), path);
+        path.contains(scim::PREFIX)
+            && below_issuer().is_none_or(|it| it.path().starts_with(scim::PREFIX))
+    }
+
     /// For a request with TLS. Warns once if the issuer URL starts with `http://`.
     fn check_scheme(&self, issuer: &Issuer) {
         if !issuer.is_https() && self.checks_scheme.swap(false, Ordering::Relaxed) {
@@ -72,10 +78,16 @@ impl ServerState {
 
 /// Middleware that reads the body of each request within limits, and keeps the form of a POST.
 pub(super) async fn read_form(
-    payload: web::Payload,
-    request: ServiceRequest,
+    server: web::Data<ServerState>,
+    mut request: ServiceRequest,
     next: Next<BoxBody>,
 ) -> Result<ServiceResponse, Error> {
+    // Its bodies are far larger, so they are read only after the token is checked.
+    if server.is_scim(request.path()) {
+        return next.call(request).await;
+    }
+
+    let payload = request.extract::<web::Payload>().await?;
     let is_callback = request.path().ends_with("/callback");
     let has_groups = is_callback || request.path().ends_with("/logout");
     let bytes_max = if has_groups { LARGE_FORM_BYTES_MAX } else { FORM_BYTES_MAX };
@@ -184,6 +196,10 @@ impl FromRequest for ProviderRequest {
 impl ProviderRequest {
     pub(super) fn provider(&self) -> &Provider {
         &self.server.provider
+    }
+
+    pub(super) fn context(&self) -> &'static ServerContext {
+        self.server.context
     }
 
     /// The error number, on error pages and in all log lines of a login page.

@@ -175,7 +175,8 @@ async fn retention_deletes_only_old_scheduled_backups_of_the_group() {
         for name in others {
             fs::write(folder.join(name), "other").unwrap();
         }
-        let replicas = Replicas::start_with(1, setup("* * * * * *", to, &[limit, "--restore=none"]));
+        let replicas =
+            Replicas::start_with(1, setup("* * * * * *", to, &[limit, "--restore=none"]));
         let manual =
             cli.ok(&["backup", "run", "--to", to, "--address", &replicas.pachd_address(0)]);
         wait_for_more_backups(&replicas, 3);

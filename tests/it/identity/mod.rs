@@ -8,6 +8,7 @@ mod connector_states;
 mod ended_access;
 mod external_login;
 mod ldap_connector;
+mod ldap_directory;
 mod login;
 mod oauth2;
 mod oidc_connector;

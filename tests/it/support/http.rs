@@ -27,14 +27,27 @@ pub(crate) fn request(
     path: &str,
     headers: &[(&str, &str)],
 ) -> Option<HttpResponse> {
+    request_with_body(port, method, path, headers, "")
+}
+
+pub(crate) fn request_with_body(
+    port: u16,
+    method: &str,
+    path: &str,
+    headers: &[(&str, &str)],
+    body: &str,
+) -> Option<HttpResponse> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     stream.set_read_timeout(Some(READ_TIMEOUT)).ok()?;
     let mut head = format!("{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n");
     for (name, value) in headers {
         head.extend([name, ": ", value, "\r\n"]);
     }
+    if !body.is_empty() {
+        head.extend(["content-length: ", &body.len().to_string(), "\r\n"]);
+    }
     // A server may respond and close the connection before it has read the whole request.
-    drop(stream.write_all(format!("{head}\r\n").as_bytes()));
+    drop(stream.write_all(format!("{head}\r\n{body}").as_bytes()));
     let mut bytes = Vec::new();
     drop(stream.read_to_end(&mut bytes));
     let text = String::from_utf8_lossy(&bytes);

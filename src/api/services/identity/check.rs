@@ -1,20 +1,27 @@
 //! Checks a stored or a planned connector against its identity provider, and lists the results.
 
+use std::time::Duration;
+
 use muster_identity::connectors::CheckReport;
 use muster_identity::validation;
 use muster_proto::v1::check_connector_response::{Step, User};
 use muster_proto::v1::{
     CheckConnectorRequest, CheckConnectorResponse, ConnectorState, ListConnectorStatesRequest,
-    ListConnectorStatesResponse,
+    ListConnectorStatesResponse, Removals,
 };
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
+use muster_server::actors::directory::survey::Survey;
 use muster_state::LogTime;
 use muster_state::identity::connectors as stored;
+use tokio::time::Instant;
 use tonic::{Response, Status};
 
 use super::connectors::{issuer, warnings};
 use super::{ID_NOT_FOUND, IdentityService, RpcResult, with_warnings};
+use crate::services::management::directories::{limited, removal_at};
+
+const PREVIEW_TIME_MAX: Duration = Duration::from_secs(30);
 
 impl IdentityService {
     pub(crate) async fn check_connector(
@@ -58,7 +65,36 @@ impl IdentityService {
             self.server.connector_states.record(stored, &report, self.server.now());
         }
         warnings.extend(report.warnings.iter().map(|it| format!("connector {id}: {it}")));
-        Ok(with_warnings(response(report), warnings))
+
+        let mut response = response(report);
+        let works = response.steps.iter().all(|step| step.error.is_empty());
+        if request.find_removals && works && checked.connector.can_look_up() {
+            let survey = Survey { state: &state, id, connector: &checked.connector };
+            response.removals = Box::pin(self.find_removals(&survey, &call, &mut warnings)).await;
+        }
+        Ok(with_warnings(response, warnings))
+    }
+
+    /// None if nobody has signed in through the connector, or if nothing can be said.
+    async fn find_removals(
+        &self,
+        survey: &Survey<'_>,
+        call: &Call,
+        warnings: &mut Vec<String>,
+    ) -> Option<Removals> {
+        let Survey { state, id, .. } = survey;
+        state.accounts_at(id).next()?;
+
+        let now = Instant::now();
+        let time = (call.deadline - now) * 3 / 4;
+        let preview = survey.preview(now + time.min(PREVIEW_TIME_MAX)).await;
+        if let Some(error) = preview.error {
+            warnings.insert(0, format!("connector {id}: not all accounts were checked: {error}"));
+            preview.findings.first()?;
+        }
+
+        let found = self.server.now();
+        Some(limited(preview.findings.iter().filter_map(|it| removal_at(state, id, it, found))))
     }
 
     pub(crate) async fn list_connector_states(
@@ -87,5 +123,5 @@ fn response(report: CheckReport) -> CheckConnectorResponse {
         error: step.error.map(|error| error.to_string()).unwrap_or_default(),
     });
     let user = report.user.map(|user| User { email: user.email, groups: user.groups });
-    CheckConnectorResponse { steps: steps.collect(), user }
+    CheckConnectorResponse { steps: steps.collect(), user, removals: None }
 }

@@ -4,6 +4,7 @@ mod access;
 mod agent;
 mod client_secrets;
 mod clusters;
+pub(crate) mod directories;
 mod enrollment;
 mod locks;
 mod plan;
@@ -13,16 +14,17 @@ mod users;
 use muster_base::net::metadata::WARNINGS;
 use muster_proto::v1::{
     ConfirmPoliciesRequest, ConfirmPoliciesResponse, CreateEnrollmentTokenRequest,
-    CreateEnrollmentTokenResponse, DescribeLockRequest, DescribeLockResponse, DescribeUserRequest,
-    DescribeUserResponse, EnrollRequest, EnrollResponse, ForgetUsersRequest, ForgetUsersResponse,
-    GetAccessRequest, GetAccessResponse, GetLicenseDeliveryRequest, GetLicenseDeliveryResponse,
-    ListEnrollmentTokensRequest, ListEnrollmentTokensResponse, ListLocksRequest, ListLocksResponse,
-    ListPoliciesRequest, ListPoliciesResponse, ListUsersRequest, ListUsersResponse,
-    LockUserRequest, LockUserResponse, PlanRequest, PlanResponse, PolicyPlan,
-    ReleaseFromLockRequest, ReleaseFromLockResponse, RemovePolicyRequest,
-    RevokeEnrollmentTokenRequest, RevokeEnrollmentTokenResponse, RotateSecretsRequest,
-    RotateSecretsResponse, SetPolicyRequest, UnlockUserRequest, UnlockUserResponse,
-    management_server,
+    CreateEnrollmentTokenResponse, DecideRemovalsRequest, DecideRemovalsResponse,
+    DescribeLockRequest, DescribeLockResponse, DescribeUserRequest, DescribeUserResponse,
+    EnrollRequest, EnrollResponse, ForgetUsersRequest, ForgetUsersResponse, GetAccessRequest,
+    GetAccessResponse, GetLicenseDeliveryRequest, GetLicenseDeliveryResponse,
+    ListDirectoriesRequest, ListDirectoriesResponse, ListEnrollmentTokensRequest,
+    ListEnrollmentTokensResponse, ListLocksRequest, ListLocksResponse, ListPoliciesRequest,
+    ListPoliciesResponse, ListUsersRequest, ListUsersResponse, LockUserRequest, LockUserResponse,
+    PlanRequest, PlanResponse, PolicyPlan, ReleaseFromLockRequest, ReleaseFromLockResponse,
+    RemovePolicyRequest, RevokeEnrollmentTokenRequest, RevokeEnrollmentTokenResponse,
+    RotateSecretsRequest, RotateSecretsResponse, SetPolicyRequest, UnlockUserRequest,
+    UnlockUserResponse, management_server,
 };
 use muster_replica::staleness::response_with_age;
 use muster_replica::{Call, StateRead};
@@ -95,6 +97,8 @@ methods! {
         unlock_user(UnlockUserRequest) -> UnlockUserResponse: locks::unlock;
         release_from_lock(ReleaseFromLockRequest) -> ReleaseFromLockResponse: locks::release;
         forget_users(ForgetUsersRequest) -> ForgetUsersResponse: users::forget;
+        list_directories(ListDirectoriesRequest) -> ListDirectoriesResponse: directories::list;
+        decide_removals(DecideRemovalsRequest) -> DecideRemovalsResponse: directories::decide;
         rotate_secrets(RotateSecretsRequest) -> RotateSecretsResponse: clusters::rotate_secrets;
     }
     reads {

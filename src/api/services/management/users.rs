@@ -23,7 +23,7 @@ use prost::Message as _;
 use tonic::Status;
 
 use super::locks::{lock_message, with_prefix};
-use super::{ManagementService, View, access};
+use super::{ManagementService, View, access, directories};
 
 const PAGE_MAX: usize = 500;
 /// A page ends with the account that exceeds this size.
@@ -47,7 +47,12 @@ fn account_message(state: &State, account: &Account) -> UserAccount {
         lock = locks.of_address(&format!("{USER_PREFIX}{}", current.email)).next();
     }
 
+    let status = state.directory(key.connector).map(|directory| &directory.status);
+    let checked_us = status.map_or(0, |it| it.users_checked_us.min(it.groups_checked_us));
+
     UserAccount {
+        last_removal: directories::last_removal(account),
+        directory_checked_at: LogTime(checked_us).to_proto(),
         connector: key.connector.to_owned(),
         user_id: key.user_id.to_owned(),
         earlier_addresses: earlier.map(|address| address.email.clone()).collect(),
@@ -170,7 +175,7 @@ fn at_muster(view: &View<'_>, person: &User) -> DescribeUserResponse {
     }
 }
 
-fn count(items: impl Iterator) -> u64 {
+pub(super) fn count(items: impl Iterator) -> u64 {
     u64::try_from(items.count()).unwrap_or(u64::MAX)
 }
 

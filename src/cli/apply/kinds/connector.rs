@@ -86,7 +86,7 @@ impl Kind for Connector {
             json_config: if new.config.is_empty() { "{}" } else { "" }.to_owned(),
             config: Some(protobuf_struct::from_json(new.config.clone())),
         });
-        let check = CheckConnectorRequest { connector: connector.clone(), user: String::new() };
+        let check = CheckConnectorRequest { connector: connector.clone(), ..Default::default() };
         let request = match old {
             Some(_) => Request::UpdateConnector(UpdateIdpConnectorRequest { connector }),
             None => Request::CreateConnector(CreateIdpConnectorRequest { connector }),

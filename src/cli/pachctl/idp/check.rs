@@ -3,7 +3,7 @@
 use clap::builder::NonEmptyStringValueParser;
 use clap::{ArgGroup, Args};
 use muster_pachyderm::identity_v2::IdpConnector;
-use muster_proto::v1::{CheckConnectorRequest, CheckConnectorResponse};
+use muster_proto::v1::{CheckConnectorRequest, CheckConnectorResponse, Removals};
 use muster_text::escape::escape;
 use serde_json::{Value, json};
 
@@ -11,6 +11,7 @@ use super::{DocumentArgs, connectors, parse_failure};
 use crate::arguments::shown::Shown;
 use crate::client::connect::Server;
 use crate::client::remote::request_failure;
+use crate::directory::format::{removals_json, removals_table};
 use crate::output::{self, Failure};
 
 #[derive(Debug, Args)]
@@ -36,12 +37,15 @@ impl Check {
         };
         let request = CheckConnectorRequest {
             connector: Some(connector),
+            find_removals: self.user.is_none(),
             user: self.user.unwrap_or_default(),
         };
         let response = server.call(server.provider().check_connector(request)).await;
         let report = response
             .map_err(|status| request_failure(server, "cannot check the connector at", &status))?;
-        self.shown.print(&output::lines(report_lines(&report)), &report_json(&report))?;
+        let mut text = output::lines(report_lines(&report));
+        text.extend(report.removals.as_ref().map(removals_text));
+        self.shown.print(&text, &report_json(&report))?;
         match report.steps.iter().find(|step| !step.error.is_empty()) {
             None => Ok(()),
             Some(failed) => {
@@ -67,7 +71,16 @@ fn report_json(report: &CheckConnectorResponse) -> Value {
         report.steps.iter().map(|step| json!({ "action": step.action, "error": step.error }));
     let user =
         report.user.as_ref().map(|user| json!({ "email": user.email, "groups": user.groups }));
-    json!({ "steps": steps.collect::<Vec<_>>(), "user": user })
+    let removals = report.removals.as_ref().map(|removals| removals_json(Some(removals)));
+    json!({ "steps": steps.collect::<Vec<_>>(), "user": user, "removals": removals })
+}
+
+fn removals_text(removals: &Removals) -> String {
+    if removals.total == 0 {
+        return "\nfollowDirectory would remove nobody.\n".to_owned();
+    }
+    let now = removals.listed.first().and_then(|removal| removal.time.as_ref());
+    format!("\nfollowDirectory would remove this access:\n{}", removals_table(Some(removals), now))
 }
 
 fn report_lines(report: &CheckConnectorResponse) -> Vec<String> {

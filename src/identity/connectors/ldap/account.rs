@@ -2,6 +2,7 @@
 //! 389 Directory Server, Kerberos and `shadowAccount`. Attributes that are missing or invalid do not
 //! restrict the account. Times are microseconds since the Unix epoch.
 
+use muster_log::Absence;
 use time::{Date, Month, UtcOffset};
 
 use super::super::{ConnectorError, ConnectorIdentity};
@@ -49,22 +50,39 @@ pub(super) fn check_after_bind(user: &LdapEntry, now: u64) -> Result<(), Connect
 
 /// Denies accounts that are disabled or expired.
 fn check_enabled(user: &LdapEntry, now: u64) -> Result<(), ConnectorError> {
-    if number(user, "userAccountControl").is_some_and(|flags| flags & DISABLED != 0)
-        || user.value("nsAccountLock").is_some_and(|it| it.eq_ignore_ascii_case("true"))
-        || generalized_time(user, "pwdStartTime").is_some_and(|start| now < start)
-    {
+    if is_disabled(user, now) {
         return Err(denied(user, "the account is disabled"));
     }
+    if is_expired(user, now) {
+        return Err(denied(user, EXPIRED));
+    }
+    Ok(())
+}
+
+/// Whether the user has left. A lockout for wrong passwords does not count: anybody can cause one.
+pub(super) fn absence(user: &LdapEntry, now: u64) -> Absence {
+    // OpenLDAP's administrators disable an account with a lock in the year 0.
+    let is_locked_for_good = generalized_time(user, "pwdAccountLockedTime") == Some(0);
+    if is_disabled(user, now) || is_locked_for_good {
+        return Absence::Disabled;
+    }
+    if is_expired(user, now) { Absence::Expired } else { Absence::None }
+}
+
+fn is_disabled(user: &LdapEntry, now: u64) -> bool {
+    number(user, "userAccountControl").is_some_and(|flags| flags & DISABLED != 0)
+        || user.value("nsAccountLock").is_some_and(|it| it.eq_ignore_ascii_case("true"))
+        || generalized_time(user, "pwdStartTime").is_some_and(|start| now < start)
+}
+
+fn is_expired(user: &LdapEntry, now: u64) -> bool {
     let ends = [
         windows_time(user, "accountExpires"),
         generalized_time(user, "pwdEndTime"),
         generalized_time(user, "krbPrincipalExpiration"),
         positive(user, "shadowExpire").map(|days| days.saturating_mul(DAY)),
     ];
-    if ends.into_iter().flatten().any(|end| end <= now) {
-        return Err(denied(user, EXPIRED));
-    }
-    Ok(())
+    ends.into_iter().flatten().any(|end| end <= now)
 }
 
 /// Also denies accounts whose bind would fail. After a successful bind this does not apply: the
@@ -199,6 +217,19 @@ mod tests {
             ("pwdLastSet", "0", "must be changed"),
         ] {
             assert!(denial(&[(name, value)], NOW).ends_with(reason), "{name} {value}");
+        }
+    }
+
+    #[test]
+    fn only_an_administrator_makes_a_user_absent() {
+        for (name, value, expected) in [
+            ("pwdAccountLockedTime", "000001010000Z", Absence::Disabled),
+            ("accountExpires", "1", Absence::Expired),
+            ("pwdAccountLockedTime", NOW_GENERALIZED, Absence::None),
+            (COMPUTED, "16", Absence::None),
+            ("pwdLastSet", "0", Absence::None),
+        ] {
+            assert_eq!(absence(&entry(&[(name, value)]), NOW * SECOND), expected, "{name} {value}");
         }
     }
 

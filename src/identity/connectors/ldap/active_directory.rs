@@ -52,7 +52,7 @@ fn sid_bytes(value: &str) -> Option<Vec<u8>> {
     if value.starts_with('\u{1}') { Some(value.into()) } else { hex::decode(value).ok() }
 }
 
-fn escape_bytes(bytes: &[u8]) -> String {
+pub(super) fn escape_bytes(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("\\{byte:02x}")).collect::<Vec<_>>().concat()
 }
 

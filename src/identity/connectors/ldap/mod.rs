@@ -12,6 +12,7 @@ mod messages;
 mod results;
 mod servers;
 mod settings;
+mod standing;
 mod tls_errors;
 mod transport;
 
@@ -29,6 +30,7 @@ use self::entry::LdapEntry;
 pub use self::messages::{MessageDecoder, MessageError};
 use self::settings::LdapSettings;
 use super::config_object::ConfigObject;
+use super::directory::SearchableDirectory;
 use super::error::{ConnectorConfigError, ConnectorError};
 use super::interface::{CheckRequest, IdentitySource, LoginMethod, PasswordConnector};
 use super::restrictions::Restrictions;
@@ -135,6 +137,10 @@ impl IdentitySource for LdapConnector {
 
     fn can_search_users(&self) -> bool {
         true
+    }
+
+    fn as_directory(&self) -> Option<&dyn SearchableDirectory> {
+        Some(self)
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod domain;
 
+use muster_log::Absence;
 use muster_state::identity::connector_type::ConnectorType;
 use regex_lite::Regex;
 use serde_json::Value;
@@ -11,6 +12,7 @@ use serde_json::Value;
 use self::domain::{AllowedDomain, domain_of};
 use super::ConnectorIdentity;
 use super::config_object::ConfigObject;
+use super::directory::Standing;
 use super::error::{ConnectorConfigError, ConnectorError, invalid_setting};
 
 /// Setting with the prefix of groups that no other connector may assert.
@@ -32,11 +34,11 @@ pub(super) struct Restrictions {
     affixes: GroupAffixes,
 }
 
-/// The setting `modifyGroupNames`.
+/// What is added to the names of groups, as with the setting `modifyGroupNames`.
 #[derive(Clone, Debug, Default)]
-pub(super) struct GroupAffixes {
-    prefix: String,
-    suffix: String,
+pub struct GroupAffixes {
+    pub prefix: String,
+    pub suffix: String,
 }
 
 impl GroupAffixes {
@@ -120,26 +122,57 @@ impl Restrictions {
         &self,
         mut identity: ConnectorIdentity,
     ) -> Result<ConnectorIdentity, ConnectorError> {
-        if !self.domains.is_empty() {
-            let domain = domain_of(&identity.email);
-            if !domain.is_some_and(|domain| self.domains.iter().any(|it| it.matches(&domain))) {
-                return Err(denied(
-                    &identity,
-                    "the e-mail address is in none of the connector's allowedEmailDomains",
-                ));
-            }
+        if !self.allows_email(&identity.email) {
+            return Err(denied(
+                &identity,
+                "the e-mail address is in none of the connector's allowedEmailDomains",
+            ));
         }
-        identity.groups.retain(|group| self.keeps_group(self.affixes.remove(group)));
-        let mut names = identity.groups.iter().map(|group| self.affixes.remove(group));
-        if self.needs_groups() && !names.any(|group| self.is_allowed(group)) {
+        let Some(groups) = self.granted_groups(std::mem::take(&mut identity.groups)) else {
             return Err(denied(&identity, "the user is in none of the allowedGroups"));
-        }
-        if !self.group_prefix.is_empty() {
-            for group in &mut identity.groups {
-                group.insert_str(0, &self.group_prefix);
+        };
+        Ok(ConnectorIdentity { groups, ..identity })
+    }
+
+    /// The same for what a directory says between logins.
+    pub(super) fn apply_to_standing(&self, standing: Standing) -> Standing {
+        match standing {
+            Standing::Present { email, .. } if !self.allows_email(&email) => {
+                Standing::Absent(Absence::NoAllowedDomain)
             }
+            Standing::Present { email, groups: Some(groups) } => {
+                match self.granted_groups(groups) {
+                    None => Standing::Absent(Absence::NoAllowedGroup),
+                    groups => Standing::Present { email, groups },
+                }
+            }
+            Standing::Present { .. } | Standing::Absent(_) | Standing::Unknown(_) => standing,
         }
-        Ok(identity)
+    }
+
+    fn allows_email(&self, email: &str) -> bool {
+        self.allows_any_email()
+            || domain_of(email)
+                .is_some_and(|domain| self.domains.iter().any(|it| it.matches(&domain)))
+    }
+
+    /// None if these groups do not admit the user.
+    fn granted_groups(&self, mut groups: Vec<String>) -> Option<Vec<String>> {
+        groups.retain(|group| self.keeps_group(self.affixes.remove(group)));
+        let is_admitted = groups.iter().any(|group| self.is_allowed(self.affixes.remove(group)));
+        if self.needs_groups() && !is_admitted {
+            return None;
+        }
+
+        for group in &mut groups {
+            group.insert_str(0, &self.group_prefix);
+        }
+        Some(groups)
+    }
+
+    pub(super) fn all_affixes(&self) -> GroupAffixes {
+        let GroupAffixes { prefix, suffix } = self.affixes.clone();
+        GroupAffixes { prefix: format!("{}{prefix}", self.group_prefix), suffix }
     }
 
     /// Removes the prefix from the groups of an earlier login.

@@ -87,7 +87,8 @@ fn due_reports(server: &ServerContext, state: &State) -> Vec<RecordServerEvent> 
 
 /// None while the certificate is not known.
 fn severity(server: &ServerContext, connector: &Connector) -> Option<Severity> {
-    if !server.connector_states.has_pinned_certificates(connector, server) {
+    // Only SAML's certificates are replaced by hand. Those of TLS servers may be valid for days.
+    if !server.open_connector(connector).is_some_and(|it| it.uses_assertions()) {
         return Some(Severity::None);
     }
     let result = server.connector_states.result(connector)?;

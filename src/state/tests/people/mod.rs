@@ -1,6 +1,8 @@
 //! A lock ends the access of one person, and of nobody else.
 
+mod directory;
 mod model;
+mod scim;
 mod site;
 
 use muster_state::level;

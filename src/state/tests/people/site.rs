@@ -67,7 +67,7 @@ impl Site {
         reply
     }
 
-    fn apply(&mut self, kind: Kind) -> String {
+    pub(super) fn apply(&mut self, kind: Kind) -> String {
         self.replica.now += 1;
         let command = Command { kind: Some(kind), ..command("grants-delete-expired as=internal") };
         let reply = format_reply(&self.replica.apply(&command));

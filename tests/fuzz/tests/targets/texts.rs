@@ -9,6 +9,8 @@ use muster_base::runtime::clock::SystemClock;
 use muster_config::OidcDocument;
 use muster_fuzz::Mutation;
 use muster_identity::connectors::{Connector, ConnectorOptions, parse_config};
+use muster_identity::scim::parser::{parse_filter, parse_path};
+use muster_identity::scim::{Draft, parse_body, schema};
 
 fn texts(of: &[&str]) -> Vec<Vec<u8>> {
     of.iter().map(|text| text.as_bytes().to_vec()).collect()
@@ -73,6 +75,48 @@ fn connector_configurations() {
         for kind in ["ldap", "oidc", "mockPassword", "mockCallback"] {
             if let Err(error) = Connector::new(kind, &config, &options) {
                 assert!(error.to_string().starts_with("unable to "), "{error}");
+            }
+        }
+    });
+}
+
+#[test]
+fn scim_filters_and_paths() {
+    let good = texts(&[
+        r#"userName eq "a\"\u00e9" and not (active eq false or name.givenName pr)"#,
+        r#"id eq "1" and members[value eq "2"]"#,
+        r#"emails[type eq "work" and primary eq true].value"#,
+        "urn:ietf:params:scim:schemas:core:2.0:User:name.familyName",
+    ]);
+    let user = parse_body(br#"{"userName": "a", "emails": [{"type": "work"}]}"#).unwrap();
+    check!().with_iterations(20_000).with_type::<Mutation>().for_each(|damage| {
+        let text = String::from_utf8_lossy(&damage.apply(&good)).into_owned();
+        if let Err(error) = parse_path(&text) {
+            assert!(error.status == 400 && error.detail.len() < 100, "{error:?}");
+        }
+        if let Ok(filter) = parse_filter(&text)
+            && let Ok(negation) = parse_filter(&format!("not ({text})"))
+        {
+            assert_ne!(filter.matches(&user), negation.matches(&user), "{text}");
+        }
+    });
+}
+
+#[test]
+fn scim_patches() {
+    let good = texts(&[
+        r#"{"Operations":[{"op":"add","value":{"userName":"a","name.givenName":"b","password":"c"}},
+            {"op":"Replace","path":"emails[type eq \"work\"].value","value":"d"}]}"#,
+        r#"{"Operations":[{"op":"add","value":{"displayName":"a","members":[{"value":"1"}]}},
+            {"op":"remove","path":"members[value eq \"1\"]"}]}"#,
+    ]);
+    check!().with_iterations(10_000).with_type::<Mutation>().for_each(|damage| {
+        let Ok(body) = parse_body(&damage.apply(&good)) else { return };
+        for schema in schema::SCHEMAS {
+            let mut draft = Draft::new(schema, None);
+            if let Ok(content) = draft.patch(&body).and_then(|()| draft.content()) {
+                assert!(!content.document.contains(r#""password":"#));
+                assert_eq!(Draft::new(schema, Some(&content)).content(), Ok(content));
             }
         }
     });

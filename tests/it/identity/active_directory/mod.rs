@@ -10,9 +10,11 @@ use serde_json::{Value, json};
 
 use self::domain_controller::{DomainController, PASSWORD, group, user};
 use super::ldap_connector::{check_password, connector};
+use super::ldap_directory::wait_removed;
+use crate::support::auth::root_cli;
 use crate::support::provider::{
     BrowserResponse, authorization_query, claims, create_connector, redeem_code, refresh_tokens,
-    sign_in_as, start_provider,
+    sign_in_as, start_provider_with_flags,
 };
 use crate::support::replicas::Replicas;
 
@@ -27,7 +29,7 @@ const ANN_GROUPS: [&str; 7] =
 async fn users_of_a_samba_domain_log_in() {
     let Some(domain) = DomainController::start() else { return };
     domain.apply_ldif(&entries());
-    let replicas = start_provider(1).await;
+    let replicas = start_provider_with_flags(1, &["--connector-check-interval=2s"]).await;
     let config = domain.connector_config(&json!({})).to_string();
     create_connector(&replicas.client(0), "ad", "ldap", &config).await;
 
@@ -36,6 +38,7 @@ async fn users_of_a_samba_domain_log_in() {
     names_may_have_the_own_domain(&domain, &replicas).await;
     only_the_correct_password_reveals_an_expiry(&domain, &replicas).await;
     the_check_names_causes(&domain).await;
+    access_follows_the_directory(&domain, &replicas).await;
     let log = replicas.log_text(0);
     assert!(!log.contains("referral") && !log.contains("LDAP request failed"), "{log}");
 }
@@ -203,4 +206,37 @@ async fn the_check_names_causes(domain: &DomainController) {
         let error = error(mistake).await;
         assert!(error.contains(cause), "{cause}: {error}");
     }
+}
+
+async fn access_follows_the_directory(domain: &DomainController, replicas: &Replicas) {
+    for name in ["deleted", "ended", "moved", "off"] {
+        domain.apply_ldif(&user(name, "userAccountControl: 512"));
+        tokens(replicas, name).await;
+    }
+    let admin = root_cli(replicas, 0);
+    let config = domain.connector_config(&json!({"followDirectory": true}));
+    let update = json!({"id": "ad", "version": 1, "config": config});
+    admin.ok_with(&["idp", "update-connector"], &update.to_string());
+
+    let replace = |name: &str, value: &str| format!("modify\nreplace: {name}\n{name}: {value}");
+    let rename =
+        "modrdn\nnewrdn: cn=new\ndeleteoldrdn: 1\nnewsuperior: ou=others,dc=example,dc=com";
+    for (entry, change) in [
+        ("moved,ou=people", replace("userPrincipalName", "new@example.com").as_str()),
+        ("moved,ou=people", &replace("pwdLastSet", "0")),
+        ("moved,ou=people", rename),
+        ("deleted,ou=people", "delete"),
+        ("ended,ou=people", &replace("accountExpires", "132000000000000000")),
+        ("off,ou=people", &replace("userAccountControl", "514")),
+        ("data,ou=groups", "modify\ndelete: member"),
+    ] {
+        domain.apply_ldif(&format!("dn: cn={entry},dc=example,dc=com\nchangetype: {change}\n\n"));
+    }
+    let expected = [
+        "ann: removed from the group data",
+        "deleted: no longer found in the directory",
+        "ended: expired in the directory",
+        "off: disabled in the directory",
+    ];
+    wait_removed(&admin, "ad", &expected);
 }

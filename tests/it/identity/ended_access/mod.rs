@@ -2,5 +2,6 @@
 
 mod accounts;
 mod people;
+mod scim;
 mod site;
 mod table;

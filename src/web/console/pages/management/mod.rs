@@ -1,6 +1,7 @@
 //! The pages that administer all clusters at once, and the parts that they share.
 
 pub(in crate::console) mod cluster;
+pub(in crate::console) mod directories;
 pub(in crate::console) mod enrollment;
 pub(in crate::console) mod enrollment_tokens;
 pub(in crate::console) mod lock_actions;

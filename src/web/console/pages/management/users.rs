@@ -6,7 +6,7 @@ use muster_views::users::{account_name, fields};
 
 use super::lock_actions::LOCK_PATH;
 use super::locks::lock_url;
-use super::{Button, Page, api, facts, user_access};
+use super::{Button, Page, api, directories, facts, user_access};
 use crate::console::Outcome;
 use crate::console::command::muster;
 use crate::console::pages::section::{Cell, Filter, Row, Section, column, optional};
@@ -15,6 +15,10 @@ use crate::console::visit::{Visit, url};
 
 const FILTERS: &[Filter] =
     &[Filter { name: "text", label: "User", example: "Part of an address or name" }];
+
+pub(super) fn user_url(user: &str) -> String {
+    url("/console/users/user", &[("user", user)])
+}
 
 fn state(account: &UserAccount) -> Cell {
     let badge = if !account.lock.is_empty() {
@@ -47,13 +51,14 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
                 state(account),
                 Cell::Text(account.connector.clone()),
                 Cell::Time(visit.relative(account.last_login_at)),
-                Cell::Action("Details", url("/console/users/user", &[("user", &user)])),
+                Cell::Action("Details", user_url(&user)),
             ],
         }
     };
     let page_from = |token: &str| url("/console/users", &[("text", text), ("from", token)]);
     let mut page =
         Page { filters: FILTERS, ..Page::new(visit.frame("Users", muster("user list"))) };
+    page.sections.extend(directories::overview(visit).await);
     page.sections.push(Section {
         title: "Accounts",
         columns: vec![
@@ -89,7 +94,7 @@ pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
     } else if !user.access.is_empty() {
         page.offer("LockUser", "danger", "Lock the user", &url(LOCK_PATH, &[("user", principal)]));
     }
-    page.facts = facts(fields(&user));
+    page.facts = facts(fields(&user, &|time| visit.relative(Some(time)).text().to_owned()));
     page.sections.push(accounts(visit, &user.accounts));
 
     if let Some((newest, earlier)) = user.access.split_first() {

@@ -1,0 +1,112 @@
+//! Directories and their removals, as text and as JSON.
+
+use muster_proto::v1::{Directory, ListDirectoriesResponse, Removal, Removals};
+use muster_views::directory::{DirectoryState, fields, last_contact, protocol, total};
+use muster_views::shell::quote;
+use prost_types::Timestamp;
+use serde_json::{Value, json};
+
+use crate::fleet::cluster::time_json;
+use crate::format::relative_time::ago;
+use crate::format::table::{or_dash, properties, table};
+
+/// Past removals in the text of a description. Its JSON has more.
+const RECENT_MAX: usize = 20;
+
+pub(super) fn list(found: &ListDirectoriesResponse) -> String {
+    if found.directories.is_empty() {
+        return "no connector has followDirectory or scimToken\n".to_owned();
+    }
+    let row = |directory: &Directory| {
+        [
+            directory.connector.clone(),
+            protocol(directory).to_owned(),
+            DirectoryState::of(directory).name().to_owned(),
+            directory.accounts.to_string(),
+            total(directory.held.as_ref()).to_string(),
+            ago(last_contact(directory).as_ref(), found.time.as_ref()),
+        ]
+    };
+    let rows: Vec<_> = found.directories.iter().map(row).collect();
+    table(["CONNECTOR", "PROTOCOL", "STATE", "ACCOUNTS", "HELD", "LAST CONTACT"], &rows)
+}
+
+pub(super) fn description(directory: &Directory, now: Option<&Timestamp>) -> String {
+    let facts = fields(directory, &|time| ago(Some(&time), now));
+    let facts: Vec<_> = facts.into_iter().map(|(name, value)| (name, or_dash(&value))).collect();
+    let mut parts = vec![properties(&facts)];
+
+    let mut removed = directory.removed.clone().unwrap_or_default();
+    removed.listed.truncate(RECENT_MAX);
+    if removed.total > 0 {
+        parts.push(format!("Removed:\n{}", removals_table(Some(&removed), now)));
+    }
+    if !directory.unmatched.is_empty() {
+        let rows: Vec<_> = directory.unmatched.iter().map(|address| [address.clone()]).collect();
+        parts.push(format!(
+            "These accounts match no SCIM user. Provision them, or lock those who have left:\n{}",
+            table(["ADDRESS"], &rows)
+        ));
+    }
+    if total(directory.held.as_ref()) > 0 {
+        parts.push(format!("Held by the brake:\n{}", removals_table(directory.held.as_ref(), now)));
+        parts.push(format!(
+            "If this is a mistake, repair the directory or the connector. Otherwise run:\n  \
+             muster directory approve {} --held {}\n",
+            quote(&directory.connector),
+            directory.held_version
+        ));
+    }
+    parts.join("\n")
+}
+
+fn listed(removals: Option<&Removals>) -> &[Removal] {
+    removals.map_or(&[], |removals| &removals.listed)
+}
+
+pub(crate) fn removals_table(removals: Option<&Removals>, now: Option<&Timestamp>) -> String {
+    let row = |it: &Removal| [or_dash(&it.address), ago(it.time.as_ref(), now), it.reason.clone()];
+    let rows: Vec<_> = listed(removals).iter().map(row).collect();
+    let text = table(["ADDRESS", "TIME", "REASON"], &rows);
+
+    match total(removals).saturating_sub(rows.len().try_into().unwrap_or(u64::MAX)) {
+        0 => text,
+        further => format!("{text}and {further} more\n"),
+    }
+}
+
+pub(crate) fn removal_json(removal: &Removal) -> Value {
+    json!({
+        "address": removal.address,
+        "user_id": removal.user_id,
+        "reason": removal.reason,
+        "locks": removal.locks,
+        "time": time_json(removal.time.as_ref()),
+    })
+}
+
+pub(crate) fn removals_json(removals: Option<&Removals>) -> Value {
+    let items: Value = listed(removals).iter().map(removal_json).collect();
+    json!({ "total": total(removals), "listed": items })
+}
+
+pub(super) fn directory_json(directory: &Directory) -> Value {
+    json!({
+        "connector": directory.connector,
+        "protocol": protocol(directory),
+        "state": DirectoryState::of(directory).name(),
+        "accounts": directory.accounts,
+        "max_removal_percent": directory.max_removal_percent,
+        "users_checked_at": time_json(directory.users_checked_at.as_ref()),
+        "groups_checked_at": time_json(directory.groups_checked_at.as_ref()),
+        "error": directory.error,
+        "scim_url": directory.scim_url,
+        "last_request_at": time_json(directory.last_request_at.as_ref()),
+        "scim_users": directory.scim_users,
+        "scim_groups": directory.scim_groups,
+        "unmatched": { "total": directory.unmatched_total, "listed": directory.unmatched },
+        "held": removals_json(directory.held.as_ref()),
+        "held_version": directory.held_version,
+        "removed": removals_json(directory.removed.as_ref()),
+    })
+}

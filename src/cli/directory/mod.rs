@@ -1,0 +1,142 @@
+//! `muster directory …`: the directories whose leavers Muster removes.
+
+pub(crate) mod format;
+
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+use muster_proto::v1::{DecideRemovalsRequest, ListDirectoriesRequest, ListDirectoriesResponse};
+use muster_views::directory::{total, uses_scim};
+use serde_json::{Value, json};
+
+use crate::arguments::confirm::ConfirmOptions;
+use crate::client::connect::{Invocation, Server};
+use crate::client::remote::{Format, Remote};
+use crate::fleet::fleet_failure;
+use crate::output::{self, Failure};
+
+/// Show whom LDAP and SCIM have removed, and decide about a mass removal.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Directory {
+    /// List the connectors that follow a directory.
+    List(Remote),
+    /// Print the last check, the removals, and the accounts that SCIM would miss.
+    Describe(Describe),
+    /// Carry out the removals that the brake holds. The brake stays on.
+    Approve(Decide),
+    /// Drop the removals that the brake holds, if SCIM has sent them by mistake.
+    Discard(Decide),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Describe {
+    /// ID of the connector.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    connector: String,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Decide {
+    /// ID of the connector.
+    #[arg(value_parser = NonEmptyStringValueParser::new())]
+    connector: String,
+    /// Fail unless the held removals are those for which `describe` has printed this value.
+    #[arg(long, value_name = "VERSION")]
+    held: Option<String>,
+    #[command(flatten)]
+    options: ConfirmOptions,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Decision {
+    Approve,
+    Discard,
+}
+
+pub(crate) async fn run(command: Directory, invocation: &Invocation) -> Result<(), Failure> {
+    match command {
+        Directory::List(remote) => list(&remote, invocation).await,
+        Directory::Describe(command) => command.run(invocation).await,
+        Directory::Approve(command) => Box::pin(command.run(Decision::Approve, invocation)).await,
+        Directory::Discard(command) => Box::pin(command.run(Decision::Discard, invocation)).await,
+    }
+}
+
+async fn fetch(server: &Server, connector: &str) -> Result<ListDirectoriesResponse, Failure> {
+    let request = ListDirectoriesRequest { connector: connector.to_owned() };
+    let found = server.call(server.management().list_directories(request)).await;
+    found.map_err(|status| fleet_failure(server, "cannot read the directories of", &status))
+}
+
+async fn list(remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
+    let found = fetch(&remote.connect(invocation).await?, "").await?;
+    output::data(&match remote.output {
+        Format::Table => format::list(&found),
+        Format::Json => {
+            let directories: Value = found.directories.iter().map(format::directory_json).collect();
+            format!("{:#}\n", json!({ "directories": directories }))
+        }
+    })
+}
+
+impl Describe {
+    async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
+        let mut found = fetch(&self.remote.connect(invocation).await?, &self.connector).await?;
+        let directory = found.directories.pop().unwrap_or_default();
+        output::data(&match self.remote.output {
+            Format::Table => format::description(&directory, found.time.as_ref()),
+            Format::Json => format!("{:#}\n", format::directory_json(&directory)),
+        })
+    }
+}
+
+impl Decide {
+    async fn run(self, decision: Decision, invocation: &Invocation) -> Result<(), Failure> {
+        let options = &self.options;
+        let server = options.remote.connect_for_plan(invocation).await?;
+        let mut found = fetch(&server, &self.connector).await?;
+        let directory = found.directories.pop().unwrap_or_default();
+        let count = total(directory.held.as_ref());
+        if count == 0 {
+            return Err(Failure::new("the brake of this connector holds no removal"));
+        }
+        if decision == Decision::Discard && !uses_scim(&directory) {
+            return Err(Failure::new(
+                "the next check through LDAP would find these removals again",
+            )
+            .hint("repair the directory or the connector, which releases the brake"));
+        }
+
+        let shown = format::removals_table(directory.held.as_ref(), found.time.as_ref());
+        options.show_plan(&shown)?;
+        let (question, outcome) = match decision {
+            Decision::Approve => {
+                (format!("This will end this access of {count} user(s)"), "approved")
+            }
+            Decision::Discard => {
+                (format!("These {count} user(s) will keep this access"), "discarded")
+            }
+        };
+        if !options.dry_run {
+            // The server itself refuses the decision if the removals have changed meanwhile.
+            options.confirm(&question, &shown, async { Ok(()) }, |()| true).await?;
+            let request = DecideRemovalsRequest {
+                connector: self.connector.clone(),
+                version: self.held.clone().unwrap_or(directory.held_version),
+                approve: decision == Decision::Approve,
+            };
+            let done = server.call(server.management().decide_removals(request)).await;
+            done.map_err(|status| fleet_failure(&server, "cannot decide at", &status))?;
+        }
+
+        output::data(&match options.remote.output {
+            Format::Table if options.dry_run => String::new(),
+            Format::Table => format!("{outcome} {count} removal(s)\n"),
+            Format::Json => {
+                let removals = format::removals_json(directory.held.as_ref());
+                format!("{:#}\n", json!({ outcome: removals, "dry_run": options.dry_run }))
+            }
+        })
+    }
+}

@@ -1,0 +1,244 @@
+//! Asks whether known accounts are still in the directory. It never lists all users or the members
+//! of a group, so no limit of the server can make anybody seem absent.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use ldap3::ldap_escape;
+use muster_log::Absence;
+use muster_text::case;
+
+use super::super::directory::{KnownAccount, Question, SearchableDirectory, Standing};
+use super::super::error::ConnectorError;
+use super::active_directory::{SID, escape_bytes};
+use super::connection::LdapConnection;
+use super::entry::LdapEntry;
+use super::settings::{GroupSearch, LdapSearch, LdapSettings, UserSearch, presence_condition};
+use super::{LdapConnector, account, groups, run_with_timeout, servers};
+
+const ACCOUNTS_PER_SEARCH: usize = 50;
+/// Several entries can have one address.
+const ENTRIES_PER_SEARCH_MAX: usize = 1000;
+/// The size of a GUID. A shorter ID of hexadecimal digits is text.
+const BINARY_ID_BYTES_MIN: usize = 16;
+
+const NO_USERS: &str =
+    "the search account sees no user at all: check its permissions and userSearch";
+const NO_MEMBERS: &str =
+    "the search account sees no member of any group: check its permissions and groupSearch";
+
+#[async_trait]
+impl SearchableDirectory for LdapConnector {
+    async fn look_up(
+        &self,
+        accounts: Vec<KnownAccount>,
+        question: Question,
+    ) -> Result<Vec<Standing>, ConnectorError> {
+        let settings = Arc::clone(&self.settings);
+        run_with_timeout(async move {
+            let groups = match question {
+                Question::Users => None,
+                Question::Groups => settings.groups.as_ref(),
+            };
+            let connection = servers::connect(&settings).await?;
+            let mut lookup = Lookup { connection, settings: &settings, groups };
+
+            let standings = lookup.run(&accounts).await;
+            lookup.connection.close().await;
+            standings
+        })
+        .await
+    }
+}
+
+struct Lookup<'a> {
+    connection: LdapConnection,
+    settings: &'a LdapSettings,
+    groups: Option<&'a GroupSearch>,
+}
+
+impl Lookup<'_> {
+    async fn run(&mut self, accounts: &[KnownAccount]) -> Result<Vec<Standing>, ConnectorError> {
+        let mut standings = Vec::new();
+        for some in accounts.chunks(ACCOUNTS_PER_SEARCH) {
+            let entries = self.find_entries(some).await?;
+            for account in some {
+                standings.push(self.standing(account, &entries).await?);
+            }
+        }
+
+        // A search without the permission to read succeeds, and finds nothing.
+        if standings.iter().all(|standing| *standing == Standing::Absent(Absence::NotFound)) {
+            self.check_sees_users().await?;
+        }
+        if let Some(groups) = self.groups
+            && !standings.iter().any(shows_memberships)
+        {
+            self.check_sees_members(groups).await?;
+        }
+        Ok(standings)
+    }
+
+    /// Searches by ID, and then by address, because a rename or a move changes some kinds of IDs.
+    async fn find_entries(
+        &mut self,
+        accounts: &[KnownAccount],
+    ) -> Result<Vec<LdapEntry>, ConnectorError> {
+        let users = &self.settings.users;
+        let by_id: String =
+            accounts.iter().map(|it| id_condition(&users.id_attribute, &it.user_id)).collect();
+        let mut entries = self.search_users(&by_id).await?;
+
+        let missing = accounts.iter().filter(|it| entries_of(users, it, &entries).is_empty());
+        let by_address: String = missing.map(|it| address_condition(users, &it.email)).collect();
+        if !by_address.is_empty() {
+            entries.extend(self.search_users(&by_address).await?);
+        }
+        Ok(entries)
+    }
+
+    async fn search_users(&mut self, either: &str) -> Result<Vec<LdapEntry>, ConnectorError> {
+        let users = &self.settings.users;
+        let mut attributes = users.attributes(self.groups);
+        attributes.extend(account::ATTRIBUTES.map(str::to_owned));
+        let filter = users.search.filter(either);
+        let entries = self
+            .connection
+            .search(&users.search, &filter, &attributes, ENTRIES_PER_SEARCH_MAX)
+            .await?;
+
+        // Such an entry may be that of any of the accounts.
+        let is_nameless = |entry: &LdapEntry| {
+            entry.value(&users.id_attribute).is_none() && users.address(entry).is_none()
+        };
+        if entries.iter().any(is_nameless) {
+            let reason = "the search account may search idAttr and emailAttr, but not read them";
+            return Err(ConnectorError::InvalidConfig(reason.to_owned()));
+        }
+        Ok(entries)
+    }
+
+    async fn standing(
+        &mut self,
+        account: &KnownAccount,
+        entries: &[LdapEntry],
+    ) -> Result<Standing, ConnectorError> {
+        let users = &self.settings.users;
+        let now = self.settings.clock.now().0;
+        let own = entries_of(users, account, entries);
+        let Some(entry) = own.iter().find(|entry| account::absence(entry, now) == Absence::None)
+        else {
+            let absence = own.first().map_or(Absence::NotFound, |it| account::absence(it, now));
+            return Ok(Standing::Absent(absence));
+        };
+
+        let email = users.address(entry).unwrap_or_else(|| account.email.clone());
+        let Some(search) = self.groups else {
+            return Ok(Standing::Present { email, groups: None });
+        };
+        match groups::search_groups(&mut self.connection, search, entry).await {
+            Ok(groups) => Ok(Standing::Present { email, groups: Some(groups) }),
+            Err(error @ ConnectorError::Unavailable(_)) => Err(error),
+            Err(error) => Ok(Standing::Unknown(error)),
+        }
+    }
+
+    async fn check_sees_users(&mut self) -> Result<(), ConnectorError> {
+        let users = &self.settings.users;
+        // The search account may still see its own entry.
+        let visible = self.sample(&users.search, users.address_attribute()).await?;
+        if visible.iter().any(|entry| !case::is_same(&entry.dn, &self.settings.bind_dn)) {
+            return Ok(());
+        }
+        Err(ConnectorError::InvalidResponse(NO_USERS))
+    }
+
+    async fn check_sees_members(&mut self, groups: &GroupSearch) -> Result<(), ConnectorError> {
+        let users = &self.settings.users.search;
+        for matcher in &groups.matchers {
+            let sees_groups = !self.sample(&groups.search, &matcher.group).await?.is_empty();
+            let sees_users =
+                matcher.uses_token_groups() || !self.sample(users, &matcher.user).await?.is_empty();
+            if sees_groups && sees_users {
+                return Ok(());
+            }
+        }
+        Err(ConnectorError::InvalidResponse(NO_MEMBERS))
+    }
+
+    /// Up to two entries that have the attribute.
+    async fn sample(
+        &mut self,
+        place: &LdapSearch,
+        attribute: &str,
+    ) -> Result<Vec<LdapEntry>, ConnectorError> {
+        let filter = place.filter(&presence_condition(attribute));
+        let (entries, _) =
+            self.connection.sample(place, &filter, &["objectClass".to_owned()], 2).await?;
+        Ok(entries)
+    }
+}
+
+/// One group shows nothing, because Active Directory's primary group is found without memberships.
+fn shows_memberships(standing: &Standing) -> bool {
+    matches!(standing, Standing::Present { groups: Some(groups), .. } if groups.len() > 1)
+}
+
+fn entries_of<'e>(
+    users: &UserSearch,
+    account: &KnownAccount,
+    entries: &'e [LdapEntry],
+) -> Vec<&'e LdapEntry> {
+    let has_id = |entry: &&LdapEntry| {
+        entry.values(&users.id_attribute).iter().any(|id| case::is_same(id, &account.user_id))
+    };
+    let by_id: Vec<&LdapEntry> = entries.iter().filter(has_id).collect();
+    if !by_id.is_empty() {
+        return by_id;
+    }
+
+    // Further addresses of an entry do not count, because a colleague often inherits a leaver's mail.
+    let has_address = |entry: &&LdapEntry| {
+        users.address(entry).is_some_and(|address| case::is_same(&address, &account.email))
+    };
+    entries.iter().filter(has_address).collect()
+}
+
+fn id_condition(attribute: &str, id: &str) -> String {
+    let text = ldap_escape(id);
+    if attribute.eq_ignore_ascii_case("DN") {
+        return format!("(entryDN={text})(distinguishedName={text})");
+    }
+
+    // A login has stored a binary ID as hexadecimal digits.
+    let bytes = hex::decode(id).unwrap_or_default();
+    if bytes.len() < BINARY_ID_BYTES_MIN {
+        return format!("({attribute}={text})");
+    }
+    let binary = format!("({attribute}={})", escape_bytes(&bytes));
+    if ["objectGUID", SID].iter().any(|known| attribute.eq_ignore_ascii_case(known)) {
+        return binary;
+    }
+    format!("{binary}({attribute}={text})")
+}
+
+fn address_condition(users: &UserSearch, email: &str) -> String {
+    let value = email.strip_suffix(&format!("@{}", users.email_suffix)).unwrap_or(email);
+    format!("({}={})", users.address_attribute(), ldap_escape(value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_is_searched_as_the_directory_stores_it() {
+        let digits = "ff".repeat(16);
+        let bytes = r"\ff".repeat(16);
+        assert_eq!(id_condition("uid", "a(*)"), r"(uid=a\28\2a\29)");
+        assert_eq!(id_condition("uid", "abba"), "(uid=abba)");
+        assert_eq!(id_condition("objectguid", &digits), format!("(objectguid={bytes})"));
+        assert_eq!(id_condition("guid", &digits), format!("(guid={bytes})(guid={digits})"));
+        assert_eq!(id_condition("DN", "cn=a"), "(entryDN=cn=a)(distinguishedName=cn=a)");
+    }
+}

@@ -1,0 +1,174 @@
+//! The directory actor makes access follow the directories of connectors.
+//!
+//! Messages: the changes that arrive through SCIM, and an operator's decision about held removals.
+//! Timers: on the leader, the rounds in which LDAP directories are asked, and the removals that the
+//! brake lets pass; on all replicas, the problems and metrics of the directories.
+
+mod problems;
+mod round;
+pub mod survey;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use actix::fut::ActorFutureExt as _;
+use actix::{Actor, AsyncContext as _, Context, Handler, Message, ResponseFuture, WrapFuture as _};
+use muster_identity::connectors::Connector;
+use muster_log::{self as log, Internal, RemoveAccess};
+use muster_replica::CallError;
+use muster_state::level::Feature;
+use muster_state::{State, limits};
+use tokio::time::Instant;
+
+use self::problems::ReportDirectories;
+use self::round::{GroupProgress, Round};
+use super::own_call;
+use crate::context::ServerContext;
+use crate::context::mailbox::{On, ReplicaActor};
+
+const ROUND_INTERVAL: Duration = Duration::from_secs(20);
+const TICK_INTERVAL: Duration = Duration::from_millis(500);
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+
+pub struct DirectoryActor {
+    server: &'static ServerContext,
+    /// By connector.
+    rounds: BTreeMap<String, Schedule>,
+}
+
+enum Schedule {
+    Running,
+    Waiting { until: Instant, progress: GroupProgress },
+}
+
+/// A connector with `followDirectory` or `scimToken`.
+#[derive(Clone)]
+pub struct FollowedConnector {
+    pub record: log::Connector,
+    pub connector: Connector,
+}
+
+impl ServerContext {
+    /// A connector that this replica cannot open is left out, and has a problem of its own.
+    pub fn followed_connectors(&self, state: &State) -> Vec<FollowedConnector> {
+        if !state.has(Feature::Directories) {
+            return Vec::new();
+        }
+        let mut followed = Vec::new();
+        for record in state.identity().connectors().iter() {
+            if let Some(connector) = self.open_connector(record)
+                && connector.directory().is_followed()
+            {
+                followed.push(FollowedConnector { record: record.clone(), connector });
+            }
+        }
+        followed
+    }
+}
+
+accept_commands!(DirectoryActor: ChangeScimResource, DecideRemovals);
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct StartRounds;
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct RemoveDue;
+
+impl DirectoryActor {
+    pub fn new(server: &'static ServerContext) -> DirectoryActor {
+        DirectoryActor { server, rounds: BTreeMap::new() }
+    }
+
+    /// An operator who has connectors checked more often also has directories asked more often.
+    fn round_interval(&self) -> Duration {
+        let checks = self.server.config.connector_check_interval;
+        if checks.is_zero() { ROUND_INTERVAL } else { checks.min(ROUND_INTERVAL) }
+    }
+
+    /// Each round runs by itself, so that a directory that hangs delays no other one.
+    fn start_round_if_due(&mut self, followed: FollowedConnector, context: &mut Context<Self>) {
+        let id = followed.record.id.clone();
+        let progress = match self.rounds.get(&id) {
+            None => GroupProgress::default(),
+            Some(Schedule::Waiting { until, progress }) if *until <= Instant::now() => {
+                progress.clone()
+            }
+            Some(Schedule::Waiting { .. } | Schedule::Running) => return,
+        };
+
+        let interval = self.round_interval();
+        let until = Instant::now() + interval;
+        let round = Round::new(self.server, followed, interval, progress);
+        self.rounds.insert(id.clone(), Schedule::Running);
+        context.spawn(Box::pin(round.run()).into_actor(self).map(move |progress, this, _| {
+            this.rounds.insert(id, Schedule::Waiting { until, progress });
+        }));
+    }
+}
+
+impl Actor for DirectoryActor {
+    type Context = Context<DirectoryActor>;
+}
+
+impl ReplicaActor for DirectoryActor {
+    const NAME: &'static str = "directory";
+
+    fn start_timers(&self, context: &mut Self::Context) {
+        let server = self.server;
+        if !server.config.drill {
+            server.directory.every((TICK_INTERVAL, On::Leader), StartRounds, server, context);
+        }
+        server.directory.every((TICK_INTERVAL, On::Leader), RemoveDue, server, context);
+        server.directory.every(
+            (REPORT_INTERVAL, On::AllReplicas),
+            ReportDirectories,
+            server,
+            context,
+        );
+    }
+}
+
+impl Handler<StartRounds> for DirectoryActor {
+    type Result = ();
+
+    fn handle(&mut self, _: StartRounds, context: &mut Self::Context) {
+        let state = self.server.reader.local();
+        self.rounds.retain(|id, _| state.identity().connectors().get(id).is_some());
+        for followed in self.server.followed_connectors(&state) {
+            if followed.connector.directory().is_polled {
+                self.start_round_if_due(followed, context);
+            }
+        }
+    }
+}
+
+impl Handler<RemoveDue> for DirectoryActor {
+    type Result = ResponseFuture<()>;
+
+    fn handle(&mut self, _: RemoveDue, _: &mut Self::Context) -> Self::Result {
+        let server = self.server;
+        Box::pin(async move {
+            if let Err(error) = remove_due(server).await {
+                tracing::warn!(%error, "cannot remove the access of leavers, will retry");
+            }
+        })
+    }
+}
+
+async fn remove_due(server: &ServerContext) -> Result<(), CallError> {
+    let state = server.reader.local();
+    for FollowedConnector { record, connector } in server.followed_connectors(&state) {
+        let review = state.review_removals(&record.id, connector.directory().removal_percent_max);
+        for user_ids in review.due.chunks(limits::REMOVALS_PER_COMMAND_MAX) {
+            let command = RemoveAccess {
+                connector_id: record.id.clone(),
+                user_ids: user_ids.to_vec(),
+                reviewed_index: state.index(),
+            };
+            server.proposer().execute(own_call(Internal::AuthServer), command).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,175 @@
+//! Turns what a directory says about an account into a pending removal, or into the user's return.
+
+use muster_log::{
+    Absence, Account, DirectoryStatus, Finding, PendingRemoval, RecordFindings, Rejection,
+    RoundResult, reply,
+};
+
+use crate::access::AccessRule;
+use crate::audit::command_records::sanitized;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::identity::accounts::AccountRef;
+use crate::identity::addresses::current_address;
+use crate::level::Feature;
+use crate::monitoring::attributes::invalid;
+use crate::{LogTime, State, limits, rejection};
+
+/// Why the directory has removed an account; `Absence::None` if it has not.
+pub fn absence_of(account: &Account) -> Absence {
+    let finding = account.last_removal.as_ref().and_then(|removal| removal.finding.as_ref());
+    finding.map_or(Absence::None, Finding::absence)
+}
+
+pub fn is_absent(account: &Account) -> bool {
+    absence_of(account) != Absence::None
+}
+
+pub fn ends_access(finding: &Finding) -> bool {
+    finding.absence() != Absence::None || !finding.lost_groups.is_empty()
+}
+
+/// Whether the user's own entry states it. Any other finding may come from a wrong setting.
+pub fn is_certain(finding: &Finding) -> bool {
+    matches!(finding.absence(), Absence::Disabled | Absence::Expired)
+}
+
+/// Locks and audit records store this text, so rewording it changes a replicated rule.
+pub fn reason(finding: &Finding) -> String {
+    let text = match finding.absence() {
+        Absence::Disabled => "disabled in the directory",
+        Absence::Expired => "expired in the directory",
+        Absence::NotFound => "no longer found in the directory",
+        Absence::NoAllowedDomain => "no longer in the allowedEmailDomains",
+        Absence::NoAllowedGroup => "no longer in the allowedGroups",
+        Absence::ScimDeactivated => "deactivated through SCIM",
+        Absence::ScimDeleted => "deleted through SCIM",
+        Absence::None => {
+            let noun = if finding.lost_groups.len() == 1 { "group" } else { "groups" };
+            &format!("removed from the {noun} {}", finding.lost_groups.join(", "))
+        }
+    };
+    sanitized(text, limits::NOTE_BYTES_MAX)
+}
+
+/// Where a finding comes from.
+#[derive(Clone, Copy)]
+pub(super) enum Source {
+    Search { asked: LogTime, connector_version: i64 },
+    Scim,
+}
+
+impl State {
+    /// What the pending removal of an account would still end. That is nothing if there is none.
+    pub fn pending_finding(&self, key: AccountRef<'_>) -> Finding {
+        let nothing = Finding { user_id: key.user_id.to_owned(), ..Finding::default() };
+        let Some(removal) = self.pending_removal(key) else { return nothing };
+        let Some(account) = self.stored_account(key) else { return nothing };
+
+        // The new settings may be the correction of those that have caused the finding.
+        let version = self.identity.connectors.get(key.connector).map(|it| it.version);
+        if removal.connector_version.is_some() && removal.connector_version != version {
+            return nothing;
+        }
+
+        let mut finding = removal.finding.clone().unwrap_or(nothing);
+        if account.claimed_us > removal.found_us {
+            finding.lost_groups.clear();
+        }
+        finding
+    }
+
+    pub(super) fn pending_removal(&self, key: AccountRef<'_>) -> Option<&PendingRemoval> {
+        self.directory(key.connector)?.pending.get(key.user_id)
+    }
+
+    /// Replaces the pending removal of an account.
+    pub(super) fn set_pending(&mut self, connector: &str, mut finding: Finding, source: Source) {
+        let user_id = finding.user_id.clone();
+        let key = AccountRef { connector, user_id: &user_id };
+        let Some(account) = self.stored_account(key) else { return };
+        let lost = account.groups.iter().filter(|group| finding.lost_groups.contains(group));
+        finding.lost_groups = lost.cloned().collect();
+
+        if is_absent(account) || !ends_access(&finding) {
+            self.directory_mut(connector).pending.remove(&user_id);
+            return;
+        }
+        if finding == self.pending_finding(key) {
+            return;
+        }
+
+        let mut removal = PendingRemoval {
+            finding: Some(finding),
+            found_us: self.time.0,
+            since_us: self.pending_removal(key).map_or(self.time.0, |earlier| earlier.since_us),
+            index: self.index,
+            ..PendingRemoval::default()
+        };
+        if let Source::Search { asked, connector_version } = source {
+            removal.found_us = asked.0;
+            removal.connector_version = Some(connector_version);
+        }
+        self.directory_mut(connector).pending.insert(user_id, removal);
+    }
+}
+
+impl ReplicatedCommand for RecordFindings {
+    const ACCESS: AccessRule = AccessRule::Internal;
+    /// Leavers must be removed when a disk is nearly full, and each account has one finding.
+    const GROWS_STATE: bool = false;
+
+    /// Each effect on an account has its own record.
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        None
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::Directories)?;
+        let connector = self.connector_id.as_str();
+        if state.identity.connectors.require(connector)?.version != self.connector_version {
+            return Err(invalid("connector", "it has changed during the check"));
+        }
+        if self.findings.len() > limits::FINDINGS_PER_COMMAND_MAX {
+            return Err(rejection::too_many("findings", limits::FINDINGS_PER_COMMAND_MAX));
+        }
+
+        let asked = LogTime(self.asked_us);
+        let source = Source::Search { asked, connector_version: self.connector_version };
+        for finding in &self.findings {
+            let key = AccountRef { connector, user_id: &finding.user_id };
+            if state.stored_account(key).is_none_or(|account| has_news_since(account, asked)) {
+                continue;
+            }
+            if finding.absence() == Absence::None {
+                state.readmit(key);
+            }
+            state.set_pending(connector, finding.clone(), source);
+        }
+
+        let status = &mut state.directory_mut(connector).status;
+        status.expects_more = self.has_more;
+        if let Some(result) = &self.result {
+            finish_round(status, result);
+        }
+        Ok(DONE)
+    }
+}
+
+/// Whether a login, or the round of another leader, has asked the directory later.
+fn has_news_since(account: &Account, asked: LogTime) -> bool {
+    let login_us = current_address(account).map_or(0, |address| address.seen_us);
+    let removed_us = account.last_removal.as_ref().map_or(0, |removal| removal.removed_us);
+    login_us.max(removed_us) > asked.0
+}
+
+fn finish_round(status: &mut DirectoryStatus, result: &RoundResult) {
+    status.users_checked_us = status.users_checked_us.max(result.users_checked_us);
+    status.groups_checked_us = status.groups_checked_us.max(result.groups_checked_us);
+    status.error = sanitized(&result.error, limits::NOTE_BYTES_MAX);
+    if result.error.is_empty() {
+        status.failed_rounds = 0;
+    } else {
+        status.failed_rounds = status.failed_rounds.saturating_add(1);
+    }
+}

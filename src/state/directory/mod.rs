@@ -1,0 +1,71 @@
+//! Access follows the directory of a connector.
+//!
+//! ```text
+//! LDAP ── RecordFindings ─────┐                      ┌─► due ── RemoveAccess ─► lock, fewer groups
+//!                             ├─► pending ─► brake ──┤    ▲
+//! SCIM ── ChangeScimResource ─┘   removals           └─► held ── DecideRemovals
+//! ```
+//!
+//! Only `RemoveAccess` ends access. A user who returns needs no review, so that applies at once.
+
+pub mod brake;
+pub mod findings;
+mod records;
+mod removal;
+pub mod scim;
+
+use imbl::OrdMap;
+use muster_log::{Account, DirectoryStatus, PendingRemoval};
+
+use self::scim::ScimTable;
+use crate::State;
+use crate::identity::accounts::AccountRef;
+
+/// What is known of the directory of one connector.
+#[derive(Clone, Debug, Default)]
+pub struct Directory {
+    pub status: DirectoryStatus,
+    /// By the user ID of the account.
+    pending: OrdMap<String, PendingRemoval>,
+    pub scim: ScimTable,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Directories {
+    by_connector: OrdMap<String, Directory>,
+}
+
+impl Directories {
+    /// Keeps only what identity providers have sent, because they do not send it again.
+    pub(crate) fn forget_times(&mut self) {
+        for (id, directory) in self.by_connector.clone() {
+            self.by_connector
+                .insert(id, Directory { scim: directory.scim, ..Directory::default() });
+        }
+    }
+}
+
+impl State {
+    pub fn directory(&self, connector: &str) -> Option<&Directory> {
+        self.identity.directories.by_connector.get(connector)
+    }
+
+    fn directory_mut(&mut self, connector: &str) -> &mut Directory {
+        self.identity.directories.by_connector.entry(connector.to_owned()).or_default()
+    }
+
+    /// The accounts of a connector, ordered by their user IDs.
+    pub fn accounts_at<'a>(&'a self, connector: &'a str) -> impl Iterator<Item = &'a Account> {
+        let accounts = self.identity.sign_ins.accounts.iter();
+        accounts.filter(move |account| AccountRef::of_row(account).connector == connector)
+    }
+
+    pub(crate) fn forget_directories_of_deleted_connectors(&mut self) {
+        let directories = &mut self.identity.directories.by_connector;
+        for id in directories.clone().keys() {
+            if self.identity.connectors.get(id).is_none() {
+                directories.remove(id);
+            }
+        }
+    }
+}

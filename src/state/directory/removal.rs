@@ -1,0 +1,103 @@
+//! Ends the access that a directory has withdrawn, and readmits a user who has returned.
+
+use muster_log::{Absence, AuditRecord, Finding, PastRemoval, Rejection, RemoveAccess, reply};
+use muster_text::escape::escape;
+
+use super::findings::{ends_access, is_absent, is_certain, reason};
+use crate::access::AccessRule;
+use crate::audit::command_records::{RecordPolicy, sanitized};
+use crate::auth::principal::{Principal, USER_PREFIX};
+use crate::command::{DONE, ReplicatedCommand};
+use crate::identity::accounts::AccountRef;
+use crate::identity::addresses::current_address;
+use crate::level::Feature;
+use crate::management::connector_locks::connector_principal;
+use crate::{State, limits, rejection};
+
+impl ReplicatedCommand for RemoveAccess {
+    const ACCESS: AccessRule = AccessRule::Internal;
+    /// As a revocation, it must work when a disk is nearly full.
+    const GROWS_STATE: bool = false;
+
+    /// Each account gets its own record.
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        None
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::Directories)?;
+        if self.user_ids.len() > limits::REMOVALS_PER_COMMAND_MAX {
+            return Err(rejection::too_many("removals", limits::REMOVALS_PER_COMMAND_MAX));
+        }
+
+        for user_id in &self.user_ids {
+            let key = AccountRef { connector: &self.connector_id, user_id };
+            let Some(removal) = state.pending_removal(key) else { continue };
+            if removal.index > self.reviewed_index {
+                continue;
+            }
+
+            let finding = state.pending_finding(key);
+            let past = PastRemoval {
+                counts_for_brake: !removal.is_approved && !is_certain(&finding),
+                finding: Some(finding.clone()),
+                removed_us: state.time.0,
+            };
+            state.directory_mut(key.connector).pending.remove(user_id);
+            if ends_access(&finding) {
+                state.carry_out(key, &finding, past);
+            }
+        }
+        Ok(DONE)
+    }
+}
+
+impl State {
+    fn carry_out(&mut self, key: AccountRef<'_>, finding: &Finding, past: PastRemoval) {
+        let Some(mut account) = self.stored_account(key).cloned() else { return };
+        account.last_removal = Some(past);
+        if !finding.lost_groups.is_empty() {
+            account.groups.retain(|group| !finding.lost_groups.contains(group));
+            // Sessions and refresh tokens with older claims then take the groups of the account.
+            account.claimed_us = self.time.0;
+        }
+        self.identity.sign_ins.accounts.set(account);
+
+        let reason = reason(finding);
+        self.audit_account(key, "RemoveAccess", &reason);
+        if !finding.lost_groups.is_empty() {
+            self.derive_groups(key, &finding.lost_groups.iter().cloned().collect());
+        }
+        if finding.absence() != Absence::None {
+            self.lock_for_connector(key, &reason);
+        }
+    }
+
+    /// The user can sign in again, unless an administrator has locked them.
+    pub(super) fn readmit(&mut self, key: AccountRef<'_>) {
+        if let Some(account) = self.stored_account(key)
+            && is_absent(account)
+        {
+            let mut account = account.clone();
+            account.last_removal = None;
+            self.identity.sign_ins.accounts.set(account);
+            self.audit_account(key, "ReadmitUser", "back in the directory");
+        }
+        self.unlock_for_connector(key);
+    }
+
+    fn audit_account(&mut self, key: AccountRef<'_>, action: &str, change: &str) {
+        let address = self.stored_account(key).and_then(current_address);
+        let user = address.map_or_else(|| key.name(), |address| address.email.clone());
+        let resource = format!("{USER_PREFIX}{user}: {change}");
+
+        let record = AuditRecord {
+            principal: connector_principal(key.connector).name().to_owned(),
+            rpc: action.to_owned(),
+            resource: sanitized(&escape(&resource), limits::AUDIT_RESOURCE_BYTES_MAX),
+            count: 1,
+            ..AuditRecord::default()
+        };
+        self.audit.record_success(self.entry(), record, RecordPolicy::Always);
+    }
+}

@@ -1,0 +1,153 @@
+//! Stores one SCIM request, completely or not at all.
+
+use muster_log::{
+    Absence, ChangeScimResource, MemberChanges, Rejection, RejectionKind, ScimContent, ScimKind,
+    ScimResource, reply,
+};
+use prost::Message as _;
+
+use super::members::GroupChange;
+use super::{ScimKey, ScimTable, content_of};
+use crate::access::AccessRule;
+use crate::auth::principal::Principal;
+use crate::command::{DONE, ReplicatedCommand};
+use crate::level::Feature;
+use crate::{State, limits, rejection};
+
+impl ReplicatedCommand for ChangeScimResource {
+    const ACCESS: AccessRule = AccessRule::Internal;
+    /// Providers do not repeat a refused deactivation, and the tables have limits of their own.
+    const GROWS_STATE: bool = false;
+
+    /// An import would displace the whole audit log. Each effect on an account has its own record.
+    fn audited_resource(&self, _: &State) -> Option<String> {
+        None
+    }
+
+    fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
+        state.require(Feature::Directories)?;
+        state.identity.connectors.require(&self.connector_id)?;
+        let stored = check(self, &state.scim_table(&self.connector_id))?;
+
+        state.directory_mut(&self.connector_id).status.scim_request_us = state.time.0;
+        match (&self.content, stored) {
+            (Some(content), stored) => store(self, state, content, stored),
+            (None, Some(stored)) => delete(self, state, &stored),
+            (None, None) => (),
+        }
+        Ok(DONE)
+    }
+}
+
+impl State {
+    /// A copy, which costs nothing. It is empty before the first request.
+    pub fn scim_table(&self, connector: &str) -> ScimTable {
+        self.directory(connector).map(|directory| directory.scim.clone()).unwrap_or_default()
+    }
+}
+
+/// Returns the stored resource.
+fn check(
+    command: &ChangeScimResource,
+    table: &ScimTable,
+) -> Result<Option<ScimResource>, Rejection> {
+    let id = command.id;
+    let stored = table.get(ScimKind::User, id).or(table.get(ScimKind::Group, id));
+    let is_expected = match stored {
+        Some(stored) => stored.revision == command.revision && stored.kind() == command.kind(),
+        None => command.revision == 0,
+    };
+    if !is_expected {
+        return Err(rejection::new(RejectionKind::ScimResourceChanged));
+    }
+
+    if let Some(content) = &command.content {
+        if table.find(command.kind(), ScimKey::name(&content.name)).any(|other| other.id != id) {
+            return Err(rejection::new(RejectionKind::ScimNameTaken));
+        }
+        check_room(table, content, stored)?;
+    }
+
+    let added = command.members.iter().flat_map(|members| &members.added);
+    let joining = added.filter(|user| !table.is_member(id, **user)).count();
+    if table.by_group.len() + joining > limits::SCIM_MEMBERSHIPS_MAX {
+        return Err(rejection::too_many("memberships", limits::SCIM_MEMBERSHIPS_MAX));
+    }
+    Ok(stored.cloned())
+}
+
+fn check_room(
+    table: &ScimTable,
+    content: &ScimContent,
+    stored: Option<&ScimResource>,
+) -> Result<(), Rejection> {
+    limits::check_size("resource", content.encoded_len(), limits::SCIM_RESOURCE_BYTES_MAX)?;
+    if stored.is_none() && table.users.len() + table.groups.len() >= limits::SCIM_RESOURCES_MAX {
+        return Err(rejection::too_many("users and groups", limits::SCIM_RESOURCES_MAX));
+    }
+
+    // Stored resources have a reserve, so that a full table still takes deactivations.
+    let bytes_max =
+        if stored.is_some() { 2 * limits::SCIM_BYTES_MAX } else { limits::SCIM_BYTES_MAX };
+    if table.bytes > bytes_max {
+        return Err(rejection::too_many("bytes of users and groups", limits::SCIM_BYTES_MAX));
+    }
+    Ok(())
+}
+
+fn store(
+    command: &ChangeScimResource,
+    state: &mut State,
+    content: &ScimContent,
+    stored: Option<ScimResource>,
+) {
+    let mut resource = stored.unwrap_or(ScimResource {
+        id: command.id,
+        kind: command.kind().into(),
+        created_us: state.time.0,
+        ..ScimResource::default()
+    });
+    if command.kind() == ScimKind::Group {
+        remember_names(&mut resource, content);
+    }
+    if resource.content.as_ref() != Some(content) {
+        resource.content = Some(content.clone());
+        resource.revision = state.index;
+    }
+    resource.modified_us = state.time.0;
+    state.directory_mut(&command.connector_id).scim.set(resource.clone());
+
+    if command.kind() == ScimKind::User {
+        state.follow_scim_user(&command.connector_id, &resource);
+    } else if let Some(members) = &command.members {
+        GroupChange::new(command, &resource).apply(state, members);
+    }
+}
+
+/// A member who has signed in before a rename still has the group under its earlier name.
+fn remember_names(group: &mut ScimResource, new: &ScimContent) {
+    let old = content_of(group).clone();
+    for name in [old.name, old.external_id] {
+        let is_kept = name == new.name || name == new.external_id;
+        if !name.is_empty() && !is_kept && !group.earlier_names.contains(&name) {
+            group.earlier_names.insert(0, name);
+        }
+    }
+    group.earlier_names.truncate(limits::SCIM_EARLIER_NAMES_MAX);
+}
+
+fn delete(command: &ChangeScimResource, state: &mut State, stored: &ScimResource) {
+    if stored.kind() == ScimKind::Group {
+        let nobody = MemberChanges { replaces_all: true, ..MemberChanges::default() };
+        GroupChange::new(command, stored).apply(state, &nobody);
+    }
+    for user_id in &stored.accounts {
+        state.set_scim_absence(&command.connector_id, user_id, Absence::ScimDeleted);
+    }
+
+    let table = &mut state.directory_mut(&command.connector_id).scim;
+    for group in table.clone().groups_of(stored.id) {
+        table.remove_member(group, stored.id);
+    }
+    table.remove(stored.id);
+}

@@ -1,0 +1,114 @@
+//! Which account a SCIM request concerns, and what it takes from it.
+
+use muster_log::command::Kind;
+use muster_log::{ChangeScimResource, MemberChanges, ScimContent, ScimKind};
+use muster_state::level;
+
+use super::site::{Login, Site};
+
+fn active(name: &str) -> ScimContent {
+    ScimContent { name: name.to_owned(), ..ScimContent::default() }
+}
+
+fn inactive(name: &str) -> ScimContent {
+    ScimContent { is_inactive: true, ..active(name) }
+}
+
+impl Site {
+    fn send(&mut self, mut command: ChangeScimResource) -> String {
+        let table = self.state().scim_table("ldap");
+        command.connector_id = "ldap".to_owned();
+        command.revision = table.get(command.kind(), command.id).map_or(0, |it| it.revision);
+        let reply = self.apply(Kind::ChangeScimResource(command));
+        self.remove_due();
+        reply
+    }
+
+    fn put_user(&mut self, id: u64, content: ScimContent) -> String {
+        self.send(ChangeScimResource { id, content: Some(content), ..Default::default() })
+    }
+
+    fn put_group(&mut self, name: &str, added: Vec<u64>) {
+        let reply = self.send(ChangeScimResource {
+            id: 100,
+            kind: ScimKind::Group.into(),
+            content: Some(active(name)),
+            members: Some(MemberChanges { replaces_all: true, added, removed: Vec::new() }),
+            group_prefix: "co/".to_owned(),
+            ..ChangeScimResource::default()
+        });
+        assert_eq!(reply, "done");
+    }
+}
+
+#[test]
+fn a_link_outlasts_a_rename_and_the_next_owner_of_the_name() {
+    let (mut site, tokens) = Site::with_users(1);
+    site.put_user(1, active("U0@x"));
+    assert_eq!(site.put_user(2, active("u0@X")), "rejected: SCIM_NAME_TAKEN");
+    site.put_user(1, active("renamed@x"));
+    site.put_user(2, active("u0@x"));
+    site.put_user(2, inactive("u0@x"));
+    assert_eq!(site.count_valid(&tokens), 1);
+
+    site.put_user(1, inactive("deleted-renamed@x"));
+    assert_eq!(site.count_valid(&tokens), 0);
+}
+
+#[test]
+fn a_deleted_user_returns_as_a_new_one_and_other_connectors_are_untouched() {
+    let (mut site, tokens) = Site::with_users(1);
+    let other = site.enter(Login { connector: "other", ..Login::ldap("bob", "bob@x") }).unwrap();
+    site.put_user(1, ScimContent { external_id: "id-of-u0".to_owned(), ..active("someone") });
+    site.put_user(2, inactive("bob@x"));
+    site.send(ChangeScimResource { id: 1, ..ChangeScimResource::default() });
+    assert_eq!(site.count_valid(&tokens), 0);
+    assert!(site.groups_of(&other).is_some());
+
+    site.put_user(3, ScimContent { emails: vec!["u0@x".to_owned()], ..active("someone") });
+    assert!(site.enter(Login::ldap("u0", "u0@x")).is_some());
+}
+
+#[test]
+fn a_first_login_does_not_escape_an_earlier_deactivation() {
+    let mut site = Site::new(level::NEWEST);
+    site.put_user(1, inactive("ann@x"));
+    assert_eq!(site.enter(Login::ldap("ann", "ann@x")), None);
+
+    site.put_user(1, active("ann@x"));
+    let token = site.enter(Login::ldap("ann", "ann@x")).unwrap();
+    site.put_user(1, inactive("deleted-ann@x"));
+    assert_eq!(site.groups_of(&token), None);
+}
+
+#[test]
+fn only_a_member_who_leaves_loses_the_group_and_joining_grants_nothing() {
+    let mut site = Site::new(level::NEWEST);
+    let groups = &["co/data".to_owned(), "co/staff".to_owned()];
+    let ann = site.enter(Login { groups, ..Login::ldap("ann", "ann@x") }).unwrap();
+    let nested = site.enter(Login { groups, ..Login::ldap("bob", "bob@x") }).unwrap();
+    site.put_user(1, active("ann"));
+    site.put_user(2, active("bob"));
+
+    site.put_group("data", vec![1]);
+    site.put_group("renamed", vec![1]);
+    assert_eq!(site.groups_of(&ann).unwrap(), groups);
+    site.put_group("renamed", vec![]);
+    site.put_group("data", vec![1]);
+    assert_eq!(site.groups_of(&ann).unwrap(), ["co/staff"]);
+    assert_eq!(site.groups_of(&nested).unwrap(), groups);
+}
+
+#[test]
+fn the_brake_stops_a_stream_of_deactivations() {
+    let (mut site, tokens) = Site::with_users(13);
+    for number in 0..13 {
+        assert_eq!(site.put_user(number + 1, inactive(&format!("u{number}"))), "done");
+    }
+    site.put_user(13, active("u12"));
+    assert_eq!(site.review().held.len(), 2);
+
+    assert_eq!(site.decide(site.review().version(), false), "done");
+    assert!(site.review().held.is_empty());
+    assert_eq!(site.count_valid(&tokens), 3);
+}

@@ -1,0 +1,91 @@
+//! What the command line and the console say about a directory.
+
+use muster_proto::v1::{Directory, Removals};
+use prost_types::Timestamp;
+
+/// Writes a time in the style of the caller.
+pub type TimeFormat<'a> = &'a dyn Fn(Timestamp) -> String;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DirectoryState {
+    Held,
+    Failing,
+    /// There was no check or request yet.
+    Waiting,
+    Unmatched,
+    Followed,
+}
+
+impl DirectoryState {
+    pub fn of(directory: &Directory) -> DirectoryState {
+        if total(directory.held.as_ref()) > 0 {
+            DirectoryState::Held
+        } else if !directory.error.is_empty() {
+            DirectoryState::Failing
+        } else if last_contact(directory).is_none() {
+            DirectoryState::Waiting
+        } else if directory.unmatched_total > 0 {
+            DirectoryState::Unmatched
+        } else {
+            DirectoryState::Followed
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            DirectoryState::Held => "held",
+            DirectoryState::Failing => "failing",
+            DirectoryState::Waiting => "waiting",
+            DirectoryState::Unmatched => "incomplete",
+            DirectoryState::Followed => "ok",
+        }
+    }
+}
+
+pub fn total(removals: Option<&Removals>) -> u64 {
+    removals.map_or(0, |removals| removals.total)
+}
+
+pub fn uses_scim(directory: &Directory) -> bool {
+    !directory.scim_url.is_empty()
+}
+
+pub fn protocol(directory: &Directory) -> &'static str {
+    if uses_scim(directory) { "SCIM" } else { "LDAP" }
+}
+
+pub fn last_contact(directory: &Directory) -> Option<Timestamp> {
+    directory.users_checked_at.or(directory.last_request_at)
+}
+
+/// Names and values. A value may be empty.
+pub fn fields(directory: &Directory, format: TimeFormat<'_>) -> Vec<(&'static str, String)> {
+    let time = |time: Option<Timestamp>| time.map_or_else(|| "never".to_owned(), format);
+    let brake = match directory.max_removal_percent {
+        100 => "off".to_owned(),
+        percent => format!("above {percent} % of the accounts"),
+    };
+
+    let mut fields = vec![
+        ("state", DirectoryState::of(directory).name().to_owned()),
+        ("protocol", protocol(directory).to_owned()),
+        ("accounts", directory.accounts.to_string()),
+        ("brake", brake),
+    ];
+    if uses_scim(directory) {
+        fields.extend([
+            ("URL", directory.scim_url.clone()),
+            ("last request", time(directory.last_request_at)),
+            ("SCIM users", directory.scim_users.to_string()),
+            ("SCIM groups", directory.scim_groups.to_string()),
+            ("unmatched accounts", directory.unmatched_total.to_string()),
+        ]);
+    } else {
+        fields.extend([
+            ("users checked", time(directory.users_checked_at)),
+            ("groups checked", time(directory.groups_checked_at)),
+            ("error", directory.error.clone()),
+        ]);
+    }
+    fields
+}

@@ -1,0 +1,157 @@
+//! The directories that Muster follows, whom they have removed, and what their brakes hold.
+
+use muster_proto::v1::{
+    DecideRemovalsRequest, Directory, ListDirectoriesRequest, Removal, Removals,
+};
+use muster_views::directory::{DirectoryState, fields, last_contact, protocol, total};
+use tonic::Status;
+
+use super::users::user_url;
+use super::{Page, api, facts};
+use crate::console::Outcome;
+use crate::console::command::muster;
+use crate::console::form::{Field, Form};
+use crate::console::pages::section::{Cell, Row, Section, column, optional};
+use crate::console::problem::present;
+use crate::console::text::{Badge, Tone, count};
+use crate::console::visit::{Visit, url};
+
+fn directory_url(connector: &str) -> String {
+    url("/console/users/directory", &[("connector", connector)])
+}
+
+fn badge(directory: &Directory) -> Badge {
+    match DirectoryState::of(directory) {
+        DirectoryState::Held => Badge::new(Tone::Bad, "Brake holds"),
+        DirectoryState::Failing => Badge::new(Tone::Warn, "Failing"),
+        DirectoryState::Waiting => Badge::new(Tone::Idle, "Waiting"),
+        DirectoryState::Unmatched => Badge::new(Tone::Warn, "Incomplete"),
+        DirectoryState::Followed => Badge::new(Tone::Good, "Followed"),
+    }
+}
+
+/// None if no connector follows a directory, as during an upgrade.
+pub(super) async fn overview(visit: &Visit) -> Option<Section> {
+    let found = api(visit).list_directories(ListDirectoriesRequest::default()).await.ok()?;
+    let directories = found.into_inner().directories;
+    if directories.is_empty() {
+        return None;
+    }
+
+    let row = |directory: &Directory| Row {
+        name: directory.connector.clone(),
+        cells: vec![
+            Cell::State(badge(directory), String::new()),
+            Cell::text(protocol(directory)),
+            Cell::Time(visit.relative(last_contact(directory))),
+            Cell::Action("Details", directory_url(&directory.connector)),
+        ],
+    };
+    Some(Section {
+        title: "Directories",
+        columns: vec![
+            column("Connector"),
+            column("State"),
+            optional("Protocol"),
+            optional("Last contact"),
+            column("Action"),
+        ],
+        rows: directories.iter().map(row).collect(),
+        ..Section::default()
+    })
+}
+
+async fn find(visit: &Visit) -> Result<Directory, Status> {
+    let connector = visit.get("connector").to_owned();
+    if connector.is_empty() {
+        return Err(Status::invalid_argument("the address names no connector"));
+    }
+    let found = api(visit).list_directories(ListDirectoriesRequest { connector }).await?;
+    present(found.into_inner().directories.pop())
+}
+
+pub(in crate::console) async fn describe(visit: &Visit) -> Outcome {
+    let directory = find(visit).await?;
+    let id = directory.connector.as_str();
+    let command = muster("directory describe").argument(id);
+    let mut page = Page::new(visit.frame(&format!("Directory of {id}"), command));
+    page.facts = facts(fields(&directory, &|time| visit.relative(Some(time)).text().to_owned()));
+
+    if total(directory.held.as_ref()) > 0 {
+        let text = "The brake holds a mass removal, so these users keep their access. If it is a \
+                    mistake, repair the directory or the connector.";
+        let parameters = [("connector", id), ("held", &directory.held_version)];
+        page.banner(Tone::Bad, text.to_owned());
+        page.offer(
+            "DecideRemovals",
+            "danger",
+            "Approve",
+            &url("/console/users/approve", &parameters),
+        );
+        page.sections.push(removals(visit, "Held", directory.held.as_ref()));
+    }
+    if !directory.unmatched.is_empty() {
+        let text = "SCIM cannot remove the unmatched accounts. Provision them, or lock those who have left.";
+        page.banner(Tone::Warn, text.to_owned());
+        page.sections.push(unmatched(visit, &directory.unmatched));
+    }
+    page.sections.push(removals(visit, "Removed", directory.removed.as_ref()));
+    Ok(visit.show(&page))
+}
+
+fn removals(visit: &Visit, title: &'static str, removals: Option<&Removals>) -> Section {
+    let section = Section {
+        title,
+        columns: vec![column("Address"), column("Reason"), optional("Time"), column("Action")],
+        empty: "This directory has removed nobody.".to_owned(),
+        ..Section::default()
+    };
+    let rows = removals.iter().flat_map(|all| &all.listed).map(|it| (it.address.clone(), it));
+    let after = format!("after-{}", title.to_lowercase());
+    section.paged(visit, &after, rows, |address, removal: &Removal| {
+        vec![
+            Cell::text(&removal.reason),
+            Cell::Time(visit.relative(removal.time)),
+            Cell::Action("Details", user_url(address)),
+        ]
+    })
+}
+
+fn unmatched(visit: &Visit, addresses: &[String]) -> Section {
+    let section = Section {
+        title: "Unmatched accounts",
+        columns: vec![column("Address"), column("Action")],
+        ..Section::default()
+    };
+    let rows = addresses.iter().map(|address| (address.clone(), ()));
+    section.paged(visit, "after-unmatched", rows, |address, ()| {
+        vec![Cell::Action("Details", user_url(address))]
+    })
+}
+
+pub(in crate::console) async fn approve(visit: &Visit) -> Outcome {
+    let directory = find(visit).await?;
+    let id = directory.connector.as_str();
+    // It is that of the page with the list, so that nobody is removed unseen.
+    let version = visit.get("held");
+    let users = count(total(directory.held.as_ref()), "user");
+
+    let command = muster("directory approve").argument(id).flag("--held", version);
+    Form::new(visit, "Approve the removals", command, &directory_url(id))
+        .effect(format!(
+            "{users} will be locked or lose groups, at Muster and at all managed clusters. The \
+             brake stays on for further removals."
+        ))
+        .field(Field::hidden("held", version))
+        .confirm_name(id)
+        .run("Approve", async {
+            let request = DecideRemovalsRequest {
+                connector: id.to_owned(),
+                version: version.to_owned(),
+                approve: true,
+            };
+            api(visit).decide_removals(request).await?;
+            Ok(format!("The removal of {users} is approved."))
+        })
+        .await
+}

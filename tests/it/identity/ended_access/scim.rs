@@ -1,0 +1,75 @@
+//! SCIM from the request to the end of access. The suite `python` tests the protocol.
+
+use serde_json::{Value, json};
+use url::Url;
+
+use super::accounts::{assert_refused, set_user, start};
+use super::site::Site;
+use crate::identity::ldap_directory::{describe, wait_removed};
+use crate::support::auth::who_am_i;
+use crate::support::http;
+use crate::support::provider::{Browser, claims, provider_url};
+
+const TOKENS: [&str; 2] =
+    ["the token from before the rotation", "the token from after the rotation"];
+
+impl Site {
+    fn set_scim_tokens(&self, tokens: &[&str]) {
+        let stored = self.admin.ok(&["idp", "get-connector", "company", "-o", "json"]);
+        let mut connector: Value = serde_json::from_str(&stored).unwrap();
+        connector["Version"] = (connector["Version"].as_i64().unwrap_or(0) + 1).into();
+        connector["Config"]["scimToken"] = tokens.into();
+        self.admin.ok_with(&["idp", "update-connector"], &connector.to_string());
+    }
+
+    /// Each token is sent to another replica.
+    fn scim(&self, token: usize, method: &str, path: &str, body: &Value) -> (u16, Value) {
+        let url = provider_url(&self.replicas, token + 1, &format!("/scim/company/{path}"));
+        let url = Url::parse(&url).unwrap();
+        let headers = [("authorization", &*format!("Bearer {}", TOKENS[token]))];
+        let response = http::request_with_body(
+            url.port().unwrap(),
+            method,
+            url.path(),
+            &headers,
+            &body.to_string(),
+        )
+        .unwrap();
+        (response.status, serde_json::from_str(&response.body).unwrap_or_default())
+    }
+}
+
+#[tokio::test]
+async fn a_provider_takes_a_group_and_then_all_access() {
+    let (site, provider) = start(3).await;
+    site.set_scim_tokens(&TOKENS);
+    set_user(&provider, "ann", "ann@example.com", true);
+    provider.update(|state| state.claims["groups"] = json!(["data", "staff"]));
+    let tokens = site.log_in(&mut Browser::default()).await;
+    let at_muster = site.exchange(&tokens).await.unwrap();
+    assert_eq!(describe(&site.admin, "company")["unmatched"]["listed"], json!(["ann@example.com"]));
+
+    let user = json!({"userName": "ANN@example.com", "password": "never-stored"});
+    let (_, user) = site.scim(0, "POST", "Users", &user);
+    let group = json!({"displayName": "data", "members": [{"value": user["id"]}]});
+    let (_, group) = site.scim(1, "POST", "Groups", &group);
+    let group = format!("Groups/{}", group["id"].as_str().unwrap());
+    assert_eq!(site.scim(0, "DELETE", &group, &Value::Null).0, 204);
+    wait_removed(&site.admin, "company", &["ann: removed from the group data"]);
+
+    site.set_scim_tokens(&TOKENS[1..]);
+    let user = format!("Users/{}", user["id"].as_str().unwrap());
+    let set_active =
+        |value| json!({"Operations": [{"op": "Replace", "path": "active", "value": value}]});
+    assert_eq!(site.scim(0, "PATCH", &user, &set_active("False")).0, 401);
+    assert_eq!(site.scim(1, "PATCH", &user, &set_active("False")).0, 200);
+    wait_removed(&site.admin, "company", &["ann: deactivated through SCIM"]);
+    assert!(!site.cluster_accepts(&tokens).await);
+    who_am_i(&site.replicas.client(0), &at_muster).await.unwrap_err();
+    assert_refused(&site, "locked").await;
+
+    site.scim(1, "PATCH", &user, &set_active("True"));
+    let tokens = site.log_in(&mut Browser::default()).await;
+    assert_eq!(claims(&tokens["id_token"])["email"], "ann@example.com");
+    assert!(!site.replicas.log_text(1).contains("never-stored"));
+}

@@ -1,0 +1,149 @@
+//! `followDirectory` with OpenLDAP. The tests of the state have the rules.
+
+use std::fmt::Write as _;
+
+use serde_json::{Value, json};
+
+use crate::support::auth::root_cli;
+use crate::support::cli::Cli;
+use crate::support::ldap_server::LdapServer;
+use crate::support::provider::{
+    authorization_query, create_connector, sign_in_as, start_provider_with_flags,
+};
+use crate::support::replicas::Replicas;
+use crate::support::wait;
+
+pub(super) fn describe(admin: &Cli, connector: &str) -> Value {
+    serde_json::from_str(&admin.ok(&["directory", "describe", connector, "-o", "json"])).unwrap()
+}
+
+/// Waits until the directory has removed exactly this, as `NAME: REASON`.
+pub(super) fn wait_removed(admin: &Cli, connector: &str, expected: &[&str]) {
+    let line = |removal: &Value| {
+        let name = removal["address"].as_str().unwrap().trim_end_matches("@example.com");
+        format!("{name}: {}", removal["reason"].as_str().unwrap())
+    };
+    wait::until(&format!("{expected:?}"), || {
+        let directory = describe(admin, connector);
+        let mut found: Vec<_> =
+            directory["removed"]["listed"].as_array()?.iter().map(line).collect();
+        found.sort();
+        (found == expected).then_some(())
+    });
+}
+
+fn dn(name: &str) -> String {
+    format!("employeeNumber={name},ou=people,dc=example")
+}
+
+struct Company {
+    ldap: LdapServer,
+    replicas: Replicas,
+}
+
+impl Company {
+    /// `ann` and the users `u0`, `u1` and so on have signed in.
+    async fn start(size: usize, interval: &str, users: usize, settings: &Value) -> Option<Company> {
+        let ldap = LdapServer::start()?;
+        let flags = ["--heartbeat-grace=6s", "--connector-check-interval", interval];
+        let replicas = start_provider_with_flags(size, &flags).await;
+        let config = ldap.connector_config(settings).to_string();
+        create_connector(&replicas.client(0), "co", "ldap", &config).await;
+
+        let company = Company { ldap, replicas };
+        assert!(company.signs_in("ann").await);
+        for name in (0..users).map(|number| format!("u{number}")) {
+            company.ldap.apply_ldif(&format!(
+                "dn: {}\nobjectClass: inetOrgPerson\nuid: {name}\ncn: {name}\nsn: {name}\n\
+                 mail: {name}@example.com\nuserPassword: {name}'s secret\n",
+                dn(&name)
+            ));
+            assert!(company.signs_in(&name).await);
+        }
+        Some(company)
+    }
+
+    async fn signs_in(&self, name: &str) -> bool {
+        let query = authorization_query("app", "openid email groups", &[("connector_id", "co")]);
+        let page = sign_in_as(&self.replicas, &query, (name, &format!("{name}'s secret"))).await;
+        page.location.contains("code=")
+    }
+
+    fn delete(&self, dns: impl IntoIterator<Item = String>) {
+        let mut ldif = String::new();
+        for dn in dns {
+            writeln!(ldif, "dn: {dn}\nchangetype: delete\n").unwrap();
+        }
+        self.ldap.apply_ldif(&ldif);
+    }
+}
+
+#[tokio::test]
+async fn the_next_leader_finishes_a_round() {
+    let matcher = json!({"userAttr": "DN", "groupAttr": "member", "recursionGroupAttr": "member"});
+    let settings = json!({"followDirectory": true, "groupSearch": {"userMatchers": [matcher]}});
+    let Some(mut company) = Company::start(3, "8s", 3, &settings).await else { return };
+    let leader = company.replicas.leader().await;
+    let admin = root_cli(&company.replicas, (leader + 1) % 3);
+
+    company.ldap.set_attribute("u2", "uid", "renamed");
+    company.ldap.set_attribute("u2", "userPassword", "changed");
+    company.ldap.set_attribute("u2", "mail", "u2@example.com\nmail: u1@example.com");
+    company.delete([dn("u1"), "cn=top,ou=groups,dc=example".to_owned()]);
+    company.ldap.set_attribute("u0", "pwdAccountLockedTime", "000001010000Z");
+
+    // The leader locks the disabled user, and then waits for its second look at the deleted one.
+    wait::until("the first lock", || admin.ok(&["auth", "list-locks"]).find("u0@"));
+    company.replicas.kill(leader);
+    company.replicas.launch(leader);
+    company.replicas.wait_ready();
+    let nested = "ann: removed from the group top";
+    let deleted = "u1: no longer found in the directory";
+    wait_removed(&admin, "co", &[nested, "u0: disabled in the directory", deleted]);
+
+    let user = admin.ok(&["user", "describe", "u1"]);
+    assert!(user.contains("by connector:co") && user.contains("directory checked"), "{user}");
+    assert!(admin.ok(&["audit", "list"]).contains("user:u1@example.com: no longer found"));
+
+    company.ldap.set_attribute("u0", "pwdAccountLockedTime", "");
+    wait_removed(&admin, "co", &[nested, deleted]);
+    assert!(company.signs_in("u0").await);
+}
+
+#[tokio::test]
+async fn a_mass_removal_is_previewed_held_and_approved() {
+    let Some(company) = Company::start(1, "1s", 11, &json!({})).await else { return };
+    let admin = root_cli(&company.replicas, 0);
+    company.delete((0..11).map(|number| dn(&format!("u{number}"))));
+    assert_eq!(admin.ok(&["idp", "check-connector", "co"]).matches("no longer found").count(), 11);
+
+    let config =
+        company.ldap.connector_config(&json!({"followDirectory": true, "maxRemovalPercent": 50}));
+    let update = json!({"id": "co", "version": 1, "config": config});
+    admin.ok_with(&["idp", "update-connector"], &update.to_string());
+    wait::until("the incident", || admin.ok(&["incident", "list"]).find("connector co: the brake"));
+    assert_eq!(describe(&admin, "co")["removed"]["total"], 0);
+
+    assert!(admin.fails(&["directory", "approve", "co", "--held=0", "--yes"]).contains("changed"));
+    assert!(admin.ok(&["directory", "approve", "co", "--yes"]).contains("u10@example.com"));
+    wait::until("the locks", || (describe(&admin, "co")["removed"]["total"] == 11).then_some(()));
+    assert!(company.signs_in("ann").await);
+}
+
+#[tokio::test]
+async fn an_empty_search_is_an_incident_and_removes_nobody() {
+    let Some(company) = Company::start(1, "1s", 0, &json!({})).await else { return };
+    let admin = root_cli(&company.replicas, 0);
+
+    for (version, search, error) in [(1, "userSearch", "no user"), (2, "groupSearch", "no member")]
+    {
+        let settings = json!({"followDirectory": true, search: {"filter": "(cn=mistyped)"}});
+        let update = json!({"id": "co", "version": version, "config": company.ldap.connector_config(&settings)});
+        admin.ok_with(&["idp", "update-connector"], &update.to_string());
+        wait::until(error, || admin.ok(&["directory", "describe", "co"]).find(error));
+    }
+    wait::until("the incident", || {
+        admin.ok(&["incident", "list"]).find("connector co: the checks")
+    });
+    assert_eq!(describe(&admin, "co")["removed"]["total"], 0);
+}
