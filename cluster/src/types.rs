@@ -1,5 +1,6 @@
 use std::fmt;
 
+pub use muster_system::Timestamp;
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
 
@@ -22,13 +23,6 @@ impl fmt::Display for GroupId {
         write!(f, "{:032x}", self.0)
     }
 }
-
-/// Log time: microseconds since the Unix epoch, stamped by the leader. Strictly increasing with the
-/// log index; never decreases.
-#[derive(
-    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
-)]
-pub struct Timestamp(pub u64);
 
 /// A simultaneous reading of both clocks of a machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

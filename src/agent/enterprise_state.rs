@@ -208,7 +208,8 @@ impl EnterpriseState {
     }
 
     async fn save(&self, record: AgentRecord) -> Result<(), RecordError> {
-        let (file, copy) = (self.file.clone(), record.clone());
+        let file = self.file.clone();
+        let copy = record.clone();
         supervisor::blocking(move || file.write(&copy)).await?;
         self.record.store(Arc::new(record));
         Ok(())

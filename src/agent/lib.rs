@@ -138,7 +138,8 @@ impl Agent {
         if let (Some(credentials), Some(pachd)) = (options.credentials.clone(), &options.pachd) {
             let AgentCredentials { server, id, secret, .. } = credentials.clone();
             record.tie = Some(LicenseServerCredentials { license_server: server, id, secret });
-            let (path, clock) = (&options.record, Arc::clone(&clock));
+            let path = &options.record;
+            let clock = Arc::clone(&clock);
             let lock = file.lock()?;
             manager = Some((Manager::open(credentials, path, dialer.clone(), pachd, clock)?, lock));
         }

@@ -1,7 +1,6 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use muster_cluster::types::Timestamp;
 use muster_pachyderm::enterprise_v2::api_client::ApiClient as EnterpriseClient;
 use muster_pachyderm::enterprise_v2::{
     ActivateRequest, DeactivateRequest, GetActivationCodeRequest, GetStateRequest,
@@ -15,6 +14,7 @@ use muster_pachyderm::license_v2::{
     HeartbeatResponse, ListClustersRequest, ListClustersResponse, ListUserClustersRequest,
     ListUserClustersResponse, UpdateClusterRequest, UpdateClusterResponse,
 };
+use muster_system::Timestamp;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 

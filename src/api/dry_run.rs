@@ -30,7 +30,8 @@ impl RequestAdmission {
         state: &State,
         work: impl FnOnce(&mut DryRun<'_>) -> Result<T, Status> + Send + 'static,
     ) -> Result<T, Status> {
-        let (before, caller) = (state.for_rehearsal(self.server.now()), call.caller.clone());
+        let before = state.for_rehearsal(self.server.now());
+        let caller = call.caller.clone();
         let run = move |search: &Search| {
             work(&mut DryRun {
                 search,

@@ -53,7 +53,8 @@ enum Coverage {
 
 impl<'a> Comparison<'a> {
     pub(crate) fn new(before: &'a State, after: &'a State, shows_receivers: bool) -> Self {
-        let (mut windows, mut changed_windows) = (BTreeSet::new(), BTreeSet::new());
+        let mut windows = BTreeSet::new();
+        let mut changed_windows = BTreeSet::new();
         let mut changed_policies = Vec::new();
         for (one, other) in [(before, after), (after, before)] {
             for window in one.fleet().monitoring().maintenance().iter().map(|parsed| &parsed.window)
@@ -112,7 +113,8 @@ impl<'a> Comparison<'a> {
     }
 
     pub(crate) fn add_cluster(&mut self, id: &str) {
-        let (before, after) = (self.before.state, self.after.state);
+        let before = self.before.state;
+        let after = self.after.state;
         let (old, Some(new)) = (before.fleet().get(id), after.fleet().get(id)) else { return };
         let is_enrolled = |state: &State| state.management().clusters().get(id).is_some();
         // The first enrollment also brings the policies into force that selected the cluster before.
@@ -167,7 +169,8 @@ impl<'a> Comparison<'a> {
         self.after.evaluated.rehearse_evaluation(id);
         let mut changes = BTreeSet::new();
         for kind in CLUSTER_KINDS {
-            let (old, new) = (self.before.severity(kind, id), self.after.severity(kind, id));
+            let old = self.before.severity(kind, id);
+            let new = self.after.severity(kind, id);
             changes.extend(new.filter(|_| new != old).map(|new| (EffectKind::IncidentsBegin, new)));
             changes.extend(old.filter(|_| new < old).map(|old| (EffectKind::IncidentsEnd, old)));
         }
@@ -177,7 +180,8 @@ impl<'a> Comparison<'a> {
 
 impl<'a> Routes<'a> {
     fn new(name: &'a str, before: &'a State, after: &'a State) -> Self {
-        let (old, new) = (before.receivers().get(name), after.receivers().get(name));
+        let old = before.receivers().get(name);
+        let new = after.receivers().get(name);
         Routes {
             name,
             before: old.and_then(|receiver| Route::of(receiver)),

@@ -7,9 +7,9 @@ use std::panic::AssertUnwindSafe;
 use std::time::Instant;
 
 use futures::FutureExt as _;
+use muster_actors::context::ServerContext;
+use muster_actors::context::local_api::ResponseFuture;
 use muster_replica::ResponseIndex;
-use muster_server::context::ServerContext;
-use muster_server::local_api::ResponseFuture;
 use muster_state::rpcs::{RPCS, Rpc};
 use tonic::Status;
 use tonic::body::Body;

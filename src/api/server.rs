@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use muster_actors::context::ServerContext;
+use muster_actors::context::local_api::{Handler, LocalApi};
 use muster_pachyderm::{admin_v2, auth_v2, enterprise_v2, identity_v2, license_v2, versionpb_v2};
 use muster_proto::v1::agent_server::AgentServer;
 use muster_proto::v1::audit_server::AuditServer;
@@ -16,8 +18,6 @@ use muster_proto::v1::notification_server::NotificationServer;
 use muster_proto::v1::provider_server::ProviderServer;
 use muster_proto::v1::replica_server::ReplicaServer;
 use muster_proto::v1::restore_server::RestoreServer;
-use muster_server::context::ServerContext;
-use muster_server::local_api::{Handler, LocalApi};
 use tokio_util::sync::CancellationToken;
 use tonic::codec::CompressionEncoding;
 
@@ -77,7 +77,8 @@ pub fn serve(
 }
 
 fn routes(server: &'static ServerContext, diagnostics: DiagnosticsSource) -> Services {
-    let (config, limits) = (&server.config, ConcurrencyLimits::default());
+    let config = &server.config;
+    let limits = ConcurrencyLimits::default();
     let admit = |concurrency: &ConcurrencyLimit| RequestAdmission {
         server,
         concurrency: concurrency.clone(),
@@ -87,7 +88,8 @@ fn routes(server: &'static ServerContext, diagnostics: DiagnosticsSource) -> Ser
         admission: admit(limit),
         principals: limits.principal_watchers.clone(),
     };
-    let (requests, operators) = (|| admit(&limits.requests), || admit(&limits.operators));
+    let requests = || admit(&limits.requests);
+    let operators = || admit(&limits.operators);
 
     let heartbeat_admission = admit(&limits.heartbeats);
     let license = LicenseService { server, admission: requests(), heartbeat_admission };
@@ -102,7 +104,8 @@ fn routes(server: &'static ServerContext, diagnostics: DiagnosticsSource) -> Ser
         login_address_limits: limits.login_address_limits.clone(),
     };
     let identity = IdentityService { server, admission: requests() };
-    let (admin, version) = (AdminService { server }, VersionService(config.compat_version.clone()));
+    let admin = AdminService { server };
+    let version = VersionService(config.compat_version.clone());
     let snapshots = streams(&limits.operators);
     let replica = ReplicaService { server, admission: operators(), snapshots, diagnostics };
     let auto_join_key = config.admission_secret().map(|it| AutoJoinKey::new(it.expose()));

@@ -104,7 +104,8 @@ impl AdmittedStream {
         let (mut end, ended) = oneshot::channel();
         // An ended stream keeps its last messages until they are read, so it counts for its principal.
         let principal_permit = self.principal_permit.take();
-        let (streams, call) = (self.streams.clone(), self.call.clone());
+        let streams = self.streams.clone();
+        let call = self.call.clone();
         let produced = produce(StreamSender { streams, call, messages });
         tokio::spawn(async move {
             let result = tokio::select! {

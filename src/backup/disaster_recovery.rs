@@ -145,7 +145,8 @@ pub fn restore_in(
     name: &str,
 ) -> Result<Identity, OfflineError> {
     let RestorableSnapshot { meta, mut state } = verified;
-    let (cause, after) = (RestoreCause::Snapshot, (meta.index, meta.term));
+    let cause = RestoreCause::Snapshot;
+    let after = (meta.index, meta.term);
     let new_group = prepare_new_group(&mut state, cause, name, predecessor, after, false);
     offline::create_group_in::<Machine>(folder, &new_group, state)
 }
@@ -226,7 +227,8 @@ pub fn force_new_group(survivor: InspectedReplica) -> Result<Identity, RecoveryE
     lineage.replaced_groups.push(summary.identity.group);
     let name = summary.identity.name.clone();
     let last_position = (summary.last.index, summary.term.max(summary.last.term));
-    let (cause, predecessor) = (RestoreCause::Survivor, Predecessor::group(summary.identity.group));
+    let cause = RestoreCause::Survivor;
+    let predecessor = Predecessor::group(summary.identity.group);
     let new_group = prepare_new_group(&mut state, cause, &name, predecessor, last_position, false);
     Ok(offline::replace_group(survivor, &NewGroup { lineage, ..new_group }, state)?)
 }

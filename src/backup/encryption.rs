@@ -131,7 +131,8 @@ impl BackupKeys {
         let truncated = || CipherError::Damaged("it is truncated");
         let header: [u8; HEADER_BYTES] = *file.first_chunk().ok_or_else(truncated)?;
         let key = self.file_key(&header)?;
-        let (mut read, mut written) = (HEADER_BYTES, 0);
+        let mut read = HEADER_BYTES;
+        let mut written = 0;
         for number in 0.. {
             let end = file.len().min(read + CHUNK_BYTES + TAG_BYTES);
             let is_last = end == file.len();
@@ -141,7 +142,8 @@ impl BackupKeys {
                 .map_err(|_| CipherError::Damaged("a part of it was changed, moved or cut off"))?
                 .len();
             file.copy_within(read..read + length, written);
-            (read, written) = (end, written + length);
+            read = end;
+            written = written + length;
             if is_last {
                 break;
             }
@@ -164,7 +166,8 @@ impl BackupKeys {
         if let Some(key) = self.0.iter().find(|key| key.id == id) {
             return key.file_key(salt);
         }
-        let (needed, given) = (hex::encode(id), self.0.iter().map(|key| hex::encode(key.id)));
+        let needed = hex::encode(id);
+        let given = self.0.iter().map(|key| hex::encode(key.id));
         Err(if self.0.is_empty() {
             CipherError::NoKey(needed)
         } else {

@@ -5,7 +5,6 @@
 //! where the previous one stopped, and of two replicas that write the same backup, one succeeds.
 
 mod cloud;
-mod cron;
 mod destination;
 pub mod disaster_recovery;
 mod encryption;
@@ -14,17 +13,14 @@ mod name;
 mod retention;
 mod schedule;
 mod store;
-pub mod zone;
 
 pub use cloud::Cloud;
-pub use cron::CronExpression;
 pub use destination::Destination;
 pub use encryption::{BackupKey, BackupKeys, CipherError};
 pub use name::{BackupKind, BackupName, whole_seconds};
 pub use retention::Retention;
 pub use schedule::Schedule;
 pub use store::{BackupError, BackupStore, StoredBackup};
-pub use zone::Zone;
 
 #[derive(Clone, Debug)]
 pub struct BackupOptions {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::name::BackupName;
-use super::zone::Zone;
+use muster_base::calendar::Zone;
 
 const DAY_SECONDS: i64 = 86_400;
 /// Day 0 of the Unix epoch is a Thursday.

@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use muster_text::go_duration;
 
-use super::cron::CronExpression;
-use super::zone::Zone;
+use muster_base::calendar::CronExpression;
+use muster_base::calendar::Zone;
 
 /// Backups that were missed within this time, as during an election, are all written. After a longer
 /// outage only the last one is: they would have the same content and displace older backups.

@@ -106,7 +106,8 @@ impl BackupStore {
                 Arc::new(PrefixStore::new(client, prefix.clone()))
             }
         };
-        let (keys, progress) = (BackupKeys::default(), Progress(Arc::new(|_, _| ())));
+        let keys = BackupKeys::default();
+        let progress = Progress(Arc::new(|_, _| ()));
         Ok(BackupStore { destination: destination.clone(), objects, keys, progress })
     }
 
@@ -190,7 +191,8 @@ impl BackupStore {
         &self,
         name: BackupName,
     ) -> Result<(RestorableSnapshot, u64), BackupError> {
-        let (file, keys) = (self.download(name).await?, self.keys.clone());
+        let file = self.download(name).await?;
+        let keys = self.keys.clone();
         let bytes = u64::try_from(file.len()).unwrap_or(u64::MAX);
         blocking(move || {
             let content = keys.decrypt(file)?.into();
@@ -202,7 +204,8 @@ impl BackupStore {
     async fn download(&self, name: BackupName) -> Result<Vec<u8>, BackupError> {
         let failed = BackupError::io("read the backup");
         let found = self.objects.get(&location(name)).await?;
-        let (mut content, total) = (Vec::new(), found.meta.size);
+        let mut content = Vec::new();
+        let total = found.meta.size;
         let reserved = content.try_reserve_exact(usize::try_from(total).unwrap_or(usize::MAX));
         reserved.map_err(|error| failed(error.into()))?;
         match found.payload {

@@ -1,5 +1,6 @@
 //! What the server, the agent and the command line share, and what needs no replicated state.
 
+pub mod calendar;
 pub mod license;
 pub mod net;
 pub mod runtime;

@@ -60,7 +60,8 @@ impl Probe {
 
 impl CheckHealth {
     pub(crate) async fn run(self) -> Result<(), Failure> {
-        let (address, path) = (reachable(self.ops_listen), self.probe.path());
+        let address = reachable(self.ops_listen);
+        let path = self.probe.path();
         let failed = || Failure::new(format!("the probe {path} of {address} failed"));
         let response = tokio::time::timeout(self.timeout, get(address, path))
             .await

@@ -92,7 +92,8 @@ impl Keygen {
             name.push(end);
             PathBuf::from(name)
         };
-        let (private, public) = (file(".key"), file(".pub"));
+        let private = file(".key");
+        let public = file(".pub");
         for path in [&private, &public] {
             if path.exists() {
                 return Err(Failure::new(format!("{} exists already", path.display()))

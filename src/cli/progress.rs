@@ -28,7 +28,9 @@ impl Progress {
 
     /// A function that shows `text` with the transferred and the total bytes; 0 if that is unknown.
     pub fn transfer(&self, text: &str) -> impl Fn(u64, u64) + Send + Sync + use<> {
-        let (is_terminal, text, shown) = (self.is_terminal, text.to_owned(), AtomicU64::new(0));
+        let is_terminal = self.is_terminal;
+        let text = text.to_owned();
+        let shown = AtomicU64::new(0);
         move |done, total| {
             let is_news = || shown.swap(done / STEP, Ordering::Relaxed) != done / STEP;
             if is_terminal && (done == total || is_news()) {

@@ -87,7 +87,8 @@ impl ShowStatus {
             None => fetch_license_seconds_left(&server).await,
             left => left,
         };
-        let (summary, incidents) = (fleet.as_ref().ok(), incidents.as_ref().ok());
+        let summary = fleet.as_ref().ok();
+        let incidents = incidents.as_ref().ok();
         output::data(&match self.remote.output {
             Format::Table => {
                 let problems = management.map(|it| it.problems()).unwrap_or_default();
@@ -132,7 +133,8 @@ impl ShowStatus {
                     properties(&lines) + &problems_text(&problems)
                 }
                 Format::Json => {
-                    let (clusters, incidents) = (fleet_json(fleet), incidents.map(list_json));
+                    let clusters = fleet_json(fleet);
+                    let incidents = incidents.map(list_json);
                     format!("{:#}\n", json!({ "clusters": clusters, "open_incidents": incidents }))
                 }
             })?;

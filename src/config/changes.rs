@@ -91,7 +91,8 @@ impl ActiveSettings {
         for key in SETTINGS {
             let name = key.name;
             let shown = |it: &Settings| it.display(key).unwrap_or_else(|| "not set".to_owned());
-            let (old, mut value) = (shown(&self.settings), shown(&new.settings));
+            let old = shown(&self.settings);
+            let mut value = shown(&new.settings);
             if self.settings.values(name) == new.settings.values(name) {
                 if self.contents.get(name) == new.contents.get(name) {
                     continue;

@@ -62,7 +62,9 @@ pub(super) fn version(text: &str) -> Result<(u32, u32, u32, String), String> {
     let wrong = || "is not a version such as 2.11.6".to_owned();
     let mut parts = text.splitn(3, '.');
     let mut number = || parts.next().ok_or_else(wrong);
-    let (major, minor, rest) = (number()?, number()?, number()?);
+    let major = number()?;
+    let minor = number()?;
+    let rest = number()?;
     let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
     let (micro, additional) = rest.split_at(digits);
     let parse = |digits: &str| digits.parse::<u32>().map_err(|_| wrong());

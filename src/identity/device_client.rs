@@ -81,7 +81,8 @@ impl DeviceClient {
             let found = url.query_pairs().find(|(key, _)| key == name);
             found.map(|(_, value)| value.into_owned()).unwrap_or_default()
         };
-        let (audience, scope) = (parameter("client_id"), parameter("scope"));
+        let audience = parameter("client_id");
+        let scope = parameter("scope");
         let base = login_url.split('?').next().and_then(|it| it.strip_suffix("/auth"));
         let pem = match trusted {
             TrustedCertificates::System => "",
@@ -155,8 +156,8 @@ impl DeviceClient {
         let form = HeaderValue::from_static("application/x-www-form-urlencoded");
         let headers = HeaderMap::from_iter([(CONTENT_TYPE, form)]);
         let mut response = self.http.send(Method::POST, url, headers, body.into_bytes()).await?;
-        let (status, body) =
-            (response.status(), read_body(&mut response, RESPONSE_BYTES_MAX).await?);
+        let status = response.status();
+        let body = read_body(&mut response, RESPONSE_BYTES_MAX).await?;
         let answer = serde_json::from_slice(&body).ok();
         answer
             .filter(|it: &Answer| status.is_success() == it.error.is_empty())

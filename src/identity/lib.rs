@@ -1,5 +1,5 @@
 //! Authentication of users: the connectors, keys and settings of the built-in OpenID Connect provider,
-//! and an OpenID Connect client. The flows of logins are in `muster-server`.
+//! and an OpenID Connect client. The flows of logins are in `muster-login`.
 
 pub mod bench_client;
 pub mod client_settings;
@@ -13,4 +13,5 @@ pub mod pkce;
 pub mod protobuf_struct;
 pub mod scim;
 pub mod secrets;
+pub mod subject;
 pub mod validation;

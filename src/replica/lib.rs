@@ -173,7 +173,9 @@ impl Replica {
         api_port: u16,
         supervisor: Supervisor,
     ) -> Replica {
-        let (id, name, lineage) = (own.group, own.name, own.lineage);
+        let id = own.group;
+        let name = own.name;
+        let lineage = own.lineage;
         let identity = Arc::new(ReplicaIdentity { group: id, name, lineage, api_port });
         let flags = Arc::new(ReplicaFlags { supervisor, ..ReplicaFlags::default() });
         Replica { group, identity, flags, code_cipher, drain_delay }

@@ -82,7 +82,8 @@ async fn wait(
 ) -> Result<ControlFlow<JoinResponse, Origin>, ServeError> {
     let is_alone = start.config.initial_cluster.len() == 1;
     let configured = &joiner.options.address;
-    let (mut has_found_group, mut has_explained) = (false, false);
+    let mut has_found_group = false;
+    let mut has_explained = false;
     loop {
         if is_alone && let Some(response) = joiner.attempt(configured, true).await? {
             return Ok(ControlFlow::Break(response));

@@ -10,7 +10,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Checks regularly; never returns.
 pub(super) async fn watch(replica: Replica) -> ! {
     let mut every = tokio::time::interval(CHECK_INTERVAL);
-    let (mut is_off, mut is_held) = (false, false);
+    let mut is_off = false;
+    let mut is_held = false;
     loop {
         every.tick().await;
         let ahead = replica.clock_ahead();

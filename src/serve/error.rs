@@ -1,6 +1,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use muster_actors::audit_sink::SinkError;
 use muster_api::ApiTlsError;
 use muster_base::license::KeyError;
 use muster_base::runtime::supervisor::TaskFailure;
@@ -10,7 +11,6 @@ use muster_cluster::folder::FolderError;
 use muster_cluster::group::StartError;
 use muster_cluster::net::PeerTlsError;
 use muster_cluster::offline::{Obstacle, OfflineError};
-use muster_server::audit_sink::SinkError;
 use muster_text::pem::PemError;
 
 use super::restore::RestoreError;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use muster_actors::context::ServerContext;
 use muster_base::runtime::clock::{Clock as _, SystemClock, to_message};
 use muster_config::Config;
 use muster_replica::health::{Check, Problem, ProblemKind};
 use muster_replica::{Expiry, Replica};
-use muster_server::context::ServerContext;
 use muster_text::pem;
 use tokio::sync::watch;
 use tokio::time::Instant;

@@ -1,9 +1,9 @@
 //! Connects the API and the pages to their ports.
 
 use futures::future::{OptionFuture, join};
+use muster_actors::context::ServerContext;
 use muster_api::{ApiTls, DiagnosticsSource, Listener, Versions};
 use muster_base::net::connection_limits::{Connections, Listeners};
-use muster_server::context::ServerContext;
 use muster_web::{Pages, SharedPort};
 use tokio::net::TcpListener;
 use tokio::task::{JoinError, JoinHandle};
@@ -67,7 +67,8 @@ pub(super) fn serve(
     };
     muster_web::set_brand(&config.brand);
 
-    let (stop, provider_pages) = (CancellationToken::new(), muster_web::provider::start(server)?);
+    let stop = CancellationToken::new();
+    let provider_pages = muster_web::provider::start(server)?;
     let serve_provider =
         |tcp, tls| serve_pages(&provider_pages, "identity", tcp, &limits.identity, tls, &stop);
     let public = ports.identity.map(|tcp| serve_provider(tcp, pages_tls.clone()));

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use muster_actors::context::ServerContext;
 use muster_cluster::group::GroupStatus;
 use muster_log::{Context, Internal, RecordCalls, ServedCall};
 use muster_replica::Call;
-use muster_server::context::ServerContext;
 use tokio::time::Instant;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);

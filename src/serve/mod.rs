@@ -27,6 +27,21 @@ use std::sync::Arc;
 
 use actix_web::dev::{Server, ServerHandle};
 use futures::future::LocalBoxFuture;
+use muster_actors::audit::{AuditActor, Auditor};
+use muster_actors::audit_sink::SinkThread;
+use muster_actors::backup::BackupActor;
+use muster_actors::context::ServerContext;
+use muster_actors::context::connector_states::ConnectorStates;
+use muster_actors::context::console_sessions::LocalSessions;
+use muster_actors::context::mailbox::Mailbox;
+use muster_actors::directory::DirectoryActor;
+use muster_actors::heartbeat::{HeartbeatActor, Heartbeats};
+use muster_actors::identity::IdentityActor;
+use muster_actors::license::LicenseActor;
+use muster_actors::management::ManagementActor;
+use muster_actors::monitor::MonitorActor;
+use muster_actors::notifier::NotifierActor;
+use muster_actors::session::SessionActor;
 use muster_base::license::TrustRoots;
 use muster_base::net::connection_limits;
 use muster_base::net::connection_limits::{AddressGroup, Listeners};
@@ -36,25 +51,10 @@ use muster_base::runtime::telemetry;
 use muster_base::runtime::watchdog::RuntimeWatchdog;
 use muster_cluster::group::GroupExit;
 use muster_config::{Config, Settings};
-use muster_fleet::gauges;
-use muster_fleet::gauges::FleetScanner;
+use muster_monitoring::gauges;
+use muster_monitoring::gauges::FleetScanner;
 use muster_replica::health::Check;
 use muster_replica::{ActivationCodeCipher, Reader, Replica};
-use muster_server::actors::audit::{AuditActor, Auditor};
-use muster_server::actors::backup::BackupActor;
-use muster_server::actors::directory::DirectoryActor;
-use muster_server::actors::heartbeat::{HeartbeatActor, Heartbeats};
-use muster_server::actors::identity::IdentityActor;
-use muster_server::actors::license::LicenseActor;
-use muster_server::actors::management::ManagementActor;
-use muster_server::actors::monitor::MonitorActor;
-use muster_server::actors::notifier::NotifierActor;
-use muster_server::actors::session::SessionActor;
-use muster_server::audit_sink::SinkThread;
-use muster_server::context::ServerContext;
-use muster_server::context::mailbox::Mailbox;
-use muster_server::login::console_sessions::LocalSessions;
-use muster_server::provider::connector_states::ConnectorStates;
 use muster_web::ops;
 use muster_web::ops::Ops;
 use tokio::net::TcpListener;
@@ -187,8 +187,8 @@ async fn start(
     let (group, group_end) = startup::start_group(&config, folder, &joined, peer, peer_tls).await?;
     let clients = clients.open(&config)?;
     let reader = Reader::new(group.clone(), config.max_staleness);
-    let (cipher, port) =
-        (ActivationCodeCipher::new(config.data_key.clone()), clients.api.local_addr()?.port());
+    let cipher = ActivationCodeCipher::new(config.data_key.clone());
+    let port = clients.api.local_addr()?.port();
     let drain_delay = live.drain_delay.subscribe();
     let replica =
         Replica::new(group, joined.identity, cipher, drain_delay, port, supervisor.clone());
@@ -250,7 +250,8 @@ fn start_tasks(
     server: &'static ServerContext,
     expiry: expiry::ExpiryMonitor,
 ) -> Vec<JoinHandle<()>> {
-    let (supervisor, scanner) = (&server.supervisor, FleetScanner::new(server.reader.clone()));
+    let supervisor = &server.supervisor;
+    let scanner = FleetScanner::new(server.reader.clone());
     let mut tasks = vec![
         supervisor.restartable("fleet-metrics", scanner, FleetScanner::run),
         supervisor.restartable("state-freshness", server.reader.clone(), Reader::confirm_regularly),

@@ -96,7 +96,8 @@ pub(super) async fn reload_on_signal(
 ) {
     while hangup.recv().await.is_some() {
         systemd.reloading();
-        let (live, read) = (Arc::clone(&live), Arc::clone(&read));
+        let live = Arc::clone(&live);
+        let read = Arc::clone(&read);
         let result = tokio::task::spawn_blocking(move || live.reload(read())).await;
         let note = match result.unwrap_or_else(|error| Err(vec![error.to_string()])) {
             Ok(changes) => report_changes(&changes),
@@ -109,7 +110,8 @@ pub(super) async fn reload_on_signal(
 /// Returns a note for the status of the service, if an operator has to act.
 #[expect(clippy::as_conversions, clippy::cast_precision_loss, reason = "a few settings")]
 fn report_changes(changes: &[SettingChange]) -> Option<String> {
-    let (mut applied, mut pending) = (0_usize, Vec::new());
+    let mut applied = 0_usize;
+    let mut pending = Vec::new();
     for SettingChange { name, old, new, effect } in changes {
         match effect {
             ChangeEffect::Applied => {

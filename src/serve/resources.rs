@@ -7,9 +7,9 @@ use muster_api::ApiTls;
 use muster_base::license::TrustRoots;
 use muster_cluster::net::PeerTls;
 use muster_config::Config;
-use muster_fleet::notifications::{ConsoleSettings, NotificationSender};
 use muster_identity::connectors::ConnectorOptions;
 use muster_identity::oidc_client::RelyingParty;
+use muster_notifications::{ConsoleSettings, NotificationSender};
 use tokio::net::TcpListener;
 
 use super::certificates::CertificateReloader;

@@ -127,7 +127,8 @@ pub(super) async fn load(
 ) -> Result<SelectedBackup, RestoreError> {
     let locations = locations(config);
     let source = locations.first().map(ToString::to_string).unwrap_or_default();
-    let (mut backups, mut origins) = (Vec::<StoredBackup>::new(), Vec::new());
+    let mut backups = Vec::<StoredBackup>::new();
+    let mut origins = Vec::new();
     for (at, location) in locations.into_iter().enumerate() {
         let mut found = list(location).await?;
         // A group that was restored from the first location has continued in the second.
@@ -138,7 +139,8 @@ pub(super) async fn load(
         origins.extend(found.iter().map(|it| (it.name, location)));
         backups.extend(found);
     }
-    let (origins, source) = (&origins, &source);
+    let origins = &origins;
+    let source = &source;
     let location = |name| {
         let origin = origins.iter().find(|(stored, _)| *stored == name);
         origin

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::OptionFuture;
-use muster_server::actors::audit;
+use muster_actors::audit;
 use tokio::time::timeout;
 
 use super::listeners::{Server, Servers};
@@ -31,8 +31,10 @@ pub(super) async fn drain(running: &mut Running, signals: &mut Signals) {
 }
 
 async fn drain_in_order(running: &mut Running) {
-    let (server, settings) = (running.server, &running.live);
-    let (delay, drain_timeout) = (*settings.drain_delay.borrow(), *settings.drain_timeout.borrow());
+    let server = running.server;
+    let settings = &running.live;
+    let delay = *settings.drain_delay.borrow();
+    let drain_timeout = *settings.drain_timeout.borrow();
     server.replica.set_draining();
     // Before the delay, so that new requests are forwarded to a leader that keeps running.
     server.replica.step_down().await;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use muster_actors::audit_sink::{Sink, SinkOptions};
 use muster_api::ApiTls;
 use muster_base::license::{TrustRoot, TrustRoots};
 use muster_base::net::client_tls::TrustedRoots;
@@ -24,7 +25,6 @@ use muster_config::{ApiTlsFiles, Config, ListenAddress, RestoreChoice};
 use muster_identity::connectors::ConnectorOptions;
 use muster_identity::oidc_client::RelyingParty;
 use muster_replica::Machine;
-use muster_server::audit_sink::{Sink, SinkOptions};
 use muster_text::pem;
 use tokio::net::{TcpListener, TcpSocket};
 

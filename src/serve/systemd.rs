@@ -62,7 +62,8 @@ impl SystemdNotifier {
 
     pub(super) fn enter(&self, phase: Phase) {
         let mut state = self.lock();
-        (state.phase, state.phase_since) = (phase, Instant::now());
+        state.phase = phase;
+        state.phase_since = Instant::now();
         if matches!(state.phase, Phase::Stopping) {
             state.send(&[NotifyState::Stopping]);
             state.report();

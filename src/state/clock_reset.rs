@@ -63,7 +63,9 @@ impl ClockReset {
     /// schedule again.
     fn maintenance(self, window: &mut MaintenanceWindow) {
         if !window.schedule.is_empty() {
-            (window.start_us, window.end_us, window.is_waiting) = (0, 0, true);
+            window.start_us = 0;
+            window.end_us = 0;
+            window.is_waiting = true;
         } else if !window.is_waiting {
             self.adjust_expiry(&mut window.end_us);
         }
@@ -145,7 +147,9 @@ impl ClockReset {
             }
             Some(Kind::Monitoring(it)) => {
                 it.maintenance.iter_mut().for_each(|it| self.maintenance(it));
-                (it.available_until_us, it.term, it.fleet_disrupted_us) = (0, 0, 0);
+                it.available_until_us = 0;
+                it.term = 0;
+                it.fleet_disrupted_us = 0;
                 it.outages.clear();
                 it.longest_gap = None;
                 it.disruptions.clear();

@@ -105,7 +105,8 @@ pub fn first_broken(state: &State) -> Option<&'static str> {
 }
 
 fn first_broken_of_identity(identity: &IdentityState) -> Option<&'static str> {
-    let (connectors, clients) = (identity.connectors(), identity.clients());
+    let connectors = identity.connectors();
+    let clients = identity.clients();
     let is_wrong = connectors.iter().any(|it| connectors::check(it).is_err())
         || clients.iter().any(|it| clients::check(it).is_err());
     if is_wrong {

@@ -190,7 +190,8 @@ impl State {
             return Ok(CommandOutcome::Executed(done));
         };
         if let Some(cached) = self.idempotency_cache.find(request)? {
-            let (reply, at) = (cached.reply.kind.clone(), cached.at);
+            let reply = cached.reply.kind.clone();
+            let at = cached.at;
             let reply = reply.ok_or_else(|| rejection::new(RejectionKind::CommandIncomplete))?;
             let is_renewed =
                 matches!(kind, Kind::AddCluster(it) if self.renew_generated_secret(it, at));

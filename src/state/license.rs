@@ -104,7 +104,8 @@ pub(super) fn validated(license: Option<&License>) -> Result<License, Rejection>
 /// Exactly one of the two forms must be set: plaintext or encrypted. Plaintext may have line
 /// breaks, so only its length is checked.
 fn check_activation_code(license: &License) -> Result<(), Rejection> {
-    let (clear, sealed) = (&license.activation_code, &license.activation_code_sealed);
+    let clear = &license.activation_code;
+    let sealed = &license.activation_code_sealed;
     if clear.is_empty() && sealed.is_empty() {
         return Err(rejection::with_subject(RejectionKind::FieldEmpty, "activation_code"));
     }

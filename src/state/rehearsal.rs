@@ -11,7 +11,8 @@ impl State {
     #[must_use]
     pub fn for_rehearsal(&self, now: LogTime) -> State {
         let mut copy = self.clone();
-        (copy.index, copy.time) = (self.index.saturating_add(1), self.time.max(now));
+        copy.index = self.index.saturating_add(1);
+        copy.time = self.time.max(now);
         copy.fleet.start_entry(copy.index, copy.time);
         copy
     }

@@ -30,7 +30,8 @@ impl State {
     /// Makes this the first state of a new group and starts the quarantine. Time only moves
     /// forward, so expired tokens and licenses stay expired.
     pub fn restore(&mut self, options: RestoreOptions) {
-        let (backup, later) = (self.time, self.time.max(options.now));
+        let backup = self.time;
+        let later = self.time.max(options.now);
         self.index = self.index.max(options.index);
         self.time = later.plus_seconds(TIME_MARGIN_SECONDS);
         if options.drop_tokens {

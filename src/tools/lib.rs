@@ -1,5 +1,5 @@
 //! The commands that do more than call a server: they run other processes, generate load, or work
-//! on stored data.
+//! on stored data. [`program`] joins them with all other commands.
 
 mod agent;
 mod backup;
@@ -7,6 +7,7 @@ mod bench;
 mod debug;
 mod demo;
 mod migrate;
+pub mod program;
 mod recover;
 mod snapshot;
 
@@ -16,8 +17,7 @@ use muster_cli::client::connect::Invocation;
 use muster_cli::output::Failure;
 
 #[derive(Debug, Subcommand)]
-#[expect(private_interfaces, reason = "other crates only pass a command on to `run`")]
-pub enum Command {
+enum Command {
     Demo(demo::Demo),
     Agent(Box<agent::AgentArgs>),
     #[command(subcommand)]
@@ -34,7 +34,7 @@ pub enum Command {
     Debug(debug::DebugCommand),
 }
 
-pub fn run(command: Command, invocation: &Invocation) -> Result<(), Failure> {
+fn run(command: Command, invocation: &Invocation) -> Result<(), Failure> {
     match command {
         Command::Demo(command) => demo::run(&command),
         Command::Agent(command) => block_on(agent::run(*command, invocation)),

@@ -198,7 +198,8 @@ fn decrypt(file: &Path, keys: &BackupKeyFiles) -> Result<Option<Bytes>, Failure>
 
 fn inspect_decrypted(file: &Path, content: &Bytes) -> Result<SnapshotInfo, SnapshotError> {
     let chunks = snapshot::read_bytes(&file.display().to_string(), content)?;
-    let (meta, file_bytes) = (chunks.meta().clone(), fs::metadata(file).map_or(0, |it| it.len()));
+    let meta = chunks.meta().clone();
+    let file_bytes = fs::metadata(file).map_or(0, |it| it.len());
     let mut found = SnapshotInfo { meta, records: 0, content_bytes: 0, file_bytes };
     for chunk in chunks {
         found.records += 1;
@@ -237,7 +238,8 @@ impl RestoreTarget {
         predecessor: Predecessor,
     ) -> Result<(), Failure> {
         self.check_data_key(&verified.state)?;
-        let (from, index) = (verified.meta.group, verified.meta.index);
+        let from = verified.meta.group;
+        let index = verified.meta.index;
         let progress = Progress::start("writing the data folder");
         let identity = disaster_recovery::restore(
             verified,
@@ -277,9 +279,11 @@ impl RestoreTarget {
 }
 
 fn format_verified(verified: &RestorableSnapshot, format: Format) -> String {
-    let (meta, state) = (&verified.meta, &verified.state);
+    let meta = &verified.meta;
+    let state = &verified.state;
     let time = go_format::rfc3339_or_nil(Some(&clock::to_message(meta.time)));
-    let (hash, content) = (hex::encode(state.digest()), hex::encode(state.content_digest()));
+    let hash = hex::encode(state.digest());
+    let content = hex::encode(state.content_digest());
     let quarantined = state.quarantine().is_active();
     match format {
         Format::Table => properties(&[

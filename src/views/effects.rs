@@ -66,7 +66,8 @@ impl EffectSum {
 /// Splits effects into what must stay the same until their confirmation, and the numbers of incidents
 /// that are too many to name. Those change all the time in a large fleet.
 pub fn to_confirm(effects: &Effects) -> (Effects, Vec<u64>) {
-    let (mut stable, mut numbers) = (effects.clone(), Vec::new());
+    let mut stable = effects.clone();
+    let mut numbers = Vec::new();
     for effect in &mut stable.effects {
         if [EffectKind::IncidentsBegin, EffectKind::IncidentsEnd].contains(&effect.kind())
             && u64::try_from(effect.ids.len()) != Ok(effect.clusters)
@@ -86,7 +87,8 @@ pub fn are_close(shown: &[u64], current: &[u64]) -> bool {
 
 /// Whether the confirmation of the first also holds for the second.
 pub fn are_same(shown: &Effects, current: &Effects) -> bool {
-    let (shown, current) = (to_confirm(shown), to_confirm(current));
+    let shown = to_confirm(shown);
+    let current = to_confirm(current);
     shown.0 == current.0 && are_close(&shown.1, &current.1)
 }
 
@@ -101,7 +103,8 @@ pub fn lines(effects: &Effects) -> Vec<String> {
 fn line(effect: &Effect) -> String {
     let Effect { name, project, .. } = effect;
     let on = if project.is_empty() { String::new() } else { format!(" on project {project}") };
-    let (roles, principals) = (effect.roles.join(", "), effect.principals.join(", "));
+    let roles = effect.roles.join(", ");
+    let principals = effect.principals.join(", ");
     let incidents = format!("{} incidents", effect.severity);
     let incidents = incidents.trim_start();
     let name = if name.is_empty() { "without a name" } else { name };

@@ -4,8 +4,8 @@
 use actix_web::HttpRequest;
 use actix_web::http::Method;
 use actix_web::http::header::{HOST, X_FORWARDED_FOR, X_FORWARDED_HOST};
+use muster_actors::context::ServerContext;
 use muster_base::net::address::Address;
-use muster_server::context::ServerContext;
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 use url::{Host, Url};
 
@@ -44,7 +44,8 @@ struct Site<'a> {
 impl Site<'_> {
     fn check(&self, request: &HttpRequest) -> Result<(), &'static str> {
         let header = |name| request.headers().get(name).map(|it| it.to_str().unwrap_or_default());
-        let (origin, fetch_site) = (header("origin"), header("sec-fetch-site"));
+        let origin = header("origin");
+        let fetch_site = header("sec-fetch-site");
         // Browsers send `Origin` with every POST.
         if request.method() == Method::POST && origin.is_none() && fetch_site.is_none() {
             return Ok(());

@@ -5,9 +5,9 @@ use std::future::ready;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
+use muster_actors::context::ServerContext;
+use muster_actors::context::local_api::{Handler, LocalApi, ResponseFuture};
 use muster_base::net::connection_limits::Connections;
-use muster_server::context::ServerContext;
-use muster_server::local_api::{Handler, LocalApi, ResponseFuture};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::http::header::{ACCEPT, CONTENT_TYPE, HOST, LOCATION, ORIGIN, RETRY_AFTER};

@@ -18,9 +18,9 @@ use bytes::Bytes;
 use futures::{FutureExt as _, TryStreamExt as _};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody};
+use muster_actors::context::local_api::{Handler, ResponseFuture};
 use muster_base::net::connection_limits::Connection;
 use muster_base::runtime::supervisor::Supervisor;
-use muster_server::local_api::{Handler, ResponseFuture};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::LocalSet;
 use tokio_stream::wrappers::ReceiverStream;
@@ -68,7 +68,8 @@ impl Pages {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
             let (sender, requests) = mpsc::channel(QUEUED_MAX);
             // With its own sender, the thread does not end if no listener uses it.
-            let (routes, held) = (Arc::clone(routes), (supervisor.guard(name), sender.clone()));
+            let routes = Arc::clone(routes);
+            let held = (supervisor.guard(name), sender.clone());
             std::thread::Builder::new().name(name.to_owned()).spawn(move || {
                 let _held = held;
                 LocalSet::new().block_on(&runtime, serve(routes, requests));

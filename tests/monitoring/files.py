@@ -9,7 +9,7 @@ import tempfile
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 FILES = ROOT / "deploy/monitoring"
 TABLE = ROOT / "src/base/runtime/telemetry/metric_table.rs"
-PROBLEMS = ROOT / "src/fleet/notifications/problem.rs"
+PROBLEMS = ROOT / "src/notifications/problem.rs"
 HISTOGRAM_SUFFIX = re.compile(r"_(bucket|sum|count)$")
 
 

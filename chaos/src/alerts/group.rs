@@ -2,9 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use muster_fleet::notifications::dispatcher::{Dispatcher, Plan};
-use muster_fleet::notifications::message::{Message, SendError};
-use muster_fleet::schedule::EvaluationSchedule;
 use muster_log::caller::Who;
 use muster_log::command::Kind;
 use muster_log::{
@@ -12,6 +9,9 @@ use muster_log::{
     GroupMemberState, Internal, Label, License, MaintenanceWindow, ReceiverKind, ReceiverSettings,
     RecordHeartbeats, SetClusterAttributes, SetReceiver, StartMaintenance, reply,
 };
+use muster_monitoring::schedule::EvaluationSchedule;
+use muster_notifications::dispatcher::{Dispatcher, Plan};
+use muster_notifications::message::{Message, SendError};
 use muster_state::incidents::IncidentExt as _;
 use muster_state::secret::cluster_secret_digest;
 use muster_state::{LogTime, State, level, limits};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use muster_fleet::notifications::message::{Message, Notice, PageAction};
 use muster_log::{Incident, IncidentChange, IncidentKind};
+use muster_notifications::message::{Message, Notice, PageAction};
 use muster_state::incidents::IncidentExt as _;
 
 #[derive(Debug, Default)]

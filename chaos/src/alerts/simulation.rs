@@ -5,8 +5,8 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-use muster_fleet::notifications::message::{Message, Notice, PageAction, SendError};
 use muster_log::FleetEventKind;
+use muster_notifications::message::{Message, Notice, PageAction, SendError};
 
 use super::group::{Group, INTERVAL, second_of};
 use super::inbox::{Inbox, notices_of};

@@ -2,13 +2,13 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Range;
 
-use muster_fleet::schedule::EvaluationSchedule;
 use muster_log::caller::Who;
 use muster_log::command::Kind;
 use muster_log::{
     ActivateLicense, AddCluster, Beat, Caller, Command, EvaluateFleet, Internal, License,
     RecordHeartbeats, Severity,
 };
+use muster_monitoring::schedule::EvaluationSchedule;
 use muster_state::monitoring::status::Status;
 use muster_state::secret::cluster_secret_digest;
 use muster_state::{LogTime, State, level};

@@ -27,9 +27,9 @@ use crate::folder::{DataFolder, FolderError, Identity, Lineage};
 use crate::members::JoinInfo;
 use crate::net::connection::{self, ConnectionError};
 use crate::net::frame::FrameKind;
-use crate::net::tcp::CachingResolver;
 use crate::net::{PeerTls, hello};
 use crate::types::{GroupMember, Timestamp};
+use muster_system::tcp::CachingResolver;
 
 const ROUND_INTERVAL: Duration = Duration::from_millis(200);
 /// Timeout of a request, and of an incoming connection.
@@ -115,7 +115,8 @@ pub async fn run(options: BootstrapOptions<'_>) -> Result<BootstrappedReplica, B
         promise = query_until_started(&mut candidate, folder, tls.clone(), &answer) => promise?,
         never = serve_peers(listener, tls, &answers) => never,
     };
-    let (group, plan) = (promise.group(), candidate.plan());
+    let group = promise.group();
+    let plan = candidate.plan();
     let identity = Identity {
         group,
         replica: replica_id(group, &plan.me),
@@ -212,7 +213,9 @@ async fn query_peers(
 ) -> BTreeMap<String, Result<PeerState, String>> {
     let mut requests = JoinSet::new();
     for (name, address) in plan.others() {
-        let (name, address, tls) = (name.to_owned(), address.to_owned(), tls.cloned());
+        let name = name.to_owned();
+        let address = address.to_owned();
+        let tls = tls.cloned();
         let resolver = resolver.clone();
         let request =
             hello::InfoRequest { requester: plan.me.clone(), report: false, member: None };
@@ -256,7 +259,8 @@ async fn serve_peers(
         }
         match accepted {
             Ok((stream, _)) if connections.len() < CONNECTIONS_MAX => {
-                let (tls, answers) = (Arc::clone(&tls), answers.clone());
+                let tls = Arc::clone(&tls);
+                let answers = answers.clone();
                 connections.spawn(async move {
                     let responded = serve_peer(stream, tls.as_ref().as_ref(), &answers);
                     let responded = tokio::time::timeout(REQUEST_TIMEOUT, responded).await;

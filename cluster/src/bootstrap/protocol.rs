@@ -151,7 +151,8 @@ impl BootstrapState {
         peer: &str,
         theirs: GroupId,
     ) -> Result<BootstrapAction, BootstrapRejection> {
-        let (me, peer) = (self.plan.me.clone(), peer.to_owned());
+        let me = self.plan.me.clone();
+        let peer = peer.to_owned();
         match &self.record {
             None => Err(BootstrapRejection::DiskLost { me, peer, group: theirs }),
             Some(promise) if promise.group() == theirs => {

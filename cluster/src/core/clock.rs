@@ -69,8 +69,11 @@ pub(super) struct ClockContext<'a> {
 
 impl GroupClock {
     pub(super) fn set_time(&mut self, time: Timestamp, now: ClockReading) {
-        (self.time, self.at) = (Some(time.0), now.monotonic);
-        (self.slew_budget, self.ahead_since, self.unaccepted) = (SLEW_BURST, None, None);
+        self.time = Some(time.0);
+        self.at = now.monotonic;
+        self.slew_budget = SLEW_BURST;
+        self.ahead_since = None;
+        self.unaccepted = None;
     }
 
     pub(super) fn set_peer_clock(&mut self, member: ReplicaId, wall: Timestamp, now: ClockReading) {
@@ -116,7 +119,8 @@ impl GroupClock {
         };
         self.slew_budget =
             self.slew_budget.saturating_sub(next.saturating_sub(monotonic)).min(SLEW_BURST);
-        (self.time, self.at) = (Some(next), now.monotonic);
+        self.time = Some(next);
+        self.at = now.monotonic;
         self.step_if_ahead(clock, latest, facts, now);
         Timestamp(self.time.unwrap_or(next))
     }
@@ -149,7 +153,8 @@ impl GroupClock {
         now: ClockReading,
     ) {
         if clock <= latest.saturating_add(MAX_CLOCK_OFFSET) {
-            (self.ahead_since, self.unaccepted) = (None, None);
+            self.ahead_since = None;
+            self.unaccepted = None;
             return;
         }
         let since = *self.ahead_since.get_or_insert(now.monotonic);

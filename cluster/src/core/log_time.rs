@@ -60,7 +60,7 @@ impl Core {
         }
         self.clock.set_time(Timestamp(told.time), self.now);
         // A new leader has received no messages yet.
-        (self.ticks_without_leader_contact, self.missing_entries) =
-            (told.ticks_since_contact.unwrap_or(0), told.missing_entries);
+        self.ticks_without_leader_contact = told.ticks_since_contact.unwrap_or(0);
+        self.missing_entries = told.missing_entries;
     }
 }

@@ -227,7 +227,8 @@ impl Core {
         if member && !after.contains(self.config.me) {
             // raft-rs panics if a leader removes itself.
             if self.node.raft.state == StateRole::Leader {
-                let (index, voters) = (entry.index, after.voters);
+                let index = entry.index;
+                let voters = after.voters;
                 self.membership.own_removal = Some(OwnRemoval { index, remaining_voters: voters });
             } else {
                 self.mark_removed(out);
@@ -256,7 +257,8 @@ impl Core {
         let me = (self.config.me, self.config.incarnation);
         for (request, outcome) in &self.membership.record.outcomes {
             if (request.replica, request.incarnation) == me {
-                let (sequence, outcome) = (request.sequence, outcome.clone());
+                let sequence = request.sequence;
+                let outcome = outcome.clone();
                 self.proposals.remove_applied(&[sequence]);
                 out.push(Output::MembershipApplied { sequence, outcome });
             }

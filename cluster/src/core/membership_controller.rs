@@ -80,7 +80,8 @@ impl Core {
             self.controller = MembershipController::default();
             return;
         }
-        let (term, tick) = (raft.term, self.ticks);
+        let term = raft.term;
+        let tick = self.ticks;
         if self.controller.leading.is_none_or(|(led, _)| led != term) {
             self.controller = MembershipController {
                 leading: Some((term, tick)),

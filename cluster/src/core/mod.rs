@@ -332,7 +332,8 @@ impl Core {
             self.is_overloaded() || self.membership.own_removal.is_some() || lacks_log_time;
         let incarnation = self.config.incarnation;
         let tick = self.ticks;
-        let (node, low) = (&mut self.node, self.disk.is_low());
+        let node = &mut self.node;
+        let low = self.disk.is_low();
         let mut input = proposals::FlushInput {
             node,
             now,

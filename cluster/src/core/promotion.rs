@@ -148,7 +148,8 @@ impl Core {
             let Some(condition) = self.controller.health_report(id) else {
                 return Some(NotReady::NoHealthReport);
             };
-            let (its, ours) = (condition.formats(), self.membership.record.formats);
+            let its = condition.formats();
+            let ours = self.membership.record.formats;
             if !its.supports(ours) {
                 return Some(NotReady::UnsupportedFormats { its, ours });
             }
@@ -213,7 +214,8 @@ impl Core {
     }
 
     fn replacement_blocker(&self, old: &MemberRecord, new: ReplicaId) -> PromotionBlocker {
-        let (role, old) = (old.role, old.member.id);
+        let role = old.role;
+        let old = old.member.id;
         match self
             .ticks_until_replaceable(old)
             .saturating_mul(self.config.membership_policy.tick_us)

@@ -37,7 +37,10 @@ impl PendingProposal {
     fn new(data: Bytes, grows_state: bool, is_conditional: bool) -> Self {
         let is_membership_request =
             Envelope::read(data.clone()).is_ok_and(|envelope| envelope.is_membership_request());
-        let (appended, pending_forwards, accepted_term, sent_at) = (false, 0, 0, 0);
+        let appended = false;
+        let pending_forwards = 0;
+        let accepted_term = 0;
+        let sent_at = 0;
         Self {
             data,
             appended,

@@ -90,7 +90,8 @@ impl Core {
             peer.samples.pop_front();
         }
         peer.samples.push_back(earlier.map_or(sample, |earlier| earlier.min(sample)));
-        (peer.last_tick, peer.applied) = (self.ticks, pong.applied);
+        peer.last_tick = self.ticks;
+        peer.applied = pong.applied;
     }
 
     /// The longest round-trip time to the voters that respond; `None` if there are none.

@@ -103,7 +103,9 @@ impl Core {
 
     pub(super) fn tick_snapshot_sources(&mut self, out: &mut Vec<Output>) {
         self.serve_snapshot_requests(out);
-        let (tick, election, term) = (self.ticks, self.election_ticks(), self.node.raft.term);
+        let tick = self.ticks;
+        let election = self.election_ticks();
+        let term = self.node.raft.term;
         self.sources.fetch.take_if(|fetch| fetch.leader.message.term < term);
         let Some(fetch) = &self.sources.fetch else { return };
         let progress = self.transfers.last_progress(fetch.source, tick).unwrap_or(0);
@@ -151,7 +153,9 @@ impl Core {
         let Ok(snapshot) = self.node.store().snapshot(index, to.0) else { return false };
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgSnapshot);
-        (message.from, message.to, message.term) = (self.config.me.0, to.0, self.node.raft.term);
+        message.from = self.config.me.0;
+        message.to = to.0;
+        message.term = self.node.raft.term;
         message.set_snapshot(snapshot);
         let meta = self.node.store().newest_snapshot();
         let Some((meta, raft)) = meta.zip(message.write_to_bytes().ok()) else { return false };

@@ -187,7 +187,8 @@ impl SnapshotTransfers {
         let receiving = if let Some(previous) = self.receiving.take().filter(|_| resumes) {
             Receiving { offer, last_active_tick: tick, retries: 0, ..previous }
         } else {
-            let (from, transfer) = (offer.from, offer.transfer);
+            let from = offer.from;
+            let transfer = offer.transfer;
             out.push(Output::ReceiveSnapshot { from, transfer, meta: offer.meta.clone() });
             Receiving {
                 offer,

@@ -117,7 +117,8 @@ impl ApplyJobs {
         let count = waiting.jobs.len().min(JOBS_PER_BATCH_MAX);
         let rest = waiting.jobs.split_off(count);
         let jobs = mem::take(&mut waiting.jobs);
-        (waiting.bytes, waiting.has_slow_job) = (0, false);
+        waiting.bytes = 0;
+        waiting.has_slow_job = false;
         for job in rest {
             waiting.put(job);
         }
@@ -170,7 +171,8 @@ impl<M: StateMachine> Applier<M> {
 
     fn install(&mut self, index: u64, answers: &mut ProposalResults) -> Result<(), StartError> {
         self.state = load_state(self.store.as_ref(), index)?;
-        let (me, incarnation) = (self.shared.me, self.shared.incarnation);
+        let me = self.shared.me;
+        let incarnation = self.shared.incarnation;
         for (sequence, answer) in self.state.stored_responses(me, incarnation) {
             answers.push((sequence, proposal_result(answer.cloned())));
         }

@@ -265,11 +265,13 @@ impl<M: StateMachine> Runner<M> {
         }
         if core.timeouts != self.shared.status.load().core.timeouts {
             let TimeoutTicks { election, heartbeat } = core.timeouts;
-            let (election, heartbeat) = (self.tick * election, self.tick * heartbeat);
+            let election = self.tick * election;
+            let heartbeat = self.tick * heartbeat;
             tracing::info!(?election, ?heartbeat, "raft timeouts changed");
         }
         self.gauges.set(&core, self.shared.published.load().index, self.tick);
-        let (ticked, leader_heard) = (self.last_tick, self.last_leader_contact);
+        let ticked = self.last_tick;
+        let leader_heard = self.last_leader_contact;
         self.shared.status.store(Arc::new(TimedCoreStatus {
             core,
             last_tick: ticked,

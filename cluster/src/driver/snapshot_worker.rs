@@ -55,7 +55,8 @@ impl<M: StateMachine> SnapshotWorker<M> {
         group: GroupId,
         newest: Option<SnapshotMeta>,
     ) -> Self {
-        let (outgoing, incoming) = (BTreeMap::new(), None);
+        let outgoing = BTreeMap::new();
+        let incoming = None;
         Self { shared, jobs, store, peers, group, newest, outgoing, incoming }
     }
 

@@ -66,7 +66,9 @@ pub(crate) async fn start<M: StateMachine>(
         clock,
     } = options;
     let identity = data.identity().cloned().ok_or(StartError::NoIdentity)?;
-    let (group, me, incarnation) = (identity.group, identity.replica, data.incarnation());
+    let group = identity.group;
+    let me = identity.replica;
+    let incarnation = data.incarnation();
     if members.iter().all(|member| member.id != me) {
         return Err(StartError::NotAMember(me));
     }
@@ -213,7 +215,9 @@ fn spawn_threads<M: StateMachine>(
     };
     shared.applier.set(applier);
     shared.core.set(runner);
-    let (applying, ticking, tick) = (Arc::clone(shared), Arc::clone(shared), timers.tick);
+    let applying = Arc::clone(shared);
+    let ticking = Arc::clone(shared);
+    let tick = timers.tick;
     let threads = vec![
         shared.spawn("log", || writer.run())?,
         shared.spawn("apply", move || {

@@ -131,7 +131,9 @@ impl<M: StateMachine> Group<M> {
         zone: &str,
         deadline: Instant,
     ) -> Result<JoinInfo, MembershipError> {
-        let (name, address, zone) = (name.to_owned(), address.to_owned(), zone.to_owned());
+        let name = name.to_owned();
+        let address = address.to_owned();
+        let zone = zone.to_owned();
         let command = MembershipCommand::Join { digest, name, address, zone };
         self.request_join(command, deadline).await
     }
@@ -146,7 +148,9 @@ impl<M: StateMachine> Group<M> {
         standby: bool,
         deadline: Instant,
     ) -> Result<JoinInfo, MembershipError> {
-        let (name, address, zone) = (name.to_owned(), address.to_owned(), zone.to_owned());
+        let name = name.to_owned();
+        let address = address.to_owned();
+        let zone = zone.to_owned();
         self.request_join(
             MembershipCommand::Add { id: None, name, address, zone, standby },
             deadline,
@@ -201,7 +205,8 @@ impl<M: StateMachine> Group<M> {
         if self.status().is_joint {
             return Err(MembershipRejection::JointConfiguration(change).into());
         }
-        let (why, only_whole) = (MembershipRejection::Cancelled, !force);
+        let why = MembershipRejection::Cancelled;
+        let only_whole = !force;
         self.request_completed(
             MembershipCommand::CancelChange {
                 change,

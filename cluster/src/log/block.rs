@@ -119,15 +119,21 @@ pub(super) fn decode(name: u64, bytes: &[u8]) -> Option<LogBlock<'_>> {
         return None;
     }
     let mut long = || take(&mut rest).map(u64::from_le_bytes);
-    let (sequence, extent, needed) = (long()?, long()?, long()?);
+    let sequence = long()?;
+    let extent = long()?;
+    let needed = long()?;
     let mut short = || take(&mut rest).map(u32::from_le_bytes);
-    let (length, flags, previous, crc) = (short()?, short()?, short()?, short()?);
+    let length = short()?;
+    let flags = short()?;
+    let previous = short()?;
+    let crc = short()?;
     let records = body.get(..usize::try_from(length).ok()?)?;
     let (covered, _) = content.split_last_chunk::<4>()?;
     if crc32c::crc32c_append(crc32c::crc32c(covered), records) != crc {
         return None;
     }
-    let (begins, continues) = (flags & STARTS_COMMIT != 0, flags & COMMIT_CONTINUES != 0);
+    let begins = flags & STARTS_COMMIT != 0;
+    let continues = flags & COMMIT_CONTINUES != 0;
     let header = BlockHeader {
         log_id: name,
         sequence,

@@ -108,7 +108,8 @@ impl EntryTable {
             self.reset(mark);
         }
         for (place, entry) in batch.entries.iter().enumerate() {
-            let (mark, last) = (self.metadata.compacted.index, self.metadata.last);
+            let mark = self.metadata.compacted.index;
+            let last = self.metadata.last;
             let follows = place == 0 || Some(entry.index) == last.checked_add(1);
             if !follows || !self.append(entry) {
                 return invalid_operation(format!(

@@ -271,7 +271,8 @@ impl LogReplay {
             }
             WalRecord::Reset(mark) => holdings.reset(mark),
             WalRecord::Entry(entry) => {
-                let (index, last) = (entry.index, holdings.metadata.last);
+                let index = entry.index;
+                let last = holdings.metadata.last;
                 if !holdings.append(&entry) {
                     return Err(corrupt(format!("entry {index} follows entry {last}")));
                 }

@@ -225,7 +225,8 @@ impl GroupRecord {
 
     pub fn join_info(&self, group: GroupId, replica: ReplicaId) -> Option<JoinInfo> {
         let name = self.members.get(&replica)?.member.name.clone();
-        let (founders, members) = (self.initial_voters.clone(), self.member_addresses());
+        let founders = self.initial_voters.clone();
+        let members = self.member_addresses();
         Some(JoinInfo { group, replica, name, initial_voters: founders, members })
     }
 

@@ -50,7 +50,8 @@ pub struct LeaderPreference {
 impl LeaderPreference {
     pub fn check(&self) -> Result<(), MembershipRejection> {
         if self.regions.len() > MAX_MEMBERS {
-            let (what, limit) = ("preferred regions".to_owned(), MAX_MEMBERS as u64);
+            let what = "preferred regions".to_owned();
+            let limit = MAX_MEMBERS as u64;
             return Err(MembershipRejection::TooMany { what, limit });
         }
         if self.regions.iter().any(String::is_empty) {

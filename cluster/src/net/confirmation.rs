@@ -25,7 +25,8 @@ impl PeerConnections {
             report: false,
             member: Some(hello.replica),
         };
-        let (request, tls) = (&request, self.local.tls.as_ref());
+        let request = &request;
+        let tls = self.local.tls.as_ref();
         let mut responses: FuturesUnordered<_> = self
             .listed_members()
             .into_iter()
@@ -41,7 +42,8 @@ impl PeerConnections {
         let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
         // Older releases do not respond to this request. They are ignored, unless no other release
         // responds.
-        let (mut older, mut denied) = (false, false);
+        let mut older = false;
+        let mut denied = false;
         while let Ok(Some(response)) = timeout_at(deadline, responses.next()).await {
             match response.ok().filter(|response| self.is_of_this_group(response)) {
                 Some(InfoResponse { is_member: Some(true), .. }) => return true,

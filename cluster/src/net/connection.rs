@@ -13,8 +13,8 @@ use tokio_util::codec::Framed;
 use super::frame::{Frame, FrameCodec, FrameError, FrameKind};
 use super::hello::{HANDSHAKE_FRAME_BYTES_MAX, HelloRejection, InfoRequest, InfoResponse, Reason};
 use super::remedies;
-use super::tcp::{CachingResolver, ResolvedAddress};
 use super::tls::{self, PeerTls};
+use muster_system::tcp::{CachingResolver, ResolvedAddress};
 
 pub(crate) trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for T {}

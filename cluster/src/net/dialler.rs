@@ -17,8 +17,8 @@ use super::hello::{PROTOCOL, Reason, Welcome};
 use super::peer_addresses::PeerAddresses;
 use super::peer_connections::PeerConnections;
 use super::send_queue::{ConnectionWriter, SendQueue};
-use super::tcp::ResolvedAddress;
 use crate::types::GroupMember;
+use muster_system::tcp::ResolvedAddress;
 
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);

@@ -17,8 +17,8 @@ use self::connection::ConnectionError;
 use self::listener::{InboundConnections, LogThrottle, PeerListener, UnauthenticatedConnections};
 use self::peer_connections::PeerConnections;
 use self::send_queue::PushError;
-use self::tcp::CachingResolver;
 use crate::types::{GroupId, GroupMember, ReplicaId};
+use muster_system::tcp::CachingResolver;
 
 mod compression;
 mod confirmation;
@@ -31,7 +31,6 @@ mod peer_addresses;
 mod peer_connections;
 mod remedies;
 mod send_queue;
-pub mod tcp;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -173,7 +172,8 @@ impl Peers {
             resolver: CachingResolver::default(),
             events,
         });
-        let (tasks, stop) = (TaskTracker::new(), CancellationToken::new());
+        let tasks = TaskTracker::new();
+        let stop = CancellationToken::new();
         let book = PeerConnections::new(local, me, options.addresses, tasks.clone(), stop.clone());
         book.set_members(MemberList { members: options.members, ..MemberList::default() });
         let callers = Arc::new(InboundConnections::default());
@@ -245,7 +245,8 @@ impl Peers {
         let local = &self.shared.connections.local;
         let request =
             hello::InfoRequest { requester: local.name.clone(), report: true, member: None };
-        let (tls, resolver) = (local.tls.as_ref(), &local.resolver);
+        let tls = local.tls.as_ref();
+        let resolver = &local.resolver;
         let exchange = async {
             let mut response = Err(ConnectionError::NoAddress);
             for address in self.shared.connections.addresses(member) {

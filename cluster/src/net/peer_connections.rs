@@ -68,7 +68,8 @@ impl PeerConnections {
         tasks: TaskTracker,
         stop: CancellationToken,
     ) -> Arc<PeerConnections> {
-        let (removed, peers) = (BTreeSet::new(), BTreeMap::new());
+        let removed = BTreeSet::new();
+        let peers = BTreeMap::new();
         let pages = RwLock::new(PeerTable { revision: 0, me, removed, peers });
         let runtime = Handle::current();
         let joined = Notify::new();
@@ -182,9 +183,12 @@ impl PeerConnections {
         let elsewhere = self.configured_addresses.get(&member.name).map_or(&[][..], Vec::as_slice);
         let places = Arc::new(PeerAddresses::new(&member.address, elsewhere));
         for lane in [Lane::Control, Lane::Bulk] {
-            let (queue, wake) = (Arc::new(SendQueue::default()), Arc::new(Notify::new()));
+            let queue = Arc::new(SendQueue::default());
+            let wake = Arc::new(Notify::new());
             lanes.insert(lane, (Arc::clone(&queue), Arc::clone(&wake)));
-            let (book, peer, stop) = (Arc::clone(self), member.clone(), stop.clone());
+            let book = Arc::clone(self);
+            let peer = member.clone();
+            let stop = stop.clone();
             let places = Arc::clone(&places);
             let dialler =
                 Dialler { connections: book, peer, addresses: places, lane, queue, wake, stop };
@@ -259,7 +263,8 @@ impl PeerConnections {
             }
             return;
         }
-        let (name, address) = (hello.name.clone(), hello.address.clone());
+        let name = hello.name.clone();
+        let address = hello.address.clone();
         tracing::info!(name, address, "accepted a member that is not in the local member list yet");
         let peer = self.connect(GroupMember { id, name, address }, Some(hello.revision));
         match self.write().peers.entry(id) {

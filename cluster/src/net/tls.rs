@@ -64,7 +64,9 @@ impl PeerTls {
     /// Reads the CA, and this replica's certificate chain and key, from PEM files.
     pub fn from_pem_files(ca: &Path, cert: &Path, key: &Path) -> Result<PeerTls, PeerTlsError> {
         let halves = ArcSwap::from_pointee(TlsConfig::read(ca, cert, key)?);
-        let (ca, cert, key) = (ca.to_owned(), cert.to_owned(), key.to_owned());
+        let ca = ca.to_owned();
+        let cert = cert.to_owned();
+        let key = key.to_owned();
         Ok(PeerTls { shared: Arc::new(PeerTlsInner { ca, cert, key, config: halves }) })
     }
 

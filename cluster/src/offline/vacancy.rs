@@ -23,7 +23,7 @@ use crate::net::PeerTls;
 use crate::net::connection::{self, ConnectionError};
 use crate::net::frame::FrameKind;
 use crate::net::hello::{HelloRejection, InfoRequest, InfoResponse, Reason};
-use crate::net::tcp::CachingResolver;
+use muster_system::tcp::CachingResolver;
 
 /// Members of a running group dial a missing member more often than this.
 const HELLO_INTERVAL_MAX: Duration = Duration::from_secs(3);
@@ -137,7 +137,8 @@ impl Vacancy {
     async fn query(&self, name: &str, address: &str) -> Result<(), Obstacle> {
         let requester = self.plan.me.clone();
         let request = InfoRequest { requester, report: false, member: Some(NO_REPLICA) };
-        let (target, tls) = ((address, &self.resolver), self.tls.as_ref());
+        let target = (address, &self.resolver);
+        let tls = self.tls.as_ref();
         let what = match connection::request_info(target, name, tls, &request, REQUEST_TIMEOUT)
             .await
         {

@@ -28,10 +28,12 @@ pub(super) fn verify(is_stored: bool, what: &str) -> Result<(), Status> {
 impl Manager {
     /// Stops early when further locks arrive, so that the next round can begin with them.
     pub(super) async fn revoke_tokens(&self) -> Result<(), Status> {
-        let (record, started) = (self.record(), self.clock.now());
+        let record = self.record();
+        let started = self.clock.now();
         let due = record.locks.due();
         let known = if record.locks.is_idle() { Vec::new() } else { self.cluster.users().await? };
-        let (revocations, mut done) = (due.revocations(&known), Vec::new());
+        let revocations = due.revocations(&known);
+        let mut done = Vec::new();
         for (user, names) in &revocations {
             for name in names {
                 self.cluster.revoke_tokens(name).await?;
@@ -73,7 +75,8 @@ impl Manager {
 
     /// Users whom the cluster does not know get their groups at their first login.
     pub(super) async fn set_groups(&self, check: GroupCheck) -> Result<(), Status> {
-        let (record, started) = (self.record(), self.clock.now());
+        let record = self.record();
+        let started = self.clock.now();
         let checks_settled = check == GroupCheck::AlsoSettled;
         if !record.groups.values().any(|groups| checks_settled || !groups.is_settled) {
             return Ok(());
@@ -213,7 +216,8 @@ impl Manager {
         }
         let client_id = self.cluster.login_config().await?.client_id;
         if clients.contains(&client_id) {
-            (secrets.client_id, secrets.client_secret) = (client_id, entropy::client_secret());
+            secrets.client_id = client_id;
+            secrets.client_secret = entropy::client_secret();
         }
         self.change(|stored| stored.new_secrets = Some(secrets.clone())).await?;
         Ok(secrets)

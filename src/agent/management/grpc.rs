@@ -196,7 +196,8 @@ impl Cluster for Connection {
         principal: &str,
         roles: Vec<String>,
     ) -> Result<(), Status> {
-        let (resource, principal) = (Some(resource(project)), principal.to_owned());
+        let resource = Some(resource(project));
+        let principal = principal.to_owned();
         let request = self.request(auth::ModifyRoleBindingRequest { resource, principal, roles });
         self.call(self.auth().await?.modify_role_binding(request)).await.map(drop)
     }

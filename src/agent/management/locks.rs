@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_base::runtime::clock;
-use muster_cluster::types::Timestamp;
+use muster_system::Timestamp;
 use muster_text::case;
 use muster_types::v1::LockChange;
 use serde::{Deserialize, Serialize};
@@ -235,7 +235,8 @@ impl Sweep {
 
     pub(super) fn revoked(&mut self, name: String, had_token: bool) {
         if had_token {
-            (self.intruder, self.suspect_rounds) = (name.clone(), SUSPECT_ROUNDS);
+            self.intruder = name.clone();
+            self.suspect_rounds = SUSPECT_ROUNDS;
         }
         self.last = name;
     }

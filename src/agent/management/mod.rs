@@ -128,7 +128,8 @@ impl Manager {
     ) -> Manager {
         let record = record.for_enrollment(hex::encode(Sha256::digest(&credentials.secret)));
         let shared = Shared { record: Arc::new(record), ..Shared::default() };
-        let (shared, change_lock) = (watch::Sender::new(shared), Mutex::new(()));
+        let shared = watch::Sender::new(shared);
+        let change_lock = Mutex::new(());
         Manager {
             instance: String::new(),
             login_started: parking_lot::Mutex::default(),
@@ -203,7 +204,8 @@ impl Manager {
             shared.wants_heartbeat = response.wants_heartbeat;
             shared.has_sent_heartbeat &= response.wants_heartbeat;
         });
-        let (has_newer_state, now) = (response.has_newer_state, self.clock.now());
+        let has_newer_state = response.has_newer_state;
+        let now = self.clock.now();
         let users: Vec<_> =
             response.locks.iter().map(|lock| (lock.user.clone(), lock.unlocked)).collect();
         let stored = self.change(|record| record.receive(response, now)).await;
@@ -291,7 +293,8 @@ impl Manager {
 #[async_trait]
 impl RecordStore for RecordFile<ManagementRecord> {
     async fn save(&self, record: &ManagementRecord) -> Result<(), Status> {
-        let (file, record) = (self.clone(), record.clone());
+        let file = self.clone();
+        let record = record.clone();
         let written = supervisor::blocking(move || file.write(&record)).await;
         written.map_err(|error| Status::internal(error.to_string()))
     }

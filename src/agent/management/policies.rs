@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use muster_base::runtime::clock;
-use muster_cluster::types::Timestamp;
+use muster_system::Timestamp;
 use muster_types::v1::{AccessPolicy, BoundRole, DriftKind, PolicyDrift};
 use serde::{Deserialize, Serialize};
 
@@ -207,7 +207,8 @@ impl Policies {
     pub(super) fn update(&mut self, grants: Vec<(Grant, Tracked)>) {
         for (grant, Tracked { origin, drift, .. }) in grants {
             let tracked = self.0.entry(grant).or_default();
-            (tracked.origin, tracked.drift) = (origin, drift);
+            tracked.origin = origin;
+            tracked.drift = drift;
         }
         self.0.retain(|_, tracked| *tracked != Tracked::default());
     }

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use muster_cluster::types::Timestamp;
+use muster_system::Timestamp;
 use muster_types::sync_report::{BOUND_ROLES_BYTES_MAX, LOST_LOCKS_BYTES_MAX, within};
 use muster_types::v1::{SyncReport, SyncResponse, SyncRevisions};
 use serde::{Deserialize, Serialize};
@@ -112,10 +112,11 @@ impl ManagementRecord {
             self.locks.inherit();
             // A restored server may see no change in the groups of the next login.
             self.groups.retain(|_, groups| !groups.is_settled);
-            (self.group, self.awaits_locks) =
-                (response.group, had_locks || !response.has_last_lock);
+            self.group = response.group;
+            self.awaits_locks = had_locks || !response.has_last_lock;
             if had_locks {
-                (self.received.locks, self.applied.locks) = (0, 0);
+                self.received.locks = 0;
+                self.applied.locks = 0;
             }
         }
         self.policies.adopt(response.bound_roles, response.left_roles, now);

@@ -35,7 +35,9 @@ impl Manager {
         // Also a server of an earlier release must learn of a useless token.
         self.cluster.login_config().await?;
         let mut bindings = BTreeMap::<String, Binding>::new();
-        let (mut missing, mut unwanted, mut settled) = (Vec::new(), Vec::new(), Vec::new());
+        let mut missing = Vec::new();
+        let mut unwanted = Vec::new();
+        let mut settled = Vec::new();
         for (grant, mut tracked) in record.policies.grants() {
             if !bindings.contains_key(&grant.project) {
                 bindings.insert(grant.project.clone(), self.cluster.binding(&grant.project).await?);
@@ -90,7 +92,8 @@ impl Manager {
     async fn reconcile(&self, grant: &Grant, tracked: &mut Tracked) -> Result<(), Status> {
         let Grant { project, principal, role } = grant;
         let binding = self.cluster.binding(project).await?;
-        let (origin, now) = (tracked.origin, self.clock.now());
+        let origin = tracked.origin;
+        let now = self.clock.now();
         let mut roles = binding.get(principal).cloned().unwrap_or_default();
         let is_added = match tracked.step(grant, &binding) {
             Step::Settle(origin) => {

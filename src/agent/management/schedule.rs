@@ -127,9 +127,11 @@ impl Manager {
     async fn keep_syncing(&self) -> ! {
         let mut delays = RETRY_DELAYS;
         // Each new outcome is logged once.
-        let (mut last_outcome, mut had_newer_state) = (None, false);
+        let mut last_outcome = None;
+        let mut had_newer_state = false;
         loop {
-            let (started, received) = (Instant::now(), self.record().received);
+            let started = Instant::now();
+            let received = self.record().received;
             let was_waiting = {
                 let shared = self.shared.borrow();
                 shared.acknowledged == Some(shared.report())

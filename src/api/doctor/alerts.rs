@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use muster_fleet::notifications::problem::Problem;
 use muster_log::FleetEventKind;
+use muster_notifications::problem::Problem;
 use muster_proto::v1::{DoctorFinding, HealthLevel};
 use muster_state::State;
 use muster_state::fleet::OWN_ID;

@@ -1,7 +1,7 @@
 //! Admission of requests: concurrency limits and authorization.
 
+use muster_actors::context::ServerContext;
 use muster_replica::{Call, CallError, ReadConsistency, StateRead};
-use muster_server::context::ServerContext;
 use muster_state::access::AccessRule;
 use muster_state::auth::principal::Principal;
 use muster_state::{State, rpcs};

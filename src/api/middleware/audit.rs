@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 
+use muster_actors::context::ServerContext;
 use muster_base::net::metadata::TOKEN;
 use muster_base::net::rate_limits::peer_name;
 use muster_base::secrets::entropy;
@@ -11,7 +12,6 @@ use muster_log::{Caller, Context, Rejection, ServedCall};
 use muster_pachyderm::auth_v2::ResourceType;
 use muster_replica::CallOrigin;
 use muster_replica::status::rejection;
-use muster_server::context::ServerContext;
 use muster_state::audit::rejection_name;
 use muster_state::rpcs::{AuditPolicy, Rpc};
 use muster_state::{limits, secret};

@@ -1,6 +1,6 @@
 //! The requests that a drill refuses, because they would take its old state to the outside.
 
-use muster_server::context::ServerContext;
+use muster_actors::context::ServerContext;
 use tonic::Status;
 
 /// Their callers keep what they have, and try again.

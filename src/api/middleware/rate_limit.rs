@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use muster_actors::context::ServerContext;
 use muster_base::net::rate_limits::{Limit, display_network};
-use muster_server::context::ServerContext;
 use muster_state::access::AccessRule;
 use muster_state::limits::LOGINS_PER_ADDRESS_MAX;
 use muster_state::rpcs::{RateClass, Rpc};

@@ -28,7 +28,8 @@ impl MethodMetrics {
     }
 
     pub(crate) fn record(&self, response: &Response<Body>, started: Instant) {
-        let (code, seconds) = (code(response), started.elapsed().as_secs_f64());
+        let code = code(response);
+        let seconds = started.elapsed().as_secs_f64();
         if code == Code::Ok {
             self.ok_metrics.get_or_init(|| self.metrics(code)).record(seconds);
         } else {

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use muster_actors::context::ServerContext;
 use muster_base::net::metadata::TOKEN;
 use muster_replica::CallError;
-use muster_server::context::ServerContext;
 use muster_state::State;
 use muster_state::auth::principal::Principal;
 use muster_state::limits::REQUEST_BYTES_MAX;

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use muster_actors::context::ServerContext;
 use muster_base::net::failover::{DISCOVER, Discovery};
 use muster_config::CompatVersion;
 use muster_pachyderm::admin_v2::api_server::Api;
 use muster_pachyderm::admin_v2::{ClusterInfo, InspectClusterRequest, WebResource};
 use muster_pachyderm::versionpb_v2::Version;
-use muster_server::context::ServerContext;
 use muster_state::license::is_in_grace;
 use muster_state::server_info::ServerInfo;
 use muster_state::{LogTime, State};

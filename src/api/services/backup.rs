@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use muster_actors::context::ServerContext;
 use muster_backup::{
     BackupError, BackupKind, BackupOptions, BackupStore, StoredBackup, whole_seconds,
 };
 use muster_base::runtime::supervisor;
 use muster_proto::v1::{BackupFile, ListBackupsRequest, ListBackupsResponse, backup_server};
-use muster_server::context::ServerContext;
 use prost_types::Timestamp;
 use tonic::{Request, Response, Status};
 

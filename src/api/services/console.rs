@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use muster_actors::context::ServerContext;
+use muster_actors::context::console_sessions::{ConsoleSessions, SessionKind};
+use muster_actors::context::local_api::FromSharedPort;
 use muster_base::net::metadata::TOKEN;
 use muster_proto::v1::{CreateConsoleLinkRequest, CreateConsoleLinkResponse, console_server};
-use muster_server::context::ServerContext;
-use muster_server::local_api::FromSharedPort;
-use muster_server::login::console_sessions::{ConsoleSessions, SessionKind};
 use muster_state::level::Feature;
 use muster_state::limits;
 use tonic::{Request, Response, Status};

@@ -1,5 +1,7 @@
 //! `enterprise_v2.API`: this server's own registration with its license server, usually itself.
 
+use muster_actors::context::ServerContext;
+use muster_actors::license::{RegisterServer, SendOwnHeartbeat};
 use muster_base::license::redact;
 use muster_log::{DeactivateEnterprise, LicenseState};
 use muster_pachyderm::enterprise_v2::api_server::Api;
@@ -11,8 +13,6 @@ use muster_pachyderm::enterprise_v2::{
 };
 use muster_replica::staleness::response_with_age;
 use muster_replica::{CallError, StateRead};
-use muster_server::actors::license::{RegisterServer, SendOwnHeartbeat};
-use muster_server::context::ServerContext;
 use muster_state::State;
 use tonic::{Request, Response, Status};
 

@@ -73,7 +73,8 @@ impl GroupChange {
         service: &ReplicaService,
         call: &Call,
     ) -> Result<Option<ReencryptedSecrets>, Status> {
-        let (group, deadline) = (service.server.replica.group(), call.deadline);
+        let group = service.server.replica.group();
+        let deadline = call.deadline;
         let changed = match self {
             GroupChange::Timeouts(it) => group.set_timeouts(fixed_timeouts(*it), deadline).await,
             GroupChange::LeaderPreference(it) => {

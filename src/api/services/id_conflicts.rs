@@ -8,11 +8,11 @@
 //! The chart generates a new deployment ID and new secrets at each upgrade, unless they are set. That
 //! is no conflict if the address is the same, and one that only one cluster can have.
 
+use muster_actors::license::ClusterRegistration;
 use muster_base::net::metadata::WARNINGS;
 use muster_log::RejectionKind;
 use muster_pachyderm::identity_v2::OidcClient;
 use muster_replica::CallError;
-use muster_server::actors::license::ClusterRegistration;
 use muster_state::State;
 use muster_state::fleet::Cluster;
 use muster_state::level::Feature;
@@ -125,7 +125,8 @@ fn has_other_deployment(known: &Cluster, new: &ClusterRegistration) -> Option<bo
     if !new.by_agent && is_same_place {
         return Some(false);
     }
-    let (known, new) = (known.deployment_id(), new.deployment_id.as_str());
+    let known = known.deployment_id();
+    let new = new.deployment_id.as_str();
     (!known.is_empty() && !new.is_empty()).then_some(known != new)
 }
 

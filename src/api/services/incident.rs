@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use muster_fleet::notifications::cloud_event::change_name;
-use muster_fleet::notifications::problem::Problem;
+use muster_actors::context::ServerContext;
 use muster_log::{AcknowledgeIncidents, Incident, IncidentUpdate, ReceiverRecord, Severity};
+use muster_notifications::cloud_event::change_name;
+use muster_notifications::problem::Problem;
 use muster_proto::v1::{
     AcknowledgeIncidentsRequest, AcknowledgeIncidentsResponse, DescribeIncidentRequest,
     DescribeIncidentResponse, FleetIncident, IncidentAcknowledgement, IncidentCount,
@@ -14,7 +15,6 @@ use muster_proto::v1::{
 use muster_replica::StateRead;
 use muster_replica::staleness::response_with_age;
 use muster_replica::status::required;
-use muster_server::context::ServerContext;
 use muster_state::incidents::{IncidentExt as _, UpdateExt as _};
 use muster_state::level::Feature;
 use muster_state::monitoring::events::severity_name;
@@ -152,7 +152,8 @@ fn most_severe(
             known.incidents += 1;
             known.incidents
         } else {
-            let (alert, severity) = (alert.to_owned(), severity.to_owned());
+            let alert = alert.to_owned();
+            let severity = severity.to_owned();
             response.counts.push(IncidentCount { alert, severity, incidents: 1 });
             1
         };
@@ -171,7 +172,8 @@ fn most_severe(
 }
 
 fn incident_message(incident: &Incident, now: LogTime) -> FleetIncident {
-    let (event, problem) = (incident.problem(), Problem::of_incident(incident));
+    let event = incident.problem();
+    let problem = Problem::of_incident(incident);
     FleetIncident {
         id: incident.id,
         alert: problem.alert.to_owned(),

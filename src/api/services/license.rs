@@ -4,6 +4,9 @@ use std::sync::OnceLock;
 use std::time::Instant;
 
 use metrics::{Counter, Histogram};
+use muster_actors::context::ServerContext;
+use muster_actors::heartbeat;
+use muster_actors::license::{ActivateCode, ChangeCluster, ClusterRegistration, RegisterCluster};
 use muster_base::net::rate_limits::AttemptOutcome;
 use muster_log::{Beat, DeleteCluster, RejectionKind, RemoveLicenseAndClusters};
 use muster_pachyderm::enterprise_v2::{LicenseRecord, State as WireState, TokenInfo};
@@ -18,11 +21,6 @@ use muster_pachyderm::license_v2::{
 use muster_replica::heartbeats::HeartbeatAck;
 use muster_replica::staleness::response_with_age;
 use muster_replica::{CallError, StateRead};
-use muster_server::actors::heartbeat;
-use muster_server::actors::license::{
-    ActivateCode, ChangeCluster, ClusterRegistration, RegisterCluster,
-};
-use muster_server::context::ServerContext;
 use muster_state::fleet::Cluster;
 use muster_state::license::effective_expiry;
 use muster_state::secret::cluster_secret_digest;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use muster_actors::context::ServerContext;
 use muster_base::runtime::clock;
 use muster_base::secrets::entropy;
 use muster_cluster::group::{MembershipError, ProposeError};
@@ -16,7 +17,6 @@ use muster_proto::v1::{
 };
 use muster_replica::Call;
 use muster_replica::status::required;
-use muster_server::context::ServerContext;
 use tonic::{Code, Request, Response, Status};
 
 use super::auto_join::{self, AutoJoinKey};
@@ -118,7 +118,8 @@ impl membership_server::Membership for MembershipService {
         let joined =
             self.server.replica.group().join(digest, name, peer_address, zone, call.deadline).await;
         let admission = joined.map_err(membership_error)?;
-        let (id, admission) = (admission.replica.to_string(), admission.encode().to_vec());
+        let id = admission.replica.to_string();
+        let admission = admission.encode().to_vec();
         call.origin
             .set_action(format!("replica {} ({id}) at {}", request.name, request.peer_address));
         let (epoch, groups_before) = self.server.replica.lineage();
@@ -154,7 +155,8 @@ impl membership_server::Membership for MembershipService {
         call.origin.set_action(self.replica_names(&request.ids, request.force));
         self.admission.current_state(&call).await?;
         self.record_own_removal(&request.ids, &call).await;
-        let (ids, force) = (parse_ids(&request.ids)?, request.force);
+        let ids = parse_ids(&request.ids)?;
+        let force = request.force;
         let command = MembershipCommand::Remove { ids: ids.clone(), force };
         let change = self.server.replica.group().remove(&ids, force, call.deadline);
         let changed =
@@ -174,7 +176,9 @@ impl membership_server::Membership for MembershipService {
         );
         self.admission.current_state(&call).await?;
         self.record_own_removal(std::slice::from_ref(&request.old), &call).await;
-        let (old, new, force) = (parse_id(&request.old)?, parse_id(&request.new)?, request.force);
+        let old = parse_id(&request.old)?;
+        let new = parse_id(&request.new)?;
+        let force = request.force;
         let command = MembershipCommand::Replace { old, new, force };
         let change = self.server.replica.group().replace(old, new, force, call.deadline);
         let changed =

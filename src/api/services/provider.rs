@@ -1,9 +1,9 @@
 //! `muster.v1.Provider`: operator requests about the identity provider.
 
+use muster_actors::context::ServerContext;
+use muster_actors::identity::ReplaceSigningKeys;
 use muster_proto::v1;
 use muster_proto::v1::{RotateSigningKeyRequest, RotateSigningKeyResponse, provider_server};
-use muster_server::actors::identity::ReplaceSigningKeys;
-use muster_server::context::ServerContext;
 use tonic::{Request, Response, Status};
 
 use super::identity::IdentityService;

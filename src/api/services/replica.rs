@@ -5,6 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use muster_actors::backup::BackUpSoon;
+use muster_actors::context::ServerContext;
+use muster_actors::identity::ReencryptSecrets;
 use muster_cluster::group::{GroupMemberStatus, RaftRole};
 use muster_cluster::members::{GroupRecord, MembershipChangeKind};
 use muster_cluster::snapshot::SnapshotMeta;
@@ -17,9 +20,6 @@ use muster_proto::v1::{
 };
 use muster_proto::v1::{DoctorRequest, DoctorResponse};
 use muster_replica::{Call, CallOrigin, DiskHealth, Replica, ReplicaInfo};
-use muster_server::actors::backup::BackUpSoon;
-use muster_server::actors::identity::ReencryptSecrets;
-use muster_server::context::ServerContext;
 use muster_state::LogTime;
 use muster_views::group_health;
 use prost::Message as _;
@@ -78,7 +78,8 @@ impl ReplicaService {
 
     /// The status of all members, requested from each of them now.
     async fn group_status(&self) -> GroupStatus {
-        let (own, group) = (self.server.replica.info(), self.server.replica.group());
+        let own = self.server.replica.info();
+        let group = self.server.replica.group();
         let reports = group.request_peer_status(PEER_STATUS_TIMEOUT).await;
         let replicas = own.members.iter().map(|it| {
             let id = it.member.id.to_string();
@@ -106,7 +107,8 @@ impl ReplicaService {
         });
         let mut replicas: Vec<Report> = replicas.collect();
         replicas.sort_by(|one, other| (&one.name, &one.id).cmp(&(&other.name, &other.id)));
-        let (record, status) = (group.record(), group.status());
+        let record = group.record();
+        let status = group.status();
         let change = record.change.as_ref().map(|change| describe_change(&record, &change.kind));
         let report = GroupStatus {
             group: own.group.clone(),
@@ -314,7 +316,8 @@ impl replica_server::Replica for ReplicaService {
             call.origin.set_action(format!("diagnostics of {}", self.server.replica.info().name));
         }
         self.authorize_read(&call)?;
-        let (collect, request) = (Arc::clone(&self.diagnostics), request.into_inner());
+        let collect = Arc::clone(&self.diagnostics);
+        let request = request.into_inner();
         self.admission.search(&call, move |_| collect(request)).await.map(Response::new)
     }
 

@@ -1,11 +1,11 @@
 //! `muster.v1.Restore`: operator requests after a restore.
 
+use muster_actors::context::ServerContext;
 use muster_log::{ConfirmRestore, RestoreCause};
 use muster_proto::v1::{
     ConfirmRestoreRequest, ConfirmRestoreResponse, RestoreOrigin, RestoreStatus,
     RestoreStatusRequest, StrayCluster, restore_server,
 };
-use muster_server::context::ServerContext;
 use muster_state::{LogTime, State};
 use tonic::{Request, Response, Status};
 

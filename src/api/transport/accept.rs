@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use muster_actors::context::local_api::Handler;
 use muster_base::net::connection_limits::{Connection, Connections, LogThrottle};
-use muster_server::local_api::Handler;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -65,7 +65,8 @@ enum Accepted {
 impl Listener {
     /// Serves connections until `stop` is cancelled and the requests in progress have finished.
     pub async fn serve(self, handler: Handler, stop: CancellationToken) {
-        let (versions, age) = (self.versions, self.connection_age);
+        let versions = self.versions;
+        let age = self.connection_age;
         let http = |handler| HttpServer { handler, versions, age, stop: stop.clone() };
         let server = Arc::new(http(handler));
         let tls = self.tls.as_ref().map(|tls| {
@@ -85,7 +86,8 @@ impl Listener {
                 // In a task, so that slow handshakes do not delay other connections.
                 open.spawn(Arc::clone(tls).serve(stream, connection, permit));
             } else {
-                let (server, info) = (Arc::clone(&server), stream.connect_info());
+                let server = Arc::clone(&server);
+                let info = stream.connect_info();
                 open.spawn(async move { server.serve(stream, info, connection).await });
             }
         }

@@ -11,10 +11,10 @@ use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use muster_actors::context::local_api::{Handler, ResponseFuture};
 use muster_base::net::coalescing;
 use muster_base::net::connection_limits::Connection;
 use muster_base::secrets::entropy;
-use muster_server::local_api::{Handler, ResponseFuture};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -149,7 +149,8 @@ fn until<'a, C>(
 where
     C: Future<Output = hyper::Result<()>> + Send + 'a,
 {
-    let (mut connection, mut end) = (Box::pin(connection), Some(Box::pin(end)));
+    let mut connection = Box::pin(connection);
+    let mut end = Some(Box::pin(end));
     Box::pin(poll_fn(move |context| {
         if end.take_if(|end| end.as_mut().poll(context).is_ready()).is_some() {
             shut_down(connection.as_mut());

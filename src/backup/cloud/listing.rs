@@ -17,8 +17,10 @@ pub(super) fn is_listing(query: &str) -> bool {
 pub(super) fn only_backups(listing: &str) -> Option<String> {
     ROOTS.iter().find(|root| listing.contains(*root))?;
     let kept = ENTRIES.iter().fold(listing.to_owned(), |listing, tag| {
-        let (start, end) = (format!("<{tag}>"), format!("</{tag}>"));
-        let (mut kept, mut rest) = (String::new(), listing.as_str());
+        let start = format!("<{tag}>");
+        let end = format!("</{tag}>");
+        let mut kept = String::new();
+        let mut rest = listing.as_str();
         while let Some((before, after)) = rest.split_once(&start)
             && let Some((entry, after)) = after.split_once(&end)
         {

@@ -104,7 +104,8 @@ impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let is_listing = request.uri().query().is_some_and(listing::is_listing);
         let mut received = self.send(request).await?;
-        let (status, headers) = (received.status(), std::mem::take(received.headers_mut()));
+        let status = received.status();
+        let headers = std::mem::take(received.headers_mut());
         let mut body = response_body(received);
         if is_listing && status.is_success() {
             let backups = listing::only_backups(&String::from_utf8_lossy(&body.bytes().await?));
@@ -126,7 +127,8 @@ impl Transport {
         let body = if let Some(bytes) = body.as_bytes() {
             reqwest::Body::from(bytes.clone())
         } else {
-            let (activity, mut sent) = (Arc::clone(&activity), 0);
+            let activity = Arc::clone(&activity);
+            let mut sent = 0;
             reqwest::Body::wrap(body.map_frame(move |frame| {
                 sent += frame.data_ref().map_or(0, bytes::Bytes::len);
                 if let Some(progress) = &progress {
@@ -151,7 +153,8 @@ impl Transport {
 
     /// Every request may be repeated, because uploads are conditional.
     fn failure(&self, error: reqwest::Error) -> HttpError {
-        let (prefix, ca) = (self.cloud.variable_prefix(), self.cloud.ca_variable());
+        let prefix = self.cloud.variable_prefix();
+        let ca = self.cloud.ca_variable();
         let text = if let Some(reason) = certificate_error(&error) {
             format!("the certificate is not trusted: {reason}; {ca} adds a CA")
         } else if self.is_metadata {

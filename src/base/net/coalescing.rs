@@ -103,7 +103,8 @@ impl<IO: AsyncWrite + Unpin> BufferedConnection<IO> {
         ready!(Pin::new(&mut self.io).poll_flush(context))?;
         // Most connections are idle most of the time.
         self.buffer = BytesMut::new();
-        (self.needs_flush, self.has_yielded) = (false, false);
+        self.needs_flush = false;
+        self.has_yielded = false;
         Poll::Ready(Ok(()))
     }
 }

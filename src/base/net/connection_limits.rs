@@ -133,7 +133,8 @@ impl Connections {
         metrics::counter!("muster_connections_refused_total", &labels).increment(1);
         if is_due {
             let max = if reason == "address" { self.max_per_group() } else { self.0.max };
-            let (listener, peer) = (self.0.listener, peer.map(|peer| peer.to_string()));
+            let listener = self.0.listener;
+            let peer = peer.map(|peer| peer.to_string());
             tracing::warn!(
                 listener,
                 peer,

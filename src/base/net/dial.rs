@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use muster_cluster::net::tcp;
+use muster_system::tcp;
 use muster_text::pem::{self, PemError};
 use parking_lot::Mutex;
 use tokio::net::{TcpStream, lookup_host};

@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use muster_cluster::net::tcp;
+use muster_system::tcp;
 use parking_lot::{Mutex, MutexGuard};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use tokio::net::TcpStream;
@@ -62,7 +62,8 @@ impl DnsCache {
     pub async fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
         let known = self.lock().get(host).cloned();
         // The lookup continues after the timeout, so that its result is cached for the next caller.
-        let (addresses, name) = (self.clone(), host.to_owned());
+        let addresses = self.clone();
+        let name = host.to_owned();
         let lookup = tokio::spawn(async move {
             let found = resolve_allowed(&name).await;
             if let Ok(found) = &found {

@@ -120,7 +120,10 @@ fn rows(text: &str, delimiter: u8) -> Vec<(u64, Vec<String>)> {
 /// The line of a quote that swallows later rows: it ends with the file, or in the middle of a cell on
 /// another line. The library accepts both.
 fn unclosed_quote(text: &str, delimiter: u8) -> Option<u64> {
-    let (mut bytes, mut line, mut opened, mut previous) = (text.bytes().peekable(), 1, None, b'\n');
+    let mut bytes = text.bytes().peekable();
+    let mut line = 1;
+    let mut opened = None;
+    let mut previous = b'\n';
     while let Some(byte) = bytes.next() {
         match (byte, opened) {
             (b'\n', _) => line += 1,

@@ -30,7 +30,8 @@ pub(super) async fn effects(
     let mut clusters = plan.changes.iter().filter(is_cluster).filter_map(step).peekable();
     let others: Vec<_> =
         plan.changes.iter().filter(|change| !is_cluster(change)).filter_map(step).collect();
-    let (mut sum, mut after_id) = (EffectSum::default(), String::new());
+    let mut sum = EffectSum::default();
+    let mut after_id = String::new();
     let mut has_more = clusters.peek().is_some() || !others.is_empty();
     while has_more {
         let (mut part, mut bytes): (Vec<_>, _) =

@@ -23,7 +23,8 @@ const FILE_BYTES_MAX: u64 = 1 << 30;
 
 /// Merges all files into one document, or fails with all their problems.
 pub(super) fn read(paths: &[PathBuf], is_recursive: bool) -> Result<Document, Failure> {
-    let (mut document, mut problems) = (Document::default(), Problems::default());
+    let mut document = Document::default();
+    let mut problems = Problems::default();
     let mut seen = BTreeSet::new();
     for path in paths {
         for file in files_at(path, is_recursive)? {
@@ -65,7 +66,8 @@ fn read_file(path: &Path) -> Result<String, TextError> {
 }
 
 fn read_stream(stream: impl Read) -> Result<String, TextError> {
-    let (mut stream, mut bytes) = (stream.take(FILE_BYTES_MAX + 1), Vec::new());
+    let mut stream = stream.take(FILE_BYTES_MAX + 1);
+    let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes)?;
     if stream.limit() == 0 {
         return Err(TextError::TooLarge { max: FILE_BYTES_MAX });
@@ -101,8 +103,9 @@ fn files_at(path: &Path, is_recursive: bool) -> Result<Vec<PathBuf>, Failure> {
 
 /// Ordered by name, without hidden files, the lock files of Excel, and schemas.
 fn files_in(directory: &Path, is_recursive: bool) -> io::Result<Vec<PathBuf>> {
-    let (mut files, mut waiting, mut visited) =
-        (Vec::new(), vec![directory.to_owned()], BTreeSet::new());
+    let mut files = Vec::new();
+    let mut waiting = vec![directory.to_owned()];
+    let mut visited = BTreeSet::new();
     while let Some(directory) = waiting.pop() {
         // Links can form a loop.
         if !visited.insert(fs::canonicalize(&directory)?) {
@@ -110,7 +113,8 @@ fn files_in(directory: &Path, is_recursive: bool) -> io::Result<Vec<PathBuf>> {
         }
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
-            let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
+            let path = entry.path();
+            let name = entry.file_name().to_string_lossy().into_owned();
             if name.starts_with(['.', '~']) || name.ends_with(SCHEMA_SUFFIX) {
                 continue;
             }

@@ -117,7 +117,8 @@ impl Change {
     /// Adds a secret that is replaced, unless the change of this field is already visible.
     pub(super) fn replace_secret(&mut self, field: &str) {
         if self.fields.iter().all(|change| change.field != field) {
-            let (from, to) = (HIDDEN.into(), HIDDEN.into());
+            let from = HIDDEN.into();
+            let to = HIDDEN.into();
             self.fields.push(FieldChange { field: field.to_owned(), from, to });
         }
     }
@@ -172,7 +173,8 @@ impl Plan {
     }
 
     fn add<K: Kind>(&mut self, name: &str, action: Action, outcome: Outcome) {
-        let (kind, name) = (K::NOUN, name.to_owned());
+        let kind = K::NOUN;
+        let name = name.to_owned();
         match outcome {
             Outcome::Skip(reason) => self.skipped.push(Skipped { kind, name, reason }),
             Outcome::Change(change) if change.fields.is_empty() && action != Action::Delete => {
@@ -199,7 +201,8 @@ impl Planner<'_> {
         let context = &self.context;
         let failure = |status: &Status| read_failure::<K>(context.server, status);
         let all = K::list(context.server).await.map_err(|status| failure(&status))?;
-        let (mut count, mut last_new) = (all.len(), None);
+        let mut count = all.len();
+        let mut last_new = None;
         K::check_together(entries, &all, &mut self.problems);
         let outcomes = stream::iter(entries).map(|(name, (entry, place))| {
             let stored = all.get(name);
@@ -230,7 +233,8 @@ impl Planner<'_> {
             }
         }
         if let Some((name, place)) = last_new.filter(|_| count > K::COUNT_MAX) {
-            let (section, limit) = (K::SECTION, K::COUNT_MAX);
+            let section = K::SECTION;
+            let limit = K::COUNT_MAX;
             let text = format!("{section} would have {count} entries, but the limit is {limit}");
             self.problems.add_at(place, &K::title(name), &Problem::new("", text));
         }

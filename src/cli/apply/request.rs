@@ -55,7 +55,8 @@ pub(super) async fn send_all<'a>(server: &'a Server, plan: &'a Plan) -> Result<(
         for request in &first.requests {
             Box::pin(send(server, request.clone(), &batch)).await.map_err(|status| {
                 let what = format!("cannot change the {} {} at", first.kind, first.name);
-                let (done, all) = (done.get(), changes.len());
+                let done = done.get();
+                let all = changes.len();
                 request_failure(server, &what, &status).cause(format!(
                     "{done} of {all} changes are confirmed: repeat the command for the others"
                 ))

@@ -155,10 +155,11 @@ impl<'a> Documents<'a> {
     }
 
     fn map(&mut self, depth: usize) -> Result<Node<'a>, Mistake> {
-        let (mut entries, mut merged) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut merged = Vec::new();
         while let Some(event) = self.next_node()? {
-            let (line, is_merge) =
-                (self.line(), event.scalar() == Some(("<<", ScalarStyle::Plain)));
+            let line = self.line();
+            let is_merge = event.scalar() == Some(("<<", ScalarStyle::Plain));
             let key = self.key(event, depth)?;
             let value =
                 self.next_node()?.map_or(Ok(Node::Null), |event| self.node(event, depth))?;

@@ -30,7 +30,8 @@ impl Poll<'_> {
         fetch: impl AsyncFn(&Server) -> Result<T, Status>,
         is_done: impl Fn(&T) -> bool,
     ) -> Result<T, Failure> {
-        let (started, mut pause) = (Instant::now(), PAUSE_MIN);
+        let started = Instant::now();
+        let mut pause = PAUSE_MIN;
         loop {
             let response = with_timeout(REQUEST_TIMEOUT, fetch(&server)).await;
             let is_late = self.invocation.deadline.is_some_and(|it| it <= Instant::now() + pause);

@@ -69,7 +69,8 @@ async fn receive_all(
         }
         if received {
             delays = RETRY_DELAYS;
-            let (address, reason) = (server.replica_address(), escape(status.message()));
+            let address = server.replica_address();
+            let reason = escape(status.message());
             output::write_stderr_line(&format!(
                 "warning: the stream of {address} has ended, reconnecting: {reason}"
             ));

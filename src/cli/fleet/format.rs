@@ -63,7 +63,8 @@ pub(super) struct ListFormatter {
 
 impl ListFormatter {
     pub(super) fn new(format: FleetFormat) -> ListFormatter {
-        let (table, wide_table) = (GrowingTable::new(COLUMNS), GrowingTable::new(WIDE_COLUMNS));
+        let table = GrowingTable::new(COLUMNS);
+        let wide_table = GrowingTable::new(WIDE_COLUMNS);
         ListFormatter { format, table, wide_table, is_first_page: true, count: 0 }
     }
 

@@ -126,7 +126,8 @@ impl Start {
     }
 
     async fn plan_window(&self, server: &Server) -> Result<(Plan, Window), Failure> {
-        let (times, selector) = (&self.times, selector(self.selector.as_deref(), &self.region));
+        let times = &self.times;
+        let selector = selector(self.selector.as_deref(), &self.region);
         let filter =
             ClusterFilter { selector: selector.clone(), ids: self.ids.clone(), ..<_>::default() };
         let (first, now) = matching(server, filter.clone()).await?;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::Args;
-use muster_backup::CronExpression;
-use muster_backup::zone::Zone;
-use muster_fleet::recurrence::check_unambiguous;
+use muster_base::calendar::CronExpression;
+use muster_base::calendar::Zone;
+use muster_monitoring::recurrence::check_unambiguous;
 use muster_text::go_duration;
 use prost_types::Timestamp;
 

@@ -29,7 +29,8 @@ pub(crate) struct Outage {
 
 impl Outage {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
-        let (start, end) = (self.from.to_timestamp(), self.until.to_timestamp());
+        let start = self.from.to_timestamp();
+        let end = self.until.to_timestamp();
         let outage =
             OutageMessage { start: Some(start), end: Some(end), region: self.region.clone() };
         let server = self.remote.connect(invocation).await?;
@@ -43,7 +44,8 @@ impl Outage {
                     "" => "all clusters".to_owned(),
                     region => format!("clusters in region {region}"),
                 };
-                let (start, end) = (whole_seconds(Some(&start)), whole_seconds(Some(&end)));
+                let start = whole_seconds(Some(&start));
+                let end = whole_seconds(Some(&end));
                 format!("missing heartbeats of {clusters} from {start} to {end} are excused\n")
             }
             Format::Json => {

@@ -242,7 +242,8 @@ async fn confirm(options: &ConfirmOptions, invocation: &Invocation) -> Result<()
     let clusters = sample::json(response.newer_state.as_ref());
     output::data(&match options.remote.output {
         Format::Json => {
-            let (dry_run, effects) = (options.dry_run, effects::json(&effects));
+            let dry_run = options.dry_run;
+            let effects = effects::json(&effects);
             let value = json!({ "newer_state": clusters, "dry_run": dry_run, "effects": effects });
             format!("{value:#}\n")
         }

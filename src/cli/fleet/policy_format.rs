@@ -76,7 +76,8 @@ fn policy_table(response: &ListPoliciesResponse) -> String {
 }
 
 pub(super) fn confirmation_plan(response: &ListPoliciesResponse) -> String {
-    let (text, newer) = (policy_table(response), response.newer_state.as_ref());
+    let text = policy_table(response);
+    let newer = response.newer_state.as_ref();
     if sample::total(newer) == 0 {
         return format!("{text}\nplan: no agent reports newer policies\n");
     }

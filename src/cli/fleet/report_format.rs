@@ -72,8 +72,11 @@ fn row(cluster: &ClusterReport) -> [String; 10] {
         ]
     });
     let [percent, down, times, planned, since] = figures.unwrap_or_default();
-    let (id, state) = (cluster.id.as_str(), state_name(cluster.state()));
-    let (region, tier, version) = (&cluster.region, &cluster.tier, &cluster.version);
+    let id = cluster.id.as_str();
+    let state = state_name(cluster.state());
+    let region = &cluster.region;
+    let tier = &cluster.tier;
+    let version = &cluster.version;
     [id, state, &percent, &down, &times, &planned, &since, region, tier, version].map(or_dash)
 }
 

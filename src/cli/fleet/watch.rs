@@ -277,7 +277,8 @@ impl Subscription for Watch<'_> {
     }
 
     fn receive(&mut self, message: WatchResponse) -> Result<ControlFlow<()>, Failure> {
-        let (token, time) = (message.resume_token.clone(), message.time);
+        let token = message.resume_token.clone();
+        let time = message.time;
         self.clusters.update(message, |cluster| self.list.shows(cluster));
         if token.is_empty() {
             return Ok(ControlFlow::Continue(()));

@@ -33,7 +33,8 @@ pub(crate) fn base64_error(error: &DecodeError) -> String {
 /// The time as Go prints it: `2030-12-31 00:00:00.072156 +0000 UTC`. An unset time is the epoch.
 pub(crate) fn time_text(time: Option<&Timestamp>) -> String {
     let time = to_utc(time.copied().unwrap_or_default());
-    let (date, clock) = (time.date(), time.time());
+    let date = time.date();
+    let clock = time.time();
     let mut fraction = String::new();
     if time.nanosecond() != 0 {
         fraction = format!(".{:09}", time.nanosecond());

@@ -65,7 +65,8 @@ impl List {
             cluster: self.cluster.unwrap_or_default(),
             ..ListIncidentsRequest::default()
         };
-        let (mut response, mut seen) = (ListIncidentsResponse::default(), BTreeSet::new());
+        let mut response = ListIncidentsResponse::default();
+        let mut seen = BTreeSet::new();
         loop {
             let page = server.call(server.incident().list(request.clone())).await;
             let page =
@@ -73,7 +74,8 @@ impl List {
             // An incident that was acknowledged or resolved meanwhile comes again.
             let new = page.incidents.into_iter().filter(|it| it.id == 0 || seen.insert(it.id));
             response.incidents.extend(new);
-            (response.time, request.page_token) = (page.time, page.next_page_token);
+            response.time = page.time;
+            request.page_token = page.next_page_token;
             if request.page_token.is_empty() {
                 break;
             }

@@ -213,7 +213,8 @@ impl Add {
 
     async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let repeat = self.repeat()?;
-        let (secret, credentials) = (self.secret()?, self.credentials.read()?);
+        let secret = self.secret()?;
+        let credentials = self.credentials.read()?;
         let server = self.options.remote.connect_for_plan(invocation).await?;
         let request = SetReceiverRequest {
             receiver: Some(NotificationReceiver {
@@ -343,7 +344,8 @@ impl Named {
             Format::Table => format::attempts_text(&attempts),
             Format::Json => format!("{:#}\n", format::attempts_json(&attempts)),
         })?;
-        let (name, all) = (&self.name, attempts.len());
+        let name = &self.name;
+        let all = attempts.len();
         match attempts.iter().filter(|attempt| !attempt.error.is_empty()).count() {
             0 => Ok(()),
             failed if failed < all => Err(Failure::new(format!(

@@ -41,7 +41,9 @@ pub(crate) fn survives_text(health: &GroupHealth) -> String {
         Some(count) => format!("any {count} {further}replicas"),
     };
     let domains = health.failure_domains.iter().map(|domain| {
-        let (kind, name, own) = (&domain.kind, escape(&domain.name), domain.available);
+        let kind = &domain.kind;
+        let name = escape(&domain.name);
+        let own = domain.available;
         if domain.survivable {
             format!("{kind} {name}: yes")
         } else {
@@ -104,7 +106,8 @@ pub(crate) mod tests {
     fn placed(places: &[&str]) -> GroupStatus {
         let voter = |(number, place): (usize, &&str)| {
             let (region, zone) = place.split_once('/').unwrap_or((place, ""));
-            let (region, zone) = (region.to_owned(), zone.to_owned());
+            let region = region.to_owned();
+            let zone = zone.to_owned();
             Report { region, zone, ..report(&format!("r{number}"), Some("r0")) }
         };
         group(places.iter().enumerate().map(voter).collect())

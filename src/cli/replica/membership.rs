@@ -260,8 +260,8 @@ impl Replace {
     pub(super) async fn run(self, invocation: &Invocation) -> Result<(), Failure> {
         let server = self.remote.connect_for_plan(invocation).await?;
         let all = fetch_group(&server).await?;
-        let (old, new) =
-            (find_replica(&all, &self.old)?.clone(), find_replica(&all, &self.new)?.clone());
+        let old = find_replica(&all, &self.old)?.clone();
+        let new = find_replica(&all, &self.new)?.clone();
         self.force.confirm(&format!("Replacing {}", old.name), &old.name)?;
         let request =
             ReplaceRequest { old: old.id.clone(), new: new.id.clone(), force: self.force.force };

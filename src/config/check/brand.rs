@@ -28,7 +28,8 @@ impl Check<'_> {
 }
 
 fn logo(path: &str) -> Result<String, String> {
-    let (mut image, bytes_max) = (Vec::new(), LOGO_KIB_MAX << 10);
+    let mut image = Vec::new();
+    let bytes_max = LOGO_KIB_MAX << 10;
     let read =
         std::fs::File::open(path).and_then(|it| it.take(bytes_max + 1).read_to_end(&mut image));
     let bytes = read.map_err(|error| format!("cannot be read: {error}"))?;

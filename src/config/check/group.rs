@@ -155,7 +155,8 @@ impl Check<'_> {
     }
 
     pub(super) fn snapshots(&mut self) -> Option<SnapshotOptions> {
-        let (entries, bytes) = (self.parsed("snapshot-entries"), self.parsed("snapshot-bytes"));
+        let entries = self.parsed("snapshot-entries");
+        let bytes = self.parsed("snapshot-bytes");
         let snapshots = SnapshotOptions { entries: entries?, bytes: bytes? };
         if snapshots.entries == 0 || snapshots.bytes == 0 {
             self.problem("snapshot-entries", "and snapshot-bytes must be at least 1");

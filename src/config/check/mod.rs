@@ -147,7 +147,8 @@ impl Check<'_> {
         let login_lifetime = self.login_lifetime();
         let session_lifetime = self.session_lifetime();
         let log = self.log();
-        let (environment, brand) = (self.environment(), self.brand());
+        let environment = self.environment();
+        let brand = self.brand();
         let own_addresses = self.own_addresses();
         let license_keys = self.settings.values("license-public-key").iter().map(Into::into);
         let (major, minor, micro, additional) = compat_version?;

@@ -12,9 +12,10 @@ use crate::values;
 
 impl Check<'_> {
     pub(super) fn audit(&mut self) -> Option<AuditOptions> {
-        let (records, age) =
-            (self.parsed("audit-records"), self.read("audit-age", values::parse_duration));
-        let (file_bytes, files) = (self.parsed("audit-file-bytes"), self.parsed("audit-files"));
+        let records = self.parsed("audit-records");
+        let age = self.read("audit-age", values::parse_duration);
+        let file_bytes = self.parsed("audit-file-bytes");
+        let files = self.parsed("audit-files");
         let audit = AuditOptions {
             records: records?,
             age: age?,

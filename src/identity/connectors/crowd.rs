@@ -159,7 +159,8 @@ impl Crowd {
 
     /// Includes the groups that contain these groups.
     async fn groups_of(&self, user: &str) -> Result<Vec<String>, ConnectorError> {
-        let (mut names, size) = (Vec::new(), GROUPS_PER_PAGE.to_string());
+        let mut names = Vec::new();
+        let size = GROUPS_PER_PAGE.to_string();
         for _ in 0..PAGES_MAX {
             let start = names.len().to_string();
             let query = [("username", user), ("start-index", &start), ("max-results", &size)];

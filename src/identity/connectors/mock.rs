@@ -25,7 +25,8 @@ pub(super) fn create_password(
     config: &mut ConfigObject<'_>,
     options: &ConnectorOptions,
 ) -> Result<LoginMethod, ConnectorConfigError> {
-    let (username, password) = (config.string("username")?, config.string("password")?);
+    let username = config.string("username")?;
+    let password = config.string("password")?;
     check_required("username", &username)?;
     check_required("password", &password)?;
     check_allowed(options)?;

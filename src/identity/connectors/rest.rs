@@ -145,7 +145,8 @@ impl RestResponse {
         }
         serde_json::from_slice(&self.body).map_err(|error| {
             // The text of the error may quote a token.
-            let (endpoint, column) = (&self.endpoint, error.column());
+            let endpoint = &self.endpoint;
+            let column = error.column();
             tracing::warn!(endpoint, column, "unexpected JSON from the identity provider");
             ConnectorError::InvalidResponse("not the expected JSON: check the connector's URLs")
         })
@@ -165,7 +166,8 @@ impl RestResponse {
             403 => "check the permissions at the identity provider",
             _ => "check the connector's URLs",
         };
-        let (endpoint, status) = (&self.endpoint, self.status);
+        let endpoint = &self.endpoint;
+        let status = self.status;
         ConnectorError::InvalidConfig(format!("{endpoint} returned HTTP status {status}: {remedy}"))
     }
 
@@ -177,7 +179,8 @@ impl RestResponse {
     fn log_error(&self) {
         let body = if self.is_success() { &[] } else { self.body.as_slice() };
         let body: String = String::from_utf8_lossy(body).chars().take(LOGGED_CHARS_MAX).collect();
-        let (endpoint, status) = (&self.endpoint, self.status);
+        let endpoint = &self.endpoint;
+        let status = self.status;
         tracing::warn!(endpoint, status, body, "identity provider returned an error");
     }
 }

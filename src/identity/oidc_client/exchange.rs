@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use muster_base::net::http_client::HttpError;
-use muster_cluster::types::Timestamp;
 use muster_pachyderm::auth_v2::OidcConfig;
 use muster_state::secret::{Digest, is_same, nonce_digest};
+use muster_system::Timestamp;
 use openidconnect::core::CoreJwsSigningAlgorithm;
 use openidconnect::http::Request;
 use openidconnect::http::header::{ACCEPT, AUTHORIZATION};

@@ -77,7 +77,8 @@ pub(super) fn verify(
 /// Whether a text has the form of a signed token. Avoids requests to the issuer for other texts.
 pub(super) fn is_well_formed(token: &str) -> bool {
     let mut parts = token.split('.').map(|part| URL_SAFE_NO_PAD.decode(part).ok());
-    let (header, claims) = (parts.next().flatten(), parts.next().flatten());
+    let header = parts.next().flatten();
+    let claims = parts.next().flatten();
     let is_signed = parts.next().flatten().is_some() && parts.next().is_none();
     let has_header = header.is_some_and(|it| serde_json::from_slice::<Header>(&it).is_ok());
     let is_claims = |it: Vec<u8>| serde_json::from_slice::<Map<String, Value>>(&it).is_ok();

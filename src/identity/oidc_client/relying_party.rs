@@ -124,7 +124,8 @@ impl RelyingParty {
         let provider = self.providers.get(configuration).await?;
         let client = self.client(configuration, &provider)?;
         let LoginSecrets { state, nonce, verifier } = secrets;
-        let (state, nonce) = (CsrfToken::new(state), Nonce::new(nonce));
+        let state = CsrfToken::new(state);
+        let nonce = Nonce::new(nonce);
         let mut request = client
             .authorize_url(CoreAuthenticationFlow::AuthorizationCode, || state, || nonce)
             .add_scopes(scopes(configuration));

@@ -12,12 +12,12 @@ mod write;
 
 use std::time::Duration;
 
+use muster_actors::backup::BackUpSoon;
+use muster_actors::context::ServerContext;
 use muster_base::license::TrustRoots;
 use muster_base::runtime::supervisor;
 use muster_config::{PachydermEnvironment, Settings};
 use muster_replica::health::{Check, Problem, ProblemKind};
-use muster_server::actors::backup::BackUpSoon;
-use muster_server::context::ServerContext;
 use muster_state::State;
 use muster_state::fleet::OWN_ID;
 use tokio::time::Instant;

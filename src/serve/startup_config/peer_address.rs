@@ -1,6 +1,6 @@
 //! Keeps the group's record of this replica's peer address current.
 
-use muster_server::context::ServerContext;
+use muster_actors::context::ServerContext;
 use tokio::time::Instant;
 
 use super::retry::{COMMAND_TIMEOUT, REMINDER_INTERVAL, RETRY_DELAY};
@@ -15,7 +15,8 @@ pub(super) async fn update_peer_address(server: &'static ServerContext) {
         let deadline = Instant::now() + COMMAND_TIMEOUT;
         if server.reader.read_linearizable(deadline).await.is_ok() {
             let group = server.replica.group();
-            let (me, record) = (group.status().me, group.record());
+            let me = group.status().me;
+            let record = group.record();
             let Some(known) = record.members.get(&me) else { return };
             let recorded = &known.member.address;
             let Some(address) = startup::current_peer_address(&server.config, recorded) else {

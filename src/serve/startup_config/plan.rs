@@ -2,10 +2,10 @@
 
 use std::fmt::Display;
 
+use muster_actors::context::ServerContext;
 use muster_base::license::TrustRoots;
 use muster_config::PachydermEnvironment;
 use muster_replica::CallError;
-use muster_server::context::ServerContext;
 use muster_state::State;
 use muster_state::auth::bindings;
 

@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use muster_actors::context::ServerContext;
+use muster_actors::license::{Bootstrap, ClusterRegistration};
+use muster_actors::session::{ActivateWithRootToken, ReplaceRootToken};
 use muster_base::secrets::entropy;
 use muster_config::{AuthConfig, IdentityEnvironment, PachydermEnvironment, Secret};
 use muster_identity::oidc_config::{DecryptedOidcConfig, encrypt_oidc_config};
@@ -13,9 +16,6 @@ use muster_log::{
 use muster_pachyderm::auth_v2::{OidcConfig, ResourceType};
 use muster_proto::v1::ClientSettings;
 use muster_replica::{Call, CallError};
-use muster_server::actors::license::{Bootstrap, ClusterRegistration};
-use muster_server::actors::session::{ActivateWithRootToken, ReplaceRootToken};
-use muster_server::context::ServerContext;
 use muster_state::State;
 use muster_state::audit::Retention;
 use muster_state::auth::{bindings, principal};
@@ -211,7 +211,8 @@ async fn apply_root_token(server: &'static ServerContext, token: &Secret) -> Res
 
 fn is_only_root_token(state: &State, token: &str) -> bool {
     let mut tokens = state.auth().tokens().by_subject_prefix(principal::ROOT);
-    let (first, second) = (tokens.next(), tokens.next());
+    let first = tokens.next();
+    let second = tokens.next();
     first.is_some_and(|(digest, _)| *digest == token_digest(token)) && second.is_none()
 }
 

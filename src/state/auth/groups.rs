@@ -178,7 +178,8 @@ impl ReplicatedCommand for ModifyMembers {
     const ACCESS: AccessRule = AccessRule::Permission(Permission::ClusterAuthModifyGroupMembers);
 
     fn audited_resource(&self, _: &State) -> Option<String> {
-        let (add, remove) = (self.add.join(", "), self.remove.join(", "));
+        let add = self.add.join(", ");
+        let remove = self.remove.join(", ");
         Some(format!("{}: +[{add}] -[{remove}]", self.group))
     }
 

@@ -402,7 +402,8 @@ impl ReplicatedCommand for RevokeTokensOf {
         let mut grants = TokensRemoved::default();
         if ends_grants && state.has(Feature::Accounts) {
             let ended = state.end_access(Scope::AllSessions(&state.find_user(&self.subject)));
-            (grants.number, grants.refresh_tokens) = (ended.tokens, ended.refresh_tokens);
+            grants.number = ended.tokens;
+            grants.refresh_tokens = ended.refresh_tokens;
         } else if ends_grants {
             state.auth.logins.fail_finished(&self.subject);
             grants = state.identity.revoke_user(&self.subject, at.time);

@@ -210,7 +210,8 @@ impl Fleet {
     /// Changes a cluster, if it exists.
     pub(super) fn modify(&mut self, id: &str, change: impl FnOnce(&mut Cluster)) {
         let Some((id, cluster)) = self.clusters.get_key_value_mut(id) else { return };
-        let (id, before) = (Arc::clone(id), cluster.counted_by());
+        let id = Arc::clone(id);
+        let before = cluster.counted_by();
         let cluster = Arc::make_mut(cluster);
         change(cluster);
         let after = cluster.counted_by();
@@ -266,7 +267,8 @@ impl Fleet {
     pub(super) fn record_update(&mut self, id: &str, principal: &str, change: &str) {
         let Some(cluster) = self.get(id) else { return };
         let event = cluster_event(FleetEventKind::ClusterUpdated, id, cluster);
-        let (principal, reason) = (principal.to_owned(), change.to_owned());
+        let principal = principal.to_owned();
+        let reason = change.to_owned();
         self.monitoring.record_event(FleetEvent { principal, reason, ..event });
     }
 

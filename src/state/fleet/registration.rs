@@ -75,7 +75,8 @@ impl State {
             ..AddCluster::default()
         };
         upsert(&mut self.fleet, self.time, &entry, own.secret, caller);
-        (own.license, own.last_heartbeat) = (self.licensing.record().cloned(), LogTime::NEVER);
+        own.license = self.licensing.record().cloned();
+        own.last_heartbeat = LogTime::NEVER;
     }
 
     /// For a repeated request with a generated secret: stores the new secret, which is the one in
@@ -271,7 +272,8 @@ impl ReplicatedCommand for UpdateCluster {
             state.check_removal_of_agent(caller, &id)?;
         }
 
-        let (now, has_agent_secrets) = (state.time, state.fleet.has_agent_secrets);
+        let now = state.time;
+        let has_agent_secrets = state.fleet.has_agent_secrets;
         let has_incidents = state.has(Feature::Incidents);
         state.fleet.modify(&id, |cluster| {
             cluster.set_addresses(&self.address, &self.user_address, &self.cluster_deployment_id);

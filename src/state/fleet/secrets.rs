@@ -136,7 +136,8 @@ impl Cluster {
             if by_agent {
                 other.retire_previous(true);
             } else {
-                (other.previous, other.retired) = (None, None);
+                other.previous = None;
+                other.retired = None;
             }
         });
     }

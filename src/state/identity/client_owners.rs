@@ -88,7 +88,8 @@ impl OidcClients {
         if self.get(id).is_some_and(is_new) {
             self.change_owner(id, |owner| {
                 cluster_id.clone_into(&mut owner.cluster_id);
-                (owner.named_us, owner.unused_until_us) = (now.0, 0);
+                owner.named_us = now.0;
+                owner.unused_until_us = 0;
             });
         }
     }

@@ -55,7 +55,8 @@ impl ReplicatedCommand for ConfigureIdentity {
 /// The server's own login with a new issuer, if it uses this provider: it would fail with the
 /// previous one.
 fn own_login_with_issuer(state: &State, issuer: &str) -> Option<OidcConfig> {
-    let (login, provider) = (state.auth.configuration()?, state.identity.config()?);
+    let login = state.auth.configuration()?;
+    let provider = state.identity.config()?;
     let follows = state.has(Feature::CompletedActivations)
         && login.localhost_issuer
         && login.issuer == provider.issuer

@@ -67,7 +67,8 @@ impl State {
             Scope::AllSessions(user) => (Some(user), None),
             Scope::Lock(user) => (Some(user), Some(user)),
         };
-        let (sessions, now) = (self.sessions_in(scope), self.time);
+        let sessions = self.sessions_in(scope);
+        let now = self.time;
         let names = || user.into_iter().flat_map(|user| &user.names);
         let mut ended = Ended::default();
         for credential in CREDENTIALS {
@@ -138,7 +139,8 @@ impl State {
     /// Returns the number of refresh tokens. The revocation of a user's names covers those codes and
     /// access tokens that have neither a session nor a refresh token.
     fn end_grants(&mut self, sessions: &Sessions, user: Option<&User>) -> u64 {
-        let (families, now) = (self.identity.refresh_tokens.clone(), self.time);
+        let families = self.identity.refresh_tokens.clone();
+        let now = self.time;
         let mut ids: Vec<&str> = Vec::new();
         for session in sessions.values() {
             ids.extend(session.grant_ids.iter().map(String::as_str));

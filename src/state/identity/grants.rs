@@ -177,7 +177,8 @@ impl ReplicatedCommand for RefreshGrant {
             codes::check(&grant)?;
         }
         // The user may have been revoked under an address that the grant gets only now.
-        let (user, created) = (user_of(&grant), LogTime(family.created_us));
+        let user = user_of(&grant);
+        let created = LogTime(family.created_us);
         if identity.revoked_grants.covers(&user, created)
             || state.management.locks().covers(&user, created)
             || state.management.locks().is_account_locked(AccountRef::of_grant(&grant))
@@ -197,7 +198,8 @@ impl ReplicatedCommand for RefreshGrant {
         state.order_claims(&mut grant, was_asked);
         state.record_id_token(&grant);
         if !is_one_behind {
-            (family.lease, family.lease_ends_us) = (Bytes::new(), 0);
+            family.lease = Bytes::new();
+            family.lease_ends_us = 0;
             // After a restore, the state may be older than the tokens that were issued.
             family.generation = self.generation.saturating_add(1);
             family.rotated_us = now.0;
@@ -226,7 +228,8 @@ impl ReplicatedCommand for LeaseRefresh {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         state.require(Feature::Accounts)?;
         limits::check_size("attempt", self.attempt.len(), ID_BYTES)?;
-        let (families, now) = (&mut state.identity.refresh_tokens, state.time);
+        let families = &mut state.identity.refresh_tokens;
+        let now = state.time;
         let family = families.get(&self.grant_id, now).filter(|family| {
             family.generation <= self.generation
                 && (family.lease == self.attempt || family.lease_ends_us <= now.0)

@@ -130,7 +130,8 @@ impl SigningKeys {
     /// retired key is deleted.
     fn set_current(&mut self, key: PublishedKey) {
         self.retire_current(key.since);
-        (self.current, self.next) = (Some(key), None);
+        self.current = Some(key);
+        self.next = None;
     }
 
     fn retire_current(&mut self, now: LogTime) {
@@ -150,7 +151,8 @@ impl SigningKeys {
             retired.is_withdrawn = true;
         }
         self.current = self.next.take().map(|next| PublishedKey { since: now, ..next });
-        (self.withdrawn, self.unrecorded_until) = (now, LogTime::NEVER);
+        self.withdrawn = now;
+        self.unrecorded_until = LogTime::NEVER;
     }
 
     /// After a restore, or when the group begins to record ID tokens.

@@ -24,7 +24,8 @@ struct AddressUse<'a> {
 
 impl<'a> AddressUse<'a> {
     fn of(connector: &'a str, person: Option<&'a Person>, seen_us: u64) -> Option<Self> {
-        let (account, person) = (AccountRef::new(connector, person), person?);
+        let account = AccountRef::new(connector, person);
+        let person = person?;
         Some(Self { account, email: &person.email, is_verified: person.email_verified, seen_us })
     }
 

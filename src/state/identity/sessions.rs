@@ -118,7 +118,8 @@ impl IdentityState {
 impl State {
     /// Stores the session of a login. The sessions that it displaces end as with a logout.
     pub(super) fn store_session(&mut self, mut session: BrowserSession) {
-        let (table, now) = (self.identity.sign_ins.sessions.clone(), self.time);
+        let table = self.identity.sign_ins.sessions.clone();
+        let now = self.time;
         if self.has(Feature::Accounts) && table.get(&session.id, now).is_none() {
             session.earlier_ids.retain(|id| table.get(id, now).is_some());
             let excess = session.earlier_ids.len().saturating_sub(limits::SESSIONS_PER_USER_MAX);
@@ -215,7 +216,8 @@ impl ReplicatedCommand for EndSessions {
             }
             return Ok(reply::Kind::SessionsEnded(all));
         }
-        let (identity, now) = (&mut state.identity, state.time);
+        let identity = &mut state.identity;
+        let now = state.time;
         let named: u64 = self.ids.iter().map(|id| u64::from(identity.end_session(id, now))).sum();
         let number = named + identity.end_sessions_of(&self.user, now);
         Ok(reply::Kind::SessionsEnded(SessionsEnded { number, ..SessionsEnded::default() }))

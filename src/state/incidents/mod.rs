@@ -135,7 +135,8 @@ impl Incidents {
         now: LogTime,
     ) -> u64 {
         let Some(incident) = self.find_open(kind, subject) else { return 0 };
-        let (id, since) = (incident.id, incident.calm_since_us);
+        let id = incident.id;
+        let since = incident.calm_since_us;
         if is_calm != (since != 0) {
             self.change(id, |it| it.calm_since_us = if is_calm { now.0 } else { 0 });
             return 0;
@@ -186,7 +187,8 @@ impl Incidents {
                 for progress in
                     update.progress.iter_mut().filter(|progress| progress.receiver & receivers != 0)
                 {
-                    (progress.accepted, progress.skipped) = (0, 0);
+                    progress.accepted = 0;
+                    progress.skipped = 0;
                 }
             }
         });
@@ -281,7 +283,8 @@ impl Incidents {
     }
 
     pub(crate) fn load_counters(&mut self, counters: IncidentCounters) {
-        (self.last_id, self.bursts) = (counters.last_id, counters.bursts);
+        self.last_id = counters.last_id;
+        self.bursts = counters.bursts;
     }
 
     pub(crate) fn load(&mut self, records: IncidentRecords) -> Result<(), StateLoadError> {

@@ -128,8 +128,8 @@ impl<'a> Checks<'a> {
             || "two agents report with its credentials, so a copy of the cluster or of its agent runs",
         )?;
 
-        let (seen, enrolled) =
-            (&self.seen()?.deployment_id, observed_name(self.cluster.deployment_id()));
+        let seen = &self.seen()?.deployment_id;
+        let enrolled = observed_name(self.cluster.deployment_id());
         require(enrolled.is_empty() || *seen == enrolled, || {
             format!("the agent manages the deployment {seen}, but {enrolled} is enrolled")
         })

@@ -65,7 +65,8 @@ impl ReplicatedCommand for EnrollCluster {
     }
 
     fn has_effect(&self, before: &State, after: &State) -> bool {
-        let (old, new) = (&before.identity.clients, &after.identity.clients);
+        let old = &before.identity.clients;
+        let new = &after.identity.clients;
         before.cluster_changed(after, &self.id)
             || before.management.clusters.get(&self.id) != after.management.clusters.get(&self.id)
             || self.clients.iter().any(|it| old.get(&it.id) != new.get(&it.id))
@@ -211,7 +212,8 @@ impl Enrollment<'_> {
 
     fn register(&self, state: &mut State) -> Result<(), Rejection> {
         let EnrollCluster { id, address, user_address, cluster_deployment_id, .. } = self.command;
-        let (own, agent) = (&self.command.secret_digest, &self.command.agent_secret_digest);
+        let own = &self.command.secret_digest;
+        let agent = &self.command.agent_secret_digest;
         if own == agent {
             return Err(invalid("agent_secret", "it must differ from the secret of the cluster"));
         }
@@ -306,7 +308,8 @@ impl Enrollment<'_> {
     }
 
     fn link_clients(&self, before: &State, state: &mut State) -> Result<(), Rejection> {
-        let (id, clients) = (&self.command.id, &self.command.clients);
+        let id = &self.command.id;
+        let clients = &self.command.clients;
         let linked = state.management.clusters.get(id).into_iter().flat_map(|it| &it.clients);
         let linked = linked.filter(|client| state.identity.clients.get(client).is_some());
         let linked = sorted(linked.chain(clients.iter().map(|it| &it.id)));
@@ -329,7 +332,8 @@ impl Enrollment<'_> {
     }
 
     fn may_have(&self, state: &State, client: &OidcClient) -> bool {
-        let (clusters, id) = (&state.management.clusters, self.command.id.as_str());
+        let clusters = &state.management.clusters;
+        let id = self.command.id.as_str();
         if state.auth.configuration().is_some_and(|own| own.client_id == client.id) {
             return false;
         }

@@ -46,7 +46,8 @@ impl State {
                 other.revision = management.next_revision(self.time);
                 management.users.set(other);
             }
-            (user.groups, user.groups_seen_us) = (groups, self.time.0);
+            user.groups = groups;
+            user.groups_seen_us = self.time.0;
         }
         management.users.set(user);
     }
@@ -153,7 +154,8 @@ pub(super) fn lock(
         lock.reason.clone_from(&command.reason);
     }
     if has_accounts {
-        (lock.folds_case, lock.id_tokens_ended_us) = (true, state.time.0);
+        lock.folds_case = true;
+        lock.id_tokens_ended_us = state.time.0;
     }
     lock.accounts = found.accounts;
     lock.spellings = found.names.into_iter().take(limits::LOCK_SPELLINGS_MAX).collect();

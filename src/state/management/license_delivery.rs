@@ -26,7 +26,8 @@ impl Management {
     }
 
     pub fn is_license_pending(&self, id: &str, cluster: &Cluster) -> bool {
-        let (changed, revision) = (self.license_changed(), self.counters.license_revision);
+        let changed = self.license_changed();
+        let revision = self.counters.license_revision;
         if cluster.enterprise_server || cluster.created_at >= changed {
             return false;
         }

@@ -123,7 +123,8 @@ impl State {
     }
 
     fn record_change(&mut self, kind: FleetEventKind, subject: &str, caller: &Principal) {
-        let (subject, principal) = (subject.to_owned(), caller.name().to_owned());
+        let subject = subject.to_owned();
+        let principal = caller.name().to_owned();
         let event = FleetEvent { kind: kind.into(), subject, principal, ..FleetEvent::default() };
         self.fleet.monitoring.record_event(event);
     }

@@ -138,7 +138,8 @@ fn check(policy: &AccessPolicy, notes: NoteRule) -> Result<(), Rejection> {
         if refused.kind() != RejectionKind::RoleNotBindable {
             return refused;
         }
-        let (role, kind) = (refused.subject, kind.as_str_name().to_ascii_lowercase());
+        let role = refused.subject;
+        let kind = kind.as_str_name().to_ascii_lowercase();
         let problem = format!("role: {role} cannot be bound to a {kind}");
         rejection::with_subject(RejectionKind::FieldInvalid, &problem)
     })

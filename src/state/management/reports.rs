@@ -67,7 +67,8 @@ impl State {
         secret: ClientSecret,
         now: LogTime,
     ) -> Option<SyncRecord> {
-        let (id, given) = (request.id.as_str(), request.report.clone().unwrap_or_default());
+        let id = request.id.as_str();
+        let given = request.report.clone().unwrap_or_default();
         let report = self.report_record(request, &given, secret);
         let is_new = self.management.clusters.report(id) != Some(&report);
         let rotation = self.management.clusters.get(id).and_then(|row| row.rotation.as_ref());
@@ -89,7 +90,8 @@ impl State {
         given: &v1::SyncReport,
         secret: ClientSecret,
     ) -> SyncReport {
-        let (management, received) = (&self.management, request.received.unwrap_or_default());
+        let management = &self.management;
+        let received = request.received.unwrap_or_default();
         let none = SyncReport::default();
         let stored = management.clusters.report(&request.id).unwrap_or(&none);
         // An agent cannot confirm a lock in advance.
@@ -177,7 +179,8 @@ impl State {
 
     /// Returns the conditions for which the agent has applied further changes.
     fn store_report(&mut self, id: &str, mut report: SyncReport) -> Vec<ConditionKind> {
-        let (stored, now) = (self.management.clusters.report(id), self.time);
+        let stored = self.management.clusters.report(id);
+        let now = self.time;
         // The report may have been computed from an earlier state, or be a late one.
         report.locks = report.locks.max(stored.map_or(0, |stored| stored.locks));
         report.has_newer_state &= !self.management.lost.is_empty();
@@ -195,7 +198,8 @@ impl State {
     }
 
     fn renew_report(&mut self, id: &str, progress: &[ConditionKind]) {
-        let (fresh, now) = (self.fresh_protection(), self.time);
+        let fresh = self.fresh_protection();
+        let now = self.time;
         let Some(mut conditions) = self.reported_conditions(id, now) else { return };
         // An agent that keeps up with a stream of changes is always a little behind.
         conditions.retain(|condition| {

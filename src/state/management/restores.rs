@@ -90,8 +90,8 @@ impl State {
         if !self.has(Feature::CentralManagement) {
             return;
         }
-        let (after_us, lost) =
-            (backup.0.max(self.management.revision()), &mut self.management.lost);
+        let after_us = backup.0.max(self.management.revision());
+        let lost = &mut self.management.lost;
         // Beyond the limit, the last one grows: that only keeps more agents from changing anything.
         let merged = (lost.len() >= limits::LOST_TIMES_MAX).then(|| lost.pop_back()).flatten();
         let after_us = merged.map_or(after_us, |it| it.after_us);

@@ -38,7 +38,8 @@ impl ReplicatedCommand for RequestRotation {
 
         let mut revision = None;
         for id in &self.clusters {
-            let (management, now) = (&mut state.management, state.time);
+            let management = &mut state.management;
+            let now = state.time;
             let cluster = management.clusters.get(id);
             if cluster.is_some_and(|it| it.report.is_some() && it.rotation.is_none()) {
                 let revision = *revision.get_or_insert_with(|| management.next_revision(now));
@@ -97,7 +98,8 @@ impl ReplicatedCommand for SubmitSecrets {
         let caller = Principal::TokenOwner(agent_name(&self.id).into());
         let mut next = state.clone();
         if !self.secret_digest.is_empty() && *self.secret_digest != cluster.secret {
-            let (id, secret_digest) = (self.id.clone(), self.secret_digest.clone());
+            let id = self.id.clone();
+            let secret_digest = self.secret_digest.clone();
             UpdateCluster { id, secret_digest, ..UpdateCluster::default() }
                 .execute(&mut next, &caller)?;
             next.fleet.modify(&self.id, |cluster| cluster.hold_previous_secret(state.time));

@@ -44,8 +44,10 @@ impl State {
         received: &SyncRevisions,
         now: LogTime,
     ) -> Option<SyncResponse> {
-        let (management, cluster) = (&self.management, self.fleet.get(id)?);
-        let (row, stored) = (management.clusters.get(id), management.clusters.report(id));
+        let management = &self.management;
+        let cluster = self.fleet.get(id)?;
+        let row = management.clusters.get(id);
+        let stored = management.clusters.report(id);
         let mut revisions = SyncRevisions {
             locks: management.known_revision(received.locks),
             groups: management.known_revision(received.groups),
@@ -62,7 +64,8 @@ impl State {
             && stored.is_some_and(|report| report.has_newer_state && report.policies != version);
         let sends_policies = version != received.policies && !is_lost && !is_held;
         if sends_policies || (is_lost && version == received.policies) {
-            (revisions.policies, revisions.policies_time) = (version, self.time.0);
+            revisions.policies = version;
+            revisions.policies_time = self.time.0;
         }
         let policies = sends_policies.then(|| ClusterPolicies {
             policies: selecting.iter().map(|it| it.for_agents()).collect(),

@@ -63,7 +63,8 @@ impl KnownUsers {
 
     /// Beyond the limits, it displaces the users with the oldest logins.
     pub(super) fn set(&mut self, user: KnownUser) {
-        let (key, user) = (key(&user.user), Arc::new(user));
+        let key = key(&user.user);
+        let user = Arc::new(user);
         self.remove(&key);
         self.bytes += user.encoded_len();
         self.by_login.insert((user.seen_us, key.clone()));

@@ -149,7 +149,8 @@ impl AttributeChange<'_> {
         }
         match change.muted {
             Some(true) => {
-                (new.muted, new.muted_until) = (true, LogTime(change.muted_until_us));
+                new.muted = true;
+                new.muted_until = LogTime(change.muted_until_us);
                 new.mute_reason.clone_from(&change.mute_reason);
             }
             Some(false) => new = new.unmuted(),
@@ -193,7 +194,8 @@ pub(crate) fn describe_change(change: &SetClusterAttributes, now: LogTime) -> St
         }
     });
     let maintenance = change.maintenance_until_us.map(|until| {
-        let (name, reason) = (&change.maintenance_name, &change.maintenance_reason);
+        let name = &change.maintenance_name;
+        let reason = &change.maintenance_reason;
         describe_maintenance(LogTime(until), name, reason, now)
     });
     let interval = change.interval_ms.map(|milliseconds| match milliseconds {

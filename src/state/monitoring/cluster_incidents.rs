@@ -83,7 +83,8 @@ impl Monitoring {
     }
 
     fn fact(&self, kind: FleetEventKind, id: &str, cluster: &Cluster, old: Status) -> FleetEvent {
-        let (event, status) = (cluster_event(kind, id, cluster), cluster.health.status);
+        let event = cluster_event(kind, id, cluster);
+        let status = cluster.health.status;
         if kind == FleetEventKind::ClusterUnprotected {
             let current =
                 conditions::name(cluster.health.unprotected().unwrap_or_default()).to_owned();
@@ -130,7 +131,8 @@ impl Monitoring {
         cluster: &Cluster,
     ) -> Option<(FleetEventKind, Severity)> {
         use FleetEventKind as Event;
-        let (health, loss) = (&cluster.health, loss_severity(cluster.tier()));
+        let health = &cluster.health;
+        let loss = loss_severity(cluster.tier());
         let warning = |has_problem: bool, event| has_problem.then_some((event, Severity::Warning));
         if kind == IncidentKind::ClusterFlapping {
             warning(health.flapping, Event::ClusterFlappingStarted)
@@ -197,7 +199,8 @@ impl Monitoring {
 
     /// Records the deletion of a cluster, which resolves its incidents.
     pub(crate) fn record_deletion(&mut self, deletion: FleetEvent) {
-        let (id, mut deletion) = (deletion.subject.clone(), Some(deletion));
+        let id = deletion.subject.clone();
+        let mut deletion = Some(deletion);
         for kind in CLUSTER_KINDS {
             if let Some(incident) = self.incidents.find_open(kind, &id) {
                 let event = deletion.take();

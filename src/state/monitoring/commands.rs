@@ -144,7 +144,8 @@ impl ReplicatedCommand for DeclareOutage {
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
         let missing = || rejection::with_subject(RejectionKind::CommandIncomplete, "outage");
         let declared = self.outage.as_ref().ok_or_else(missing)?;
-        let (start, end) = (LogTime(declared.start_us), LogTime(declared.end_us));
+        let start = LogTime(declared.start_us);
+        let end = LogTime(declared.end_us);
         if !selector::is_label_value(&declared.region) {
             return Err(invalid("region", "it must be like a label value in Kubernetes"));
         }

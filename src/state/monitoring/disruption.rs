@@ -38,7 +38,8 @@ impl Monitoring {
         }
         // One large region is not the fleet, if others work.
         let worst = regions.values().max_by_key(|it| it.problems).copied().unwrap_or_default();
-        let (others, problems) = (all.clusters - worst.clusters, all.problems - worst.problems);
+        let others = all.clusters - worst.clusters;
+        let problems = all.problems - worst.problems;
         let is_open = self.incidents.find_open(IncidentKind::FleetDisrupted, "").is_some();
         let is_fleet = all.is_disrupted(is_open) && (others == 0 || problems > others / 2);
         self.update_disruption(IncidentKind::FleetDisrupted, "", all, is_fleet);

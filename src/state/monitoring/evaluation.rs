@@ -113,8 +113,8 @@ impl Monitoring {
                 || new.restarting
                 || new.rejected
                 || new.unprotected.is_some();
-            (new.alerted, new.has_incidents) =
-                (is_unheard && is_watched, has_problem && is_watched);
+            new.alerted = is_unheard && is_watched;
+            new.has_incidents = has_problem && is_watched;
         } else {
             let (alerted, end) = self.alerts_at_level_2(cluster, new, now);
             new.alerted = alerted;
@@ -210,7 +210,8 @@ impl Monitoring {
     pub fn maintenance_end(&self, cluster: &Cluster, now: LogTime) -> Option<LogTime> {
         self.planned_end(cluster, now).or_else(|| {
             let ended = self.maintenance_ended(cluster, now)?;
-            let (seen, interval) = (cluster.last_seen(), self.interval(cluster).max(1));
+            let seen = cluster.last_seen();
+            let interval = self.interval(cluster).max(1);
             let last_due = LogTime(ended.0 - ended.0.saturating_sub(seen.0) % interval);
             let (_, late) = self
                 .silence_since(cluster, last_due)

@@ -97,7 +97,8 @@ impl State {
     pub(super) fn evaluate_group(&mut self) {
         use FleetEventKind::{RestoreConfirmed, RestoreQuarantined};
         let is_quota_near = self.incidents().find_open(IncidentKind::Quota, "").is_some();
-        let (license, quota) = (license_problem(self), quota_event(self, is_quota_near));
+        let license = license_problem(self);
+        let quota = quota_event(self, is_quota_near);
         let quarantine = self
             .quarantine
             .is_active()

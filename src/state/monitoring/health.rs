@@ -163,8 +163,10 @@ impl ClusterHealth {
         self.set_unprotected(evaluation.unprotected);
         self.flapping = evaluation.flapping;
         self.alerted = evaluation.alerted;
-        (self.overdue, self.restarting) = (evaluation.overdue, evaluation.restarting);
-        (self.rejected, self.has_incidents) = (evaluation.rejected, evaluation.has_incidents);
+        self.overdue = evaluation.overdue;
+        self.restarting = evaluation.restarting;
+        self.rejected = evaluation.rejected;
+        self.has_incidents = evaluation.has_incidents;
         self.notified |= evaluation.alerted && evaluation.status >= Status::Missing;
     }
 
@@ -174,7 +176,8 @@ impl ClusterHealth {
         }
         let is_problem = |status: Status| status >= Status::Late;
         let has_changed = is_problem(self.status) != is_problem(status);
-        (self.status, self.since) = (status, now);
+        self.status = status;
+        self.since = now;
         if has_changed {
             let Irregularities { changes, maintenance_ended, .. } =
                 &mut **self.irregular.get_or_insert_default();
@@ -220,11 +223,13 @@ impl ClusterHealth {
     }
 
     pub(super) fn forget_gaps(&mut self) {
-        (self.gaps, self.regular_gaps) = ([ShortGap::default(); GAPS], 0);
+        self.gaps = [ShortGap::default(); GAPS];
+        self.regular_gaps = 0;
     }
 
     pub(super) fn reset_learned_interval(&mut self) {
-        (self.learned_ms, self.regular_gaps) = (0, 0);
+        self.learned_ms = 0;
+        self.regular_gaps = 0;
     }
 
     /// A new secret corrects the wrong one.

@@ -85,7 +85,8 @@ impl Monitoring {
             cluster.health.change_irregular(|it| it.agent_seen = LogTime::NEVER);
             return Cow::Borrowed(heartbeat);
         }
-        (report.interval_ms, report.problem) = (0, String::new());
+        report.interval_ms = 0;
+        report.problem = String::new();
         Cow::Owned(Beat { report: Some(report), ..heartbeat.clone() })
     }
 
@@ -104,7 +105,8 @@ impl Monitoring {
             return has_changed.then(|| Box::new(HeartbeatChange::new(before, cluster)));
         }
         let is_first = cluster.last_heartbeat == LogTime::NEVER;
-        let (mut change, mut is_faster) = (None, false);
+        let mut change = None;
+        let mut is_faster = false;
         let has_report = heartbeat.report.is_some() || cluster.report.is_some();
         if cluster.health.status != Status::Healthy
             || cluster.health.overdue
@@ -112,7 +114,8 @@ impl Monitoring {
             || cluster.version() != heartbeat.version
             || cluster.auth_enabled != heartbeat.auth_enabled
         {
-            let (before, interval) = (cluster.counted_by(), self.interval(cluster));
+            let before = cluster.counted_by();
+            let interval = self.interval(cluster);
             change = self.observe_change(cluster, heartbeat, now, before);
             is_faster = self.has_incidents && self.interval(cluster) < interval;
         }
@@ -142,7 +145,8 @@ impl Monitoring {
         now: LogTime,
         before: CountedBy,
     ) -> Option<HeartbeatChange> {
-        let (notified, was_overdue) = (cluster.health.notified, cluster.health.overdue);
+        let notified = cluster.health.notified;
+        let was_overdue = cluster.health.overdue;
         let silence_us = now.0.saturating_sub(cluster.last_seen().0);
         let is_first = cluster.last_heartbeat == LogTime::NEVER;
         let old_interval = self.interval(cluster);
@@ -171,8 +175,10 @@ impl Monitoring {
                 Status::Pending | Status::Healthy | Status::Late => Status::Healthy,
             };
             cluster.health.set_status(status, now);
-            (cluster.health.alerted, cluster.health.in_maintenance) = (false, false);
-            (cluster.health.notified, cluster.health.overdue) = (false, false);
+            cluster.health.alerted = false;
+            cluster.health.in_maintenance = false;
+            cluster.health.notified = false;
+            cluster.health.overdue = false;
             if self.has_incidents {
                 cluster.health.update_downtime(now, now, now);
             }
@@ -277,7 +283,8 @@ impl Fleet {
             self.modify(id, |cluster| {
                 let last_seen = cluster.last_seen();
                 let irregular = cluster.health.irregular.get_or_insert_default();
-                (irregular.locked_out, irregular.available_until) = (now, last_seen);
+                irregular.locked_out = now;
+                irregular.available_until = last_seen;
             });
             self.monitoring.report_heartbeat(&self.counts, now);
             self.evaluate(id, now);

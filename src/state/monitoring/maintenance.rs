@@ -230,7 +230,8 @@ impl ReplicatedCommand for StartMaintenance {
     }
 
     fn execute(&self, state: &mut State, caller: &Principal) -> Result<reply::Kind, Rejection> {
-        let (window, now) = (required(self.window.as_ref())?, state.time);
+        let window = required(self.window.as_ref())?;
+        let now = state.time;
         let selector = check_window(window, state, now)?;
 
         let start_us = if window.is_waiting { window.start_us.max(now.0) } else { now.0 };

@@ -96,7 +96,8 @@ impl ClusterHealth {
         let Some(protection) = self.protection_mut() else { return };
         if cause == Some(ConditionKind::Agent) && protection.cause() != ConditionKind::Agent {
             // So that only a report ends it, and not an outage that excuses the silence.
-            let (kind, detail) = (ConditionKind::Agent.into(), AGENT_SILENT.to_owned());
+            let kind = ConditionKind::Agent.into();
+            let detail = AGENT_SILENT.to_owned();
             protection
                 .failures
                 .insert(0, FailedCondition { kind, detail, ..FailedCondition::default() });
@@ -122,7 +123,8 @@ impl Monitoring {
         now: LogTime,
         next: &mut Earliest,
     ) -> Option<ConditionKind> {
-        let (protection, current) = (cluster.health.protection()?, cluster.health.unprotected());
+        let protection = cluster.health.protection()?;
+        let current = cluster.health.unprotected();
         let renewed = LogTime(protection.renewed_us);
         let outages = self.outages.since(cluster.region(), renewed);
         let silence = Silence::new(renewed, protection.period_us, (self.grace(), true), outages);

@@ -125,7 +125,8 @@ impl Silence {
     /// The numbers of excused heartbeats as inclusive ranges, ascending and without overlaps.
     fn excused_ranges(&self) -> Vec<(u64, u64)> {
         let mut ranges: Vec<(u64, u64)> = Vec::new();
-        let (mut short_duration, mut short_excused) = (0_u64, 0_u64);
+        let mut short_duration = 0_u64;
+        let mut short_excused = 0_u64;
         for outage in &self.outages {
             let (before, after) = self.margins(outage);
             let start = outage.start.0.saturating_sub(before).saturating_sub(self.last_seen.0);

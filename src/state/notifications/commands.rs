@@ -40,7 +40,8 @@ impl ReplicatedCommand for SetReceiver {
         let action = if self.replace { "replaced" } else { "added" };
         let severity = Some(severity_name(settings.min_severity())).filter(|it| !it.is_empty());
         let regions = Some(settings.regions.join(" ")).filter(|it| !it.is_empty());
-        let (severity, regions) = (severity.unwrap_or("all"), regions.as_deref().unwrap_or("all"));
+        let severity = severity.unwrap_or("all");
+        let regions = regions.as_deref().unwrap_or("all");
         let secret = if self.secret_sealed.is_empty() { "" } else { ", new secret" };
         let credentials = match &self.credentials_sealed {
             Some(sealed) if sealed.is_empty() => ", no credentials",
@@ -100,12 +101,13 @@ impl ReplicatedCommand for SetReceiver {
             receiver.previous_secret_sealed =
                 std::mem::replace(&mut receiver.secret_sealed, self.secret_sealed.clone());
         }
-        let (is_moved, previous) =
-            (has_new_destination(self, &receiver), addresses_of(&receiver).to_vec());
+        let is_moved = has_new_destination(self, &receiver);
+        let previous = addresses_of(&receiver).to_vec();
         receiver.settings = Some(settings.clone());
         if previous != settings.email_to && state.has(Feature::SeparateDeliveries) {
             // Records name a recipient by its position.
-            (receiver.id, receiver.failing_since_us) = (state.index, 0);
+            receiver.id = state.index;
+            receiver.failing_since_us = 0;
             (receiver.recipients, receiver.failed, receiver.results) = Default::default();
             state.fleet.monitoring.incidents.move_recipients(&previous, &receiver);
         }
@@ -130,7 +132,8 @@ impl ReplicatedCommand for SetReceiver {
 /// Stores a receiver that an operator has changed, and ends all its delays.
 fn resume(state: &mut State, mut receiver: ReceiverRecord) {
     receiver.revision = state.index;
-    (receiver.disabled, receiver.paused_until_us) = (false, 0);
+    receiver.disabled = false;
+    receiver.paused_until_us = 0;
     receiver.recipients.iter_mut().for_each(|own| own.paused_until_us = 0);
     state.repeat_skipped(&mut receiver);
     state.receivers.insert(receiver);

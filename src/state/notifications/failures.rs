@@ -23,7 +23,8 @@ impl State {
             self.repeat_skipped(&mut receiver);
             self.receivers.insert(receiver);
         }
-        let (failing, can_skip) = (self.failing_receivers(), self.has(Feature::SeparateDeliveries));
+        let failing = self.failing_receivers();
+        let can_skip = self.has(Feature::SeparateDeliveries);
         self.fleet.monitoring.update_all(IncidentKind::Receiver, failing, |incident| {
             match self.receivers.get(&incident.subject) {
                 Some(receiver) if can_skip && has_failed_last(receiver) => {
@@ -101,7 +102,8 @@ impl State {
                 *since = receiver.skipped_us;
             }
         }
-        (receiver.skipped_us, receiver.skipped_severity) = (0, 0);
+        receiver.skipped_us = 0;
+        receiver.skipped_severity = 0;
     }
 }
 

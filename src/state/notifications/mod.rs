@@ -104,13 +104,17 @@ pub fn urls_of(receiver: &ReceiverRecord) -> &[String] {
 
 /// Removes everything that the delivery of notifications changes.
 pub(super) fn clear_deliveries(receiver: &mut ReceiverRecord) {
-    (receiver.position, receiver.disabled) = (0, false);
-    (receiver.slot, receiver.failing_since_us) = (0, 0);
-    (receiver.paused_until_us, receiver.repeated_us) = (0, 0);
+    receiver.position = 0;
+    receiver.disabled = false;
+    receiver.slot = 0;
+    receiver.failing_since_us = 0;
+    receiver.paused_until_us = 0;
+    receiver.repeated_us = 0;
     receiver.failed.clear();
     receiver.results.clear();
     receiver.recipients.clear();
-    (receiver.skipped_us, receiver.skipped_severity) = (0, 0);
+    receiver.skipped_us = 0;
+    receiver.skipped_severity = 0;
 }
 
 /// Checks the settings, except for what only a URL parser can check.
@@ -165,7 +169,8 @@ fn check(settings: &ReceiverSettings, has_encrypted_urls: bool) -> Result<(), Re
 
 fn check_email(settings: &ReceiverSettings) -> Result<(), Rejection> {
     const FORMAT: &str = "it must be an address like ops@example.com, without a name";
-    let (from, to) = (&settings.email_from, &settings.email_to);
+    let from = &settings.email_from;
+    let to = &settings.email_to;
     if settings.kind() != ReceiverKind::Email {
         let has_none = from.is_empty() && to.is_empty();
         return has_none.then_some(()).ok_or_else(|| invalid("from, to", "only e-mail has them"));

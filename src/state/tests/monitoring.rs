@@ -1,7 +1,6 @@
 use std::fmt::Write as _;
 
 use expect_test::{Expect, expect};
-use muster_fleet::recurrence::next_occurrences;
 use muster_log::command::Kind;
 use muster_log::{
     AcknowledgeIncidents, AgentReport, CompareStates, ConfigureMonitoring, DeclareOutage,
@@ -9,6 +8,7 @@ use muster_log::{
     MaintenanceWindow, NextOccurrence, Outage, RecordProblems, RecordServerEvent,
     SetClusterAttributes, StartMaintenance,
 };
+use muster_monitoring::recurrence::next_occurrences;
 use muster_state::monitoring::events::{kind_name, severity_name};
 use muster_state::monitoring::sentences::event_sentence;
 use muster_state::monitoring::status::Status;

@@ -1,10 +1,10 @@
 //! Incidents about replicas, the comparison of states, and alarms that have reached nobody.
 
 use expect_test::expect;
-use muster_fleet::notifications::dispatcher::Dispatcher;
-use muster_fleet::notifications::message::SendError;
 use muster_log::command::Kind;
 use muster_log::{Command, DeliveryResult};
+use muster_notifications::dispatcher::Dispatcher;
+use muster_notifications::message::SendError;
 use muster_state::monitoring::sentences::event_sentence;
 use muster_state::notifications::urls_of;
 

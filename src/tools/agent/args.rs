@@ -264,7 +264,8 @@ impl AgentArgs {
             labels: self.label.iter().cloned().collect(),
             ..AgentReport::default()
         };
-        let (count, bytes) = (attributes.labels.len(), attributes.encoded_len());
+        let count = attributes.labels.len();
+        let bytes = attributes.encoded_len();
         if count > limits::LABELS_MAX || bytes > muster_agent::ATTRIBUTES_BYTES_MAX {
             let what = format!("cannot report {count} labels with {bytes} bytes");
             return Err(Failure::new(what).exit(Exit::Usage).hint(format!(

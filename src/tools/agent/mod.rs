@@ -139,8 +139,8 @@ fn shutdown_signal() -> Result<impl Future<Output = ()>, Failure> {
             Failure::new("cannot install signal handlers").caused_by(&error).exit(Exit::Internal)
         })
     };
-    let (mut terminate, mut interrupt) =
-        (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+    let mut terminate = listen(SignalKind::terminate())?;
+    let mut interrupt = listen(SignalKind::interrupt())?;
     Ok(async move {
         tokio::select! {
             _ = terminate.recv() => {}

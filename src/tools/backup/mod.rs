@@ -261,7 +261,8 @@ impl List {
         let written =
             |backup: &StoredBackup| whole_seconds(Some(&clock::to_message(backup.written)));
         let row = |it: &StoredBackup| {
-            let (name, bytes) = (it.name, it.bytes.to_string());
+            let name = it.name;
+            let bytes = it.bytes.to_string();
             [name.to_string(), kind(name).to_owned(), written(it), bytes, group_of(name)]
         };
         let object = |it: &StoredBackup| {
@@ -310,7 +311,8 @@ struct Defect {
 
 impl Verify {
     async fn run(self) -> Result<(), Failure> {
-        let (source, data_key) = (&self.list.source, self.data_key.read()?);
+        let source = &self.list.source;
+        let data_key = self.data_key.read()?;
         let keys = self.keys.read()?;
         let (store, backups) = source.list().await?;
         let store = store.with_keys(keys);

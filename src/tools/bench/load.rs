@@ -145,7 +145,8 @@ impl Load {
         for first in 0..self.clients {
             let numbers =
                 (first.into()..).step_by(usize::try_from(self.clients).unwrap_or(usize::MAX));
-            let (is_done, gaps) = (Arc::clone(&is_done), Arc::clone(&gaps));
+            let is_done = Arc::clone(&is_done);
+            let gaps = Arc::clone(&gaps);
             running.spawn(run_client(client(), numbers, from, to, is_done, gaps));
         }
         let mut measured = Measurement::empty();
@@ -164,7 +165,8 @@ impl Load {
 
 impl Measurement {
     pub(super) fn empty() -> Measurement {
-        let (window, longest_outage) = (Duration::ZERO, Duration::ZERO);
+        let window = Duration::ZERO;
+        let longest_outage = Duration::ZERO;
         Measurement { window, latencies: histogram(), errors: BTreeMap::new(), longest_outage }
     }
 

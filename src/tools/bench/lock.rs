@@ -41,7 +41,9 @@ impl Lock {
     pub(super) async fn measure(&self) -> Result<Measurement, Failure> {
         let token = read_token(&self.token_file)?;
         let channels = self.load.connect().await?;
-        let (run, secret, count) = (entropy::uuid(), entropy::url_secret(), self.load.clients);
+        let run = entropy::uuid();
+        let secret = entropy::url_secret();
+        let count = self.load.clients;
         let id = |number: u64| format!("bench-{run}-{number}");
         let enrolled =
             in_parallel(&channels, count.into(), ENROLLMENTS_IN_FLIGHT, |channel, number| {
@@ -143,6 +145,7 @@ async fn run_agent(
         let SyncRevisions { policies, locks, license, .. } = response.revisions.unwrap_or_default();
         let report = Some(SyncReport { policies, locks, license, ..SyncReport::default() });
         request.wait = WAIT.try_into().ok().filter(|_| report == request.report);
-        (request.received, request.report) = (response.revisions, report);
+        request.received = response.revisions;
+        request.report = report;
     }
 }

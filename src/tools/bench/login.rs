@@ -44,7 +44,8 @@ pub(crate) struct Login {
 impl Login {
     /// The first part is the signatures.
     pub(super) async fn measure(&self) -> Result<Vec<Part>, Failure> {
-        let (token, channels) = (read_token(&self.token_file)?, self.load.connect().await?);
+        let token = read_token(&self.token_file)?;
+        let channels = self.load.connect().await?;
         let mut providers = self.provider.clone();
         if let Some(channel) = channels.first().filter(|_| providers.is_empty()) {
             let request = signed(GetIdentityServerConfigRequest {}, &token);
@@ -53,11 +54,13 @@ impl Login {
             let found = found.map_err(|status| request_failure("read the issuer URL", &status))?;
             providers.push(found.into_inner().config.unwrap_or_default().issuer);
         }
-        let (run, secret) = (entropy::uuid(), entropy::uuid());
+        let run = entropy::uuid();
+        let secret = entropy::uuid();
         let browser = BenchClient::new(&secret, &self.load.targets.ca_pem()?)
             .map_err(|error| Failure::new("cannot use TLS").cause(&error))?;
         // The connector has one user, whose refresh tokens for each client are limited.
-        let (count, id) = (self.load.clients.into(), |number: u64| format!("bench-{run}-{number}"));
+        let count = self.load.clients.into();
+        let id = |number: u64| format!("bench-{run}-{number}");
         let created = in_parallel(&channels, count, REQUESTS_IN_FLIGHT, |channel, number| {
             let client = Some(OidcClient {
                 id: id(number),
@@ -108,11 +111,13 @@ impl Login {
 async fn sign_for(window: Duration) -> Result<Measurement, Failure> {
     let signer = TokenSigner::temporary();
     let signer = Arc::new(signer.map_err(|error| Failure::new("cannot sign").caused_by(&error))?);
-    let (end, mut threads) = (Instant::now() + window, JoinSet::new());
+    let end = Instant::now() + window;
+    let mut threads = JoinSet::new();
     for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
         let signer = Arc::clone(&signer);
         threads.spawn_blocking(move || {
-            let (mut measured, mut start) = (Measurement::empty(), Instant::now());
+            let mut measured = Measurement::empty();
+            let mut start = Instant::now();
             while start < end && signer.sign(TokenKind::Id, &"claims").is_ok() {
                 let micros = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
                 measured.latencies.saturating_record(micros);

@@ -98,14 +98,16 @@ impl Reconnect {
         fleet: &BenchClusters,
         dialers: &[Dialer],
     ) -> Result<(Measurement, Vec<Connection>), Failure> {
-        let (from, window) = (Instant::now(), Duration::from_secs(self.seconds.into()));
+        let from = Instant::now();
+        let window = Duration::from_secs(self.seconds.into());
         let mut running = JoinSet::new();
         for (number, dialer) in (0..self.clusters).zip(dialers.iter().cycle()) {
             let planned = from + window * number / self.clusters;
             sleep_until(planned).await;
             running.spawn(reconnect(dialer.clone(), fleet.clone(), number, planned));
         }
-        let (mut measured, mut connections) = (Measurement::empty(), Vec::new());
+        let mut measured = Measurement::empty();
+        let mut connections = Vec::new();
         while let Some(ended) = running.join_next().await {
             match ended.map_err(|error| Failure::new("a client failed").caused_by(&error))? {
                 Ok((latency, connection)) => {
@@ -123,7 +125,8 @@ impl Reconnect {
     /// `open` connections were left at the end.
     fn report(&self, measured: &Measurement, open: u64) -> Result<(), Failure> {
         let Reconnect { clusters, seconds, .. } = self;
-        let (done, errors) = (measured.latencies.len(), measured.errors.values().sum::<u64>());
+        let done = measured.latencies.len();
+        let errors = measured.errors.values().sum::<u64>();
         let latencies = [0.5, 0.99, 0.999, 1.0].map(|share| measured.quantile(share));
         let text = if self.json {
             let [p50, p99, p999, max] = latencies.map(millis);

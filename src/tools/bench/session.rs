@@ -176,7 +176,8 @@ impl Setup {
     /// Creates clients that use the tokens in turn.
     fn clients(&self, session: &Session, method: Method) -> impl FnMut() -> SessionClient {
         let mut connections = self.connections.clone().into_iter().cycle();
-        let (run, tokens) = (self.run.clone(), session.tokens);
+        let run = self.run.clone();
+        let tokens = session.tokens;
         move || SessionClient { connection: connections.next(), method, run: run.clone(), tokens }
     }
 

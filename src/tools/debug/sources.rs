@@ -66,7 +66,8 @@ async fn add_group(bundle: &mut Bundle, server: &mut Server, group: &GroupStatus
     let failed = |status: &Status| request_failure(server, "cannot get it from", status);
     let fleet = status::fetch_fleet(server).await;
     let incidents = status::fetch_incidents(server).await.ok();
-    let (license, summary) = (health.license_seconds_left, fleet.as_ref().ok());
+    let license = health.license_seconds_left;
+    let summary = fleet.as_ref().ok();
     let text = status::format_status(group, &health, license, summary, incidents.as_ref());
     bundle.add("status.txt", "the output of muster status", &text);
     let json = status::status_json(group, &health, license, summary, incidents.as_ref());
@@ -102,8 +103,8 @@ async fn connect(
     }
     let unknown = || Failure::new("its API address is unknown: add it to --address");
     let address = other_replicas::api_address(report, &known.address).ok_or_else(unknown)?;
-    let (target, id) =
-        (Target { address, roots: known.roots.clone() }, other_replicas::server_id(known).await?);
+    let target = Target { address, roots: known.roots.clone() };
+    let id = other_replicas::server_id(known).await?;
     let token = known.token();
     let server = other_replicas::connect(invocation, target, &id, token).await;
     server.map_err(|failure| failure.context("add its address to --address"))

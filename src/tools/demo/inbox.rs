@@ -52,7 +52,8 @@ impl Inbox {
 /// Answers one HTTP request, and returns the text that Slack would show.
 async fn receive(mut stream: TcpStream) -> io::Result<String> {
     let mut request = BufReader::new(&mut stream).take(REQUEST_BYTES_MAX);
-    let (mut line, mut length) = (String::new(), 0);
+    let mut line = String::new();
+    let mut length = 0;
     while request.read_line(&mut line).await? > "\r\n".len() {
         if let Some(value) = line.to_ascii_lowercase().strip_prefix("content-length:") {
             length = value.trim().parse().map_err(io::Error::other)?;

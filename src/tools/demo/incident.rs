@@ -111,10 +111,8 @@ impl IncidentDemo<'_> {
         let cluster = fleet.first_id().unwrap_or_default();
         self.set_attributes(&cluster).await?;
         self.stop_until_lost(fleet, &cluster).await?;
-        let (apis, request) = (
-            &self.clients.incidents,
-            ListIncidentsRequest { cluster: cluster.clone(), ..Default::default() },
-        );
+        let apis = &self.clients.incidents;
+        let request = ListIncidentsRequest { cluster: cluster.clone(), ..Default::default() };
         let open = retry_on_replicas("list the incidents", None, apis.clone(), async |mut api| {
             Ok(api.list(request.clone()).await?.into_inner().incidents)
         })
@@ -164,7 +162,8 @@ impl IncidentDemo<'_> {
         let mut request = EventsRequest { cluster: cluster.to_owned(), ..EventsRequest::default() };
         self.next_events(&mut request).await?;
         drop(output::data("\nAn incident from start to end, with short intervals:\n"));
-        (self.started, self.is_open) = (Instant::now(), true);
+        self.started = Instant::now();
+        self.is_open = true;
         self.print(&format!("{cluster}, a cluster in the tier {TIER}, stops sending heartbeats"));
         fleet.pause_first(true);
         loop {

@@ -235,7 +235,8 @@ fn config_text(address: &str, token: &str) -> String {
 
 /// Prints a step with its time, and below it the further lines as its output.
 fn print_step(started: Instant, lines: &[&str]) {
-    let (seconds, text) = (started.elapsed().as_secs_f64(), lines.join("\n         | "));
+    let seconds = started.elapsed().as_secs_f64();
+    let text = lines.join("\n         | ");
     // The demo continues without a reader.
     drop(output::data(&format!("{seconds:>5.1} s  {text}\n")));
 }

@@ -2,8 +2,8 @@
 
 use clap::{Args, ValueEnum};
 use muster_cli::output::{Exit, Failure};
-use muster_fleet::notifications::check_receiver_url;
 use muster_log::ReceiverKind;
+use muster_notifications::check_receiver_url;
 use muster_proto::v1::notification_client::NotificationClient;
 use muster_proto::v1::{
     NotificationReceiver, NotificationReceiverKind, RemoveReceiverRequest, SetReceiverRequest,

@@ -98,8 +98,10 @@ impl SimulatedClusters {
     /// Starts sending heartbeats every `interval` for each cluster that sends none yet.
     pub(super) fn start_heartbeats(&mut self, interval: Duration) {
         for (number, member) in self.clusters.iter().enumerate().skip(self.heartbeat_tasks.len()) {
-            let (apis, member) = (self.apis.clone(), Arc::clone(member));
-            let (run, secret) = (self.run.clone(), self.secret.clone());
+            let apis = self.apis.clone();
+            let member = Arc::clone(member);
+            let run = self.run.clone();
+            let secret = self.secret.clone();
             self.heartbeat_tasks.spawn(async move {
                 let mut turn = number;
                 loop {
@@ -145,7 +147,8 @@ impl SimulatedClusters {
     pub(super) fn mark(&self, moment: Instant) {
         for member in &self.clusters {
             let mut member = lock(member);
-            (member.mark, member.first_after_mark) = (Some(moment), None);
+            member.mark = Some(moment);
+            member.first_after_mark = None;
         }
     }
 

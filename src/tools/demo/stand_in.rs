@@ -177,7 +177,8 @@ impl Call {
         Q: Message + Default + 'static,
         R: Message + 'static,
     {
-        let (method, request) = (Method(self.state, handler), self.request);
+        let method = Method(self.state, handler);
+        let request = self.request;
         Box::pin(async {
             Ok(Grpc::new(ProstCodec::<R, Q>::default()).unary(method, request).await)
         })

@@ -54,7 +54,8 @@ pub(super) fn cluster_resource() -> Resource {
 async fn read_licensing(server: &Server, data: &mut ServerData) -> Result<(), Status> {
     let info =
         server.call(server.admin().inspect_cluster(InspectClusterRequest::default())).await?;
-    (data.cluster_id, data.deployment_id) = (info.id, info.deployment_id);
+    data.cluster_id = info.id;
+    data.deployment_id = info.deployment_id;
 
     let mut api = server.license();
     let license = server.call(api.get_activation_code(GetActivationCodeRequest {})).await?;

@@ -189,7 +189,8 @@ async fn register_itself(
 ) -> Result<(), Status> {
     let message = license_v2::AddClusterRequest { secret: String::new(), ..own.clone() };
     let secret = server.call(server.license().add_cluster(with_id(message, id))).await?.secret;
-    let (license_server, id) = (own.address.clone(), own.id.clone());
+    let license_server = own.address.clone();
+    let id = own.id.clone();
     let message = enterprise_v2::ActivateRequest { license_server, id, secret };
     server.call(server.enterprise().activate(message)).await.map(drop)
 }

@@ -85,7 +85,8 @@ impl Plan {
         let key = key.or_else(|| DataKey::from_text(&entropy::client_secret()));
         let builder = key.ok_or_else(|| "it is too short".to_owned()).and_then(StateBuilder::new);
         let builder = builder.map_err(essential("data key"))?;
-        let (omissions, notes) = (take(&mut source.omissions), settings.notes().collect());
+        let omissions = take(&mut source.omissions);
+        let notes = settings.notes().collect();
         let plan = Plan { omissions, notes, ..Plan::default() };
         let mut planner = Planner { builder, group, settings, plan };
         planner.license(source.license.take())?;
@@ -267,7 +268,8 @@ impl Planner {
             .into_iter()
             .filter(|(_, groups)| !groups.is_empty())
             .partition(|(principal, _)| principal.starts_with(USER_PREFIX));
-        let (all, now) = (tokens.len(), self.builder.now());
+        let all = tokens.len();
+        let now = self.builder.now();
         let is_valid = |token: &TokenInfo| token.expiration.is_none_or(|end| !now.is_after(&end));
         let valid: Vec<TokenInfo> = tokens.into_iter().filter(is_valid).collect();
         if valid.len() < all {

@@ -19,7 +19,10 @@ pub(crate) fn write_snapshot(state: State, file: &Path) -> io::Result<()> {
     let parent = file.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let folder = tempfile::tempdir_in(parent)?;
     // It belongs to no group: a restore creates one.
-    let (group, index, term, time) = (GroupId(0), state.index(), 1, Timestamp(state.time().0));
+    let group = GroupId(0);
+    let index = state.index();
+    let term = 1;
+    let time = Timestamp(state.time().0);
     let meta = SnapshotMeta { group, index, term, conf: Bytes::new(), time, digest: 0 };
     let snapshot = StateSnapshot::<Machine>::initial(index, term, time, state);
     let store = FileSnapshots::open(folder.path()).map_err(io::Error::other)?;

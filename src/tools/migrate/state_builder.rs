@@ -36,7 +36,8 @@ impl StateBuilder {
     pub(crate) fn new(key: DataKey) -> Result<StateBuilder, String> {
         let mut state = State::default();
         state.raise_level(level::NEWEST);
-        let (roots, clock) = (TrustedRoots::load(&[])?, Arc::new(SystemClock));
+        let roots = TrustedRoots::load(&[])?;
+        let clock = Arc::new(SystemClock);
         let connectors = ConnectorOptions { allow_mocks: true, roots, clock };
         Ok(StateBuilder { state, now: LogTime(SystemClock.now().0), key, connectors })
     }
@@ -142,7 +143,8 @@ impl StateBuilder {
 
     /// A token with groups is issued like that of a login, so that the next login replaces them.
     fn token(&self, token: &TokenInfo, groups: &[String]) -> Result<Kind, String> {
-        let (subject, token_digest) = (token.subject.clone(), digest(token)?);
+        let subject = token.subject.clone();
+        let token_digest = digest(token)?;
         let expires_us = token.expiration.as_ref().and_then(clock::from_message).map(|it| it.0);
         Ok(match expires_us {
             Some(expires_us) if !groups.is_empty() => Kind::IssueUserToken(log::IssueUserToken {

@@ -151,7 +151,9 @@ impl Table {
 /// than one document has content.
 fn only_document(text: &str) -> Option<String> {
     let is_blank = |text: &str| text.trim().is_empty() || text.trim().starts_with('#');
-    let (mut kept, mut has_content, mut has_ended) = (String::new(), false, false);
+    let mut kept = String::new();
+    let mut has_content = false;
+    let mut has_ended = false;
     for line in text.split_inclusive('\n') {
         let after_marker = line.strip_prefix("---").or_else(|| line.strip_prefix("..."));
         if after_marker.is_some_and(is_blank) || line.starts_with("%YAML") {

@@ -34,7 +34,8 @@ const LICENSE: &str = "the license";
 /// the response of an older release.
 pub fn evaluate(group: &GroupStatus) -> GroupHealth {
     let statuses = || voters(group).filter_map(|it| it.status.as_ref());
-    let (total, responding) = (count(voters(group)), count(statuses()));
+    let total = count(voters(group));
+    let responding = count(statuses());
     let quorum = total / 2 + 1;
     let followers = |leader: &ReplicaStatus| {
         count(statuses().filter(|status| status.leader == leader.id && status.term == leader.term))
@@ -152,7 +153,8 @@ fn group_problems(leader: &ReplicaStatus) -> impl Iterator<Item = String> {
 /// What has expired, and what will soon. The license, which all
 /// replicas report, is listed once.
 fn expiries(group: &GroupStatus) -> (Vec<String>, Vec<String>) {
-    let (mut expired, mut soon) = (BTreeSet::new(), BTreeSet::new());
+    let mut expired = BTreeSet::new();
+    let mut soon = BTreeSet::new();
     for report in &group.replicas {
         for Expiry { what, seconds_left, warning_seconds } in
             report.status.iter().flat_map(|it| &it.expiries)

@@ -9,11 +9,11 @@ use actix_web::http::header::ACCEPT;
 use actix_web::http::header::RETRY_AFTER;
 use actix_web::web::{self, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse};
+use muster_actors::context::ServerContext;
+use muster_actors::context::local_api::LocalApi;
 use muster_base::net::rate_limits::Limit;
+use muster_login::relying_party::{AuthorizationResponse, LoginFlow, LoginFlowError, LoginOutcome};
 use muster_replica::CallError;
-use muster_server::context::ServerContext;
-use muster_server::local_api::LocalApi;
-use muster_server::login::{AuthorizationResponse, LoginFlow, LoginFlowError, LoginOutcome};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
 
@@ -111,7 +111,8 @@ fn parse_query(query: &str) -> Option<AuthorizationResponse> {
     let query = web::Query::<Query>::from_query(query).ok()?.into_inner();
     let given = |text: Option<String>| text.filter(|text| !text.is_empty());
     let state = given(query.state)?;
-    let (code, error) = (given(query.code), given(query.error));
+    let code = given(query.code);
+    let error = given(query.error);
     if code.is_some() == error.is_some() {
         return None;
     }

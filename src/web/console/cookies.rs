@@ -3,7 +3,7 @@
 use actix_web::http::header::{HeaderValue, SET_COOKIE};
 use actix_web::{HttpRequest, HttpResponse};
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use muster_server::context::ServerContext;
+use muster_actors::context::ServerContext;
 
 use crate::cookies::{YEAR_SECONDS, find, header};
 use crate::server::is_https;

@@ -164,7 +164,8 @@ impl<'a> Form<'a> {
         if let Some(step) = self.step.take() {
             self.plan = Box::pin(Plan::request(self.frame.visit, step?)).await?;
         }
-        let (plan, visit) = (&self.plan, self.frame.visit);
+        let plan = &self.plan;
+        let visit = self.frame.visit;
         Ok(plan.is_confirmed(visit) || (plan.lines.is_empty() && !plan.has_changed(visit)))
     }
 

@@ -23,8 +23,8 @@ use actix_web::middleware::DefaultHeaders;
 use actix_web::web::{self, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse, guard};
 use futures::future::LocalBoxFuture;
-use muster_server::context::ServerContext;
-use muster_server::local_api::LocalApi;
+use muster_actors::context::ServerContext;
+use muster_actors::context::local_api::LocalApi;
 use tokio::sync::Semaphore;
 use tonic::Status;
 
@@ -187,7 +187,8 @@ async fn handle(
         return HttpResponse::RequestTimeout().force_close().finish();
     };
     let Ok(Ok(body)) = body else {
-        let (title, text) = ("The form is too large", "A form can have at most 64 KiB.");
+        let title = "The form is too large";
+        let text = "A form can have at most 64 KiB.";
         let advice = "Nothing was changed. Go back and shorten the text.";
         return problem::bare(&Message::new(StatusCode::PAYLOAD_TOO_LARGE, title, text, advice));
     };

@@ -5,8 +5,11 @@ use std::time::Duration;
 use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse};
 use askama::Template;
+use muster_actors::context::ServerContext;
+use muster_actors::context::console_sessions::{ConsoleSessions, SessionKind};
 use muster_base::secrets::entropy;
 use muster_log::{Context, Internal};
+use muster_login::relying_party::LoginFlow;
 use muster_pachyderm::auth_v2::api_client::ApiClient as AuthClient;
 use muster_pachyderm::auth_v2::{
     AuthenticateRequest, GetOidcLoginRequest, RevokeAuthTokenRequest, WhoAmIRequest,
@@ -14,9 +17,6 @@ use muster_pachyderm::auth_v2::{
 use muster_proto::v1::StatusRequest;
 use muster_proto::v1::replica_client::ReplicaClient;
 use muster_replica::{Call, CallOrigin};
-use muster_server::context::ServerContext;
-use muster_server::login::LoginFlow;
-use muster_server::login::console_sessions::{ConsoleSessions, SessionKind};
 use muster_state::level::Feature;
 use tokio::time::Instant;
 use tonic::Status;

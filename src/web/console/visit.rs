@@ -7,6 +7,9 @@ use actix_web::http::header::{ContentType, LOCATION, SET_COOKIE};
 use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpRequest, HttpResponse};
 use askama::Template;
+use muster_actors::context::ServerContext;
+use muster_actors::context::console_sessions::{ConsoleSessions, OpenSession};
+use muster_actors::context::local_api::{LocalApi, LocalChannel};
 use muster_base::net::metadata::TOKEN;
 use muster_base::secrets::entropy;
 use muster_log::caller::Who;
@@ -14,9 +17,6 @@ use muster_log::{Caller, RejectionKind};
 use muster_proto::v1::fleet_client::FleetClient;
 use muster_proto::v1::incident_client::IncidentClient;
 use muster_proto::v1::replica_client::ReplicaClient;
-use muster_server::context::ServerContext;
-use muster_server::local_api::{LocalApi, LocalChannel};
-use muster_server::login::console_sessions::{ConsoleSessions, OpenSession};
 use muster_state::{State, rpcs, secret};
 use tokio::time::Instant;
 use tonic::codegen::http::HeaderValue;
@@ -180,7 +180,8 @@ impl Visit {
     }
 
     pub(super) fn has_form_token(&self) -> bool {
-        let (sent, own) = (self.get("form-token"), self.form_token());
+        let sent = self.get("form-token");
+        let own = self.form_token();
         secret::is_same(&secret::token_digest(sent), &secret::token_digest(own))
     }
 

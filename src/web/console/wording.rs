@@ -9,7 +9,8 @@ use super::text::{count, sentence};
 
 /// `ClusterLost` and `CLUSTER_LOST` become `Cluster lost`.
 pub(super) fn name(constant: &str) -> String {
-    let (mut words, mut previous) = (String::new(), ' ');
+    let mut words = String::new();
+    let mut previous = ' ';
     for letter in constant.replace('_', " ").chars() {
         if letter.is_uppercase() && previous.is_lowercase() {
             words.push(' ');

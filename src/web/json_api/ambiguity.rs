@@ -117,7 +117,8 @@ impl<'de> Visitor<'de> for ShapeVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Shape, A::Error> {
-        let (mut entries, mut keys) = (Vec::new(), BTreeSet::new());
+        let mut entries = Vec::new();
+        let mut keys = BTreeSet::new();
         while let Some((key, shape)) = map.next_entry::<String, Shape>()? {
             if !keys.insert(key.clone()) {
                 return Err(A::Error::custom(format_args!("the field {key:.64} is given twice")));

@@ -54,7 +54,8 @@ impl From<Status> for ApiError {
 /// The JSON, in one line.
 impl fmt::Display for ApiError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (code, message) = (i32::from(self.status.code()), self.status.message());
+        let code = i32::from(self.status.code());
+        let message = self.status.message();
         write!(f, "{}", json!({"code": code, "message": message, "reason": self.reason}))
     }
 }

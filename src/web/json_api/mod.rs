@@ -20,8 +20,8 @@ use actix_web::http::header::{self, ContentType};
 use actix_web::middleware::DefaultHeaders;
 use actix_web::web::{self, Payload, ServiceConfig};
 use actix_web::{HttpRequest, HttpResponse};
-use muster_server::context::ServerContext;
-use muster_server::local_api::LocalApi;
+use muster_actors::context::ServerContext;
+use muster_actors::context::local_api::LocalApi;
 use serde_json::json;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -90,7 +90,8 @@ async fn call(
 
     // The services limit the size of their responses.
     let mut client = Grpc::new(channel).max_decoding_message_size(usize::MAX);
-    let (path, output) = (PathAndQuery::from_static(method.rpc.path), method.descriptor.output());
+    let path = PathAndQuery::from_static(method.rpc.path);
+    let output = method.descriptor.output();
     let mut response = HttpResponse::Ok();
     if method.descriptor.is_server_streaming() {
         let messages = client.server_streaming(message, path, Encoded).await?;

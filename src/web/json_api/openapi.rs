@@ -18,7 +18,8 @@ const STREAM: &str = "Server-sent events. The data of each event without a name 
 
 pub(super) fn document() -> Value {
     let mut schemas = Schemas::default();
-    let (mut paths, mut tags) = (Map::new(), BTreeMap::new());
+    let mut paths = Map::new();
+    let mut tags = BTreeMap::new();
     for method in methods::all() {
         paths.insert(method.url_path(), json!({"post": operation(method, &mut schemas)}));
         let service = method.descriptor.parent_service();
@@ -50,8 +51,8 @@ pub(super) fn document() -> Value {
 
 fn operation(method: &Method, schemas: &mut Schemas) -> Value {
     let descriptor = &method.descriptor;
-    let (input, output) =
-        (schemas.message(&descriptor.input()), schemas.message(&descriptor.output()));
+    let input = schemas.message(&descriptor.input());
+    let output = schemas.message(&descriptor.output());
     let (description, content) = if descriptor.is_server_streaming() {
         (STREAM, json!({"text/event-stream": {"x-message": output}}))
     } else {

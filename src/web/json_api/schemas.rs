@@ -71,7 +71,8 @@ impl Schemas {
     fn enumeration(&mut self, descriptor: &EnumDescriptor) -> Value {
         self.0.entry(descriptor.full_name()).or_insert_with(|| {
             let file = descriptor.parent_file();
-            let (mut names, mut lines) = (Vec::new(), vec![comment(&file, descriptor.path())]);
+            let mut names = Vec::new();
+            let mut lines = vec![comment(&file, descriptor.path())];
             for value in descriptor.values() {
                 names.push(value.name().to_owned());
                 let text = Some(comment(&file, value.path())).filter(|it| !it.is_empty());

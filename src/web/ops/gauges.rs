@@ -2,7 +2,7 @@
 
 use metrics::gauge;
 use muster_base::runtime::telemetry::to_f64;
-use muster_fleet::gauges::FleetGauges;
+use muster_monitoring::gauges::FleetGauges;
 use muster_replica::Reader;
 use muster_replica::health::{Problem, ProblemKind};
 use muster_state::State;
@@ -10,7 +10,7 @@ use muster_state::license::effective_expiry;
 use muster_state::notifications::queue_len;
 use prost_types::Timestamp;
 
-/// Sets all gauges, except for those of [`muster_fleet::gauges::scan`]: the cost does not depend on
+/// Sets all gauges, except for those of [`muster_monitoring::gauges::scan`]: the cost does not depend on
 /// the number of clusters.
 pub(super) fn update_gauges(reader: &Reader, fleet: &FleetGauges) {
     let is_current = reader.has_caught_up();

@@ -12,7 +12,7 @@ use actix_web::web::{self, ServiceConfig};
 use actix_web::{App, HttpRequest, HttpResponse, HttpServer};
 use muster_base::net::connection_limits::Connections;
 use muster_base::runtime::watchdog::RuntimeWatchdog;
-use muster_fleet::gauges::FleetGauges;
+use muster_monitoring::gauges::FleetGauges;
 use muster_replica::{Reader, Replica};
 use parking_lot::Mutex;
 
@@ -144,7 +144,8 @@ fn is_alone_with_wrong_key(replica: &Replica) -> bool {
 }
 
 fn replaces_voter(replica: &Replica) -> bool {
-    let (me, record) = (replica.group().status().me, replica.group().record());
+    let me = replica.group().status().me;
+    let record = replica.group().record();
     let replaced = record.members.get(&me).and_then(|member| member.replaces);
     record.voters().any(|voter| Some(voter.member.id) == replaced)
 }

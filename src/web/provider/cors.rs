@@ -7,7 +7,7 @@ use actix_web::http::Method;
 use actix_web::http::header::{self, HeaderValue};
 use actix_web::middleware::Next;
 use actix_web::{Error, HttpMessage as _, HttpResponse};
-use muster_server::provider::ProviderView;
+use muster_login::provider::ProviderView;
 
 /// For any origin.
 const DOCUMENTS: [&str; 2] = ["/.well-known/openid-configuration", "/keys"];
@@ -20,7 +20,8 @@ pub(super) async fn allow_origins(
     next: Next<BoxBody>,
 ) -> Result<ServiceResponse, Error> {
     let path = request.match_info().as_str();
-    let (is_document, is_endpoint) = (DOCUMENTS.contains(&path), ENDPOINTS.contains(&path));
+    let is_document = DOCUMENTS.contains(&path);
+    let is_endpoint = ENDPOINTS.contains(&path);
     let is_of_client = |origin: &&HeaderValue| {
         let origin = origin.to_str().unwrap_or_default();
         request.extensions().get::<ProviderView>().is_some_and(|view| view.allows_origin(origin))

@@ -14,7 +14,8 @@ impl ProviderRequest {
     /// must never sign in their device by itself.
     pub(super) fn device_page(&self) -> HttpResponse {
         let query = self.query();
-        let (typed, issuer_path) = (query.get("user_code"), self.view.issuer().path());
+        let typed = query.get("user_code");
+        let issuer_path = self.view.issuer().path();
         let code_form = |status| {
             let form = DeviceCodeForm { issuer_path, typed };
             render(HttpResponse::build(status).insert_header(form_policy()), &form)

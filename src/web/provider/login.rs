@@ -5,10 +5,10 @@ use actix_web::http::{Method, StatusCode};
 use actix_web::{HttpResponse, Route};
 use muster_base::net::rate_limits::Limit;
 use muster_identity::connectors::BrowserRequest;
-use muster_server::provider::authorization_request::{
+use muster_login::provider::authorization_request::{
     AuthorizationRejection, AuthorizationRequest, Parameters, RequestError,
 };
-use muster_server::provider::{
+use muster_login::provider::{
     CallbackOutcome, LoginError, PendingLogin, SIGNED_OUT, SignedIn, StartedTransaction,
 };
 use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -147,7 +147,8 @@ impl ProviderRequest {
         connector: &str,
         parameters: &Parameters,
     ) -> Result<HttpResponse, LoginError> {
-        let (provider, visitor) = (self.provider(), self.visitor());
+        let provider = self.provider();
+        let visitor = self.visitor();
         let request = self.authorization_request(parameters)?;
         let hinted = (&request, parameters.get("id_token_hint"));
         if let Some(url) = provider.resume_session(&self.view, connector, hinted, &visitor).await? {
@@ -168,7 +169,8 @@ impl ProviderRequest {
                 render(HttpResponse::Ok().insert_header(submitting_form_policy()), &form)
             }
         };
-        let (headers, issuer) = (self.http.headers(), self.view.issuer());
+        let headers = self.http.headers();
+        let issuer = self.view.issuer();
         for cookie in cookies::store_login(headers, issuer, &started.id, &started.sealed) {
             add_cookie(&mut response, &cookie);
         }
@@ -258,12 +260,14 @@ impl ProviderRequest {
         if site == Some("cross-site") {
             return pages::CROSS_SITE.response();
         }
-        let (name, password) = (self.form.get("login"), self.form.get("password"));
+        let name = self.form.get("login");
+        let password = self.form.get("password");
         let attempt = match self.check_password_limit(connector, name) {
             Ok(attempt) => attempt,
             Err(seconds) => return too_many(pages::TOO_MANY_PASSWORDS, seconds),
         };
-        let (provider, visitor) = (self.provider(), self.visitor());
+        let provider = self.provider();
+        let visitor = self.visitor();
         match provider.check_password(&self.view, &login, (name, password), &visitor).await {
             Ok(Some(signed_in)) => {
                 attempt.succeeded();
@@ -341,7 +345,8 @@ impl ProviderRequest {
         if let Err(seconds) = self.check_page_limit(Limit::Callback) {
             return too_many(pages::TOO_MANY, seconds);
         }
-        let (provider, response) = (self.provider(), self.form.get("SAMLResponse"));
+        let provider = self.provider();
+        let response = self.form.get("SAMLResponse");
         let Some(login) = self.view.parse_relay_state(self.form.get("RelayState")) else {
             return match provider.portal_application(&self.view, response).await {
                 Some(url) => redirect(StatusCode::SEE_OTHER, &url),
@@ -377,7 +382,8 @@ impl ProviderRequest {
         self.note_login(&login.transaction.connector, true);
         let mut response =
             self.delete_login(redirect(StatusCode::SEE_OTHER, &signed_in.url), login);
-        let (issuer, connector) = (self.view.issuer(), hex::encode(&login.transaction.connector));
+        let issuer = self.view.issuer();
+        let connector = hex::encode(&login.transaction.connector);
         add_cookie(&mut response, &Cookie::Session.set(issuer, &signed_in.session));
         add_cookie(&mut response, &Cookie::LastConnector.set(issuer, &connector));
         response

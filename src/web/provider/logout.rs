@@ -2,8 +2,8 @@
 
 use actix_web::HttpResponse;
 use actix_web::http::{Method, StatusCode};
-use muster_server::provider::SIGNED_OUT;
-use muster_server::provider::logout::LogoutError;
+use muster_login::provider::SIGNED_OUT;
+use muster_login::provider::logout::LogoutError;
 use url::form_urlencoded;
 
 use super::cookies::Cookie;
@@ -20,7 +20,8 @@ impl ProviderRequest {
         if self.http.method() == Method::POST && token.is_empty() {
             return self.logout_by_post().await;
         }
-        let (request, visitor) = (self.view.parse_logout(&self.query()), self.visitor());
+        let request = self.view.parse_logout(&self.query());
+        let visitor = self.visitor();
         let hinted = self.view.session_by_id(&request.session_id);
         let own =
             self.view.session_to_end(&visitor.session).filter(|it| it.id != request.session_id);

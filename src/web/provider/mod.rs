@@ -19,8 +19,8 @@ use actix_web::http::header::{CACHE_CONTROL, ContentType};
 use actix_web::middleware::from_fn;
 use actix_web::web::{self, ServiceConfig};
 use actix_web::{HttpResponse, Resource, Route, Scope, guard};
-use muster_server::context::ServerContext;
-use muster_server::provider::discovery;
+use muster_actors::context::ServerContext;
+use muster_login::provider::discovery;
 use tokio::time::Instant;
 
 use self::request::{ProviderRequest, ServerState, read_form, strip_issuer_path};

@@ -4,9 +4,9 @@ use actix_web::http::StatusCode;
 use askama::Template;
 use muster_identity::connectors::ConnectorError;
 use muster_log::{DeviceLogin, RejectionKind};
+use muster_login::provider::LoginError;
+use muster_login::provider::authorization_request::{AuthorizationRejection, RequestError};
 use muster_replica::CallError;
-use muster_server::provider::LoginError;
-use muster_server::provider::authorization_request::{AuthorizationRejection, RequestError};
 
 use crate::page::Message;
 

@@ -12,16 +12,16 @@ use actix_web::http::header::{HeaderValue, STRICT_TRANSPORT_SECURITY, USER_AGENT
 use actix_web::http::{ConnectionType, Method, StatusCode, Uri};
 use actix_web::middleware::Next;
 use actix_web::{Error, FromRequest, HttpMessage as _, HttpRequest, HttpResponse, web};
+use muster_actors::audit::LoginProblem;
+use muster_actors::context::ServerContext;
 use muster_base::net::rate_limits::{Limit, SecretAttempt, display_network};
 use muster_base::secrets::entropy;
 use muster_identity::issuer::Issuer;
 use muster_log::caller::Who;
 use muster_log::{Anonymous, Caller, Context, ServedCall};
+use muster_login::provider::authorization_request::Parameters;
+use muster_login::provider::{Provider, ProviderView, Visitor};
 use muster_replica::CallOrigin;
-use muster_server::actors::audit::LoginProblem;
-use muster_server::context::ServerContext;
-use muster_server::provider::authorization_request::Parameters;
-use muster_server::provider::{Provider, ProviderView, Visitor};
 use muster_state::secret::{is_same, token_digest};
 use tokio::time::Instant;
 

@@ -12,7 +12,7 @@ use actix_web::{HttpResponse, web};
 use bytes::Bytes;
 use muster_base::net::rate_limits::Limit;
 use muster_identity::scim::{BODY_BYTES_MAX, ScimError};
-use muster_server::scim::{ScimRequest, ScimResponse, ScimSession};
+use muster_login::scim::{ScimRequest, ScimResponse, ScimSession};
 use percent_encoding::percent_decode_str;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;

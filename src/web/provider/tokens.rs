@@ -7,7 +7,7 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::{AUTHORIZATION, PRAGMA, RETRY_AFTER, WWW_AUTHENTICATE};
 use actix_web::{HttpResponse, HttpResponseBuilder};
 use muster_base::net::rate_limits::Limit;
-use muster_server::provider::{TokenError, TokenRequest};
+use muster_login::provider::{TokenError, TokenRequest};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -70,7 +70,8 @@ async fn authenticated(
     request: &ProviderRequest,
     operation: impl AsyncFnOnce(TokenRequest<'_>) -> Result<HttpResponse, TokenError>,
 ) -> HttpResponse {
-    let (authorization, origin) = (authorization_header(request), request.origin());
+    let authorization = authorization_header(request);
+    let origin = request.origin();
     let deadline = Instant::now() + REQUEST_TIMEOUT;
     let parameters = TokenRequest { authorization, form: &request.form, origin: &origin, deadline };
     let client = parameters.client_id();

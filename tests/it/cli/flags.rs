@@ -19,7 +19,7 @@ const CONCURRENCY: usize = 8;
 fn invalid_flag_values_do_not_cause_panics() {
     let cli = Cli::new();
     let mut flags = BTreeMap::new();
-    collect_flags(&muster_program::definitions(), &[], &mut flags);
+    collect_flags(&muster_tools::program::definitions(), &[], &mut flags);
     assert!(flags.len() > 150, "{flags:?}");
     let huge = vec![b'x'; 100_000];
     let values: [&[u8]; 5] = [b"", b"\x01\n\x7f", b"\xff\xfe", &huge, b"-1"];

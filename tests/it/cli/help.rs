@@ -5,7 +5,7 @@ use std::fs;
 use crate::support::cli::Cli;
 
 fn command_names() -> Vec<String> {
-    let program = muster_program::definitions();
+    let program = muster_tools::program::definitions();
     let mut names: Vec<_> = program.get_subcommands().map(|it| it.get_name().to_owned()).collect();
     names.sort();
     names
@@ -17,7 +17,7 @@ fn the_help_lists_each_command_in_exactly_one_group() {
     let help = cli.ok(&["--help"]);
     assert_eq!((cli.ok(&["help"]), cli.ok(&[])), (help.clone(), cli.ok(&["-h"])));
     let mut listed = Vec::new();
-    for (heading, names) in muster_program::help::COMMAND_GROUPS {
+    for (heading, names) in muster_tools::program::help::COMMAND_GROUPS {
         let (_, group) = help.split_once(&format!("\n{heading}:\n")).unwrap();
         let lines: Vec<&str> = group.lines().take_while(|line| !line.is_empty()).collect();
         assert_eq!(lines.len(), names.len(), "{heading} has an unknown command");

@@ -10,7 +10,7 @@ use super::sources::{SOURCES, captures};
 
 /// All commands with their names, such as `muster fleet list`.
 pub(crate) fn commands() -> Vec<(String, Command)> {
-    let mut program = muster_program::definitions().disable_help_subcommand(true);
+    let mut program = muster_tools::program::definitions().disable_help_subcommand(true);
     program.build();
     let mut commands = Vec::new();
     let mut pending = vec![(program.get_name().to_owned(), program)];

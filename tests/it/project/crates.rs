@@ -26,11 +26,12 @@ fn the_tests_of_one_crate_reuse_all_dependencies_of_the_workspace() {
 #[test]
 fn crates_do_not_depend_on_what_they_need_not_be_compiled_for() {
     for (package, other) in [
-        ("muster-program", "muster-server "),
-        ("muster-chaos", "muster-server "),
-        ("muster-fuzz", "muster-server "),
-        ("muster-server", "muster-proto "),
+        ("muster-tools", "muster-actors "),
+        ("muster-chaos", "muster-actors "),
+        ("muster-fuzz", "muster-actors "),
+        ("muster-actors", "muster-proto "),
         ("muster-proto", "muster-log "),
+        ("muster-notifications", "muster-backup "),
     ] {
         let used = packages(&["--package", package]);
         assert!(!used.iter().any(|line| line.starts_with(other)), "{package} depends on {other}");

@@ -55,8 +55,8 @@ const FORBIDDEN: &[(&str, &[&str], &str)] = &[
     ("src/cli", &["raft::"], "the command line is independent of the storage"),
     ("src/tools", &["raft::"], "the command line is independent of the storage"),
     ("src/api", WRITES, "send a message to an actor"),
-    ("src/server/login", WRITES, "send a message to an actor"),
-    ("src/server/provider", WRITES, "send a message to an actor"),
+    ("src/actors/context", WRITES, "send a message to an actor"),
+    ("src/login", WRITES, "send a message to an actor"),
     ("src/serve", WRITES, "send a message to an actor"),
     ("src/web", WRITES, "send a message to an actor"),
     ("proto", &["muster_cluster", "muster_state"], "messages have no dependencies"),
@@ -151,11 +151,11 @@ fn only_the_listed_files_start_tasks_and_threads_themselves() {
         src/identity/connectors/ldap/mod.rs
         src/identity/connectors/ldap/transport.rs
         src/serve/membership_log.rs
-        src/server/actors/heartbeat/mod.rs
-        src/server/actors/notifier/delivery.rs
-        src/server/actors/notifier/mod.rs
-        src/server/audit_sink.rs
-        src/server/context/mailbox.rs
+        src/actors/heartbeat/mod.rs
+        src/actors/notifier/delivery.rs
+        src/actors/notifier/mod.rs
+        src/actors/audit_sink.rs
+        src/actors/context/mailbox.rs
         src/web/workers.rs
     "#]]
     .assert_eq(&list);

@@ -26,7 +26,7 @@ fn the_manual_lists_each_task_with_its_policy() {
     let sources = [
         include_str!("../../../src/serve/mod.rs"),
         include_str!("../../../src/serve/listeners.rs"),
-        include_str!("../../../src/server/actors/notifier/mod.rs"),
+        include_str!("../../../src/actors/notifier/mod.rs"),
     ];
     let started = |calls: &[&str]| -> BTreeSet<&str> {
         let arguments = calls.iter().flat_map(|call| sources.map(|it| it.split(*call).skip(1)));

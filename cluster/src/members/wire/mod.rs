@@ -231,7 +231,8 @@ impl MemberMessage {
     }
 
     fn placement(&self) -> Placement {
-        let (region, zone) = (self.region.clone(), self.zone.clone());
+        let region = self.region.clone();
+        let zone = self.zone.clone();
         Placement { region, zone, is_observer_only: self.observer_only }
     }
 }

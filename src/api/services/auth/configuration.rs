@@ -3,12 +3,12 @@
 use muster_base::secrets::data_key::SecretEncryptionError;
 use muster_identity::oidc_config::{DecryptedOidcConfig, encrypt_oidc_config};
 use muster_log::ConfigureAuth;
+use muster_login::relying_party::LoginFlow;
 use muster_pachyderm::auth_v2::{
     GetConfigurationRequest, GetConfigurationResponse, OidcConfig, SetConfigurationRequest,
     SetConfigurationResponse,
 };
 use muster_replica::Call;
-use muster_server::login::LoginFlow;
 use tokio::time::timeout_at;
 use tonic::transport::Uri;
 use tonic::{Code, Request, Status};

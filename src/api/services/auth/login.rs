@@ -2,11 +2,11 @@
 
 use muster_base::net::rate_limits::display_network;
 use muster_log::RejectionKind;
+use muster_login::relying_party::{LoginFlow, LoginFlowError};
 use muster_pachyderm::auth_v2::{
     AuthenticateRequest, AuthenticateResponse, GetOidcLoginRequest, GetOidcLoginResponse,
 };
 use muster_replica::{Call, CallError};
-use muster_server::login::{LoginFlow, LoginFlowError};
 use muster_state::rejection;
 use tonic::{Request, Status};
 

@@ -8,6 +8,7 @@ mod login;
 mod pagination;
 mod tokens;
 
+use muster_actors::context::ServerContext;
 use muster_pachyderm::auth_v2::api_server::Api;
 use muster_pachyderm::auth_v2::{
     ActivateRequest, ActivateResponse, AuthenticateRequest, AuthenticateResponse, AuthorizeRequest,
@@ -26,7 +27,6 @@ use muster_pachyderm::auth_v2::{
     SetGroupsForUserResponse, WhoAmIRequest, WhoAmIResponse,
 };
 use muster_replica::Call;
-use muster_server::context::ServerContext;
 use muster_state::State;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};

@@ -1,5 +1,8 @@
 //! Auth tokens: activation of auth, the root token, robot tokens, revocation, extract and restore.
 
+use muster_actors::session::{
+    ActivateWithRootToken, CreateRobotToken, DeleteExpired, ReplaceRootToken, RevokePrincipal,
+};
 use muster_log::{DeactivateAuth, RejectionKind, RestoreToken, RevokeToken};
 use muster_pachyderm::auth_v2::{
     ActivateRequest, ActivateResponse, DeactivateRequest, DeactivateResponse,
@@ -11,9 +14,6 @@ use muster_pachyderm::auth_v2::{
 };
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
-use muster_server::actors::session::{
-    ActivateWithRootToken, CreateRobotToken, DeleteExpired, ReplaceRootToken, RevokePrincipal,
-};
 use muster_state::auth::principal::USER_PREFIX;
 use muster_state::level::Feature;
 use muster_state::limits;

@@ -1,11 +1,11 @@
 //! Changes of attributes.
 
-use muster_fleet::schedule::COMMAND_BYTES;
+use muster_actors::context::ServerContext;
 use muster_log::{Label, SetClusterAttributes};
+use muster_monitoring::schedule::COMMAND_BYTES;
 use muster_proto::v1::{ClusterFilter, SetAttributesRequest};
 use muster_replica::Call;
 use muster_replica::status::{id_without_spaces, partly_done, required};
-use muster_server::context::ServerContext;
 use muster_state::level::Feature;
 use muster_state::monitoring::attributes::Attributes;
 use muster_state::{LogTime, State, limits};
@@ -29,7 +29,8 @@ fn command(
     let labels = request.set_labels.iter();
     let until = log_time("maintenance_until", request.maintenance_until.as_ref())?;
     let filter = request.filter.as_ref().filter(|_| state.has(Feature::AttributedAudit));
-    let (name, reason) = (&request.maintenance_name, &request.maintenance_reason);
+    let name = &request.maintenance_name;
+    let reason = &request.maintenance_reason;
     if !(name.is_empty() && reason.is_empty()) && until.is_none_or(|until| until <= now) {
         return Err(Status::invalid_argument(
             "the end of the maintenance is missing or in the past",
@@ -112,7 +113,8 @@ pub(crate) fn rehearse(
     run: &mut DryRun<'_>,
     request: &SetAttributesRequest,
 ) -> Result<Change, Status> {
-    let (state, now) = (&run.after, run.now);
+    let state = &run.after;
+    let now = run.now;
     let command = command(request, state, now)?;
     let query = Query::new(request.filter.as_ref(), "")?;
     if query.is_unrestricted() {
@@ -187,7 +189,8 @@ fn naming(status: &Status, id: &str) -> Status {
     if status.code() == Code::PermissionDenied {
         return status.clone();
     }
-    let (problem, id) = (status.message(), id_without_spaces(id));
+    let problem = status.message();
+    let id = id_without_spaces(id);
     Status::new(status.code(), format!("{problem} for the cluster with {id}, nothing was changed"))
 }
 

@@ -14,12 +14,16 @@ pub(super) fn availability(
     period: &Range<LogTime>,
 ) -> Option<Availability> {
     let known_since = downtimes.map_or(LogTime::NEVER, |it| it.known_since);
-    let (since, until) = (period.start.max(registered).max(known_since), period.end);
+    let since = period.start.max(registered).max(known_since);
+    let until = period.end;
     if since >= until {
         return None;
     }
-    let (mut down_us, mut planned_us, mut count) = (0, 0, 0);
-    let (mut previous_end_us, mut is_counted) = (0, false);
+    let mut down_us = 0;
+    let mut planned_us = 0;
+    let mut count = 0;
+    let mut previous_end_us = 0;
+    let mut is_counted = false;
     for downtime in downtimes.iter().flat_map(|it| &it.periods) {
         // A maintenance divides one silence into adjacent periods.
         is_counted &= downtime.start_us == previous_end_us;

@@ -94,7 +94,8 @@ pub(super) async fn send(
     loop {
         let events = state.fleet().monitoring().events();
         while position.is_none_or(|position| position < events.last()) {
-            let (events, filter) = (events.clone(), Arc::clone(&filter));
+            let events = events.clone();
+            let filter = Arc::clone(&filter);
             let next = sender.search(move |search| {
                 let start = position.unwrap_or_else(|| first_position(search, &events, &filter));
                 next_message(search, &events, start, &filter)
@@ -139,7 +140,8 @@ fn next_message(
     position: u64,
     filter: &EventFilter,
 ) -> (EventsResponse, u64) {
-    let (mut found, mut last) = (Vec::new(), None);
+    let mut found = Vec::new();
+    let mut last = None;
     for event in search.scan(events.after(position)) {
         last = Some(event);
         if filter.matches(event) {

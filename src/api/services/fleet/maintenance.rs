@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::iter::successors;
 use std::time::Duration;
 
-use muster_backup::zone::Zone;
-use muster_fleet::recurrence::{first_start, next_start};
+use muster_base::calendar::Zone;
 use muster_log as log;
+use muster_monitoring::recurrence::{first_start, next_start};
 use muster_proto::v1::{
     EndMaintenanceRequest, EndMaintenanceResponse, MaintenanceWindow, StartMaintenanceRequest,
     StartMaintenanceResponse,
@@ -36,7 +36,8 @@ pub(super) async fn start(
     state: State,
     request: StartMaintenanceRequest,
 ) -> Result<StartMaintenanceResponse, Status> {
-    let (server, is_dry_run) = (service.server, request.dry_run);
+    let server = service.server;
+    let is_dry_run = request.dry_run;
     let rehearse = move |run: &mut DryRun<'_>| {
         let mut start = rehearse_start(run, request)?;
         start.response.effects = is_dry_run.then(|| run.effects());
@@ -62,7 +63,8 @@ pub(crate) fn rehearse_start(
     run: &mut DryRun<'_>,
     request: StartMaintenanceRequest,
 ) -> Result<Start, Status> {
-    let (state, now) = (&run.after, run.now);
+    let state = &run.after;
+    let now = run.now;
     let window = requested_window(request, now)?;
     if is_extended(&window) {
         require_incidents(state, "a maintenance with a later start, a schedule or IDs")?;
@@ -88,7 +90,7 @@ pub(crate) fn rehearse_start(
     });
     let zone: Zone = stored.time_zone.parse().unwrap_or_default();
     let response = StartMaintenanceResponse {
-        next_starts_local: starts.take(NEXT_STARTS).filter_map(|it| zone.format(it)).collect(),
+        next_starts_local: starts.take(NEXT_STARTS).filter_map(|it| zone.format(it.0)).collect(),
         clusters: u64::try_from(clusters).unwrap_or(u64::MAX),
         window: Some(window_message(stored, now)),
         effects: None,
@@ -127,7 +129,8 @@ fn requested_window(
         (Some(start), LogTime(start.0.saturating_add(window.duration_us)))
     };
     window.is_waiting = start.is_some();
-    (window.start_us, window.end_us) = (start.unwrap_or(LogTime::NEVER).0, end.0);
+    window.start_us = start.unwrap_or(LogTime::NEVER).0;
+    window.end_us = end.0;
     Ok(window)
 }
 
@@ -217,10 +220,12 @@ fn upcoming_start(window: &log::MaintenanceWindow, now: LogTime) -> Option<LogTi
 
 pub(super) fn window_message(window: &log::MaintenanceWindow, now: LogTime) -> MaintenanceWindow {
     let recurs = !window.schedule.is_empty();
-    let (mut start, mut end) = (LogTime(window.start_us), LogTime(window.end_us));
+    let mut start = LogTime(window.start_us);
+    let mut end = LogTime(window.end_us);
     let next = upcoming_start(window, now);
     if let Some(next) = next.filter(|_| window.is_waiting && recurs) {
-        (start, end) = (next, LogTime(next.0.saturating_add(window.duration_us)));
+        start = next;
+        end = LogTime(next.0.saturating_add(window.duration_us));
     }
     let zone: Zone = window.time_zone.parse().unwrap_or_default();
     MaintenanceWindow {
@@ -228,7 +233,7 @@ pub(super) fn window_message(window: &log::MaintenanceWindow, now: LogTime) -> M
         selector: window.selector.clone(),
         start: start.to_proto(),
         end: end.to_proto(),
-        end_local: zone.format(end).unwrap_or_default(),
+        end_local: zone.format(end.0).unwrap_or_default(),
         reason: window.reason.clone(),
         schedule: window.schedule.clone(),
         time_zone: window.time_zone.clone(),
@@ -236,6 +241,6 @@ pub(super) fn window_message(window: &log::MaintenanceWindow, now: LogTime) -> M
         clusters: window.clusters.clone(),
         waiting: window.is_waiting,
         next_start: next.and_then(LogTime::to_proto),
-        next_start_local: next.and_then(|it| zone.format(it)).unwrap_or_default(),
+        next_start_local: next.and_then(|it| zone.format(it.0)).unwrap_or_default(),
     }
 }

@@ -10,6 +10,7 @@ mod report;
 mod version;
 mod watch;
 
+use muster_actors::context::ServerContext;
 use muster_log as log;
 use muster_proto::v1::{
     DeclareOutageRequest, DeclareOutageResponse, DescribeRequest, DescribeResponse,
@@ -21,7 +22,6 @@ use muster_proto::v1::{
 use muster_replica::staleness::response_with_age;
 use muster_replica::status::required;
 use muster_replica::{Call, StateRead};
-use muster_server::context::ServerContext;
 use muster_state::level::Feature;
 use muster_state::{LogTime, State};
 use tonic::{Request, Response, Status};

@@ -263,7 +263,9 @@ fn take_page<'a>(
     matching: &mut impl Iterator<Item = (&'a str, &'a Cluster)>,
     size: usize,
 ) -> (Vec<FleetCluster>, Option<(&'a str, &'a Cluster)>) {
-    let (mut clusters, mut bytes, mut last) = (Vec::new(), 0, None);
+    let mut clusters = Vec::new();
+    let mut bytes = 0;
+    let mut last = None;
     while clusters.len() < size
         && bytes < MESSAGE_BYTES_TARGET
         && let Some((id, cluster)) = matching.next()

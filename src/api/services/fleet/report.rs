@@ -37,7 +37,8 @@ pub(super) fn page(
     let after = search.scan(state.fleet().iter_after(&request.page_token, &request.id_prefix));
     let mut matching =
         after.filter(|(id, cluster)| query.matches(id, cluster, now) && is_older(cluster));
-    let (mut clusters, mut bytes) = (Vec::new(), 0);
+    let mut clusters = Vec::new();
+    let mut bytes = 0;
     while clusters.len() < page_size(request.page_size)
         && bytes < MESSAGE_BYTES_TARGET
         && let Some((id, cluster)) = matching.next()

@@ -30,7 +30,8 @@ pub(super) async fn send(
     loop {
         let now = time(&state, sender.admission().server.now());
         if is_first || index != Some(state.index()) {
-            let (current, wanted) = (state.clone(), Arc::clone(&query));
+            let current = state.clone();
+            let wanted = Arc::clone(&query);
             match sender
                 .search(move |search| changes(search, &current, &wanted, index?, now))
                 .await?
@@ -40,7 +41,8 @@ pub(super) async fn send(
                 Some(_) => {}
             }
         }
-        (is_first, index) = (false, Some(state.index()));
+        is_first = false;
+        index = Some(state.index());
         state = sender.next_state().await?;
     }
 }
@@ -85,15 +87,18 @@ async fn send_all(
     now: LogTime,
     sender: &StreamSender<WatchResponse>,
 ) -> Result<(), Status> {
-    let (mut after, mut reset) = (String::new(), true);
+    let mut after = String::new();
+    let mut reset = true;
     loop {
-        let (current, wanted) = (state.clone(), Arc::clone(query));
+        let current = state.clone();
+        let wanted = Arc::clone(query);
         let (clusters, last) =
             sender.search(move |search| part(search, &current, &wanted, &after, now)).await?;
         let message = if last.is_none() { end_of(state, now) } else { WatchResponse::default() };
         sender.send(WatchResponse { clusters, reset, ..message }).await?;
         let Some(last) = last else { return Ok(()) };
-        (after, reset) = (last, false);
+        after = last;
+        reset = false;
     }
 }
 
@@ -105,7 +110,8 @@ fn part(
     after: &str,
     now: LogTime,
 ) -> (Vec<FleetCluster>, Option<String>) {
-    let (mut clusters, mut bytes) = (Vec::new(), 0);
+    let mut clusters = Vec::new();
+    let mut bytes = 0;
     for (id, cluster) in search.scan(state.fleet().iter_after(after, "")) {
         if query.matches(id, cluster, now) {
             let message = fleet_cluster(state, id, cluster, now);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use muster_actors::directory::survey::Survey;
 use muster_identity::connectors::CheckReport;
 use muster_identity::validation;
 use muster_proto::v1::check_connector_response::{Step, User};
@@ -11,7 +12,6 @@ use muster_proto::v1::{
 };
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
-use muster_server::actors::directory::survey::Survey;
 use muster_state::LogTime;
 use muster_state::identity::connectors as stored;
 use tokio::time::Instant;

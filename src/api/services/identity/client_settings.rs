@@ -29,7 +29,8 @@ impl IdentityService {
     ) -> RpcResult<CreateClientResponse> {
         self.admission.current_state(&call).await?;
         let client = request.client.ok_or_else(|| required("CreateClientRequest", "Client"))?;
-        let (given, has_secret) = (request.settings.unwrap_or_default(), !client.secret.is_empty());
+        let given = request.settings.unwrap_or_default();
+        let has_secret = !client.secret.is_empty();
         let warning = (given.public && has_secret)
             .then(|| format!("client {} is not public, because it has a secret", client.id));
         let settings = client_settings::of_new_client(given, has_secret);
@@ -64,7 +65,8 @@ impl IdentityService {
     ) -> RpcResult<ConfigureClientResponse> {
         let (state, _) = self.admission.current_state(&call).await?;
         let stored = client_settings::of_client(find(&state, &request.id)?);
-        let (mut next, given) = (stored.clone(), request.settings.unwrap_or_default());
+        let mut next = stored.clone();
+        let given = request.settings.unwrap_or_default();
         for field in &request.fields {
             match field.as_str() {
                 "public" => next.public = given.public,

@@ -53,7 +53,8 @@ impl IdentityService {
         }
         let stored = validation::check_client(given, self.server.data_key());
         let mut stored = stored.map_err(|error| setup_error(&error))?;
-        (stored.owner, stored.settings) = (owner, settings);
+        stored.owner = owner;
+        stored.settings = settings;
         let command =
             log::CreateClient { client: Some(stored.clone()), secret_generated: is_generated };
         // A repeated request gets the secret that was generated for the first one.

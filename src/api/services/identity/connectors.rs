@@ -48,7 +48,8 @@ impl IdentityService {
         let given = request.into_inner().connector;
         let given = given.ok_or_else(|| required("UpdateIDPConnectorRequest", "Connector"))?;
         self.reject_if_set_by_environment("Update")?;
-        let (id, version) = (given.id.clone(), given.config_version);
+        let id = given.id.clone();
+        let version = given.config_version;
         let stored = state.identity().connectors();
         let current = stored.require(&id).map_err(CallError::Rejected)?;
         let checked = match self.merge(given, current).and_then(|it| self.validate(it)) {

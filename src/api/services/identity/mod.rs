@@ -8,6 +8,7 @@ mod connectors;
 mod sessions;
 mod settings;
 
+use muster_actors::context::ServerContext;
 use muster_base::secrets::data_key::{DataKey, EncryptionError, SecretEncryptionError};
 use muster_identity::validation::ValidationError;
 use muster_log::DeleteIdentity;
@@ -23,7 +24,6 @@ use muster_pachyderm::identity_v2::{
     UpdateIdpConnectorResponse, UpdateOidcClientRequest, UpdateOidcClientResponse,
 };
 use muster_replica::Call;
-use muster_server::context::ServerContext;
 use muster_state::State;
 use muster_state::level::Feature;
 use tonic::{Request, Response, Status};

@@ -1,12 +1,12 @@
 //! Browser sessions, and the locks after wrong passwords.
 
 use muster_log as log;
+use muster_login::provider::wrong_passwords::count_id;
 use muster_proto::v1::{
     BrowserSession, ListSessionsRequest, ListSessionsResponse, RevokeSessionsRequest,
     RevokeSessionsResponse, UnlockPasswordRequest, UnlockPasswordResponse,
 };
 use muster_replica::Call;
-use muster_server::provider::wrong_passwords::count_id;
 use muster_state::LogTime;
 use muster_state::identity::grants::principal_of;
 use muster_state::identity::table::Row as _;
@@ -60,7 +60,8 @@ impl IdentityService {
         request: UnlockPasswordRequest,
     ) -> RpcResult<UnlockPasswordResponse> {
         let UnlockPasswordRequest { name, connector } = request;
-        let (state, key) = (self.upgraded_state(&call).await?, self.decryption_key()?);
+        let state = self.upgraded_state(&call).await?;
+        let key = self.decryption_key()?;
         if name.trim().is_empty() {
             return Err(Status::invalid_argument("the login name is empty"));
         }
@@ -70,7 +71,8 @@ impl IdentityService {
         if ids.is_empty() && !connector.is_empty() {
             return Err(Status::not_found(ID_NOT_FOUND));
         }
-        let (counts, now) = (&state.identity().sign_ins().wrong_passwords, self.server.now());
+        let counts = &state.identity().sign_ins().wrong_passwords;
+        let now = self.server.now();
         let had_wrong_passwords =
             ids.iter().filter_map(|id| counts.get(id, now)).any(|it| it.forgotten_us > now.0);
         self.server.identity.send(call, log::UnlockPassword { ids, name }).await?;

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use muster_actors::context::ServerContext;
 use muster_base::net::rate_limits::AttemptOutcome;
 use muster_log::SubmitSecrets;
 use muster_proto::v1::{
     SubmitSecretsRequest, SubmitSecretsResponse, SyncRequest, SyncResponse, agent_server,
 };
 use muster_replica::{Call, CallError, NotDone};
-use muster_server::context::ServerContext;
 use muster_state::State;
 use muster_state::secret::cluster_secret_digest;
 use tokio::sync::Semaphore;
@@ -146,7 +146,9 @@ impl AgentService {
 
     /// From the local state, which is not older than the one that authenticated the call.
     fn response(&self, request: &SyncRequest) -> Result<SyncResponse, Status> {
-        let (state, now, id) = (self.server.reader.local(), self.server.now(), &request.id);
+        let state = self.server.reader.local();
+        let now = self.server.now();
+        let id = &request.id;
         // The agent must see nothing that happened after its secret was replaced.
         let digest = cluster_secret_digest(id, &request.secret);
         state.authenticate_agent(id, &digest).map_err(CallError::Rejected)?;

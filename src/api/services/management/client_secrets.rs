@@ -1,8 +1,8 @@
 //! Compares the client secret that a pachd has with the stored ones.
 
+use muster_actors::context::ServerContext;
 use muster_identity::secrets::{decrypt_client_secret, decrypt_previous_client_secret};
 use muster_proto::v1::SyncRequest;
-use muster_server::context::ServerContext;
 use muster_state::State;
 use muster_state::management::reports::ClientSecret;
 use muster_state::secret::{Digest, is_same, token_digest, without_line_break};

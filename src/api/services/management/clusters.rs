@@ -1,8 +1,8 @@
 //! The managed state of clusters, the delivery of the license, and requests to rotate secrets.
 
-use muster_fleet::schedule::COMMAND_BYTES;
 use muster_log as log;
 use muster_log::RequestRotation;
+use muster_monitoring::schedule::COMMAND_BYTES;
 use muster_proto::v1::{
     ClusterCondition, ClusterManagement, ClusterSample, GetLicenseDeliveryRequest,
     GetLicenseDeliveryResponse, PolicyDrift, RotateSecretsRequest, RotateSecretsResponse,
@@ -59,7 +59,8 @@ pub(crate) fn management_message(
 ) -> Option<ClusterManagement> {
     let management = state.management();
     let row = management.clusters().get(id)?;
-    let (report, selecting) = (row.report.as_ref(), management.policies().of(cluster));
+    let report = row.report.as_ref();
+    let selecting = management.policies().of(cluster);
     let conditions = state.conditions(id, now);
     let clients =
         row.clients.iter().filter(|client| state.identity().clients().get(client).is_some());
@@ -136,7 +137,8 @@ pub(super) async fn rotate_secrets(
         return Err(required("RotateSecretsRequest", "filter"));
     }
     let select = move |view: &View<'_>| {
-        let (mut ids, mut requested) = (Vec::new(), ClusterSample::default());
+        let mut ids = Vec::new();
+        let mut requested = ClusterSample::default();
         let mut skipped = ClusterSample::default();
         for (id, _) in view.members().filter(|(id, it)| query.matches(id, it, view.now)) {
             if view.report(id).is_some() {
@@ -146,7 +148,9 @@ pub(super) async fn rotate_secrets(
                 view.add_to(&mut skipped, id);
             }
         }
-        let (requested, skipped, time) = (Some(requested), Some(skipped), view.now.to_proto());
+        let requested = Some(requested);
+        let skipped = Some(skipped);
+        let time = view.now.to_proto();
         Ok((ids, RotateSecretsResponse { requested, skipped, time }))
     };
     let (ids, response) = service.search(&call, state, select).await?;

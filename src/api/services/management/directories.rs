@@ -2,15 +2,15 @@
 
 use std::cmp::Reverse;
 
+use muster_actors::directory::FollowedConnector;
 use muster_identity::issuer::Issuer;
 use muster_log::{Absence, Account, DecideRemovals, Finding, ScimKind};
+use muster_login::scim;
 use muster_proto::v1::{
     DecideRemovalsRequest, DecideRemovalsResponse, Directory, ListDirectoriesRequest,
     ListDirectoriesResponse, Removal, Removals,
 };
 use muster_replica::Call;
-use muster_server::actors::directory::FollowedConnector;
-use muster_server::scim;
 use muster_state::directory::findings::{is_absent, reason};
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;

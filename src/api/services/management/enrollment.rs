@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use muster_actors::context::ServerContext;
 use muster_base::net::address::Address;
 use muster_base::secrets::entropy;
 use muster_identity::secrets;
@@ -20,7 +21,6 @@ use muster_proto::v1::{
 };
 use muster_replica::status::required;
 use muster_replica::{Call, CallError};
-use muster_server::context::ServerContext;
 use muster_state::command::access_rule;
 use muster_state::level::Feature;
 use muster_state::management::enrollment_tokens::id_of;
@@ -39,7 +39,8 @@ pub(super) async fn enroll(
     state: State,
     request: EnrollRequest,
 ) -> Result<EnrollResponse, Status> {
-    let (server, is_dry_run) = (service.server, request.dry_run);
+    let server = service.server;
+    let is_dry_run = request.dry_run;
     // The RPC is open, because an enrollment token is part of its request.
     let token = (!request.enrollment_token.is_empty()).then(|| digest(&request.enrollment_token));
     let mut knows_client_secret = false;
@@ -104,9 +105,11 @@ fn plan(command: &EnrollCluster, before: &State, after: &State) -> EnrollRespons
         };
         action.into()
     }
-    let (id, managed) = (command.id.as_str(), before.management().clusters());
+    let id = command.id.as_str();
+    let managed = before.management().clusters();
     let is_enrolled = managed.get(id).is_some_and(|it| it.enrolled_us > 0);
-    let (old, new) = (before.identity().clients(), after.identity().clients());
+    let old = before.identity().clients();
+    let new = after.identity().clients();
     let clients = command.clients.iter().map(|it| it.id.as_str());
     let clients =
         clients.map(|id| action(old.get(id), new.get(id), managed.of_client(id).is_some()));

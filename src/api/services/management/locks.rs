@@ -138,7 +138,8 @@ struct Standing {
 
 impl Standing {
     fn of(view: &View<'_>, id: &str, cluster: &Cluster) -> Option<Standing> {
-        let (conditions, health) = (view.state.conditions(id, view.now)?, cluster.health.status);
+        let conditions = view.state.conditions(id, view.now)?;
+        let health = cluster.health.status;
         let failure = conditions.lock_obstacle().map(str::to_owned);
         let silence = (health >= Health::Late).then(|| format!("the cluster is {}", health.name()));
         Some(Standing {

@@ -11,6 +11,7 @@ mod plan;
 mod policies;
 mod users;
 
+use muster_actors::context::ServerContext;
 use muster_base::net::metadata::WARNINGS;
 use muster_proto::v1::{
     ConfirmPoliciesRequest, ConfirmPoliciesResponse, CreateEnrollmentTokenRequest,
@@ -28,7 +29,6 @@ use muster_proto::v1::{
 };
 use muster_replica::staleness::response_with_age;
 use muster_replica::{Call, StateRead};
-use muster_server::context::ServerContext;
 use muster_state::level::Feature;
 use muster_state::{LogTime, State};
 use tonic::metadata::MetadataValue;

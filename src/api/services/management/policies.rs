@@ -125,7 +125,8 @@ async fn plan(
                 _ => (),
             }
         }
-        let (previous, current) = (old.map(Policy::message), new.map(Policy::message));
+        let previous = old.map(Policy::message);
+        let current = new.map(Policy::message);
         Ok(PolicyPlan {
             changed: previous != current,
             previous,
@@ -162,7 +163,8 @@ pub(super) fn list(
         wanted.map(|it| (it.definition.name.as_str(), status(it))).collect();
     let mut newer_state = sample();
     for (id, cluster) in view.members().take_while(|_| !request.definitions_only) {
-        let (report, selecting) = (view.report(id), all.of(cluster));
+        let report = view.report(id);
+        let selecting = all.of(cluster);
         let is_pending = view
             .state
             .conditions(id, view.now)

@@ -2,11 +2,12 @@
 
 mod settings;
 
+use muster_actors::context::ServerContext;
 use muster_base::secrets::data_key::DataKey;
 use muster_base::secrets::entropy;
-use muster_fleet::notifications::{credentials, encrypt_webhook_secret, is_webhook_secret};
 use muster_log as log;
 use muster_log::{ReceiverKind, ReceiverRecord};
+use muster_notifications::{credentials, encrypt_webhook_secret, is_webhook_secret};
 use muster_proto::v1::{
     CheckReceiverResponse, DeliveryAttempt, FailedNotification, ListReceiversRequest,
     ListReceiversResponse, ReceiverStatus, RemoveReceiverRequest, RemoveReceiverResponse,
@@ -16,7 +17,6 @@ use muster_proto::v1::{
 use muster_replica::staleness::response_with_age;
 use muster_replica::status::required;
 use muster_replica::{CallError, StateRead, receiver_url};
-use muster_server::context::ServerContext;
 use muster_state::level::Feature;
 use muster_state::notifications::{
     audited_resource, bit_of, has_new_destination, needs_incidents, queue_len, urls_of,
@@ -41,7 +41,8 @@ impl notification_server::Notification for NotificationService {
     ) -> Result<Response<ListReceiversResponse>, Status> {
         let (_permit, call) = self.admission.admit(&request)?;
         let StateRead { state, age } = self.admission.requested_state(&call).await?;
-        let (key, now) = (self.server.data_key(), state.time().max(self.server.now()));
+        let key = self.server.data_key();
+        let now = state.time().max(self.server.now());
         // The length of a queue takes a search of the events.
         let receivers = self.admission.search(&call, move |search| {
             let receivers = search.scan(state.receivers().iter());

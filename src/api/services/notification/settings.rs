@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use muster_base::secrets::data_key::DataKey;
-use muster_fleet::notifications::credentials::Credentials;
-use muster_fleet::notifications::{check_receiver_url, credentials};
 use muster_log::{ReceiverKind, ReceiverRecord, ReceiverSettings, Severity};
+use muster_notifications::credentials::Credentials;
+use muster_notifications::{check_receiver_url, credentials};
 use muster_proto::v1::{NotificationReceiver, NotificationReceiverKind, ReceiverCredentials};
 use muster_replica::status::required;
 use muster_replica::{CallError, receiver_url};

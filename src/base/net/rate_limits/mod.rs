@@ -138,7 +138,8 @@ impl RateLimits {
     /// Replaces the rules. Limits with the same rate as before keep their counters.
     pub fn reconfigure(&self, rules: &RateRules, address_rules: AddressRules) {
         for (row, buckets) in LIMITS.iter().zip(&self.0.buckets) {
-            let (rate, mut buckets) = (rules.rate(row.limit), lock(buckets));
+            let rate = rules.rate(row.limit);
+            let mut buckets = lock(buckets);
             if buckets.as_ref().map(Buckets::rate) != rate {
                 *buckets = rate.map(Buckets::new);
             }

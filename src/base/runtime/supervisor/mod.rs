@@ -95,12 +95,14 @@ impl Supervisor {
         state: S,
         task: impl Fn(S) -> F + Send + Sync + 'static,
     ) -> JoinHandle<()> {
-        let (supervisor, guard) = (self.clone(), self.guard(name));
+        let supervisor = self.clone();
+        let guard = self.guard(name);
         tokio::spawn(async move {
             let _guard = guard;
             let task = Arc::new(task);
             let start = move |delay| {
-                let (task, state) = (Arc::clone(&task), state.clone());
+                let task = Arc::clone(&task);
+                let state = state.clone();
                 tokio::time::sleep(delay).then(move |()| task(state))
             };
             supervisor.supervise(name, Policy::Restartable, start).await;
@@ -120,7 +122,8 @@ impl Supervisor {
             return;
         }
         let restarts = metrics::counter!("muster_task_restarts_total", "task" => name);
-        let (mut delays, mut delay) = (RESTART_DELAYS, Duration::ZERO);
+        let mut delays = RESTART_DELAYS;
+        let mut delay = Duration::ZERO;
         loop {
             let started = Instant::now();
             if catch_panic(name, start(delay)).await.is_ok() {

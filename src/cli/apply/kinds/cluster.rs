@@ -49,7 +49,8 @@ impl Kind for Cluster {
     type Stored = FleetCluster;
 
     async fn list(server: &Server) -> Result<BTreeMap<String, FleetCluster>, Status> {
-        let (mut all, mut request) = (BTreeMap::new(), ListRequest::default());
+        let mut all = BTreeMap::new();
+        let mut request = ListRequest::default();
         loop {
             let page = server.call(server.fleet().list(request.clone())).await?;
             all.extend(page.clusters.into_iter().map(|cluster| (cluster.id.clone(), cluster)));
@@ -90,7 +91,8 @@ impl Kind for Cluster {
         }
         let mut old = Cluster::exported(stored);
         if let Some(until) = stored.muted_until.filter(|_| stored.muted) {
-            (old.muted, old.mute_reason) = (Some(true), Some(format!("(until {until})")));
+            old.muted = Some(true);
+            old.mute_reason = Some(format!("(until {until})"));
         }
         let new = self.merged(&old, context.prunes);
         if new.labels.as_ref().is_some_and(|labels| labels.len() > limits::LABELS_MAX) {
@@ -134,7 +136,8 @@ impl Kind for Cluster {
                 last_new = Some((id, place));
             }
         }
-        let (count, limit) = (groups.len(), limits::REGION_TIERS_MAX);
+        let count = groups.len();
+        let limit = limits::REGION_TIERS_MAX;
         if let Some((id, place)) = last_new.filter(|_| count > limit) {
             let text = format!(
                 "there would be {count} combinations of region and tier, but the limit is {limit}"

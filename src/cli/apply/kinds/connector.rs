@@ -114,7 +114,8 @@ impl Kind for Connector {
         name: &str,
         _: &Self::Stored,
     ) -> Result<Option<Outcome>, Status> {
-        let (server, user) = (context.server, context.caller().await?.name.clone());
+        let server = context.server;
+        let user = context.caller().await?.name.clone();
         if user.starts_with(USER_PREFIX) {
             let request = ListSessionsRequest { user, ..ListSessionsRequest::default() };
             // Without a known session, it can be any connector.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use muster_backup::zone::Zone;
+use muster_base::calendar::Zone;
 use muster_base::runtime::clock;
 use muster_base::runtime::clock::{Clock as _, SystemClock};
 use muster_proto::v1::{

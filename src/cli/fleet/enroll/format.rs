@@ -30,10 +30,12 @@ impl Enrollment<'_> {
                 EnrollAction::Update => "link and update",
                 EnrollAction::Unchanged | EnrollAction::Unspecified => continue,
             };
-            let (id, uris) = (&client.id, client.redirect_uris.join(", "));
+            let id = &client.id;
+            let uris = client.redirect_uris.join(", ");
             changes.push(format!("Muster: {verb} the OIDC client {id}, redirecting to {uris}"));
         }
-        let (facts, server) = (&plan.facts, self.server_address());
+        let facts = &plan.facts;
+        let server = self.server_address();
         let replaced = match facts.license {
             Some(State::Active | State::Expired) => ", instead of its current source",
             Some(State::None | State::HeartbeatFailed) | None => "",

@@ -266,7 +266,8 @@ impl Enrollment<'_> {
         request: &EnrollRequest,
         dry_run: bool,
     ) -> Result<EnrollResponse, Failure> {
-        let (server, request) = (&self.server, EnrollRequest { dry_run, ..request.clone() });
+        let server = &self.server;
+        let request = EnrollRequest { dry_run, ..request.clone() };
         let has_clients = !request.clients.is_empty();
         server.call(server.management().enroll(request)).await.map_err(|status| {
             let failure = fleet_failure(server, "cannot enroll the cluster at", &status);

@@ -204,7 +204,8 @@ impl Enrollment<'_> {
         if self.args.enrollment_token_file.is_some() {
             return Ok(None);
         }
-        let (server, request) = (&self.server, DescribeRequest { id: self.args.id.clone() });
+        let server = &self.server;
+        let request = DescribeRequest { id: self.args.id.clone() };
         match server.call(server.fleet().describe(request)).await {
             Ok(found) => Ok(found.cluster),
             Err(status)
@@ -226,7 +227,8 @@ impl Enrollment<'_> {
         stored: Option<&Progress>,
         registered: Option<&FleetCluster>,
     ) -> Result<bool, Failure> {
-        let (id, folder) = (&self.args.id, self.folder.0.display());
+        let id = &self.args.id;
+        let folder = self.folder.0.display();
         if let Some(other) = stored.filter(|it| it.id != *id) {
             return Err(Failure::new(format!("{folder} has the secrets of cluster {}", other.id))
                 .hint("use another folder with --out"));
@@ -292,7 +294,8 @@ impl Enrollment<'_> {
         issuer: String,
         registered: Option<&FleetCluster>,
     ) -> Result<(), Failure> {
-        let (args, current) = (&self.args.login, plan.facts.login.clone());
+        let args = &self.args.login;
+        let current = plan.facts.login.clone();
         let client_id = args.client_id.as_ref().unwrap_or(&self.args.id);
         let may_keep_client = args.client_id.is_none() && !args.replace_login;
         let kept = current.clone().filter(|it| {

@@ -210,7 +210,8 @@ impl UserArgs {
 async fn list(all: bool, remote: &Remote, invocation: &Invocation) -> Result<(), Failure> {
     let server = remote.connect(invocation).await?;
     let mut request = ListLocksRequest { page_token: String::new(), include_unlocked: all };
-    let (mut locks, mut lost) = (Vec::new(), Vec::new());
+    let mut locks = Vec::new();
+    let mut lost = Vec::new();
     let now = loop {
         let page = server.call(server.management().list_locks(request.clone())).await;
         let page = page.map_err(|it| fleet_failure(&server, "cannot list the locks of", &it))?;
@@ -273,7 +274,8 @@ fn description(found: &DescribeLockResponse) -> String {
         (LockState::Unmanaged, status.unmanaged),
         (LockState::Confirmed, status.confirmed),
     ] {
-        let (name, mut more) = (state_name(state), total);
+        let name = state_name(state);
+        let mut more = total;
         for cluster in found.clusters.iter().filter(|it| it.state() == state).take(SHOWN_MAX) {
             rows.push([cluster.id.clone(), name.to_owned(), or_dash(&cluster.reason)]);
             more = more.saturating_sub(1);

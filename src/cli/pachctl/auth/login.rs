@@ -99,7 +99,8 @@ impl LoginMethod {
             };
             failure(error).hint(hint)
         })?;
-        let (uri, code) = (&device.verification_uri, &device.user_code);
+        let uri = &device.verification_uri;
+        let code = &device.user_code;
         output::data(&format!(
             "Open this page on any device:\n\n{uri}\n\nand enter the code {code}\n"
         ))?;

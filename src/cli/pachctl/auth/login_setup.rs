@@ -132,7 +132,8 @@ impl LoginSetup<'_> {
     }
 
     async fn provider_settings(&self) -> Result<IdentityServerConfig, Failure> {
-        let (provider, request) = (self.provider, GetIdentityServerConfigRequest {});
+        let provider = self.provider;
+        let request = GetIdentityServerConfigRequest {};
         let response = provider.call(provider.identity().get_identity_server_config(request)).await;
         let found = response.map_err(|status| {
             failure_without_code(&status)
@@ -180,7 +181,8 @@ impl LoginSetup<'_> {
             return Ok(settings.issuer);
         };
         let config = Some(IdentityServerConfig { issuer: issuer.clone(), ..settings });
-        let (provider, request) = (self.provider, SetIdentityServerConfigRequest { config });
+        let provider = self.provider;
+        let request = SetIdentityServerConfigRequest { config };
         let response = provider.call(provider.identity().set_identity_server_config(request)).await;
         response.map_err(|status| {
             failure_without_code(&status)

@@ -90,8 +90,8 @@ impl RotateSecret {
 impl Update {
     pub(super) async fn run(self, server: &Server) -> Result<(), Failure> {
         let given = self.document.read()?;
-        let (fields, setting_names) =
-            (given_fields(&given, self.with_secret), given_settings(&given));
+        let fields = given_fields(&given, self.with_secret);
+        let setting_names = given_settings(&given);
         let document: ClientDocument = parse_known(given)?;
         let (client, mut settings): (OidcClient, ClientSettings) = document.into();
         if settings.public && !client.secret.is_empty() {

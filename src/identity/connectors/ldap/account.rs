@@ -155,7 +155,8 @@ fn generalized_time(user: &LdapEntry, attribute: &str) -> Option<u64> {
     let month = Month::try_from(pair(digits, 4)?).ok()?;
     let date = Date::from_calendar_date(digits.get(..4)?.parse().ok()?, month, pair(digits, 6)?);
     // Minutes and seconds are optional, and there are leap seconds.
-    let (minute, second) = (pair(digits, 10).unwrap_or(0), pair(digits, 12).unwrap_or(0).min(59));
+    let minute = pair(digits, 10).unwrap_or(0);
+    let second = pair(digits, 12).unwrap_or(0).min(59);
     let local = date.ok()?.with_hms(pair(digits, 8)?, minute, second).ok()?;
     let [hours, minutes] = [1, 3].map(|at| i32::from(pair(zone, at).unwrap_or(0)));
     let sign = if zone.starts_with('-') { -1 } else { 1 };

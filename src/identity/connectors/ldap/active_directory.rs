@@ -98,7 +98,8 @@ async fn domain_dn(
 
 /// False for the entries of a child domain, whose DNs also end with `domain_dn`.
 fn is_in_domain(dn: &str, domain_dn: &str) -> bool {
-    let (dn, domain_dn) = (dn.to_lowercase(), domain_dn.to_lowercase());
+    let dn = dn.to_lowercase();
+    let domain_dn = domain_dn.to_lowercase();
     let own = dn.rsplit(',').take_while(|part| part.starts_with("dc="));
     own.eq(domain_dn.rsplit(','))
 }

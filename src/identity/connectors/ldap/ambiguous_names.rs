@@ -33,7 +33,8 @@ impl LdapConnector {
             return;
         }
         *compared = Some(Instant::now());
-        let (settings, restrictions) = (Arc::clone(&self.settings), restrictions.clone());
+        let settings = Arc::clone(&self.settings);
+        let restrictions = restrictions.clone();
         tokio::spawn(async move {
             for warning in warnings(&settings, &restrictions).await {
                 let host = settings.servers.list.first().map(|server| server.host.as_str());
@@ -87,7 +88,8 @@ async fn read(
     conditions: &[String],
     attribute: &String,
 ) -> Found {
-    let (settings, search) = (Arc::clone(settings), search.clone());
+    let settings = Arc::clone(settings);
+    let search = search.clone();
     let filter = search.filter(&conditions.concat());
     let attributes = requested_attributes([attribute].into_iter());
     run_with_timeout(with_timeout(async move {

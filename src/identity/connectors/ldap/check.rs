@@ -52,7 +52,8 @@ impl LdapConnector {
             (None, None) => Subject::Searches,
             (None, Some(_)) => Subject::Access,
         };
-        let (settings, own_restrictions) = (Arc::clone(&self.settings), restrictions.clone());
+        let settings = Arc::clone(&self.settings);
+        let own_restrictions = restrictions.clone();
         let checked = run_with_timeout(async move {
             let mut report = CheckReport::default();
             run_checks(&settings, subject, &own_restrictions, &mut report).await;

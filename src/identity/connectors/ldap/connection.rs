@@ -97,7 +97,8 @@ impl LdapConnection {
         dn: &str,
         attribute: &str,
     ) -> Result<Option<LdapEntry>, ConnectorError> {
-        let (place, attributes) = (LdapSearch::at(dn.to_owned()), [attribute.to_owned()]);
+        let place = LdapSearch::at(dn.to_owned());
+        let attributes = [attribute.to_owned()];
         Ok(self.search(&place, "(objectClass=*)", &attributes, 1).await?.pop())
     }
 
@@ -107,7 +108,8 @@ impl LdapConnection {
         dn: &str,
         attribute: &str,
     ) -> Result<bool, ConnectorError> {
-        let (place, filter) = (LdapSearch::at(dn.to_owned()), presence_condition(attribute));
+        let place = LdapSearch::at(dn.to_owned());
+        let filter = presence_condition(attribute);
         Ok(!self.search(&place, &filter, &["objectClass".to_owned()], 1).await?.is_empty())
     }
 

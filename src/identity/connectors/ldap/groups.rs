@@ -105,7 +105,8 @@ impl MatcherSearch<'_> {
     }
 
     async fn direct_groups(&mut self) -> Result<Groups, ConnectorError> {
-        let (matcher, mut person) = (self.matcher, self.person.clone());
+        let matcher = self.matcher;
+        let mut person = self.person.clone();
         if matcher.uses_token_groups() {
             let sids = active_directory::token_groups(self.connection, &person).await?;
             return self.find(&matcher.group, &sids).await;
@@ -132,7 +133,8 @@ impl MatcherSearch<'_> {
 
     async fn parents(&mut self, groups: Groups) -> Result<Groups, ConnectorError> {
         if !self.uses_member_of {
-            let (matcher, dns) = (self.matcher, escaped(groups.keys()));
+            let matcher = self.matcher;
+            let dns = escaped(groups.keys());
             return self.find(&matcher.nested_group, &dns).await;
         }
         let mut dns = BTreeSet::new();

@@ -76,8 +76,9 @@ impl PasswordConnector for LdapConnector {
         if !is_valid_credential(login) || !is_valid_credential(password) {
             return Ok(None);
         }
-        let (settings, login, password) =
-            (Arc::clone(&self.settings), login.to_owned(), password.to_owned());
+        let settings = Arc::clone(&self.settings);
+        let login = login.to_owned();
+        let password = password.to_owned();
         let checked = run_with_timeout(async move {
             let mut connection = servers::connect(&settings).await?;
             let found = authenticate(&mut connection, &settings, &login, &password).await;
@@ -228,8 +229,8 @@ async fn load_identity(
         Some(value) => Ok(value.to_owned()),
         None => Err(missing(attribute)),
     };
-    let (user_id, username) =
-        (attribute_value(&users.id_attribute)?, attribute_value(&users.name_attribute)?);
+    let user_id = attribute_value(&users.id_attribute)?;
+    let username = attribute_value(&users.name_attribute)?;
     let email = users.address(person).ok_or_else(|| missing(users.address_attribute()))?;
     let preferred_username = attribute_value(&users.preferred_name_attribute)?;
     let groups = match &settings.groups {

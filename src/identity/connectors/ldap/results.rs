@@ -76,7 +76,8 @@ pub(super) fn check_user_bind(dn: &str, result: &LdapResult) -> Result<bool, Con
         return check(result, false).map(|()| true);
     }
     let rejection = Rejection::of(result);
-    let (code, reason) = (result.rc, rejection.reason());
+    let code = result.rc;
+    let reason = rejection.reason();
     tracing::info!(?dn, code, response = result.text, "LDAP bind of the user rejected: {reason}");
     match rejection {
         Rejection::PasswordExpired => Err(ConnectorError::PasswordExpired),

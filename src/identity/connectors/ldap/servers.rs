@@ -148,7 +148,8 @@ impl fmt::Display for Server {
 
 /// Starts the attempts in order, each one when another has failed or is slow.
 async fn first_success<T>(attempts: Vec<BoxFuture<'_, Result<T, Failure>>>) -> Result<T, Failure> {
-    let (mut waiting, mut running) = (attempts.into_iter(), FuturesUnordered::new());
+    let mut waiting = attempts.into_iter();
+    let mut running = FuturesUnordered::new();
     let mut failure = Failure::Connect(ConnectorError::Unavailable("the host has no address"));
     loop {
         running.extend(waiting.next());

@@ -311,7 +311,8 @@ fn tls_config(
     options: &ConnectorOptions,
     skip_verify: bool,
 ) -> Result<ClientConfig, ConnectorConfigError> {
-    let (path, data) = (config.pem("rootCA")?, config.pem("rootCAData")?);
+    let path = config.pem("rootCA")?;
+    let data = config.pem("rootCAData")?;
     let roots = if data.is_empty() { path } else { data };
     let roots =
         if roots.is_empty() { Ok(options.roots.clone()) } else { TrustedRoots::from_pem(&roots) };

@@ -55,7 +55,8 @@ pub(super) fn connector(
 
 impl OAuthConnector {
     pub(super) fn client<'a>(&'a self, redirect_uri: &'a str) -> TokenClient<'a> {
-        let (http, credentials) = (&self.http, &self.credentials);
+        let http = &self.http;
+        let credentials = &self.credentials;
         TokenClient { http, service: &*self.service, credentials, redirect_uri }
     }
 

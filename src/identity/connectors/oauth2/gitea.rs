@@ -96,7 +96,8 @@ impl Service for Gitea {
 impl Gitea {
     fn groups(&self, teams: &[Team]) -> Result<Vec<String>, ConnectorError> {
         let keeps_all = self.organizations.is_empty();
-        let (mut groups, mut is_admitted) = (Vec::new(), keeps_all);
+        let mut groups = Vec::new();
+        let mut is_admitted = keeps_all;
         for Team { name, organization: Owner { username: owner } } in teams {
             let mut entries = self.organizations.iter().filter(|entry| entry.name == *owner);
             let is_listed = entries.clone().any(|entry| entry.teams.contains(name));

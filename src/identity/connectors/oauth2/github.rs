@@ -205,7 +205,8 @@ impl GitHub {
 
     fn is_preferred(&self, email: &str) -> bool {
         let Some((_, domain)) = email.rsplit_once('@') else { return false };
-        let (labels, patterns) = (domain.split('.'), self.preferred_domain.split('.'));
+        let labels = domain.split('.');
+        let patterns = self.preferred_domain.split('.');
         labels.clone().count() == patterns.clone().count()
             && labels
                 .zip(patterns)
@@ -234,7 +235,8 @@ impl GitHub {
             listed.iter().map(|it| self.is_member(api, login, &it.name)).collect();
         let memberships = in_parallel(requests).await?;
         let teams: Vec<Team> = self.list(api, "teams").await?;
-        let (mut groups, mut is_admitted) = (Vec::new(), false);
+        let mut groups = Vec::new();
+        let mut is_admitted = false;
         for (organization, _) in listed.iter().zip(memberships).filter(|it| it.1) {
             let Organization { name, teams: required } = organization;
             let mut names = self.team_names(&teams, name);

@@ -171,7 +171,8 @@ impl GitLab {
         group: &Group,
         user: u64,
     ) -> Result<Option<String>, ConnectorError> {
-        let (id, user) = (group.id.to_string(), user.to_string());
+        let id = group.id.to_string();
+        let user = user.to_string();
         let url = endpoint(&self.base, &["api", "v4", "groups", &id, "members", "all", &user], &[]);
         let member: Option<Member> = api.get_if_visible(url).await?;
         let role = member.and_then(|it| ROLES.iter().find(|(level, _)| *level == it.access_level));

@@ -18,7 +18,8 @@ pub(super) fn organizations(
 ) -> Result<Vec<Organization>, ConnectorConfigError> {
     let mut organizations = Vec::new();
     for mut entry in config.objects("orgs")? {
-        let (name, teams) = (entry.string("name")?, entry.strings("teams")?);
+        let name = entry.string("name")?;
+        let teams = entry.strings("teams")?;
         check_required("orgs.name", &name)?;
         entry.warn_unknown_keys();
         organizations.push(Organization { name, teams });

@@ -46,8 +46,9 @@ impl ClaimMapping {
             }
             Ok(names)
         };
-        let (preferred_username, email, groups) =
-            (claim("preferred_username")?, claim("email")?, claim("groups")?);
+        let preferred_username = claim("preferred_username")?;
+        let email = claim("email")?;
+        let groups = claim("groups")?;
         mapping.warn_unknown_keys();
         let with_groups = config.boolean("insecureEnableGroups")?.unwrap_or_default();
         let trusts_email = config.boolean("insecureSkipEmailVerified")?.unwrap_or_default();

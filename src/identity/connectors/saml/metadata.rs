@@ -76,7 +76,8 @@ impl MetadataReader {
             let protocols = role.attribute("protocolSupportEnumeration").unwrap_or(PROTOCOL);
             protocols.split_ascii_whitespace().any(|it| it == PROTOCOL)
         };
-        let (mut pending, mut found) = (vec![root], Vec::new());
+        let mut pending = vec![root];
+        let mut found = Vec::new();
         while let Some(node) = pending.pop() {
             if node.is(METADATA, "EntitiesDescriptor") {
                 pending.extend(node.elements());

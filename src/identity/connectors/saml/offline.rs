@@ -39,7 +39,8 @@ impl OfflineVerifier {
         state: &str,
         now: u64,
     ) -> Result<VerifiedAssertion, ConnectorError> {
-        let (settings, request_id) = (&self.settings, request::request_id(state));
+        let settings = &self.settings;
+        let request_id = request::request_id(state);
         let callback = &settings.redirect_uri;
         response::verify(
             xml,

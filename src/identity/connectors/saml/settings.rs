@@ -86,7 +86,8 @@ impl Settings {
             config.warn("allowSha1 accepts weak signatures: let the provider use SHA-256");
         }
         let sso_url = url(config, "ssoURL")?;
-        let (entity_id, keys) = (config.string("ssoIssuer")?, configured_keys(config)?);
+        let entity_id = config.string("ssoIssuer")?;
+        let keys = configured_keys(config)?;
         let uses_metadata = keys.is_none();
         let source = match (metadata_source(config, options, &entity_id, allows_sha1)?, keys) {
             (Some(source), None) => source,
@@ -196,7 +197,8 @@ fn metadata_source(
 ) -> Result<Option<ProviderSource>, ConnectorConfigError> {
     let signers = certificates(config, "metadataCertificate")?.unwrap_or_default();
     let reader = MetadataReader { entity_id: entity_id.to_owned(), signers, allows_sha1 };
-    let (file, inline) = (config.string("metadataFile")?, config.string("metadata")?);
+    let file = config.string("metadataFile")?;
+    let inline = config.string("metadata")?;
     let location = match (url(config, "metadataURL")?, file.as_str(), inline.as_str()) {
         (None, "", "") => return Ok(None),
         (None, "", inline) => {
@@ -262,7 +264,8 @@ fn name_id_format(config: &mut ConfigObject<'_>) -> Result<String, ConnectorConf
 }
 
 fn own_key(config: &mut ConfigObject<'_>) -> Result<Option<OwnKey>, ConnectorConfigError> {
-    let (key, certificate) = (config.pem("privateKey")?, config.pem("certificate")?);
+    let key = config.pem("privateKey")?;
+    let certificate = config.pem("certificate")?;
     match (key.is_empty(), certificate.is_empty()) {
         (true, true) => Ok(None),
         (false, false) => OwnKey::new(&key, &certificate).map(Some).map_err(invalid_setting),

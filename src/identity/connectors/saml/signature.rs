@@ -133,8 +133,10 @@ fn check_profile(signature: Node<'_>, parent: Node<'_>) -> Result<bool, &'static
     }
     check_transforms(transforms)?;
     check_canonicalization(canonicalization)?;
-    let (method, digest) = (algorithm_of(method), algorithm_of(digest));
-    let (signs_sha1, digests_sha1) = (method == algorithm::RSA_SHA1, digest == algorithm::SHA1);
+    let method = algorithm_of(method);
+    let digest = algorithm_of(digest);
+    let signs_sha1 = method == algorithm::RSA_SHA1;
+    let digests_sha1 = digest == algorithm::SHA1;
     if !(signs_sha1 || SIGNATURE_METHODS.contains(&method))
         || !(digests_sha1 || DIGEST_METHODS.contains(&digest))
     {

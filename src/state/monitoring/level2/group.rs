@@ -51,7 +51,8 @@ impl Monitoring {
 
     /// Records which regions have disconnected or reconnected, before they are stored.
     pub(in crate::monitoring) fn record_regions_at_level_2(&mut self) {
-        let (members, before) = (self.members.clone(), self.disconnected_regions.clone());
+        let members = self.members.clone();
+        let before = self.disconnected_regions.clone();
         let regions = disconnected(&members);
         for old in before.iter().filter(|old| !regions.contains(old.region.as_str())) {
             self.record_event(FleetEvent {

@@ -54,7 +54,8 @@ fn parse_url(url: &str, values: &mut Values) -> Result<(), SettingError> {
         return Err(invalid("it has more than one @: write %40 for that of a password or name"));
     }
     let (hosts, ports): (Vec<&str>, Vec<&str>) = addresses.split(',').map(split_port).unzip();
-    let (hosts, ports) = (hosts.join(","), ports.join(","));
+    let hosts = hosts.join(",");
+    let ports = ports.join(",");
     for (name, value) in [
         ("user", user),
         ("password", password),

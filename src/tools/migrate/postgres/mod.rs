@@ -94,7 +94,8 @@ impl Database {
     async fn query(&self, sql: &str) -> Result<Vec<Row>, PostgresError> {
         self.client.query(sql, &[]).await.map_err(|error| {
             let Some(cause) = error.as_db_error() else { return error.into() };
-            let (database, what) = (self.name.clone(), cause.message().to_owned());
+            let database = self.name.clone();
+            let what = cause.message().to_owned();
             if [SqlState::UNDEFINED_TABLE, SqlState::UNDEFINED_COLUMN].contains(cause.code()) {
                 PostgresError::OtherSchema { database, what }
             } else if *cause.code() == SqlState::INSUFFICIENT_PRIVILEGE {
@@ -114,7 +115,8 @@ impl Database {
     ) -> Result<Vec<(String, Option<M>)>, PostgresError> {
         let mut all = Vec::new();
         for row in self.query(&format!("SELECT key, proto FROM {table} ORDER BY key")).await? {
-            let (key, message) = (text(&row, "key")?, M::decode(bytes(&row, "proto")?).ok());
+            let key = text(&row, "key")?;
+            let message = M::decode(bytes(&row, "proto")?).ok();
             if message.is_none() {
                 data.omit(format!("{key} in {table}"), DAMAGED);
             }
@@ -232,7 +234,8 @@ async fn read_clients(dex: &Database, data: &mut ServerData) -> Result<(), Postg
             data.omit(format!("OIDC client {id}"), DAMAGED);
             continue;
         };
-        let (name, secret) = (text(&row, "name")?, text(&row, "secret")?);
+        let name = text(&row, "name")?;
+        let secret = text(&row, "secret")?;
         let client = OidcClient { id, redirect_uris, trusted_peers, name, secret };
         if row.try_get::<_, bool>("public")? || client.secret.is_empty() {
             data.omit(

@@ -45,7 +45,8 @@ pub(super) fn find(text: &str, config: &Config) -> Result<Option<String>, Settin
             Host::Tcp(name) => vec![name.as_str()],
             Host::Unix(folder) => vec!["localhost", folder.to_str().unwrap_or_default()],
         };
-        let (database, user) = (config.get_dbname()?, config.get_user()?);
+        let database = config.get_dbname()?;
+        let user = config.get_user()?;
         let wanted: [&[&str]; 4] = [&hosts, &[&port], &[database], &[user]];
         text.lines().filter(|line| !line.starts_with('#')).find_map(|line| password(line, wanted))
     };

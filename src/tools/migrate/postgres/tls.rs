@@ -124,7 +124,8 @@ impl Tls {
 
 /// The value of `sslmode` that applies.
 fn ssl_mode(parameters: &Parameters, has_ca_flag: bool) -> Result<&str, SettingError> {
-    let (given, roots) = (parameters.get("sslmode"), parameters.get("sslrootcert"));
+    let given = parameters.get("sslmode");
+    let roots = parameters.get("sslrootcert");
     let mode = parameters.text("sslmode");
     if has_ca_flag {
         if let Some(roots) = roots.filter(|it| !it.is_variable) {

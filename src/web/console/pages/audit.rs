@@ -42,7 +42,8 @@ struct Audit<'a> {
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
     let request = ListAuditRequest { page_size: PAGE_SIZE, ..filter(visit)? };
-    let (since, until) = (rfc3339(request.since), rfc3339(request.until));
+    let since = rfc3339(request.since);
+    let until = rfc3339(request.until);
     let listed = AuditClient::new(visit.channel()).list(request).await?.into_inner();
     let page_url = |sequence: &str| visit.url_with(PATH, &[("before", sequence)]);
     let empty = match listed.total {

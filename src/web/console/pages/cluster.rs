@@ -70,7 +70,8 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         futures::join!(describe(visit), async { visit.incident().list(incidents).await }, async {
             visit.fleet().report(report).await
         },);
-    let (described, incidents) = (described?, incidents?.into_inner().incidents);
+    let described = described?;
+    let incidents = incidents?.into_inner().incidents;
     let cluster = present(described.cluster)?;
     let report = report.ok().and_then(|report| report.into_inner().clusters.pop());
     let availability =
@@ -151,7 +152,8 @@ fn state(visit: &Visit, cluster: &FleetCluster, worst: Option<&FleetIncident>) -
 }
 
 fn next(visit: &Visit, cluster: &FleetCluster, incident: Option<&FleetIncident>) -> Verdict {
-    let (subject, url) = ("Next deadline", "");
+    let subject = "Next deadline";
+    let url = "";
     if incident.is_some() || cluster.next_state() == ClusterState::Unspecified {
         let (tone, headline, detail) = match incident.and_then(next_step) {
             Some(step) => (Tone::Info, "Check the cluster", step),
@@ -166,14 +168,16 @@ fn next(visit: &Visit, cluster: &FleetCluster, incident: Option<&FleetIncident>)
         };
     }
     let state = Badge::of_state(cluster.next_state()).text;
-    let (when, exact) = (visit.relative(cluster.next_state_at), Time::exact(cluster.next_state_at));
+    let when = visit.relative(cluster.next_state_at);
+    let exact = Time::exact(cluster.next_state_at);
     let headline = format!("{state} {}", when.text());
     let detail = format!("If no heartbeat arrives by {}.", exact.text());
     Verdict { subject, url, tone: Tone::Idle, headline, detail }
 }
 
 fn available(availability: Option<&Availability>) -> Verdict {
-    let (subject, url) = ("Availability in 30 days", "");
+    let subject = "Availability in 30 days";
+    let url = "";
     let Some((availability, ppm)) = availability.and_then(|known| Some((known, known.up_ppm?)))
     else {
         let detail = "It is measured from the first heartbeat on.".to_owned();
@@ -215,7 +219,8 @@ fn remarks(visit: &Visit, cluster: &FleetCluster) -> Vec<String> {
 fn facts(cluster: &FleetCluster) -> Vec<(&'static str, String)> {
     let auth =
         cluster.last_heartbeat.map_or("", |_| if cluster.auth_enabled { "On" } else { "Off" });
-    let (interval, region) = (wording::plain(&interval_text(cluster), ""), marked_region(cluster));
+    let interval = wording::plain(&interval_text(cluster), "");
+    let region = marked_region(cluster);
     let facts = [
         ("Region", region.as_str()),
         ("Tier", &cluster.tier),

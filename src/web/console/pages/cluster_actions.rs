@@ -33,7 +33,9 @@ const MUTE_EFFECT: &str = "Open incidents of the cluster end, and its problems o
 
 pub(in crate::console) async fn edit(visit: &Visit) -> Outcome {
     let cluster = present(describe(visit).await?.cluster)?;
-    let (id, own, mut reported) = (&cluster.id, labels(&cluster, false), labels(&cluster, true));
+    let id = &cluster.id;
+    let own = labels(&cluster, false);
+    let mut reported = labels(&cluster, true);
     let region = if cluster.region_reported { "" } else { &cluster.region };
     reported.extend(cluster.region_reported.then(|| format!("region={}", cluster.region)));
     let command = muster("fleet set")

@@ -127,8 +127,8 @@ pub(super) async fn newest(
     visit: &Visit,
     request: EventsRequest,
 ) -> Result<Vec<FleetEvent>, Status> {
-    let (mut messages, mut events) =
-        (visit.fleet().events(request).await?.into_inner(), Vec::new());
+    let mut messages = visit.fleet().events(request).await?.into_inner();
+    let mut events = Vec::new();
     while let Some(message) = messages.message().await? {
         events.extend(message.events);
     }

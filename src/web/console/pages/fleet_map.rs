@@ -111,7 +111,8 @@ impl Region {
     fn new(name: &str, counts: &[u64], clusters: Vec<Tile>) -> Region {
         let total: u64 = counts.iter().sum();
         let filter = if name.is_empty() { ("selector", "!region") } else { ("region", name) };
-        let (mut parts, mut bar_start) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut bar_start = 0;
         for (state, clusters) in
             STATES.into_iter().zip(counts).filter(|(_, clusters)| **clusters > 0)
         {

@@ -126,7 +126,9 @@ struct Incidents<'a> {
 }
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let (severity, cluster, all) = (visit.get("severity"), visit.get("cluster"), visit.get("all"));
+    let severity = visit.get("severity");
+    let cluster = visit.get("cluster");
+    let all = visit.get("all");
     let request = ListIncidentsRequest {
         all: !all.is_empty(),
         min_severity: severity.to_owned(),

@@ -155,8 +155,10 @@ impl Row {
 }
 
 pub(in crate::console) async fn start(visit: &Visit) -> Outcome {
-    let (cluster, selector) = (visit.get("cluster"), visit.get("selector").trim());
-    let (name, reason) = (visit.get("name").trim(), visit.get("reason").trim());
+    let cluster = visit.get("cluster");
+    let selector = visit.get("selector").trim();
+    let name = visit.get("name").trim();
+    let reason = visit.get("reason").trim();
     let command = muster("fleet maintenance start --for 1h").argument("NAME");
     let name_field = Field::new("name", "Name", "").required();
     let form = if cluster.is_empty() {
@@ -193,7 +195,8 @@ pub(in crate::console) async fn start(visit: &Visit) -> Outcome {
     let start = start_at.or(visit.server.now().to_proto());
     let end = start.zip(seconds).map(|(start, seconds)| later(start, seconds));
     let notice = |clusters: u64| {
-        let (clusters, until) = (count(clusters, "cluster"), Time::exact(end));
+        let clusters = count(clusters, "cluster");
+        let until = Time::exact(end);
         format!("The maintenance {name} covers {clusters} until {}.", until.text())
     };
     let end = end.ok_or_else(|| Status::invalid_argument("choose a duration"));
@@ -300,7 +303,8 @@ pub(in crate::console) async fn extend(visit: &Visit) -> Outcome {
 }
 
 pub(in crate::console) async fn end(visit: &Visit) -> Outcome {
-    let (name, cluster) = (visit.get("name"), visit.get("cluster"));
+    let name = visit.get("name");
+    let cluster = visit.get("cluster");
     if !cluster.is_empty() {
         let command = muster("fleet maintenance end").flag("--cluster", cluster);
         let form = Form::new(visit, &format!("End the maintenance of {cluster}"), command, PATH)

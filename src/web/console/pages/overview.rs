@@ -60,7 +60,8 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         all_clusters(visit, &summary),
         events::newest(visit, EventsRequest { last: EVENTS, ..Default::default() }),
     );
-    let (incidents, clusters) = (incidents?.into_inner(), clusters?);
+    let incidents = incidents?.into_inner();
+    let clusters = clusters?;
     let health = group.and_then(|group| group.into_inner().health);
     // There is no report while the group is upgraded.
     let license = report.ok().map(Response::into_inner).and_then(|report| report.license);

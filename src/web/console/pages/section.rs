@@ -122,7 +122,8 @@ impl Section {
         urgency: impl Fn(&T) -> Option<Urgency>,
         cells: impl Fn(&str, T) -> Vec<Cell>,
     ) -> Section {
-        let (text, last) = (visit.get("text").trim().to_lowercase(), visit.get(after));
+        let text = visit.get("text").trim().to_lowercase();
+        let last = visit.get(after);
         let key = |(name, item): &(String, T)| {
             urgency(item)
                 .map_or_else(|| name.clone(), |urgency| format!("{}-{name}", urgency.rank()))

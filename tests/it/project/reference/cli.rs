@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use clap::builder::StyledStr;
 use clap::{Arg, Command};
 use expect_test::expect_file;
-use muster_program::help::COMMAND_GROUPS;
+use muster_tools::program::help::COMMAND_GROUPS;
 
 use super::{code_list, paragraph, table};
 
@@ -109,7 +109,7 @@ fn section(command: &Command, shared: &[Row]) -> String {
 
 #[test]
 fn the_reference_of_the_command_line_is_up_to_date() {
-    let mut program = muster_program::definitions().disable_help_subcommand(true);
+    let mut program = muster_tools::program::definitions().disable_help_subcommand(true);
     program.build();
     let shared = shared_flags(&program);
     let contents = COMMAND_GROUPS.map(|(subject, names)| {

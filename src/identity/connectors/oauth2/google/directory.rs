@@ -138,7 +138,8 @@ impl Directory {
         admin: &str,
         member: &str,
     ) -> Result<Vec<String>, ConnectorError> {
-        let (mut groups, mut page_token) = (Vec::new(), String::new());
+        let mut groups = Vec::new();
+        let mut page_token = String::new();
         for _ in 0..PAGES_MAX {
             let page = self.page(http, admin, member, &page_token).await?;
             groups.extend(page.groups.into_iter().map(|group| group.email));

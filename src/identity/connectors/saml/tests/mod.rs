@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use muster_base::net::client_tls::TrustedRoots;
 use muster_base::runtime::clock::Clock;
-use muster_cluster::types::Timestamp;
+use muster_system::Timestamp;
 use serde_json::{Value, json};
 
 use self::documents::{CALLBACK, IDP, NOW, STATE};

@@ -12,9 +12,9 @@ pub(in crate::console) mod user_access;
 pub(in crate::console) mod users;
 
 use askama::Template;
+use muster_actors::context::local_api::LocalChannel;
 use muster_proto::v1::ClusterSample;
 use muster_proto::v1::management_client::ManagementClient;
-use muster_server::local_api::LocalChannel;
 
 use super::section::{Cell, Filter, Row, Section};
 use super::verdict::Verdict;

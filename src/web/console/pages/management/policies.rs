@@ -142,7 +142,8 @@ fn clusters(status: &PolicyStatus) -> Section {
         (PENDING, status.pending.as_ref()),
         (APPLIED, status.clusters.as_ref()),
     ];
-    let (mut seen, mut rows) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut rows = Vec::new();
     for (badge, sample) in samples {
         for cluster in sample.into_iter().flat_map(|sample| &sample.clusters) {
             if seen.insert(&cluster.id) {

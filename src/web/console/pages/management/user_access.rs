@@ -26,7 +26,8 @@ const FILTERS: &[Filter] = &[
 ];
 
 pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
-    let (principal, cluster) = (visit.get("principal").trim(), visit.get("cluster").trim());
+    let principal = visit.get("principal").trim();
+    let cluster = visit.get("cluster").trim();
     let command = muster("fleet access")
         .flag("--cluster", cluster)
         .argument(if principal.is_empty() { "USER" } else { principal });
@@ -50,7 +51,8 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
 }
 
 fn describe(page: &mut Page<'_>, access: &GetAccessResponse) {
-    let (visit, principal) = (page.frame.visit, &access.principal);
+    let visit = page.frame.visit;
+    let principal = &access.principal;
     let mut fields = vec![("principal", principal.clone())];
     if principal.starts_with(USER_PREFIX) {
         let groups = match access.groups_seen_at {

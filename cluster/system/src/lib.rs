@@ -1,0 +1,11 @@
+//! What consensus shares with the layers that must not depend on it: a time, and TCP connections.
+
+pub mod tcp;
+
+use serde::{Deserialize, Serialize};
+
+/// Microseconds since the Unix epoch. In the log, the leader stamps each entry with a greater one.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+pub struct Timestamp(pub u64);

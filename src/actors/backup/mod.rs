@@ -1,0 +1,408 @@
+//! The backup actor owns the scheduled backups: it writes and verifies them, and deletes expired
+//! ones. It runs only if a schedule is set.
+//!
+//! Messages: [`BackUpSoon`].
+//! Timers: the checks whether a backup is due, and whether the newest one exists. A former leader
+//! whose backups have failed keeps trying, because nothing else would show that they work again.
+
+mod presence;
+
+use std::time::Duration;
+
+use actix::fut::ActorFutureExt as _;
+use actix::{Actor, Context, Handler, Message, ResponseActFuture, WrapFuture as _};
+use muster_backup::{
+    BackupError, BackupKind, BackupName, BackupOptions, BackupStore, StoredBackup, whole_seconds,
+};
+use muster_base::runtime::backoff::Backoff;
+use muster_base::runtime::supervisor;
+use muster_base::runtime::telemetry::to_f64;
+use muster_cluster::types::{GroupId, Timestamp};
+use muster_replica::health::{Check, Problem, ProblemKind, lacks_majority};
+use tokio::time::{Instant, timeout};
+
+use self::presence::{CheckPresence, Presence};
+use super::ENTRY_TIMEOUT;
+use super::monitor::{BackupFailed, BackupWritten};
+use crate::context::ServerContext;
+use crate::context::mailbox::{On, ReplicaActor};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// For one backup with its verification; a network file system can block forever.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_mins(30);
+const LISTING_TIME_MAX: Duration = Duration::from_secs(20);
+/// Credentials without the permission to delete fail after every backup.
+const DELETION_LOG_INTERVAL: Duration = Duration::from_hours(1);
+const RETRY_DELAYS: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(1));
+/// How far the time of the previous leader may have been ahead.
+const CLOCK_SKEW_SECONDS_MAX: i64 = 60;
+/// After each backup. An immutability policy can protect thousands of expired backups; as the oldest
+/// are tried first, the remaining ones are protected, too.
+const REFUSED_DELETIONS_MAX: usize = 100;
+const NO_RESPONSE: &str = "the destination does not respond";
+const RETENTION_SETTINGS: [&str; 4] =
+    ["backup-keep", "backup-max-age", "backup-keep-daily", "backup-keep-weekly"];
+
+pub struct BackupActor {
+    backups: Backups,
+    known: Known,
+    presence: Presence,
+    /// A backup from this time or a later one is wanted, whatever the schedule says.
+    wanted_since: i64,
+    /// After a failure: the time of the next attempt, and the delays after further failures.
+    retry: Option<(Instant, Backoff)>,
+}
+
+/// What this replica has found out about the destination.
+#[derive(Clone, Copy, Default)]
+struct Known {
+    /// The last backup that it verified.
+    verified: Option<BackupName>,
+    /// Whether it has logged that expired backups are protected, which is a lasting state.
+    has_logged_protection: bool,
+    /// When it last logged that a deletion failed.
+    deletion_logged: Option<Instant>,
+}
+
+/// The backups of this group.
+#[derive(Clone, Copy)]
+struct Backups {
+    server: &'static ServerContext,
+    options: &'static BackupOptions,
+}
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct BackUpIfDue;
+
+/// Asks the leader for a backup outside the schedule, because the newest one is of no use.
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+pub struct BackUpSoon;
+
+impl Handler<BackUpSoon> for BackupActor {
+    type Result = ();
+
+    fn handle(&mut self, _: BackUpSoon, _: &mut Self::Context) {
+        self.wanted_since = self.backups.now() + 1;
+    }
+}
+
+impl Actor for BackupActor {
+    type Context = Context<BackupActor>;
+}
+
+impl ReplicaActor for BackupActor {
+    const NAME: &'static str = "backup";
+
+    fn start_timers(&self, context: &mut Self::Context) {
+        let Backups { server, options } = self.backups;
+        for operation in ["backup", "retention"] {
+            metrics::counter!("muster_backup_failures_total", "operation" => operation).absolute(0);
+        }
+        metrics::counter!("muster_backups_total").absolute(0);
+        // Until the store was read, the last scheduled backup counts as missing.
+        set_due(options.schedule.up_to(self.backups.now()));
+        server.backup.every((CHECK_INTERVAL, On::AllReplicas), BackUpIfDue, server, context);
+        server.backup.every((presence::INTERVAL, On::AllReplicas), CheckPresence, server, context);
+    }
+}
+
+impl Handler<BackUpIfDue> for BackupActor {
+    type Result = ResponseActFuture<Self, ()>;
+
+    fn handle(&mut self, _: BackUpIfDue, _: &mut Self::Context) -> Self::Result {
+        let backups = self.backups;
+        let mut known = self.known;
+        let replica = &backups.server.replica;
+        // The machine's own clock may be wrong, and must neither name nor expire a backup.
+        if replica.group().time().is_none() {
+            return Box::pin(actix::fut::ready(()));
+        }
+
+        let has_failed = replica
+            .is_failing(Check::Backups)
+            .unwrap_or_else(|| replica.has_incident(&unwritable("")));
+        let wanted_since = self.wanted_since;
+        let is_current =
+            known.verified.is_some() && backups.due_after(known.verified, wanted_since).is_none();
+        let is_due = has_failed || (replica.is_leader() && !is_current);
+        if !has_failed && !replica.is_leader() && !replica.has_incident(&unwritable("")) {
+            // At its next election, an old success would end the incident of the previous leader.
+            replica.forget(Check::Backups);
+        } else if !is_due {
+            replica.report(Check::Backups, None);
+        }
+        self.retry = self.retry.filter(|_| is_due);
+        if !is_due || self.retry.is_some_and(|(at, _)| Instant::now() < at) {
+            return Box::pin(actix::fut::ready(()));
+        }
+        let attempt = async move {
+            let attempt =
+                timeout(ATTEMPT_TIMEOUT, Box::pin(backups.back_up(&mut known, wanted_since)));
+            (backups.server.stopping.run_until_cancelled(attempt).await, known)
+        };
+        Box::pin(attempt.into_actor(self).map(|(result, known), this, _| {
+            this.known = known;
+            match result {
+                None => this.retry = None,
+                Some(Ok(Ok(()))) => {
+                    this.retry = None;
+                    this.backups.server.replica.report(Check::Backups, None);
+                }
+                Some(Ok(Err(error))) => this.fail(&error),
+                Some(Err(_)) => {
+                    this.fail(&BackupError::Store(NO_RESPONSE.into()));
+                }
+            }
+        }))
+    }
+}
+
+impl BackupActor {
+    pub fn new(server: &'static ServerContext, options: &'static BackupOptions) -> BackupActor {
+        BackupActor {
+            backups: Backups { server, options },
+            known: Known::default(),
+            presence: Presence::new(),
+            wanted_since: 0,
+            retry: None,
+        }
+    }
+
+    fn fail(&mut self, error: &BackupError) {
+        let Backups { server, options } = self.backups;
+        metrics::counter!("muster_backup_failures_total", "operation" => "backup").increment(1);
+        tracing::error!(destination = %options.destination, %error, "backup failed, will retry");
+        let cause = public_cause(error);
+        server.monitor.notify(BackupFailed(cause));
+        server.replica.report(Check::Backups, [unwritable(cause)]);
+        let mut delays = self.retry.map_or(RETRY_DELAYS, |(_, delays)| delays);
+        let delay = delays.next_delay().min(6 * server.delays().retry());
+        self.retry = Some((Instant::now() + delay, delays));
+    }
+}
+
+impl Backups {
+    /// The time in the name of the backup that is due, if any.
+    fn due_after(&self, newest: Option<BackupName>, wanted_since: i64) -> Option<i64> {
+        let newest = newest.map(|name| name.seconds);
+        if newest.is_some_and(|seconds| seconds < wanted_since) {
+            return Some(wanted_since.max(self.now()));
+        }
+        self.options.schedule.due(newest, self.now())
+    }
+
+    /// Writes the backup that is due, if any.
+    async fn back_up(&self, known: &mut Known, wanted_since: i64) -> Result<(), BackupError> {
+        let (store, mut backups) = self.open().await?;
+        let newest = backups.last().map(|it| (it.name, it.written));
+        let mut due = self.due_after(newest.map(|(name, _)| name), wanted_since);
+        // The previous leader may have stopped between writing and verifying it.
+        if let Some((name, written)) = newest.filter(|(name, _)| Some(*name) != known.verified) {
+            match self.verify(&store, name, written).await {
+                Ok(_) => known.verified = Some(name),
+                Err(error) => {
+                    due = due.or_else(|| self.replacement(name, &error));
+                    if due.is_none() {
+                        return Err(error);
+                    }
+                    // An unreadable backup must not prevent the next one.
+                    tracing::warn!(%name, %error, "cannot verify the previous backup");
+                    backups.pop();
+                }
+            }
+        }
+        if let Some(seconds) = due {
+            let name = BackupName::new(self.group(), seconds, BackupKind::Scheduled);
+            backups.push(self.write(&store, name).await?);
+            known.verified = Some(name);
+        }
+        self.delete_expired(&store, &backups, known).await;
+        Ok(())
+    }
+
+    /// Opens and lists the destination. If that hangs, it is a problem long before the attempt ends.
+    async fn open(&self) -> Result<(BackupStore, Vec<StoredBackup>), BackupError> {
+        let destination = &self.options.destination;
+        let mut opening = Box::pin(async {
+            let store = supervisor::blocking(|| BackupStore::create(destination)).await?;
+            let store = store.with_keys(self.server.config.backup_keys.clone());
+            let backups = self.own_backups(&store).await?;
+            Ok((store, backups))
+        });
+        if let Ok(opened) = timeout(LISTING_TIME_MAX, &mut opening).await {
+            return opened;
+        }
+
+        // Another attempt would only block another thread.
+        tracing::error!(%destination, "backup failed so far: the destination does not respond");
+        self.server.replica.report(Check::Backups, [unwritable(NO_RESPONSE)]);
+        opening.await
+    }
+
+    /// The time in the name of a backup that replaces an unusable one that keeps its name. A
+    /// replacement is not replaced, so that a faulty destination does not fill up.
+    fn replacement(&self, name: BackupName, error: &BackupError) -> Option<i64> {
+        let keeps_name = matches!(error, BackupError::Cipher(_)) && !error.is_damage()
+            || matches!(error, BackupError::NotRenamed { .. });
+        let is_original = self.options.schedule.up_to(name.seconds) == Some(name.seconds);
+        (keeps_name && is_original).then_some(name.seconds + 1)
+    }
+
+    /// The scheduled backups of this group, oldest first. Those far in the future were written with a
+    /// wrong clock, and must neither suspend the schedule nor displace newer ones.
+    async fn own_backups(&self, store: &BackupStore) -> Result<Vec<StoredBackup>, BackupError> {
+        let mut backups = store.list().await?;
+        let group = self.group();
+        let latest = self.now() + CLOCK_SKEW_SECONDS_MAX;
+        backups.retain(|StoredBackup { name, .. }| {
+            name.belongs_to(group) && name.kind == BackupKind::Scheduled && name.seconds <= latest
+        });
+        Ok(backups)
+    }
+
+    /// Writes a backup, unless another replica was faster, and verifies it.
+    async fn write(
+        &self,
+        store: &BackupStore,
+        name: BackupName,
+    ) -> Result<StoredBackup, BackupError> {
+        let started = Instant::now();
+        let content = self.snapshot().await?;
+        let is_new = store.write(name, content.into()).await?;
+        let written = self.server.replica.time();
+        let bytes = self.verify(store, name, written).await?;
+        if is_new {
+            metrics::counter!("muster_backups_total").increment(1);
+            metrics::gauge!("muster_backup_duration_seconds").set(started.elapsed());
+            let destination = &self.options.destination;
+            let key = self.server.config.backup_keys.id().map(tracing::field::display);
+            tracing::info!(%name, %destination, bytes, key, "backup written and verified");
+            self.server.monitor.notify(BackupWritten(name.to_string()));
+        }
+        Ok(StoredBackup { name, bytes, written })
+    }
+
+    /// A snapshot with all acknowledged writes, also if this replica is no longer the leader.
+    async fn snapshot(&self) -> Result<Vec<u8>, BackupError> {
+        let confirmed = self.server.reader.read_linearizable(Instant::now() + ENTRY_TIMEOUT).await;
+        confirmed.map_err(|error| BackupError::Snapshot(error.to_string()))?;
+        let saved = self.server.replica.group().save_snapshot().await;
+        let (_, file) = saved.map_err(|error| BackupError::Snapshot(error.to_string()))?;
+        tokio::fs::read(file).await.map_err(BackupError::io("read the snapshot"))
+    }
+
+    /// Verifies the newest backup, updates the metrics and returns its size. A damaged one is renamed,
+    /// so that the next attempt writes it again.
+    async fn verify(
+        &self,
+        store: &BackupStore,
+        name: BackupName,
+        written: Timestamp,
+    ) -> Result<u64, BackupError> {
+        let bytes = match store.load_with_size(name).await.map(|(_, bytes)| bytes) {
+            Ok(bytes) => bytes,
+            Err(error) if error.is_damage() => {
+                store.mark_damaged(name).await.map_err(|refusal| BackupError::NotRenamed {
+                    damage: error.to_string(),
+                    refusal: refusal.to_string(),
+                })?;
+                return Err(error);
+            }
+            Err(error) => return Err(error),
+        };
+        metrics::gauge!("muster_backup_last_success_timestamp_seconds")
+            .set(Duration::from_micros(written.0));
+        metrics::gauge!("muster_backup_size_bytes").set(to_f64(bytes));
+        set_due(self.options.schedule.after(name.seconds));
+        Ok(bytes)
+    }
+
+    /// Failures do not delay backups: the deletion is repeated after the next one.
+    async fn delete_expired(
+        &self,
+        store: &BackupStore,
+        backups: &[StoredBackup],
+        known: &mut Known,
+    ) {
+        // A mistyped retention on one replica must not delete what the others would keep.
+        if self.is_retention_disputed() {
+            tracing::warn!("deleting no backups while other voters have another retention");
+            return;
+        }
+
+        let names: Vec<BackupName> = backups.iter().map(|backup| backup.name).collect();
+        let BackupOptions { retention, schedule, .. } = self.options;
+        let mut refused = 0;
+        for name in retention.expired(&names, self.now(), schedule.zone()) {
+            let Err(error) = store.delete(name).await else {
+                tracing::info!(%name, "expired backup deleted");
+                continue;
+            };
+            if !error.is_protection() {
+                metrics::counter!("muster_backup_failures_total", "operation" => "retention")
+                    .increment(1);
+                if known.deletion_logged.is_none_or(|at| at.elapsed() >= DELETION_LOG_INTERVAL) {
+                    known.deletion_logged = Some(Instant::now());
+                    tracing::warn!(%name, %error, "cannot delete an expired backup");
+                }
+                return;
+            }
+            if !std::mem::replace(&mut known.has_logged_protection, true) {
+                tracing::info!(%name, %error, "expired backups are protected, will delete them later");
+            }
+            refused += 1;
+            if refused == REFUSED_DELETIONS_MAX {
+                return;
+            }
+        }
+    }
+
+    fn is_retention_disputed(&self) -> bool {
+        let own = self.server.shared_settings.borrow().clone();
+        let peers = self.server.replica.peers();
+        RETENTION_SETTINGS.iter().any(|name| lacks_majority(name, &own, &peers))
+    }
+
+    fn group(&self) -> GroupId {
+        self.server.replica.group_id()
+    }
+
+    fn now(&self) -> i64 {
+        whole_seconds(self.server.replica.time())
+    }
+}
+
+/// The usual causes; empty for others. Probes show them to anybody, and a whole error can name the
+/// bucket and its account.
+fn public_cause(error: &BackupError) -> &'static str {
+    const CAUSES: [&str; 12] = [
+        "No space left on device",
+        "Disk quota exceeded",
+        "Read-only file system",
+        "Permission denied",
+        "Stale file handle",
+        "Not a directory",
+        "Connection refused",
+        "NoSuchBucket",
+        "AccessDenied",
+        "InvalidAccessKeyId",
+        "AuthenticationFailed",
+        NO_RESPONSE,
+    ];
+    let text = error.to_string();
+    CAUSES.into_iter().find(|cause| text.contains(cause)).unwrap_or_default()
+}
+
+fn unwritable(cause: &str) -> Problem {
+    let cause = if cause.is_empty() { "see \"backup failed\" in its log" } else { cause };
+    let text = format!("it cannot write backups: {cause}; check its access to the destination");
+    Problem::new(ProblemKind::BackupsUnwritable, text)
+}
+
+fn set_due(seconds: Option<i64>) {
+    if let Some(seconds) = seconds.and_then(|seconds| u64::try_from(seconds).ok()) {
+        metrics::gauge!("muster_backup_due_timestamp_seconds").set(Duration::from_secs(seconds));
+    }
+}

@@ -1,0 +1,173 @@
+//! What this replica knows of the identity providers of the connectors, from its last checks.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use muster_identity::connectors::{CheckReport, Connector, ConnectorOptions};
+use muster_identity::validation::callback_url;
+use muster_log as log;
+use muster_replica::health::{Check, Problem, ProblemKind};
+use muster_state::{LogTime, State};
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::connector_cache::ConnectorCache;
+use crate::context::ServerContext;
+
+/// Between checks that logins cause.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug)]
+pub struct CheckResult {
+    /// What failed and why; none if the connector works.
+    pub error: Option<String>,
+    /// The failure affects all users.
+    prevents_logins: bool,
+    pub checked: LogTime,
+    /// In seconds since the Unix epoch.
+    pub certificate_expires_at: Option<u64>,
+}
+
+struct Entry {
+    version: i64,
+    /// Of the last check, or since when the connector is known.
+    since: Instant,
+    /// Whether a login or a peer has contradicted the result.
+    is_doubted: bool,
+    /// The peers at which the connector fails.
+    failing_peers: usize,
+    result: Option<CheckResult>,
+}
+
+impl Entry {
+    fn has_worked(&self) -> bool {
+        self.result.as_ref().is_some_and(|result| result.error.is_none())
+    }
+}
+
+/// The error stays out of it, because it can name hosts and accounts of the directory.
+fn failing(connector: &str) -> Problem {
+    Problem::about(ProblemKind::ConnectorFailing, connector, |id| {
+        format!(
+            "logins through the connector {id} fail: see \"connector fails\" in the log, and check \
+             the connector and the route to its identity provider"
+        )
+    })
+}
+
+pub struct ConnectorStates {
+    pub cache: ConnectorCache,
+    entries: Mutex<BTreeMap<String, Entry>>,
+}
+
+impl ConnectorStates {
+    pub fn new(options: ConnectorOptions) -> ConnectorStates {
+        ConnectorStates { cache: ConnectorCache::new(options), entries: Mutex::default() }
+    }
+
+    /// None if this version was not checked yet, or has nothing to check.
+    pub fn result(&self, connector: &log::Connector) -> Option<CheckResult> {
+        let entries = self.entries.lock();
+        entries.get(&connector.id).filter(|it| it.version == connector.version)?.result.clone()
+    }
+
+    /// Keeps the result of a check of the stored connector.
+    pub fn record(&self, connector: &log::Connector, report: &CheckReport, now: LogTime) {
+        let failed = report.steps.iter().find_map(|it| Some((&it.action, it.error.as_ref()?)));
+        let result = (!report.steps.is_empty()).then(|| CheckResult {
+            error: failed.map(|(action, error)| format!("cannot {action}: {error}")),
+            prevents_logins: failed.is_some() && !report.has_only_sample_failed,
+            checked: now,
+            certificate_expires_at: report.certificate_expires_at,
+        });
+        let error = result.as_ref().and_then(|it| it.error.as_deref());
+        match (self.result(connector).and_then(|it| it.error), error) {
+            (None, Some(error)) => tracing::warn!(id = connector.id, error, "connector fails"),
+            (Some(_), None) => tracing::info!(id = connector.id, "connector works again"),
+            _ => (),
+        }
+
+        let mut entries = self.entries.lock();
+        let previous = entries.get(&connector.id);
+        let entry = Entry {
+            version: connector.version,
+            since: Instant::now(),
+            // One more check follows soon, so that a moment's failure has no consequences.
+            is_doubted: error.is_some() && previous.is_some_and(Entry::has_worked),
+            failing_peers: previous.map_or(0, |previous| previous.failing_peers),
+            result,
+        };
+        entries.insert(connector.id.clone(), entry);
+    }
+
+    /// Reports the connectors through which nobody can sign in here. A connector that begins or ceases
+    /// to fail elsewhere is checked soon, which shows whether the cause is a replica or the provider.
+    pub fn report_problems(&self, server: &ServerContext) {
+        // Without periodic checks, nothing would end a problem.
+        if server.config.connector_check_interval.is_zero() {
+            return;
+        }
+        let peers = server.replica.peers();
+        let mut problems = Vec::new();
+        let mut entries = self.entries.lock();
+        for (id, entry) in entries.iter_mut() {
+            let problem = failing(id);
+            let failing_peers = peers.iter().filter(|peer| peer.has(&problem)).count();
+            if std::mem::replace(&mut entry.failing_peers, failing_peers) != failing_peers {
+                entry.is_doubted = true;
+            }
+            match &entry.result {
+                Some(result) if result.prevents_logins => problems.push(problem),
+                None if server.replica.has_incident(&problem) => entry.is_doubted = true,
+                Some(_) | None => (),
+            }
+        }
+        server.replica.report(Check::Connectors, problems);
+    }
+
+    /// A login that contradicts the last result brings the next check forward.
+    pub fn note_login(&self, connector: &str, has_worked: bool) {
+        if let Some(entry) = self.entries.lock().get_mut(connector) {
+            let is_failing = entry.result.as_ref().is_some_and(|it| it.error.is_some());
+            entry.is_doubted |= is_failing == has_worked;
+        }
+    }
+
+    /// Checks the connectors that are due, all at once.
+    pub async fn check_due(&self, server: &ServerContext) {
+        let state = server.reader.local();
+        let interval = server.config.connector_check_interval;
+        let Some(key) = server.data_key() else { return };
+        let callback = state.identity().config().and_then(|config| callback_url(&config.issuer));
+        let checks = self.due(&state, interval).into_iter().map(async |record| {
+            let report = match self.cache.open(record, key) {
+                Ok(connector) => connector.check(callback.as_deref(), None).await,
+                Err(error) => CheckReport::failed("read the configuration", error),
+            };
+            self.record(record, &report, server.now());
+        });
+        join_all(checks).await;
+    }
+
+    fn due<'s>(&self, state: &'s State, interval: Duration) -> Vec<&'s log::Connector> {
+        let (stored, mut entries) = (state.identity().connectors(), self.entries.lock());
+        entries.retain(|id, entry| stored.get(id).is_some_and(|it| it.version == entry.version));
+        let due = stored.iter().filter(|connector| {
+            let version = connector.version;
+            let since = Instant::now();
+            let new = Entry { version, since, is_doubted: false, failing_peers: 0, result: None };
+            let entry = entries.entry(connector.id.clone()).or_insert(new);
+            let wait = if entry.is_doubted { RECHECK_INTERVAL.min(interval) } else { interval };
+            !interval.is_zero() && entry.since.elapsed() >= wait
+        });
+        due.collect()
+    }
+}
+
+impl ServerContext {
+    /// None if this replica cannot decrypt the configuration, or finds it invalid.
+    pub fn open_connector(&self, record: &log::Connector) -> Option<Connector> {
+        self.connector_states.cache.open(record, self.data_key()?).ok()
+    }
+}

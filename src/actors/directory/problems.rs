@@ -1,0 +1,105 @@
+//! The problems and metrics of directories. They come from the state, so they outlast a leader.
+
+use actix::{Handler, Message};
+use metrics::gauge;
+use muster_base::runtime::telemetry::to_f64;
+use muster_log::DirectoryStatus;
+use muster_monitoring::gauges::replaced_series::{self, Source};
+use muster_replica::health::{Check, Problem, ProblemKind};
+use muster_state::State;
+
+use super::{DirectoryActor, FollowedConnector};
+use crate::context::ServerContext;
+
+/// A restart of the directory fails one or two rounds.
+const FAILED_ROUNDS_MAX: u32 = 2;
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+pub(super) struct ReportDirectories;
+
+impl Handler<ReportDirectories> for DirectoryActor {
+    type Result = ();
+
+    fn handle(&mut self, _: ReportDirectories, _: &mut Self::Context) {
+        let state = self.server.reader.local();
+        let followed = self.server.followed_connectors(&state).into_iter();
+        let reports: Vec<Report> =
+            followed.map(|it| Report::new(self.server, &state, it)).collect();
+
+        self.server.replica.report(Check::Directories, reports.iter().flat_map(Report::problems));
+        replaced_series::replace(Source::Directories, || {
+            reports.iter().for_each(Report::set_gauges);
+        });
+    }
+}
+
+struct Report {
+    connector: String,
+    is_polled: bool,
+    /// This replica's own check of the connector has failed.
+    fails_here: bool,
+    status: DirectoryStatus,
+    held: usize,
+}
+
+impl Report {
+    fn new(server: &ServerContext, state: &State, followed: FollowedConnector) -> Report {
+        let FollowedConnector { record, connector } = followed;
+        let settings = connector.directory();
+        Report {
+            is_polled: settings.is_polled,
+            fails_here: server
+                .connector_states
+                .result(&record)
+                .is_some_and(|it| it.error.is_some()),
+            status: state.directory(&record.id).map(|it| it.status.clone()).unwrap_or_default(),
+            held: state.review_removals(&record.id, settings.removal_percent_max).held.len(),
+            connector: record.id,
+        }
+    }
+
+    fn problems(&self) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        if self.held > 0 {
+            problems.push(Problem::about(ProblemKind::RemovalsHeld, &self.connector, |id| {
+                format!(
+                    "connector {id}: the brake holds a mass removal, so leavers keep their access: \
+                     see whom it concerns with muster directory describe {id}"
+                )
+            }));
+        }
+        if self.is_polled && self.status.failed_rounds > FAILED_ROUNDS_MAX {
+            problems.push(Problem::about(ProblemKind::DirectoryFailing, &self.connector, |id| {
+                format!(
+                    "connector {id}: the checks of its directory fail, so leavers keep their \
+                     access: see the cause with muster directory describe {id}"
+                )
+            }));
+        }
+        if self.is_polled && self.fails_here {
+            problems.push(Problem::about(
+                ProblemKind::DirectoryUnreachable,
+                &self.connector,
+                |id| format!("this replica cannot ask the directory of the connector {id}"),
+            ));
+        }
+        problems
+    }
+
+    fn set_gauges(&self) {
+        let labels = [("connector", self.connector.clone())];
+        let seconds = |micros: u64| to_f64(micros / 1_000_000);
+
+        let held = u32::try_from(self.held).unwrap_or(u32::MAX);
+        gauge!("muster_directory_held_removals", &labels).set(held);
+        if self.is_polled {
+            let complete_us = self.status.users_checked_us.min(self.status.groups_checked_us);
+            gauge!("muster_directory_last_check_timestamp_seconds", &labels)
+                .set(seconds(complete_us));
+        } else {
+            gauge!("muster_scim_last_request_timestamp_seconds", &labels)
+                .set(seconds(self.status.scim_request_us));
+        }
+    }
+}

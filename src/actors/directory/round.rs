@@ -1,0 +1,241 @@
+//! One round of questions to an LDAP directory. It asks about all users first. Groups cost more, so
+//! a large directory has them read over several rounds.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use muster_identity::connectors::ConnectorError;
+use muster_identity::connectors::directory::Question;
+use muster_log::{Absence, Account, Finding, Internal, RecordFindings, RoundResult};
+use muster_replica::CallError;
+use muster_state::directory::brake::ALWAYS_ALLOWED;
+use muster_state::directory::findings::{ends_access, is_certain};
+use muster_state::{LogTime, State, limits};
+use prost::Message as _;
+use tokio::time::{Instant, sleep};
+
+use super::FollowedConnector;
+use super::survey::{GROUP_STEP, Survey};
+use crate::context::ServerContext;
+use crate::own_call;
+
+/// A round reads the groups of this many accounts, for at most this time.
+const GROUP_LISTS_PER_ROUND: usize = 2000;
+const GROUP_TIME_PER_ROUND: Duration = Duration::from_secs(12);
+
+/// A command ends with the finding that exceeds this size.
+const COMMAND_BYTES_TARGET: usize = 256 << 10;
+
+/// How far the rounds have got with the groups of all accounts.
+#[derive(Clone, Default)]
+pub(super) struct GroupProgress {
+    /// The ID of the last account that is done; empty = none.
+    after: String,
+    started: LogTime,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum RoundError {
+    #[error(transparent)]
+    Directory(#[from] ConnectorError),
+    #[error(transparent)]
+    Log(#[from] CallError),
+}
+
+pub(super) struct Round {
+    server: &'static ServerContext,
+    followed: FollowedConnector,
+    second_look_delay: Duration,
+    progress: GroupProgress,
+    result: RoundResult,
+}
+
+impl Round {
+    pub(super) fn new(
+        server: &'static ServerContext,
+        followed: FollowedConnector,
+        interval: Duration,
+        progress: GroupProgress,
+    ) -> Round {
+        let second_look_delay = interval / 4;
+        Round { server, followed, second_look_delay, progress, result: RoundResult::default() }
+    }
+
+    pub(super) async fn run(mut self) -> GroupProgress {
+        let started = Instant::now();
+        if let Err(error) = self.check_all().await {
+            self.result.error = error.to_string();
+        }
+
+        let id = &self.followed.record.id;
+        if self.result.error.is_empty() {
+            tracing::debug!(id, duration = ?started.elapsed(), "checked the directory");
+        } else {
+            tracing::warn!(id, error = self.result.error, "cannot check the directory");
+            self.server.connector_states.note_login(id, false);
+        }
+        let last = RecordFindings { result: Some(self.result.clone()), ..self.command() };
+        if let Err(error) = self.propose(last).await {
+            tracing::debug!(id, %error, "cannot record the check of the directory");
+        }
+        self.progress
+    }
+
+    async fn check_all(&mut self) -> Result<(), RoundError> {
+        self.check_users().await?;
+        self.check_groups().await
+    }
+
+    async fn check_users(&mut self) -> Result<(), RoundError> {
+        let asked = self.server.now();
+        let state = self.server.reader.local();
+        let survey = survey(&self.followed, &state);
+
+        let mut findings = survey.ask(&survey.accounts(), Question::Users).await?.findings;
+        findings.retain(|finding| survey.is_news(finding));
+        self.confirm_and_record(&survey, findings, Question::Users, asked).await?;
+        self.result.users_checked_us = asked.0;
+        Ok(())
+    }
+
+    async fn check_groups(&mut self) -> Result<(), RoundError> {
+        let asked = self.server.now();
+        let state = self.server.reader.local();
+        let survey = survey(&self.followed, &state);
+        let accounts = survey.accounts_with_groups();
+        let done = accounts.partition_point(|account| account.id <= self.progress.after);
+        if done == 0 {
+            self.progress.started = asked;
+        }
+
+        let reading = read_groups(&survey, &accounts, done).await?;
+        self.confirm_and_record(&survey, reading.news, Question::Groups, asked).await?;
+
+        if let Some(error) = reading.error {
+            self.result.error = format!("cannot read the groups of some users: {error}");
+        }
+        self.progress.after = reading.stopped_after.unwrap_or_default();
+        if self.progress.after.is_empty() && self.result.error.is_empty() {
+            self.result.groups_checked_us = self.progress.started.0;
+        }
+        Ok(())
+    }
+
+    /// Tools often delete an entry or a membership just before they add it again. So an absence
+    /// counts only if a second look agrees.
+    async fn confirm_and_record(
+        &self,
+        survey: &Survey<'_>,
+        findings: Vec<Finding>,
+        question: Question,
+        asked: LogTime,
+    ) -> Result<(), RoundError> {
+        let (mut doubtful, certain): (Vec<_>, Vec<_>) =
+            findings.into_iter().partition(|finding| ends_access(finding) && !is_certain(finding));
+        self.record(certain, asked).await?;
+        if doubtful.is_empty() {
+            return Ok(());
+        }
+
+        sleep(self.second_look_delay).await;
+        let accounts: Vec<_> = doubtful.iter().filter_map(|it| survey.account_of(it)).collect();
+        let second = survey.ask(&accounts, question).await?.findings;
+        let by_user: BTreeMap<_, _> = second.iter().map(|it| (&it.user_id, it)).collect();
+        doubtful.retain(|first| by_user.get(&first.user_id) == Some(&first));
+        Ok(self.record(doubtful, asked).await?)
+    }
+
+    async fn record(&self, findings: Vec<Finding>, asked: LogTime) -> Result<(), CallError> {
+        let mut findings = findings.into_iter().peekable();
+        while findings.peek().is_some() {
+            let mut command = RecordFindings { asked_us: asked.0, ..self.command() };
+            let mut bytes = 0;
+            while bytes < COMMAND_BYTES_TARGET
+                && command.findings.len() < limits::FINDINGS_PER_COMMAND_MAX
+                && let Some(finding) = findings.next()
+            {
+                bytes += finding.encoded_len();
+                command.findings.push(finding);
+            }
+            command.has_more = findings.peek().is_some();
+            self.propose(command).await?;
+        }
+        Ok(())
+    }
+
+    fn command(&self) -> RecordFindings {
+        RecordFindings {
+            connector_id: self.followed.record.id.clone(),
+            connector_version: self.followed.record.version,
+            ..RecordFindings::default()
+        }
+    }
+
+    async fn propose(&self, command: RecordFindings) -> Result<(), CallError> {
+        // The next leader has begun its own round, whose findings are newer.
+        if !self.server.replica.is_leader() {
+            return Ok(());
+        }
+        self.server.proposer().execute(own_call(Internal::AuthServer), command).await
+    }
+}
+
+fn survey<'a>(followed: &'a FollowedConnector, state: &'a State) -> Survey<'a> {
+    Survey { state, id: &followed.record.id, connector: &followed.connector }
+}
+
+#[derive(Default)]
+struct GroupReading {
+    news: Vec<Finding>,
+    error: Option<ConnectorError>,
+    /// The ID of the last account that was read, unless that is the last one of all.
+    stopped_after: Option<String>,
+}
+
+impl GroupReading {
+    async fn add(
+        &mut self,
+        survey: &Survey<'_>,
+        accounts: &[&Account],
+    ) -> Result<(), ConnectorError> {
+        let mut answers = survey.ask(accounts, Question::Groups).await?;
+        // Users who have vanished meanwhile are left to the next round, which sees all of them.
+        answers.findings.retain(|it| it.absence() != Absence::NotFound && survey.is_news(it));
+        self.news.extend(answers.findings);
+        if answers.error.is_some() {
+            self.error = answers.error;
+        }
+        Ok(())
+    }
+
+    /// The brake must see a mass removal, and also its repair, as a whole.
+    fn needs_all(&self) -> bool {
+        self.news.len() > ALWAYS_ALLOWED
+    }
+}
+
+/// Continues after the first `done` accounts.
+async fn read_groups(
+    survey: &Survey<'_>,
+    accounts: &[&Account],
+    done: usize,
+) -> Result<GroupReading, ConnectorError> {
+    let (earlier, remaining) = accounts.split_at(done);
+    let deadline = Instant::now() + GROUP_TIME_PER_ROUND;
+    let mut reading = GroupReading::default();
+    let mut count = 0;
+
+    for step in remaining.chunks(GROUP_STEP) {
+        reading.add(survey, step).await?;
+        count += step.len();
+        let is_enough = count >= GROUP_LISTS_PER_ROUND || Instant::now() > deadline;
+        if is_enough && count < remaining.len() && !reading.needs_all() {
+            reading.stopped_after = step.last().map(|account| account.id.clone());
+            break;
+        }
+    }
+    if reading.needs_all() {
+        reading.add(survey, earlier).await?;
+    }
+    Ok(reading)
+}

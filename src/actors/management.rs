@@ -1,0 +1,111 @@
+//! The management actor owns enrollments, access policies, rotations and the reports of agents.
+//!
+//! Messages: the `SyncRecord` of an agent, and the commands that enroll a cluster, change enrollment
+//! tokens and policies, and request and submit new secrets.
+//! Timers: on all replicas, the look for changes that wakes the waiting calls of agents.
+//!
+//! All agents report after a lock. While one entry is being committed, the next one fills.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use actix::fut::ActorFutureExt as _;
+use actix::{Actor, AsyncContext as _, Context, Handler, Message, WrapFuture as _};
+use muster_log::{Internal, RecordSyncs, SyncRecord};
+use muster_monitoring::schedule::COMMAND_BYTES;
+use muster_replica::CallError;
+use prost::Message as _;
+use tokio::sync::oneshot;
+
+use super::own_call;
+use crate::context::ServerContext;
+use crate::context::mailbox::{On, ReplicaActor, Reply, Request};
+
+const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(200);
+/// After this time without a quorum, waiting agents are sent to other replicas, which may have a lock
+/// for them. Longer than an election usually takes.
+const UNCONFIRMED_MAX: Duration = Duration::from_secs(5);
+
+pub struct ManagementActor {
+    server: &'static ServerContext,
+    /// The mailbox limits their number.
+    waiting: VecDeque<(SyncRecord, oneshot::Sender<Result<(), CallError>>)>,
+    is_writing: bool,
+}
+
+accept_commands!(ManagementActor: EnrollCluster, CreateEnrollmentToken, RevokeEnrollmentToken,
+    SetAccessPolicy, RemoveAccessPolicy, ConfirmPolicies, RequestRotation, SubmitSecrets);
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct Announce;
+
+impl ManagementActor {
+    pub fn new(server: &'static ServerContext) -> ManagementActor {
+        ManagementActor { server, waiting: VecDeque::new(), is_writing: false }
+    }
+
+    /// Proposes the waiting reports until there are none.
+    fn write(&mut self, context: &mut Context<Self>) {
+        if self.is_writing || self.waiting.is_empty() {
+            return;
+        }
+        self.is_writing = true;
+        let mut records = Vec::new();
+        let mut senders = Vec::new();
+        let mut bytes = 0;
+        while bytes < COMMAND_BYTES
+            && let Some((record, sender)) = self.waiting.pop_front()
+        {
+            bytes += record.encoded_len();
+            records.push(record);
+            senders.push(sender);
+        }
+        let call = own_call(Internal::LicenseServer);
+        let entry = self.server.proposer().execute(call, RecordSyncs { records });
+        context.spawn(entry.into_actor(self).map(|result, this, context| {
+            for sender in senders {
+                // Its agent may have gone.
+                drop(sender.send(result.clone()));
+            }
+            this.is_writing = false;
+            this.write(context);
+        }));
+    }
+}
+
+impl Actor for ManagementActor {
+    type Context = Context<ManagementActor>;
+}
+
+impl ReplicaActor for ManagementActor {
+    const NAME: &'static str = "management";
+
+    fn start_timers(&self, context: &mut Self::Context) {
+        let timer = (ANNOUNCE_INTERVAL, On::AllReplicas);
+        self.server.management.every(timer, Announce, self.server, context);
+    }
+}
+
+impl Handler<Request<SyncRecord>> for ManagementActor {
+    type Result = Reply;
+
+    fn handle(&mut self, request: Request<SyncRecord>, context: &mut Self::Context) -> Reply {
+        let (sender, receiver) = oneshot::channel();
+        self.waiting.push_back((request.message, sender));
+        self.write(context);
+        Box::pin(async { receiver.await.unwrap_or(Err(CallError::MayBeDone)) })
+    }
+}
+
+impl Handler<Announce> for ManagementActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Announce, _: &mut Self::Context) {
+        let reader = &self.server.reader;
+        let is_current = reader.max_age().is_some_and(|age| age <= UNCONFIRMED_MAX);
+        let revision = is_current.then(|| reader.with_local(|it| it.management().revision()));
+        let announced = &self.server.management_revision;
+        announced.send_if_modified(|last| std::mem::replace(last, revision) != revision);
+    }
+}

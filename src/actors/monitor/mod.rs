@@ -1,0 +1,164 @@
+//! The monitor actor owns the health of the clusters, their attributes and maintenance windows, and
+//! the events and incidents of the fleet.
+//!
+//! Messages: [`BackupWritten`], and the commands that set attributes, start and end maintenance, declare
+//! an outage and acknowledge incidents.
+//! Timers: the checks of this replica's health and state; on the leader, the incidents about replicas, and
+//! the evaluation of the clusters that are due,
+//! which also reports that the group is available, and starts and ends maintenance windows.
+
+mod member_reports;
+mod replica_health;
+mod server_events;
+
+use std::time::Duration;
+
+use actix::fut::ActorFutureExt as _;
+use actix::{Actor, Context, Handler, Message, ResponseActFuture, WrapFuture as _};
+use muster_base::runtime::supervisor;
+use muster_log::{ConfigureMonitoring, EvaluateFleet, Internal};
+use muster_monitoring::recurrence::next_occurrences;
+use muster_monitoring::schedule::EvaluationSchedule;
+use muster_replica::{CallError, Command};
+use tokio::time::Instant;
+
+use self::member_reports::MemberReports;
+use self::replica_health::{Compare, ReplicaHealth, UpdateIncidents, WatchHealth};
+pub use self::server_events::{BackupFailed, BackupWritten};
+use self::server_events::{ServerEvents, WriteEvents};
+use super::{ENTRY_TIMEOUT, own_call};
+use crate::context::ServerContext;
+use crate::context::mailbox::{On, ReplicaActor};
+
+const TICK: Duration = Duration::from_millis(500);
+/// Between two reports that the group is available, unless the grace period is very short. The state
+/// takes a longer gap for an outage.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+pub struct MonitorActor {
+    server: &'static ServerContext,
+    /// `None` while this replica does not lead, and during an evaluation.
+    leadership: Option<Leadership>,
+    events: ServerEvents,
+    health: ReplicaHealth,
+}
+
+/// What the leader of one term knows.
+struct Leadership {
+    term: u64,
+    schedule: EvaluationSchedule,
+    members: MemberReports,
+    /// When the group was last reported as available.
+    reported: Option<Instant>,
+}
+
+accept_commands!(MonitorActor: SetClusterAttributes, StartMaintenance, EndMaintenance, DeclareOutage, AcknowledgeIncidents);
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct Evaluate;
+
+impl MonitorActor {
+    pub fn new(server: &'static ServerContext) -> MonitorActor {
+        MonitorActor {
+            server,
+            leadership: None,
+            events: ServerEvents::default(),
+            health: ReplicaHealth::default(),
+        }
+    }
+}
+
+impl Actor for MonitorActor {
+    type Context = Context<MonitorActor>;
+}
+
+impl ReplicaActor for MonitorActor {
+    const NAME: &'static str = "monitor";
+
+    fn start_timers(&self, context: &mut Self::Context) {
+        // On all replicas, because a former leader must free its schedule.
+        self.server.monitor.every((TICK, On::AllReplicas), Evaluate, self.server, context);
+        self.server.monitor.every((TICK, On::AllReplicas), WriteEvents, self.server, context);
+        self.server.monitor.every((TICK, On::AllReplicas), WatchHealth, self.server, context);
+        self.server.monitor.every((TICK, On::AllReplicas), UpdateIncidents, self.server, context);
+        self.server.monitor.every((TICK, On::AllReplicas), Compare, self.server, context);
+    }
+}
+
+impl Handler<Evaluate> for MonitorActor {
+    type Result = ResponseActFuture<Self, ()>;
+
+    fn handle(&mut self, _: Evaluate, _: &mut Self::Context) -> Self::Result {
+        let server = self.server;
+        let grace = *server.heartbeat_grace.borrow();
+        let term = server.replica.group().status().term;
+        let known = self.leadership.take().filter(|it| it.term == term);
+        if !server.replica.is_leader() {
+            return Box::pin(actix::fut::ready(()));
+        }
+        let run = async move {
+            let leadership = match known {
+                Some(known) => known,
+                None => Leadership::begin(server, term).await?,
+            };
+            Some(leadership.evaluate(server, grace).await)
+        };
+        Box::pin(run.into_actor(self).map(|leadership, this, _| this.leadership = leadership))
+    }
+}
+
+impl Leadership {
+    /// Waits until the state contains the entries of the previous leader.
+    async fn begin(server: &ServerContext, term: u64) -> Option<Leadership> {
+        server.reader.read_linearizable(Instant::now() + ENTRY_TIMEOUT).await.ok()?;
+        let members = MemberReports::new(Instant::now());
+        Some(Leadership { term, schedule: EvaluationSchedule::default(), members, reported: None })
+    }
+
+    async fn evaluate(mut self, server: &ServerContext, grace: Duration) -> Leadership {
+        let term = self.term;
+        let now = server.now();
+        let state = server.reader.local();
+        let monitoring = state.fleet().monitoring();
+        let has_work = !state.fleet().is_empty()
+            || !state.receivers().is_empty()
+            || monitoring.maintenance().iter().next().is_some()
+            || state.incidents().open().next().is_some();
+        if !monitoring.is_enabled() || !has_work {
+            return self;
+        }
+        let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
+        if monitoring.grace() != grace_ms.saturating_mul(1000) {
+            propose(server, ConfigureMonitoring { grace_ms }).await;
+            return self;
+        }
+        let status = server.replica.group().status();
+        let members = self.members.changed(status, monitoring.members(), Instant::now());
+        let has_due_window = monitoring.maintenance().is_due(now);
+        let evaluation = move || {
+            (self.schedule.take_due(&state, term, now), next_occurrences(&state, now), self)
+        };
+        let (clusters, occurrences, mut this) = supervisor::blocking(evaluation).await;
+        let is_reported =
+            this.reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL.min(grace / 4));
+        let has_news = !clusters.is_empty() || !members.is_empty() || !occurrences.is_empty();
+        let is_due = has_news || has_due_window || !is_reported;
+        if is_due && propose(server, EvaluateFleet { term, clusters, members, occurrences }).await {
+            this.reported = Some(Instant::now());
+        }
+        this
+    }
+}
+
+/// Returns whether the command was applied.
+async fn propose(server: &ServerContext, command: impl Command<Reply = ()>) -> bool {
+    match server.proposer().execute(own_call(Internal::LicenseServer), command).await {
+        Ok(()) => true,
+        Err(CallError::NotDone(_) | CallError::MayBeDone) => false,
+        Err(error) => {
+            tracing::warn!(%error, "cannot evaluate the health of the fleet");
+            false
+        }
+    }
+}

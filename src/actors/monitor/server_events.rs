@@ -1,0 +1,154 @@
+//! Proposes the events that have types of their own: about backups, the audit file and certificates.
+
+use actix::fut::ActorFutureExt as _;
+use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
+use muster_log::{FleetEventKind, IncidentKind, Internal, RecordServerEvent, Severity};
+use muster_replica::health::Check;
+use muster_replica::{CallError, Expiry, Replica};
+use muster_state::State;
+use muster_state::incidents::IncidentExt as _;
+use muster_state::level::Feature;
+use muster_state::monitoring::group::server_incident;
+
+use super::MonitorActor;
+use crate::context::ServerContext;
+use crate::own_call;
+
+/// This replica has written the backup with this name.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct BackupWritten(pub String);
+
+/// Why this replica cannot write a backup; empty if only its log tells.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub struct BackupFailed(pub &'static str);
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+pub(super) struct WriteEvents;
+
+#[derive(Default)]
+pub(super) struct ServerEvents {
+    last_backup: Option<String>,
+    backup_failure: &'static str,
+    /// The current events that the log has. Without an incident, the state does not show that.
+    recorded: Vec<RecordServerEvent>,
+}
+
+impl Handler<BackupWritten> for MonitorActor {
+    type Result = ();
+
+    fn handle(&mut self, BackupWritten(name): BackupWritten, _: &mut Self::Context) {
+        self.events.last_backup = Some(name);
+    }
+}
+
+impl Handler<BackupFailed> for MonitorActor {
+    type Result = ();
+
+    fn handle(&mut self, BackupFailed(cause): BackupFailed, _: &mut Self::Context) {
+        self.events.backup_failure = cause;
+    }
+}
+
+impl Handler<WriteEvents> for MonitorActor {
+    type Result = ResponseActFuture<Self, ()>;
+
+    fn handle(&mut self, _: WriteEvents, _: &mut Self::Context) -> Self::Result {
+        let state = self.server.reader.local();
+        let mut events = self.events.current(&self.server.replica, &state);
+        self.events.recorded.retain(|recorded| events.contains(recorded));
+        events.retain(|event| self.events.is_due(event, &state));
+
+        let writing = write(self.server, events).into_actor(self);
+        Box::pin(writing.map(|written, this, _| {
+            this.events.recorded.retain(|recorded| !written.contains(recorded));
+            this.events.recorded.extend(written);
+        }))
+    }
+}
+
+impl ServerEvents {
+    /// An event without a severity ends its incident.
+    fn current(&self, replica: &Replica, state: &State) -> Vec<RecordServerEvent> {
+        let mut events = Vec::new();
+        let mut add = |kind: FleetEventKind, name: &str, severity: Severity| {
+            events.push(RecordServerEvent {
+                kind: kind.into(),
+                replica: replica.name().to_owned(),
+                name: name.to_owned(),
+                severity: severity.into(),
+            });
+        };
+
+        if let Some(name) = &self.last_backup {
+            add(FleetEventKind::BackupSucceeded, name, Severity::None);
+        }
+        // The group's backups work if those of its leader do.
+        if replica.is_leader()
+            && let Some(is_failing) = replica.is_failing(Check::Backups)
+        {
+            let severity = if is_failing { Severity::Warning } else { Severity::None };
+            add(FleetEventKind::BackupFailed, self.backup_failure, severity);
+        }
+        if let Some(is_failing) = replica.is_failing(Check::AuditFile) {
+            let severity = if is_failing { Severity::Critical } else { Severity::None };
+            add(FleetEventKind::AuditSinkFailed, "", severity);
+        }
+
+        let certificates = replica.certificate_expiries();
+        for certificate in &certificates {
+            add(FleetEventKind::CertificateExpiring, certificate.name, urgency(certificate));
+        }
+        for incident in state.incidents().open_of(IncidentKind::Certificate) {
+            let problem = incident.problem();
+            let is_in_use = certificates.iter().any(|used| used.name == problem.current);
+            if problem.subject == replica.name() && !is_in_use {
+                add(FleetEventKind::CertificateExpiring, &problem.current, Severity::None);
+            }
+        }
+        events
+    }
+
+    fn is_due(&self, event: &RecordServerEvent, state: &State) -> bool {
+        // Replicas of the first release do not know the command.
+        if !state.has(Feature::FleetMonitoring) {
+            return false;
+        }
+        let is_recorded = self.recorded.contains(event);
+        match server_incident(event) {
+            None => !is_recorded,
+            Some((kind, subject)) if state.has(Feature::Incidents) => {
+                let open = state.incidents().find_open(kind, &subject);
+                open.map_or(Severity::None, |open| open.severity()) != event.severity()
+            }
+            Some(_) => !is_recorded && event.severity() != Severity::None,
+        }
+    }
+}
+
+fn urgency(certificate: &Expiry) -> Severity {
+    if certificate.seconds_left <= certificate.critical_seconds() {
+        Severity::Critical
+    } else if certificate.seconds_left <= certificate.warning_seconds() {
+        Severity::Warning
+    } else {
+        Severity::None
+    }
+}
+
+/// Returns the events that need no repetition.
+async fn write(server: &ServerContext, events: Vec<RecordServerEvent>) -> Vec<RecordServerEvent> {
+    let mut written = Vec::new();
+    for event in events {
+        let call = own_call(Internal::LicenseServer);
+        match server.proposer().execute(call, event.clone()).await {
+            Ok(()) => (),
+            Err(CallError::NotDone(_) | CallError::MayBeDone) => break,
+            Err(error) => tracing::warn!(%error, kind = ?event.kind(), "cannot record an event"),
+        }
+        written.push(event);
+    }
+    written
+}

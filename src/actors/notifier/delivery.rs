@@ -1,0 +1,266 @@
+//! The task that sends the messages of one receiver, and records the results.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use muster_base::runtime::supervisor;
+use muster_cluster::group::RaftRole;
+use muster_log::command::Kind;
+use muster_log::{DeliveryResult, Internal, ReceiverRecord, ReceiverSettings, RecordDeliveries};
+use muster_notifications::dispatcher::{Delivery, Dispatcher, Plan};
+use muster_notifications::message::{Message, SendError};
+use muster_replica::CallError;
+use muster_state::State;
+use muster_state::notifications::{name_of, recipient_view, urls_of};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::receiver_checks::Attempted;
+use crate::context::ServerContext;
+use crate::{ENTRY_TIMEOUT, own_call};
+
+const TICK: Duration = Duration::from_millis(250);
+/// After this time, the rest of a plan is made again, so that a new critical incident comes first.
+const PLAN_TIME: Duration = Duration::from_secs(3);
+/// A delivery that takes longer no longer holds back those to other recipients.
+const TURN_TIME: Duration = Duration::from_secs(10);
+const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Requests that still wait for a URL after another one has accepted their message. With more, the
+/// URL is left out until they have ended; it catches up with the next repetition of all alerts.
+const SLOW_REQUESTS_MAX: usize = 32;
+
+/// The number of the message, the URL in its stored form, and the result.
+type Attempt = (u64, String, Result<(), SendError>);
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Target {
+    /// Of the receiver.
+    pub(super) name: String,
+    pub(super) id: u64,
+    pub(super) recipient: Option<u32>,
+    /// In which this replica leads.
+    pub(super) term: u64,
+}
+
+pub(super) struct DeliveryTask {
+    target: Target,
+    /// Shared by the recipients of a receiver.
+    connections: Arc<Semaphore>,
+    server: &'static ServerContext,
+    dispatcher: Dispatcher,
+    /// Log index of the last record.
+    recorded_index: u64,
+    messages: u64,
+    requests: JoinSet<Attempt>,
+    /// The URLs of these requests.
+    requested: Vec<String>,
+    /// Not recorded yet; one for each URL at most.
+    results: Vec<DeliveryResult>,
+}
+
+impl DeliveryTask {
+    pub(super) fn new(
+        server: &'static ServerContext,
+        target: Target,
+        connections: Arc<Semaphore>,
+    ) -> DeliveryTask {
+        DeliveryTask {
+            server,
+            dispatcher: Dispatcher::new(target.recipient),
+            target,
+            connections,
+            recorded_index: 0,
+            messages: 0,
+            requests: JoinSet::new(),
+            requested: Vec::new(),
+            results: Vec::new(),
+        }
+    }
+
+    /// Returns when the receiver was removed.
+    pub(super) async fn run(mut self) {
+        loop {
+            let state = self.server.reader.local();
+            let receiver =
+                state.receivers().get(&self.target.name).filter(|it| it.id == self.target.id);
+            let Some(receiver) = receiver else { return };
+            let receiver = Arc::new(recipient_view(receiver, self.target.recipient));
+            if state.index() < self.recorded_index || !self.deliver(state, receiver).await {
+                tokio::time::sleep(TICK).await;
+            }
+        }
+    }
+
+    /// Returns whether there was anything to send.
+    async fn deliver(&mut self, state: State, receiver: Arc<ReceiverRecord>) -> bool {
+        let mut dispatcher = std::mem::take(&mut self.dispatcher);
+        let now = self.server.now();
+        // A large fleet may have many incidents.
+        let plan = move || (dispatcher.plan(&state, &receiver, now), dispatcher, state, receiver);
+        let (Plan { deliveries, record }, dispatcher, state, receiver) =
+            supervisor::blocking(plan).await;
+        self.dispatcher = dispatcher;
+        while let Some(attempt) = self.requests.try_join_next() {
+            if let Ok(attempt) = attempt {
+                self.note(&receiver, &attempt);
+            }
+        }
+        if record.is_some() || !self.results.is_empty() {
+            self.record(&receiver, record).await;
+        }
+        let started = Instant::now();
+        let state = Arc::new(state);
+        for delivery in &deliveries {
+            let connections = Arc::clone(&self.connections);
+            let sending = self.send_all(&state, &receiver, delivery);
+            let Some(result) = in_turn(&connections, sending).await else {
+                return false;
+            };
+            let now = self.server.now();
+            let record = self.dispatcher.finish((&state, &receiver), delivery, &result, now);
+            self.record(&receiver, Some(record)).await;
+            self.server.notifier.notify(Attempted { target: self.target.clone(), result });
+            if self.dispatcher.is_paused(&receiver, now) || started.elapsed() > PLAN_TIME {
+                break;
+            }
+        }
+        !deliveries.is_empty()
+    }
+
+    /// None if the plan is out of date.
+    async fn send_all(
+        &mut self,
+        state: &Arc<State>,
+        receiver: &Arc<ReceiverRecord>,
+        delivery: &Delivery,
+    ) -> Option<Result<(), SendError>> {
+        for message in &delivery.messages {
+            let confirmed = confirm_leadership(self.server, self.target.term).await?;
+            if !self.dispatcher.may_send((state, receiver), &confirmed, delivery) {
+                return None;
+            }
+            if let Err(error) = self.send(state, receiver, message).await {
+                return Some(Err(error));
+            }
+        }
+        Some(Ok(()))
+    }
+
+    /// Sends a message to all URLs. Returns when the first one has accepted it, or all have failed.
+    async fn send(
+        &mut self,
+        state: &Arc<State>,
+        receiver: &Arc<ReceiverRecord>,
+        message: &Message,
+    ) -> Result<(), SendError> {
+        self.messages += 1;
+        let server = self.server;
+        let number = self.messages;
+        let mut running = 0;
+        for url in urls_of(receiver) {
+            if self.requested.iter().filter(|it| *it == url).count() >= SLOW_REQUESTS_MAX {
+                continue;
+            }
+            let state = Arc::clone(state);
+            let receiver = Arc::clone(receiver);
+            let message = message.clone();
+            let url = url.clone();
+            let term = self.target.term;
+            self.requested.push(url.clone());
+            running += 1;
+            self.requests.spawn(async move {
+                let is_leader =
+                    Box::pin(async { confirm_leadership(server, term).await.is_some() });
+                let sent =
+                    server.notifications.send((&state, &receiver), &url, &message, is_leader).await;
+                (number, url, sent)
+            });
+        }
+        let mut result = Err(SendError::unavailable("earlier requests have not ended"));
+        while running > 0 && result.is_err() {
+            let Some(attempt) = self.requests.join_next().await else { break };
+            let attempt = attempt.map_err(SendError::unavailable)?;
+            self.note(receiver, &attempt);
+            if attempt.0 == number {
+                running = running - 1;
+                result = attempt.2;
+            }
+        }
+        result
+    }
+
+    /// Counts an attempt, and keeps its result for the next record.
+    fn note(&mut self, receiver: &ReceiverRecord, (_, url, sent): &Attempt) {
+        if let Some(at) = self.requested.iter().position(|it| it == url) {
+            self.requested.swap_remove(at);
+        }
+        let kind = receiver.settings.as_ref().map(ReceiverSettings::kind).unwrap_or_default();
+        let kind = kind.as_str_name().trim_start_matches("RECEIVER_KIND_").to_ascii_lowercase();
+        let result = if sent.is_ok() { "ok" } else { "error" };
+        metrics::counter!("muster_notifications_total", "receiver_kind" => kind, "result" => result)
+            .increment(1);
+        let error = sent.as_ref().err().map(SendError::text).unwrap_or_default();
+        let is_known = receiver.results.iter().any(|it| it.url == *url && it.error == error);
+        if sent.is_err() && !is_known {
+            let receiver = name_of(receiver);
+            tracing::warn!(
+                receiver,
+                error,
+                "notification not delivered: see muster notification list"
+            );
+        }
+        self.results.retain(|it| it.url != *url);
+        self.results.push(DeliveryResult { url: url.clone(), time_us: 0, error: error.to_owned() });
+    }
+
+    /// Records the deliveries, and the results of all URLs. A command has the result of one.
+    async fn record(&mut self, receiver: &ReceiverRecord, mut record: Option<RecordDeliveries>) {
+        while record.is_some() || !self.results.is_empty() {
+            let command = RecordDeliveries {
+                name: name_of(receiver).to_owned(),
+                id: receiver.id,
+                result: self.results.pop(),
+                recipient: self.target.recipient,
+                ..record.take().unwrap_or_default()
+            };
+            self.recorded_index = propose(self.server, command).await;
+        }
+    }
+}
+
+/// Waits for a permit, and holds it during the `work`, but at most for [`TURN_TIME`].
+async fn in_turn<T>(permits: &Semaphore, work: impl Future<Output = T>) -> T {
+    let permit = permits.acquire().await;
+    let mut work = Box::pin(work);
+    if let Ok(result) = tokio::time::timeout(TURN_TIME, &mut work).await {
+        return result;
+    }
+    drop(permit);
+    work.await
+}
+
+/// Retries until the actor aborts the task. Returns the log index.
+async fn propose(server: &ServerContext, record: RecordDeliveries) -> u64 {
+    loop {
+        let kind = Kind::RecordDeliveries(record.clone());
+        match server.proposer().propose(own_call(Internal::LicenseServer), kind).await {
+            Ok(reply) => return reply.index,
+            Err(error) => {
+                tracing::debug!(%error, "cannot record the deliveries of notifications");
+                tokio::time::sleep(RECORD_RETRY_DELAY).await;
+                // The receiver was removed.
+                if matches!(error, CallError::Rejected(_)) {
+                    return 0;
+                }
+            }
+        }
+    }
+}
+
+/// The current state, if a majority confirms that this replica still leads in its term.
+async fn confirm_leadership(server: &ServerContext, term: u64) -> Option<State> {
+    let state = server.reader.read_linearizable(Instant::now() + ENTRY_TIMEOUT).await.ok()?;
+    let status = server.replica.group().status();
+    (status.role == RaftRole::Leader && status.term == term).then_some(state)
+}

@@ -1,0 +1,173 @@
+//! The notifier actor owns the receivers of notifications, and the deliveries to them.
+//!
+//! Messages: the commands `SetReceiver`, `RemoveReceiver` and `RetryDeliveries`.
+//! Timers: on the leader, it keeps one task running for each receiver and recipient, so that a slow one
+//! delays no other. On all replicas, it probes the receivers that some replica cannot reach.
+
+mod delivery;
+mod receiver_checks;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::fut::ActorFutureExt as _;
+use actix::{Actor, Context, Handler, Message, ResponseActFuture, WrapFuture as _};
+use muster_base::runtime::supervisor::Policy;
+use muster_cluster::group::RaftRole;
+use muster_log::{Internal, ReceiverRecord};
+use muster_replica::receiver_url;
+use muster_replica::secret_counts::is_key_of_group;
+use muster_state::level::Feature;
+use muster_state::notifications::{ENCRYPTED_URL_PREFIX, name_of, recipients_of, urls_of};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use self::delivery::{DeliveryTask, Target};
+use self::receiver_checks::{CheckReceivers, ReceiverChecks};
+use super::{ENTRY_TIMEOUT, own_call};
+use crate::context::ServerContext;
+use crate::context::mailbox::{On, ReplicaActor};
+
+/// Between two searches for new receivers.
+const TICK: Duration = Duration::from_millis(500);
+
+/// To the mail server of one receiver. Microsoft 365 allows no more.
+const CONNECTIONS_MAX: usize = 3;
+
+pub struct NotifierActor {
+    server: &'static ServerContext,
+    /// The term in which this replica leads, once its state has the previous leader's deliveries.
+    term: Option<u64>,
+    deliveries: BTreeMap<Target, AbortOnDropHandle<()>>,
+    checks: ReceiverChecks,
+}
+
+accept_commands!(NotifierActor: SetReceiver, RemoveReceiver, RetryDeliveries);
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct UpdateDeliveries;
+
+impl Actor for NotifierActor {
+    type Context = Context<NotifierActor>;
+}
+
+impl ReplicaActor for NotifierActor {
+    const NAME: &'static str = "notifier";
+
+    fn start_timers(&self, context: &mut Self::Context) {
+        if self.server.config.drill {
+            return;
+        }
+
+        // On all replicas, because a former leader must stop its deliveries.
+        self.server.notifier.every((TICK, On::AllReplicas), UpdateDeliveries, self.server, context);
+        self.server.notifier.every((TICK, On::AllReplicas), CheckReceivers, self.server, context);
+    }
+}
+
+impl Handler<UpdateDeliveries> for NotifierActor {
+    type Result = ResponseActFuture<Self, ()>;
+
+    fn handle(&mut self, _: UpdateDeliveries, _: &mut Self::Context) -> Self::Result {
+        let server = self.server;
+        let status = self.server.replica.group().status();
+        let term = (status.role == RaftRole::Leader).then_some(status.term);
+        let is_new = term != self.term;
+        if is_new {
+            self.deliveries.clear();
+        }
+        let prepare = async move {
+            let term = term?;
+            if is_new {
+                server.reader.read_linearizable(Instant::now() + ENTRY_TIMEOUT).await.ok()?;
+            }
+            encrypt_plaintext_urls(server).await;
+            Some(term)
+        };
+        Box::pin(prepare.into_actor(self).map(|term, this, _| {
+            this.term = term;
+            if let Some(term) = term {
+                this.start_deliveries(term);
+            }
+        }))
+    }
+}
+
+impl NotifierActor {
+    pub fn new(server: &'static ServerContext) -> NotifierActor {
+        NotifierActor {
+            server,
+            term: None,
+            deliveries: BTreeMap::new(),
+            checks: ReceiverChecks::default(),
+        }
+    }
+
+    /// Starts the tasks of new receivers, and stops those of removed ones.
+    fn start_deliveries(&mut self, term: u64) {
+        let server = self.server;
+        let state = self.server.reader.local();
+        let mut running = std::mem::take(&mut self.deliveries);
+        for receiver in state.receivers().iter() {
+            let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+            for recipient in recipients_of(receiver, &state) {
+                let target =
+                    Target { name: name_of(receiver).to_owned(), id: receiver.id, recipient, term };
+                let task = running
+                    .remove(&target)
+                    .filter(|task| !task.is_finished())
+                    .unwrap_or_else(|| {
+                        let target = target.clone();
+                        let connections = Arc::clone(&connections);
+                        let start = move |delay| {
+                            deliver(
+                                server,
+                                DeliveryTask::new(server, target.clone(), Arc::clone(&connections)),
+                                delay,
+                            )
+                        };
+                        let task =
+                            server.supervisor.supervise("delivery", Policy::Restartable, start);
+                        AbortOnDropHandle::new(tokio::spawn(task))
+                    });
+                self.deliveries.insert(target, task);
+            }
+        }
+    }
+}
+
+/// Returns when the receiver was removed, or the shutdown begins.
+async fn deliver(server: &'static ServerContext, task: DeliveryTask, delay: Duration) {
+    let run = async {
+        tokio::time::sleep(delay).await;
+        Box::pin(task.run()).await;
+    };
+    server.stopping.run_until_cancelled(run).await;
+}
+
+/// Encrypts the URLs that were stored without a data key or at a lower feature level.
+async fn encrypt_plaintext_urls(server: &ServerContext) {
+    let Some(key) = server.data_key() else { return };
+    let state = server.reader.local();
+    let has_plaintext = |receiver: &&Arc<ReceiverRecord>| {
+        urls_of(receiver).iter().any(|url| !url.starts_with(ENCRYPTED_URL_PREFIX))
+    };
+    let due: Vec<_> = state.receivers().iter().filter(has_plaintext).collect();
+    // With a wrong key, the URLs would be lost when the operator corrects it.
+    if due.is_empty() || !state.has(Feature::EncryptedReceiverUrls) || !is_key_of_group(&state, key)
+    {
+        return;
+    }
+    for command in due.into_iter().filter_map(|it| receiver_url::reencrypt(it, key)) {
+        let call = own_call(Internal::LicenseServer);
+        let receiver = command.name.clone();
+        if let Err(error) = server.proposer().execute(call, command).await {
+            tracing::debug!(receiver, %error, "cannot encrypt the URLs of a receiver, retrying");
+            return;
+        }
+        tracing::info!(receiver, "encrypted the URLs of a receiver");
+    }
+}

@@ -1,0 +1,155 @@
+//! Finds out whether this replica is the reason why a receiver gets nothing.
+//!
+//! Only the leader delivers. If it cannot connect to a receiver, all replicas probe that receiver
+//! until they reach it. Any other failure stays with a replica until some leader has delivered, so
+//! each voter leads at most once during an outage of the receiver.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use actix::fut::ActorFutureExt as _;
+use actix::{Handler, Message, ResponseActFuture, WrapFuture as _};
+use futures::future::join_all;
+use muster_log::ReceiverRecord;
+use muster_notifications::message::SendError;
+use muster_replica::health::{Check, Problem, ProblemKind};
+use muster_state::notifications::{name_of, recipients_of};
+use tokio::time::Instant;
+
+use super::NotifierActor;
+use super::delivery::Target;
+use crate::context::ServerContext;
+
+/// The result of a delivery, which the state has recorded.
+#[derive(Message)]
+#[rtype(result = "()")]
+pub(super) struct Attempted {
+    pub(super) target: Target,
+    pub(super) result: Result<(), SendError>,
+}
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+pub(super) struct CheckReceivers;
+
+/// By the name of the receiver.
+#[derive(Default)]
+pub(super) struct ReceiverChecks(BTreeMap<String, Findings>);
+
+#[derive(Default)]
+struct Findings {
+    /// Since when this replica's deliveries to each recipient have failed.
+    failing_since: BTreeMap<Option<u32>, Instant>,
+    /// A delivery since the last probe has found the receiver unavailable.
+    was_unavailable: bool,
+    is_unreachable: bool,
+    probed: Option<Instant>,
+}
+
+impl Handler<Attempted> for NotifierActor {
+    type Result = ();
+
+    fn handle(&mut self, Attempted { target, result }: Attempted, _: &mut Self::Context) {
+        let findings = self.checks.0.entry(target.name).or_default();
+        match result {
+            // A receiver that asks for a pause, or for no more messages, tells every replica so.
+            Ok(()) | Err(SendError::Gone | SendError::Unavailable(_, Some(_))) => {
+                findings.failing_since.remove(&target.recipient);
+            }
+            Err(error) => {
+                findings.failing_since.entry(target.recipient).or_insert_with(Instant::now);
+                findings.was_unavailable |= !error.is_rejection();
+            }
+        }
+    }
+}
+
+impl Handler<CheckReceivers> for NotifierActor {
+    type Result = ResponseActFuture<Self, ()>;
+
+    fn handle(&mut self, _: CheckReceivers, _: &mut Self::Context) -> Self::Result {
+        let server = self.server;
+        let probes = self.checks.due_probes(server).into_iter().map(move |receiver| async move {
+            let is_reached = server.notifications.reaches(&receiver).await;
+            (receiver, is_reached)
+        });
+        Box::pin(join_all(probes).into_actor(self).map(move |results, this, _| {
+            for (receiver, is_reached) in results {
+                this.checks.of(&receiver).is_unreachable = !is_reached;
+            }
+            server.replica.report(Check::Receivers, this.checks.problems(server));
+        }))
+    }
+}
+
+impl ReceiverChecks {
+    fn of(&mut self, receiver: &ReceiverRecord) -> &mut Findings {
+        self.0.entry(name_of(receiver).to_owned()).or_default()
+    }
+
+    fn due_probes(&mut self, server: &ServerContext) -> Vec<Arc<ReceiverRecord>> {
+        let peers = server.replica.peers();
+        // Nobody could take over, and the receiver has its own incident.
+        if peers.is_empty() {
+            self.0.clear();
+            return Vec::new();
+        }
+
+        let mut due = Vec::new();
+        for receiver in server.reader.local().receivers().iter() {
+            let problem = unreachable(receiver);
+            let findings = self.of(receiver);
+            let is_suspect = findings.was_unavailable
+                || findings.is_unreachable
+                || peers.iter().any(|peer| peer.has(&problem))
+                || server.replica.has_incident(&problem);
+            let has_waited =
+                findings.probed.is_none_or(|at| at.elapsed() >= server.delays().retry());
+            if is_suspect && has_waited {
+                findings.was_unavailable = false;
+                findings.probed = Some(Instant::now());
+                due.push(Arc::clone(receiver));
+            }
+        }
+        due
+    }
+
+    fn problems(&mut self, server: &ServerContext) -> Vec<Problem> {
+        let state = server.reader.local();
+        self.0.retain(|name, _| state.receivers().get(name).is_some());
+
+        let mut problems = Vec::new();
+        for receiver in state.receivers().iter() {
+            let findings = self.of(receiver);
+            if receiver.failing_since_us == 0 && receiver.skipped_us == 0 {
+                findings.failing_since.clear();
+            }
+            // One full mailbox says nothing about this replica.
+            let fails_for_all = recipients_of(receiver, &state).iter().all(|recipient| {
+                let since = findings.failing_since.get(recipient);
+                since.is_some_and(|since| since.elapsed() >= server.delays().retry())
+            });
+
+            if findings.is_unreachable {
+                // A voter that reaches the receiver must get its turn, so this explains the failures.
+                findings.failing_since.clear();
+                problems.push(unreachable(receiver));
+            } else if fails_for_all {
+                problems.push(failing(receiver));
+            }
+        }
+        problems
+    }
+}
+
+fn unreachable(receiver: &ReceiverRecord) -> Problem {
+    Problem::about(ProblemKind::ReceiverUnreachable, name_of(receiver), |name| {
+        format!("cannot reach the receiver {name}: check the firewall, proxy, DNS and issuer-ca")
+    })
+}
+
+fn failing(receiver: &ReceiverRecord) -> Problem {
+    Problem::about(ProblemKind::DeliveriesFailing, name_of(receiver), |name| {
+        format!("deliveries to the receiver {name} have failed: see muster notification list")
+    })
+}

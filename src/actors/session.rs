@@ -1,0 +1,287 @@
+//! The session actor owns tokens, logins, locks of users, role bindings and groups.
+//!
+//! Messages: [`ActivateWithRootToken`], [`ReplaceRootToken`], [`CreateRobotToken`],
+//! [`RevokePrincipal`], [`DeleteExpired`], and the commands that configure auth, start and finish
+//! logins, issue, restore and revoke a token, lock a user, and change roles and groups.
+//! Timers: on the leader, sweeps that delete expired logins, and expired and revoked tokens.
+//!
+//! Tokens are not cached: every request is authorized by the state at its own log index or by a
+//! linearizable read, so revocations take effect immediately.
+
+use std::time::Duration;
+
+use actix::{Actor, Context, Handler, Message, ResponseActFuture, WrapFuture as _};
+use bytes::Bytes;
+use muster_base::secrets::entropy;
+use muster_log::{
+    ActivateAuth, DeleteExpiredLogins, DeleteExpiredTokens, ForgetRevokedTokens, Internal,
+    IssueRobotToken, RevokeTokensOf, RotateRootToken, TokensRemoved, command, reply,
+};
+use muster_replica::{Call, CallError, Command};
+use muster_state::LogTime;
+use muster_state::auth::AuthState;
+use muster_state::level::Feature;
+use muster_state::secret::token_digest;
+
+use super::own_call;
+use crate::context::ServerContext;
+use crate::context::mailbox::{On, ReplicaActor, Reply, Request};
+
+/// The pause between two entries of a sweep, so that other commands are not delayed.
+const SWEEP_PAUSE: Duration = Duration::from_millis(50);
+/// The same for a sweep that a caller waits for.
+const FOREGROUND_SWEEP_PAUSE: Duration = Duration::from_millis(5);
+/// The interval for deleting revoked tokens.
+const REVOKED_SWEEP_INTERVAL: Duration = Duration::from_secs(5);
+/// Tokens deleted by one entry: applying it takes about a millisecond, in which no other entry is
+/// applied.
+const DELETED_PER_ENTRY_MAX: u32 = 128;
+
+pub struct SessionActor {
+    server: &'static ServerContext,
+}
+
+/// Activates auth. The reply is the root token, which is generated if this one is empty.
+pub struct ActivateWithRootToken(pub String);
+
+/// Revokes all root tokens. The reply is the new one, which is generated if this one is empty.
+pub struct ReplaceRootToken(pub String);
+
+/// Generates a token for a robot, which is the reply.
+pub struct CreateRobotToken {
+    pub robot: String,
+    /// 0: it never expires.
+    pub ttl_seconds: i64,
+}
+
+/// Revokes all tokens of a principal; the reply has their numbers. Auth tokens are invalid from the
+/// first log entry on, and the sweep deletes those that exceed the limit per entry. Refresh tokens
+/// beyond that limit take further entries.
+pub struct RevokePrincipal(pub String);
+
+/// Deletes all expired tokens now.
+pub struct DeleteExpired;
+
+accept_commands!(SessionActor: DeactivateAuth, ConfigureAuth, StartLogin, FinishLogin, IssueUserToken,
+    RevokeToken, RestoreToken, ModifyRoleBinding, SetGroups, ModifyMembers, LockUser, UnlockUser,
+    ReleaseFromLock, ForgetAccounts);
+
+#[derive(Clone, Copy, Message)]
+#[rtype(result = "()")]
+struct RunSweeps(&'static [Sweep]);
+
+impl SessionActor {
+    pub fn new(server: &'static ServerContext) -> SessionActor {
+        SessionActor { server }
+    }
+}
+
+impl Actor for SessionActor {
+    type Context = Context<SessionActor>;
+}
+
+impl ReplicaActor for SessionActor {
+    const NAME: &'static str = "session";
+
+    fn start_timers(&self, context: &mut Self::Context) {
+        let server = self.server;
+        let interval = self.server.config.token_sweep;
+        let expired = RunSweeps(&[Sweep::Logins, Sweep::Expired]);
+        server.session.every((interval, On::Leader), expired, server, context);
+        let interval = interval.min(REVOKED_SWEEP_INTERVAL);
+        let revoked = RunSweeps(&[Sweep::Revoked]);
+        server.session.every((interval, On::Leader), revoked, server, context);
+    }
+}
+
+impl Handler<Request<ActivateWithRootToken, String>> for SessionActor {
+    type Result = Reply<String>;
+
+    fn handle(
+        &mut self,
+        request: Request<ActivateWithRootToken, String>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        let ActivateWithRootToken(given) = request.message;
+        // Older releases do not store this field, and all replicas must have the same state.
+        let root_token_generated = given.is_empty()
+            && self.server.reader.with_local(|state| state.has(Feature::RepeatedActivations));
+        self.issue(request.call, given, |root_token_digest| ActivateAuth {
+            root_token_digest,
+            root_token_generated,
+        })
+    }
+}
+
+impl Handler<Request<ReplaceRootToken, String>> for SessionActor {
+    type Result = Reply<String>;
+
+    fn handle(
+        &mut self,
+        request: Request<ReplaceRootToken, String>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        self.issue(request.call, request.message.0, |token_digest| RotateRootToken {
+            token_digest,
+            at_once: DELETED_PER_ENTRY_MAX,
+        })
+    }
+}
+
+impl Handler<Request<CreateRobotToken, String>> for SessionActor {
+    type Result = Reply<String>;
+
+    fn handle(
+        &mut self,
+        request: Request<CreateRobotToken, String>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        let CreateRobotToken { robot, ttl_seconds } = request.message;
+        let command = |token_digest| IssueRobotToken { robot, token_digest, ttl_seconds };
+        self.issue(request.call, String::new(), command)
+    }
+}
+
+impl Handler<Request<RevokePrincipal, TokensRemoved>> for SessionActor {
+    type Result = Reply<TokensRemoved>;
+
+    fn handle(
+        &mut self,
+        request: Request<RevokePrincipal, TokensRemoved>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        let command = RevokeTokensOf { subject: request.message.0, at_once: DELETED_PER_ENTRY_MAX };
+        Box::pin(remove_all(self.server, request.call, command))
+    }
+}
+
+impl Handler<Request<DeleteExpired, TokensRemoved>> for SessionActor {
+    type Result = Reply<TokensRemoved>;
+
+    fn handle(
+        &mut self,
+        request: Request<DeleteExpired, TokensRemoved>,
+        _: &mut Self::Context,
+    ) -> Self::Result {
+        let command = DeleteExpiredTokens { max: DELETED_PER_ENTRY_MAX };
+        Box::pin(remove_all(self.server, request.call.without_request_id(), command))
+    }
+}
+
+impl Handler<RunSweeps> for SessionActor {
+    type Result = ResponseActFuture<Self, ()>;
+
+    fn handle(&mut self, RunSweeps(sweeps): RunSweeps, _: &mut Self::Context) -> Self::Result {
+        let server = self.server;
+        let state = self.server.reader.local();
+        let now = self.server.now();
+        let run = async move {
+            for sweep in sweeps.iter().filter(|sweep| sweep.is_due(state.auth(), now)) {
+                // If a batch fails, the next tick retries.
+                while sweep_batch(server, *sweep).await == Some(true) {
+                    tokio::time::sleep(SWEEP_PAUSE).await;
+                }
+            }
+        };
+        Box::pin(run.into_actor(self))
+    }
+}
+
+impl SessionActor {
+    /// Stores the digest of the given token, or of a new one if it is empty, and returns the token.
+    fn issue<C: Command + 'static>(
+        &self,
+        call: Call,
+        given: String,
+        command: impl FnOnce(Bytes) -> C,
+    ) -> Reply<String> {
+        let token = if given.is_empty() { entropy::uuid() } else { given };
+        let stored =
+            self.server.proposer().execute(call, command(token_digest(&token).to_vec().into()));
+        Box::pin(async move { stored.await.map(|_| token) })
+    }
+}
+
+/// Repeats a command until no tokens are left, and adds up their numbers.
+async fn remove_all(
+    server: &ServerContext,
+    call: Call,
+    command: impl Command<Reply = TokensRemoved> + Clone,
+) -> Result<TokensRemoved, CallError> {
+    let mut all = server.proposer().execute(call.clone(), command.clone()).await?;
+    while all.more {
+        tokio::time::sleep(FOREGROUND_SWEEP_PAUSE).await;
+        let next = server.proposer().execute(call.without_request_id(), command.clone()).await?;
+        all.number += next.number;
+        all.refresh_tokens += next.refresh_tokens;
+        all.more = next.more;
+    }
+    Ok(all)
+}
+
+/// The entries that a sweep deletes.
+#[derive(Clone, Copy, Debug)]
+enum Sweep {
+    /// Expired logins.
+    Logins,
+    /// Tokens of principals whose tokens were all revoked.
+    Revoked,
+    /// Expired tokens.
+    Expired,
+}
+
+impl Sweep {
+    fn is_due(self, auth: &AuthState, now: LogTime) -> bool {
+        match self {
+            Sweep::Logins => auth.logins().has_expired(now),
+            Sweep::Revoked => auth.tokens().has_revoked(),
+            Sweep::Expired => auth.tokens().has_expired(now),
+        }
+    }
+
+    /// The command that deletes a batch.
+    fn command(self) -> command::Kind {
+        match self {
+            Sweep::Logins => command::Kind::DeleteExpiredLogins(DeleteExpiredLogins {}),
+            Sweep::Revoked => command::Kind::ForgetRevokedTokens(ForgetRevokedTokens {
+                max: DELETED_PER_ENTRY_MAX,
+            }),
+            Sweep::Expired => command::Kind::DeleteExpiredTokens(DeleteExpiredTokens {
+                max: DELETED_PER_ENTRY_MAX,
+            }),
+        }
+    }
+
+    fn count_deleted(self, forgotten: u64) {
+        match self {
+            Sweep::Logins => (),
+            Sweep::Revoked => {
+                metrics::counter!("muster_revoked_tokens_forgotten_total").increment(forgotten);
+            }
+            Sweep::Expired => {
+                metrics::counter!("muster_expired_tokens_forgotten_total").increment(forgotten);
+            }
+        }
+    }
+}
+
+/// Deletes one batch. Returns whether there are more, or `None` on failure.
+async fn sweep_batch(server: &ServerContext, sweep: Sweep) -> Option<bool> {
+    let committed =
+        server.proposer().propose(own_call(Internal::AuthServer), sweep.command()).await;
+    match committed.map(|committed| committed.reply) {
+        Ok(reply::Kind::TokensRemoved(removed)) => {
+            sweep.count_deleted(removed.number);
+            Some(removed.more)
+        }
+        Ok(_) => Some(false),
+        Err(error) => {
+            tracing::warn!(
+                %error,
+                ?sweep,
+                "could not delete expired or revoked entries, will retry"
+            );
+            None
+        }
+    }
+}

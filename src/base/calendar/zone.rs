@@ -1,0 +1,55 @@
+//! Time zones of schedules. Times of type `i64` are seconds since the Unix epoch.
+
+use std::str::FromStr;
+
+use chrono::{DateTime, SecondsFormat, TimeZone as _};
+use chrono_tz::{GapInfo, TZ_VARIANTS, Tz};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Zone(Tz);
+
+impl Default for Zone {
+    fn default() -> Zone {
+        Zone(Tz::UTC)
+    }
+}
+
+/// Accepts a name in any case; an empty one is UTC.
+impl FromStr for Zone {
+    type Err = &'static str;
+
+    fn from_str(name: &str) -> Result<Zone, &'static str> {
+        let found = TZ_VARIANTS.iter().find(|zone| zone.name().eq_ignore_ascii_case(name));
+        found
+            .map(|zone| Zone(*zone))
+            .or_else(|| name.is_empty().then(Zone::default))
+            .ok_or("it must be a name in the IANA time zone database, such as Europe/Berlin or UTC")
+    }
+}
+
+impl Zone {
+    pub fn name(self) -> &'static str {
+        self.0.name()
+    }
+
+    /// In RFC 3339, with the offset of this zone.
+    pub fn format(self, micros: u64) -> Option<String> {
+        let local = DateTime::from_timestamp(i64::try_from(micros / 1_000_000).ok()?, 0)?;
+        let local = local.with_timezone(&self.0);
+        Some(local.to_rfc3339_opts(SecondsFormat::Secs, true))
+    }
+
+    /// When the clocks of this zone show what those of UTC show at `local`. For a repeated time that is
+    /// the first one, and for a skipped time it is the moment of the change.
+    pub fn resolve(self, local: i64) -> Option<i64> {
+        let local = DateTime::from_timestamp(local, 0)?.naive_utc();
+        let first = self.0.from_local_datetime(&local).earliest();
+        Some(first.or_else(|| GapInfo::new(&local, &self.0)?.end)?.timestamp())
+    }
+
+    /// The inverse of [`Zone::resolve`].
+    pub fn local(self, time: i64) -> Option<i64> {
+        let local = DateTime::from_timestamp(time, 0)?.with_timezone(&self.0);
+        Some(local.naive_local().and_utc().timestamp())
+    }
+}

@@ -1,0 +1,146 @@
+//! Responses that a SAML provider lets the browser post. That request has no cookie, so the verified
+//! identity is stored, and the browser fetches it with a ticket in a second request. A login needs
+//! both the ticket and the cookie: neither another browser's response nor its login can be used.
+
+use muster_base::secrets::entropy;
+use muster_identity::connectors::{Connector, ConnectorError, ConnectorIdentity};
+use muster_log::{AcceptAssertion, AssertionRecord, Rejection, RejectionKind};
+use muster_replica::CallError;
+use muster_state::level::Feature;
+use muster_state::secret::token_digest;
+use muster_state::{LogTime, rejection};
+
+use super::authorization_request::Parameters;
+use super::login::{connector_identity, person_record};
+use super::transaction::Transaction;
+use super::{LoginError, Provider, ProviderView, Visitor};
+
+/// Bytes of the digest that stands for a connector: SAML limits the relay state to 80 bytes.
+const TAG_BYTES: usize = 12;
+const SECOND_US: u64 = 1_000_000;
+
+/// The default is for a login without an assertion.
+#[derive(Clone, Copy, Default)]
+pub(super) struct AssertionTimes {
+    pub(super) issued_us: u64,
+    pub(super) session_end: Option<LogTime>,
+}
+
+/// What the identity provider returns unchanged: the login and its connector.
+pub(super) fn relay_state(login: &Transaction) -> String {
+    format!("{}.{}", login.id, tag(&login.connector))
+}
+
+fn tag(connector: &str) -> String {
+    hex::encode(token_digest(connector).into_iter().take(TAG_BYTES).collect::<Vec<u8>>())
+}
+
+fn ticket_digest(state: &str, ticket: &str) -> Vec<u8> {
+    token_digest(format!("{state}.{ticket}")).to_vec()
+}
+
+impl ProviderView {
+    /// The ID of the connector and of the login that a relay state names.
+    pub fn parse_relay_state<'a>(&self, relay_state: &'a str) -> Option<(&str, &'a str)> {
+        let (state, wanted) = relay_state.split_once('.')?;
+        let is_url_safe = |c: char| c.is_ascii_alphanumeric() || ['-', '_'].contains(&c);
+        let connector =
+            self.state.identity().connectors().iter().find(|it| tag(&it.id) == wanted)?;
+        state.chars().all(is_url_safe).then_some((connector.id.as_str(), state))
+    }
+}
+
+impl Provider {
+    /// Verifies and stores a response. Returns the query of the callback that completes the login.
+    pub async fn accept_assertion(
+        &self,
+        view: &ProviderView,
+        (connector_id, state): (&str, &str),
+        response: &str,
+        visitor: &Visitor,
+    ) -> Result<String, LoginError> {
+        let connector = self.open(view, connector_id).ok_or(LoginError::ConnectorUnknown)?;
+        if !view.has_sign_in_records() {
+            return Err(LoginError::UpgradeUnfinished);
+        }
+        let callback = view.issuer.endpoint_url("/callback");
+        let verified = connector.verify_assertion(&callback, state, response).await?;
+        let id = hex::encode(token_digest(&verified.id));
+        let ticket = entropy::url_secret();
+        let micros = |seconds: Option<u64>| seconds.unwrap_or_default().saturating_mul(SECOND_US);
+        let mut person =
+            person_record(view, verified.identity.clone(), view.now, self.data_key()?)?;
+        person.asserted_us =
+            micros(view.state.has(Feature::Accounts).then_some(verified.issued_at));
+        let assertion = AssertionRecord {
+            id: id.clone(),
+            ticket_digest: ticket_digest(state, &ticket).into(),
+            connector_id: connector_id.to_owned(),
+            signed_in_us: micros(verified.identity.authenticated_at),
+            session_ends_us: micros(verified.session_expires_at),
+            has_groups_overage: verified.identity.has_groups_overage,
+            person: Some(person),
+            ends_us: 0,
+        };
+        let command = AcceptAssertion { assertion: Some(assertion) };
+        match self.execute(command, &visitor.origin, visitor.deadline).await {
+            Ok(()) => Ok(format!("state={state}&assertion={id}&ticket={ticket}")),
+            Err(CallError::Rejected(it)) if it.kind() == RejectionKind::GrantInvalid => {
+                Err(ConnectorError::Replayed.into())
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// The identity that [`Provider::accept_assertion`] has stored.
+    pub(super) async fn fetch_assertion(
+        &self,
+        login: &Transaction,
+        query: &Parameters,
+        visitor: &Visitor,
+    ) -> Result<(ConnectorIdentity, AssertionTimes), LoginError> {
+        let view = self.current(visitor.deadline).await?.ok_or(LoginError::ConnectorUnknown)?;
+        let assertions = &view.state.identity().sign_ins().assertions;
+        let digest = ticket_digest(&login.id, query.get("ticket"));
+        let record = assertions
+            .get(query.get("assertion"), view.now)
+            .filter(|it| it.ticket_digest == digest && it.connector_id == login.connector)
+            .ok_or_else(|| CallError::Rejected(unknown_ticket()))?;
+        let key = self.data_key()?;
+        let identity = ConnectorIdentity {
+            other_names: Vec::new(),
+            has_groups_overage: record.has_groups_overage,
+            ..connector_identity(record.person.as_ref(), record.signed_in_us, key)?
+        };
+        let times = AssertionTimes {
+            issued_us: record.person.as_ref().map_or(0, |person| person.asserted_us),
+            session_end: Some(LogTime(record.session_ends_us)).filter(|end| *end != LogTime::NEVER),
+        };
+        Ok((identity, times))
+    }
+
+    /// The application for a login that has started at the portal of an identity provider.
+    pub async fn portal_application(&self, view: &ProviderView, response: &str) -> Option<String> {
+        let stored = view.state.identity().connectors().iter();
+        for connector in stored.filter_map(|it| self.open(view, &it.id)) {
+            if let Some(url) = connector.portal_application(response).await {
+                return Some(url);
+            }
+        }
+        None
+    }
+
+    /// This server's metadata for the identity provider of a SAML connector.
+    pub fn saml_metadata(&self, view: &ProviderView, connector: &str) -> Option<String> {
+        self.open(view, connector)?.metadata(&view.issuer.endpoint_url("/callback"))
+    }
+
+    fn open(&self, view: &ProviderView, id: &str) -> Option<Connector> {
+        let record = view.state.identity().connectors().get(id)?;
+        self.0.connectors.open(record, self.0.server.data_key()?).ok()
+    }
+}
+
+fn unknown_ticket() -> Rejection {
+    rejection::with_subject(RejectionKind::GrantInvalid, "ticket")
+}

@@ -1,0 +1,521 @@
+//! Logins between the authorization request and the redirect with the authorization code.
+
+use muster_base::secrets::data_key::{DataKey, EncryptionError};
+use muster_identity::connectors::{
+    BrowserRequest, Connector, ConnectorCallback, ConnectorError, ConnectorIdentity,
+    ConnectorLoginRequest, LoginRequirements,
+};
+use muster_log::{BrowserSession, Grant, IssueCode, Person};
+use muster_replica::{CallError, CallOrigin};
+use muster_state::LogTime;
+use muster_state::identity::accounts::AccountRef;
+use muster_state::level::Feature;
+use muster_state::secret::token_digest;
+use tokio::time::Instant;
+
+use super::assertions::{AssertionTimes, relay_state};
+use super::authorization_request::{
+    AuthorizationRejection, AuthorizationRequest, Parameters, RequestError,
+};
+use super::scopes::Scopes;
+use super::transaction::{TRANSACTION_BYTES_MAX, Transaction};
+use super::{Provider, ProviderView};
+use muster_actors::audit::LoginProblem;
+use muster_actors::context::connector_cache::drop_groups_of_other_connectors;
+
+/// Associated data of encrypted connector data. Part of the stored format.
+const CONNECTOR_DATA_PURPOSE: &str = "what a connector remembers of somebody";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConnectorChoice {
+    pub id: String,
+    pub name: String,
+}
+
+#[derive(Debug)]
+pub struct StartedTransaction {
+    pub id: String,
+    /// The encrypted transaction, for the cookie.
+    pub sealed: String,
+    /// The way to the identity provider. None for the password form of this server.
+    pub request: Option<BrowserRequest>,
+}
+
+/// The browser of a request.
+#[derive(Debug)]
+pub struct Visitor {
+    pub origin: CallOrigin,
+    pub deadline: Instant,
+    /// Its session cookie; empty if it has none.
+    pub session: String,
+    /// The cookies of its pending logins.
+    pub logins: Vec<String>,
+    pub address: String,
+    pub user_agent: String,
+}
+
+#[derive(Debug)]
+pub struct SignedIn {
+    /// The redirect to the application.
+    pub url: String,
+    /// The session cookie from now on; empty for none.
+    pub session: String,
+}
+
+#[derive(Debug)]
+pub struct PendingLogin {
+    pub transaction: Transaction,
+    /// Label of the user name field. None for redirect connectors.
+    pub prompt: Option<String>,
+    pub name: String,
+}
+
+/// Result of a callback from an identity provider.
+#[derive(Debug)]
+pub enum CallbackOutcome {
+    SignedIn(SignedIn),
+    /// Repeat the login at the identity provider, which usually still has a session. It rejected
+    /// the code, which another replica may have used before its response was lost.
+    Retry(StartedTransaction),
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum LoginError {
+    #[error("invalid authorization request")]
+    InvalidRequest(AuthorizationRejection),
+    #[error("unknown connector")]
+    ConnectorUnknown,
+    /// The transaction is too large for a cookie.
+    #[error("authorization request too long")]
+    TooLong,
+    /// The data key is missing or wrong.
+    #[error("the data key is missing or wrong: give every replica the same --data-key-file")]
+    NoDataKey,
+    #[error("this needs feature level 3: upgrade all replicas")]
+    UpgradeUnfinished,
+    #[error("the identity provider has not verified the e-mail address")]
+    EmailUnverified,
+    #[error(transparent)]
+    Connector(#[from] ConnectorError),
+    /// The Raft group did not accept the command.
+    #[error(transparent)]
+    Call(#[from] CallError),
+}
+
+impl From<EncryptionError> for LoginError {
+    fn from(_: EncryptionError) -> LoginError {
+        LoginError::NoDataKey
+    }
+}
+
+impl ProviderView {
+    pub fn parse_request(
+        &self,
+        parameters: &Parameters,
+    ) -> Result<AuthorizationRequest, AuthorizationRejection> {
+        AuthorizationRequest::parse(parameters, &self.issuer, |id| {
+            self.state.identity().clients().get(id)
+        })
+    }
+
+    /// All connectors, sorted by name.
+    pub fn connector_choices(&self) -> Vec<ConnectorChoice> {
+        let connectors = self.state.identity().connectors().iter();
+        let mut choices: Vec<ConnectorChoice> = connectors
+            .map(|it| ConnectorChoice { id: it.id.clone(), name: it.name.clone() })
+            .collect();
+        choices.sort_by(|one, other| (&one.name, &one.id).cmp(&(&other.name, &other.id)));
+        choices
+    }
+
+    pub fn client_name(&self, id: &str) -> String {
+        let client = self.state.identity().clients().get(id);
+        client.map_or(id, |client| client.name.as_str()).to_owned()
+    }
+
+    /// The answer to `prompt=none` without a usable session.
+    pub fn login_required(&self, request: &AuthorizationRequest) -> LoginError {
+        let url = request.error_url(&self.issuer, "login_required", "the user must sign in");
+        LoginError::InvalidRequest(AuthorizationRejection::Redirect(url))
+    }
+
+    /// The redirect URI may have been removed from the client since the login started.
+    fn check_redirect_uri(&self, request: &AuthorizationRequest) -> Result<(), LoginError> {
+        let client = self.state.identity().clients().get(&request.client_id);
+        let is_good = request.has_registered_redirect_uri(client);
+        is_good.then_some(()).ok_or(LoginError::InvalidRequest(AuthorizationRejection::ShowPage(
+            RequestError::UnregisteredRedirectUri,
+        )))
+    }
+
+    /// Passes the result of a connector on. If the user is denied, the application is informed.
+    pub(super) fn check_denial<T>(
+        &self,
+        request: &AuthorizationRequest,
+        result: Result<T, ConnectorError>,
+    ) -> Result<T, LoginError> {
+        let Err(ConnectorError::Denied(_)) = &result else { return Ok(result?) };
+        self.check_redirect_uri(request)?;
+        let reason = "the identity provider denied the login";
+        let url = request.error_url(&self.issuer, "access_denied", reason);
+        Err(LoginError::InvalidRequest(AuthorizationRejection::Redirect(url)))
+    }
+}
+
+impl Provider {
+    pub async fn start_login(
+        &self,
+        view: &ProviderView,
+        connector: &str,
+        mut request: AuthorizationRequest,
+        visitor: &Visitor,
+    ) -> Result<StartedTransaction, LoginError> {
+        if request.is_silent {
+            return Err(view.login_required(&request));
+        }
+        // Otherwise the identity provider's own session would sign the user in again.
+        request.anew |= view.is_signed_out(&visitor.session);
+        let transaction = Transaction::new(request, connector, self.0.server.replica.time());
+        self.start_transaction(view, transaction).await
+    }
+
+    async fn start_transaction(
+        &self,
+        view: &ProviderView,
+        transaction: Transaction,
+    ) -> Result<StartedTransaction, LoginError> {
+        let key = self.data_key()?;
+        let connector = self.connector(view, &transaction)?;
+        let sealed = transaction.encrypt(key)?;
+        if sealed.len() > TRANSACTION_BYTES_MAX {
+            return Err(LoginError::TooLong);
+        }
+        if connector.uses_assertions() && !view.has_sign_in_records() {
+            return Err(LoginError::UpgradeUnfinished);
+        }
+        let request = if connector.password_prompt().is_some() {
+            None
+        } else {
+            let request = connector_login_request(view, &transaction);
+            Some(connector.login_request(request, &relay_state(&transaction)).await?)
+        };
+        Ok(StartedTransaction { id: transaction.id, sealed, request })
+    }
+
+    /// Decrypts the pending login `id` from its cookie. None if it is invalid or expired, or if the
+    /// connector is unknown.
+    pub fn pending_login(
+        &self,
+        view: &ProviderView,
+        id: &str,
+        sealed: &str,
+    ) -> Option<PendingLogin> {
+        let key = self.0.server.data_key()?;
+        let transaction = Transaction::decrypt(sealed, key, self.0.server.replica.time())?;
+        let record = view.state.identity().connectors().get(&transaction.connector)?;
+        let prompt = self.0.connectors.open(record, key).ok()?.password_prompt().map(str::to_owned);
+        let name = record.name.clone();
+        (transaction.id == id).then_some(PendingLogin { transaction, prompt, name })
+    }
+
+    /// Signs a user in with a password. None if user name or password is wrong.
+    pub async fn check_password(
+        &self,
+        view: &ProviderView,
+        login: &PendingLogin,
+        (name, password): (&str, &str),
+        visitor: &Visitor,
+    ) -> Result<Option<SignedIn>, LoginError> {
+        let connector = self.connector(view, &login.transaction)?;
+        let mut requirements = requirements_of_request(&login.transaction.request);
+        // A session is checked at each use, as a refresh token is.
+        requirements.offline_access |= self.has_sessions(view);
+        let checked = connector.check_password(name, password, requirements).await;
+        let Some(identity) = view.check_denial(&login.transaction.request, checked)? else {
+            return Ok(None);
+        };
+        let identity = ConnectorIdentity { authenticated_at: Some(self.now()), ..identity };
+        self.complete_login(
+            view,
+            &login.transaction,
+            (identity, AssertionTimes::default()),
+            visitor,
+        )
+        .await
+        .map(Some)
+    }
+
+    /// `proxy_headers` are as in [`ConnectorCallback`].
+    pub async fn handle_callback(
+        &self,
+        view: &ProviderView,
+        login: &PendingLogin,
+        (parameters, proxy_headers): (Parameters, Option<Vec<(String, String)>>),
+        visitor: &Visitor,
+    ) -> Result<CallbackOutcome, LoginError> {
+        let login = &login.transaction;
+        let connector = self.connector(view, login)?;
+        let (result, times) = if connector.uses_assertions()
+            && parameters.get("error") == "access_denied"
+        {
+            (
+                Err(ConnectorError::Denied("the identity provider refused the user")),
+                AssertionTimes::default(),
+            )
+        } else if connector.uses_assertions() {
+            let (identity, times) = self.fetch_assertion(login, &parameters, visitor).await?;
+            (Ok(identity), times)
+        } else {
+            let ConnectorLoginRequest { callback, nonce, verifier, requirements, .. } =
+                connector_login_request(view, login);
+            let query = parameters.into_pairs();
+            let response =
+                ConnectorCallback { callback, query, proxy_headers, nonce, verifier, requirements };
+            (connector.identify(response).await, AssertionTimes::default())
+        };
+        if result == Err(ConnectorError::CodeRejected) && !login.is_repeated {
+            let now = self.0.server.replica.time();
+            let retry = Transaction::new(login.request.clone(), &login.connector, now);
+            let retry = Transaction { is_repeated: true, ..retry };
+            return self.start_transaction(view, retry).await.map(CallbackOutcome::Retry);
+        }
+        let result = self.restrict(view, login, &connector, result, visitor).await;
+        // The time of the authentication comes from the identity provider, because the user could
+        // have removed `prompt` or `max_age` from the URL.
+        let mut identity = view.check_denial(&login.request, result)?;
+        // With `max_age`, the ID token must have `auth_time` (OpenID Connect Core, section 2). Some
+        // providers never send one; then this login is the only known authentication.
+        if let Some(max_age) = login.request.max_age {
+            if connector.is_stale(&identity, max_age, self.now()) {
+                tracing::warn!(max_age, "sign-in rejected: the authentication is too old");
+                view.check_redirect_uri(&login.request)?;
+                return Err(view.login_required(&login.request));
+            }
+            identity.authenticated_at.get_or_insert_with(|| self.now());
+        }
+        let signed_in = self.complete_login(view, login, (identity, times), visitor).await?;
+        Ok(CallbackOutcome::SignedIn(signed_in))
+    }
+
+    /// Applies the restrictions of a connector to its result, and records a refusal.
+    async fn restrict(
+        &self,
+        view: &ProviderView,
+        login: &Transaction,
+        connector: &Connector,
+        result: Result<ConnectorIdentity, ConnectorError>,
+        visitor: &Visitor,
+    ) -> Result<ConnectorIdentity, ConnectorError> {
+        if let Err(ConnectorError::Denied(_)) = &result {
+            self.record_refusal_of_browser(view, &login.connector, visitor).await;
+        }
+        let identity = result?;
+        let result = connector.restrict(identity.clone());
+        if let Err(ConnectorError::Denied(_)) = &result {
+            let account = AccountRef { connector: &login.connector, user_id: &identity.user_id };
+            self.record_refusal(view, account, &identity.email, &visitor.origin).await;
+        }
+        result
+    }
+
+    /// The redirect URI of a connector. None for password connectors.
+    pub fn redirect_uri(&self, view: &ProviderView, connector: &str) -> Option<String> {
+        let record = view.state.identity().connectors().get(connector)?;
+        let opened = self.0.connectors.open(record, self.0.server.data_key()?).ok()?;
+        opened.effective_redirect_uri(&view.issuer.endpoint_url("/callback")).map(str::to_owned)
+    }
+
+    /// Issues the code for a user who has come from the connector, and starts or renews the
+    /// session. Idempotent.
+    async fn complete_login(
+        &self,
+        view: &ProviderView,
+        login: &Transaction,
+        (mut identity, times): (ConnectorIdentity, AssertionTimes),
+        visitor: &Visitor,
+    ) -> Result<SignedIn, LoginError> {
+        let key = self.data_key()?;
+        if identity.has_groups_overage {
+            let resource = format!("login at {}: user:{}", login.connector, identity.email);
+            let auditor = &self.0.server.auditor;
+            auditor.report_login(LoginProblem::GroupsOverage, &visitor.origin, resource);
+        }
+        let connectors = view.state.identity().connectors();
+        drop_groups_of_other_connectors(&mut identity, &login.connector, connectors, key);
+        // A browser can hold back the answer that it carries from the identity provider.
+        let is_direct = self.connector(view, login)?.password_prompt().is_some();
+        let asked = if is_direct { view.now } else { LogTime(login.started_us()) };
+        let mut grant = grant_of(view, login, identity, asked, key)?;
+        grant.person.get_or_insert_default().asserted_us = times.issued_us;
+        let (cookie, session) =
+            self.renew_session(view, login, &grant, times.session_end, visitor)?.unzip();
+        grant.session_id = session.as_ref().map(|it| it.id.clone()).unwrap_or_default();
+        let url = self.issue_code(view, login, (grant, session), visitor).await?;
+        Ok(SignedIn { url, session: cookie.unwrap_or_default() })
+    }
+
+    /// Stores the grant under the authorization code and returns the redirect to the application.
+    pub(super) async fn issue_code(
+        &self,
+        view: &ProviderView,
+        login: &Transaction,
+        (grant, session): (Grant, Option<BrowserSession>),
+        visitor: &Visitor,
+    ) -> Result<String, LoginError> {
+        let request = &login.request;
+        view.check_redirect_uri(request)?;
+        if view.lacks_verified_address(&grant) {
+            if let Some(person) = &grant.person {
+                // Its sessions may be from when the address was verified.
+                self.record_refusal(
+                    view,
+                    AccountRef::of_grant(&grant),
+                    &person.email,
+                    &visitor.origin,
+                )
+                .await;
+            }
+            return Err(LoginError::EmailUnverified);
+        }
+        self.extend_lock(view, &grant.connector_id, grant.person.as_ref(), &visitor.origin).await;
+        let (code, digest, user_code) = if let Some(digest) = &request.device_code_digest {
+            (String::new(), hex::decode(digest).unwrap_or_default(), request.state.clone())
+        } else {
+            let code = login.authorization_code(self.data_key()?)?;
+            let digest = token_digest(&code).to_vec();
+            (code, digest, String::new())
+        };
+        let command = IssueCode {
+            code_digest: digest.into(),
+            grant: Some(grant),
+            redirect_uri: request.redirect_uri.clone(),
+            challenge: request.challenge.clone(),
+            session: session.map(Box::new),
+            user_code,
+        };
+        self.execute(command, &visitor.origin, visitor.deadline).await?;
+        Ok(request.success_url(&view.issuer, &code))
+    }
+
+    pub(super) fn connector(
+        &self,
+        view: &ProviderView,
+        login: &Transaction,
+    ) -> Result<Connector, LoginError> {
+        let record = view.state.identity().connectors().get(&login.connector);
+        let record = record.ok_or(LoginError::ConnectorUnknown)?;
+        Ok(self.0.connectors.open(record, self.data_key()?)?)
+    }
+
+    pub(super) fn data_key(&self) -> Result<&DataKey, LoginError> {
+        self.0.server.data_key().ok_or(LoginError::NoDataKey)
+    }
+}
+
+fn connector_login_request(view: &ProviderView, login: &Transaction) -> ConnectorLoginRequest {
+    ConnectorLoginRequest {
+        callback: view.issuer.endpoint_url("/callback"),
+        connector_id: login.connector.clone(),
+        state: login.id.clone(),
+        nonce: login.nonce.clone(),
+        verifier: login.verifier.clone(),
+        requirements: requirements_of_request(&login.request),
+        login_hint: login.request.login_hint.clone(),
+        select_account: login.request.select_account,
+    }
+}
+
+pub(super) fn requirements_of_request(request: &AuthorizationRequest) -> LoginRequirements {
+    let anew = request.anew;
+    let max_age = request.max_age;
+    LoginRequirements {
+        reauthenticate: anew,
+        max_age,
+        ..requirements_of_scopes(&Scopes::parse(&request.scope))
+    }
+}
+
+/// The requirements of these scopes.
+pub(super) fn requirements_of_scopes(scopes: &Scopes) -> LoginRequirements {
+    let groups = scopes.has("groups");
+    let offline = scopes.has("offline_access");
+    LoginRequirements { groups, offline_access: offline, ..LoginRequirements::default() }
+}
+
+/// The grant of a login, without a session.
+pub(super) fn grant_of(
+    view: &ProviderView,
+    login: &Transaction,
+    identity: ConnectorIdentity,
+    claimed: LogTime,
+    key: &DataKey,
+) -> Result<Grant, EncryptionError> {
+    Ok(Grant {
+        client_id: login.request.client_id.clone(),
+        connector_id: login.connector.clone(),
+        scopes: Scopes::parse(&login.request.scope).into_texts(),
+        nonce: login.request.nonce.clone(),
+        signed_in_us: identity.authenticated_at.unwrap_or_default().saturating_mul(1_000_000),
+        person: Some(person_record(view, identity, claimed, key)?),
+        session_id: String::new(),
+    })
+}
+
+/// The identity as it is stored. Its claims are not older than `claimed`.
+pub(super) fn person_record(
+    view: &ProviderView,
+    identity: ConnectorIdentity,
+    claimed: LogTime,
+    key: &DataKey,
+) -> Result<Person, EncryptionError> {
+    let connector_data = identity
+        .connector_data
+        .map(|connector_data| key.encrypt(CONNECTOR_DATA_PURPOSE, &connector_data))
+        .transpose()?;
+    // Replicas of older releases would drop the field, and the states would diverge.
+    let password_changed_us =
+        if view.state.has(Feature::RevokedGrants) { identity.password_changed_us } else { 0 };
+    Ok(Person {
+        user_id: identity.user_id,
+        username: identity.username,
+        preferred_username: identity.preferred_username,
+        email: identity.email,
+        email_verified: identity.email_verified,
+        groups: identity.groups,
+        memory_sealed: connector_data.unwrap_or_default().into(),
+        password_changed_us,
+        claimed_us: if view.state.has(Feature::Accounts) { claimed.0 } else { 0 },
+        asserted_us: 0,
+        other_names: if view.state.has(Feature::People) {
+            identity.other_names
+        } else {
+            Vec::new()
+        },
+    })
+}
+
+/// The identity of a stored person, who has authenticated at `signed_in_us`.
+pub(super) fn connector_identity(
+    person: Option<&Person>,
+    signed_in_us: u64,
+    key: &DataKey,
+) -> Result<ConnectorIdentity, EncryptionError> {
+    let person = person.cloned().unwrap_or_default();
+    let connector_data = match person.memory_sealed.as_ref() {
+        [] => None,
+        sealed => Some(key.decrypt(CONNECTOR_DATA_PURPOSE, sealed)?),
+    };
+    Ok(ConnectorIdentity {
+        user_id: person.user_id,
+        username: person.username,
+        preferred_username: person.preferred_username,
+        email: person.email,
+        email_verified: person.email_verified,
+        groups: person.groups,
+        connector_data,
+        authenticated_at: Some(signed_in_us / 1_000_000).filter(|time| *time > 0),
+        password_changed_us: person.password_changed_us,
+        other_names: person.other_names,
+        has_groups_overage: false,
+    })
+}

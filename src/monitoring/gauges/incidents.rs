@@ -1,0 +1,35 @@
+//! Counts the open incidents.
+
+use std::collections::BTreeMap;
+
+use metrics::gauge;
+use muster_base::runtime::telemetry::to_f64;
+use muster_log::Severity;
+use muster_state::State;
+use muster_state::incidents::IncidentExt as _;
+use muster_state::monitoring::events::severity_name;
+
+use muster_notifications::problem::Problem;
+
+/// Sets all series that can exist, so that each one returns to zero.
+pub(super) fn publish_incidents(state: &State) {
+    let mut counts: BTreeMap<(&str, Severity, bool), u64> = BTreeMap::new();
+    for problem in Problem::all() {
+        for severity in [Severity::Info, Severity::Warning, Severity::Critical] {
+            counts.extend([false, true].map(|known| ((problem.alert, severity, known), 0)));
+        }
+    }
+    for incident in state.open_incidents() {
+        let alert = Problem::of(incident.problem().kind()).alert;
+        let series = (alert, incident.severity(), incident.acknowledgement().is_some());
+        counts.entry(series).and_modify(|count| *count += 1);
+    }
+    for ((alert, severity, is_acknowledged), count) in counts {
+        let labels = [
+            ("alert", alert),
+            ("severity", severity_name(severity)),
+            ("acknowledged", if is_acknowledged { "true" } else { "false" }),
+        ];
+        gauge!("muster_incidents", &labels).set(to_f64(count));
+    }
+}

@@ -1,0 +1,115 @@
+//! Links from notifications to the console.
+
+use std::collections::BTreeSet;
+
+use muster_log::Incident;
+use muster_state::State;
+use reqwest::Url;
+use serde_json::Value;
+
+use super::message::{Message, Notice};
+
+/// The text of a link.
+pub(super) const LABEL: &str = "Open in the console";
+/// Fits the longest DNS name. A longer origin could take the room of the names in a message.
+const ORIGIN_BYTES_MAX: usize = 300;
+
+/// The settings of the console.
+#[derive(Clone, Debug, Default)]
+pub struct ConsoleSettings {
+    pub is_enabled: bool,
+    /// The origin, if it is configured.
+    pub url: Option<String>,
+}
+
+/// The origin of the console, if it is known.
+#[derive(Debug, Default)]
+pub(crate) struct Links(pub(super) Option<String>);
+
+impl Links {
+    pub(super) fn new(console: &ConsoleSettings, state: &State) -> Links {
+        let derived = || public_origin(&state.auth().configuration()?.redirect_uri);
+        let origin = console.url.clone().or_else(derived);
+        Links(origin.filter(|it| console.is_enabled && it.len() <= ORIGIN_BYTES_MAX))
+    }
+
+    /// Incidents that are not stored, at feature level 2, have no page.
+    pub(super) fn incident(&self, incident: &Incident) -> Option<String> {
+        Some(format!("{}/{}", self.list()?, incident.id)).filter(|_| incident.id != 0)
+    }
+
+    /// The incident of the notices, or the list if there are several.
+    pub(super) fn notices(&self, notices: &[Notice]) -> Option<String> {
+        let mut incidents = notices.iter().filter_map(Notice::incident);
+        let ids: BTreeSet<u64> = incidents.clone().map(|it| it.id).collect();
+        if ids.len() > 1 { self.list() } else { self.incident(incidents.next()?) }
+    }
+
+    pub(super) fn message(&self, message: &Message) -> Option<String> {
+        match message {
+            Message::Events(notices)
+            | Message::Digest(notices)
+            | Message::Reminder { notices, .. }
+            | Message::Page { notices, .. } => self.notices(notices),
+            // A test shows whether the links work.
+            Message::Alerts(_) | Message::Test(_) => self.list(),
+            Message::SignOfLife => None,
+        }
+    }
+
+    pub(super) fn list(&self) -> Option<String> {
+        self.0.as_ref().map(|origin| format!("{origin}/console/incidents"))
+    }
+}
+
+/// Adds a field to a JSON object if there is a link.
+pub(super) fn add(mut object: Value, key: &str, link: Option<String>) -> Value {
+    if let Some((object, link)) = object.as_object_mut().zip(link) {
+        object.insert(key.to_owned(), link.into());
+    }
+    object
+}
+
+/// The login callback is served on the port of the console. Its default is on localhost.
+fn public_origin(redirect_uri: &str) -> Option<String> {
+    let url =
+        Url::parse(redirect_uri).ok().filter(|it| ["https", "http"].contains(&it.scheme()))?;
+    let host = url.host_str()?.trim_matches(['[', ']', '.']);
+    let is_local = match host.parse::<std::net::IpAddr>() {
+        Ok(address) => address.to_canonical().is_loopback() || address.is_unspecified(),
+        Err(_) => host.rsplit('.').next() == Some("localhost"),
+    };
+    (!is_local).then(|| url.origin().ascii_serialization())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples::lost;
+
+    #[test]
+    fn only_a_redirect_uri_for_other_hosts_gives_an_origin() {
+        let origin = |host| public_origin(&format!("{host}/authorization-code/callback"));
+        assert_eq!(origin("https://u:p@muster.example").unwrap(), "https://muster.example");
+        assert_eq!(origin("http://192.0.2.1:31657").unwrap(), "http://192.0.2.1:31657");
+        for host in
+            ["", "http://localhost:1", "http://127.0.0.2", "http://[::1]", "app://a.example"]
+        {
+            assert_eq!(origin(host), None, "{host}");
+        }
+    }
+
+    #[test]
+    fn a_link_needs_a_console_and_a_stored_incident() {
+        let link = |is_enabled, url: Option<&str>, ids: &[u64]| {
+            let console = ConsoleSettings { is_enabled, url: url.map(str::to_owned) };
+            let notices: Vec<Notice> = ids.iter().map(|id| lost(*id, "a")).collect();
+            Links::new(&console, &State::default()).notices(&notices)
+        };
+        let url = Some("https://m");
+        assert_eq!(link(true, url, &[7, 7]).unwrap(), "https://m/console/incidents/7");
+        assert_eq!(link(true, url, &[7, 8]).unwrap(), "https://m/console/incidents");
+        assert_eq!([link(false, url, &[7]), link(true, None, &[7])], [None, None]);
+        assert_eq!([link(true, url, &[0]), link(true, url, &[])], [None, None]);
+    }
+}

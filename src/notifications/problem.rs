@@ -1,0 +1,133 @@
+//! The name of each problem, and what an operator should do about it.
+
+use muster_log::{FleetEvent, FleetEventKind as Kind, Incident};
+use muster_state::LogTime;
+use muster_state::incidents::IncidentExt as _;
+use muster_state::management::conditions;
+use muster_state::monitoring::sentences::{LOCKED_OUT, event_sentence, format_seconds};
+
+#[derive(Clone, Copy, Debug)]
+pub struct Problem {
+    /// The name of its alert, and of its section in the runbooks.
+    pub alert: &'static str,
+    /// For lists, such as `lost`.
+    pub title: &'static str,
+    /// A sentence without text of users.
+    pub advice: &'static str,
+}
+
+const CHECK_CLUSTER: &str = "Check that pachd runs in the cluster and that it reaches Muster.";
+const CHECK_PACHD: &str =
+    "The agent reaches Muster. Check pachd for the problem that the agent reports.";
+const REGISTER_AGAIN: &str = "Register the cluster again.";
+const REPLACE_CONNECTOR_CERTIFICATE: &str = "Renew the certificate of the identity provider or of \
+    the connector, and set it with muster idp update-connector.";
+const RENEW_LICENSE: &str = "Activate a new license with muster license activate.";
+const CHECK_NETWORK: &str =
+    "Check the network between these clusters and Muster, and its load balancer.";
+
+#[rustfmt::skip]
+const PROBLEMS: [(Kind, &str, &str, &str); 23] = [
+    (Kind::ClusterMissing, "MusterClusterMissing", "missing", CHECK_CLUSTER),
+    (Kind::ClusterLost, "MusterClusterLost", "lost", CHECK_CLUSTER),
+    (Kind::ClusterSilent, "MusterClusterSilent", "never heard", "Finish the installation of the cluster, or delete its registration."),
+    (Kind::ClusterUnobserved, "MusterClusterUnobserved", "unobserved", "Check the cluster by other means, and repair the replicas that it uses."),
+    (Kind::ClusterFlappingStarted, "MusterClusterFlapping", "flapping", "Check the network of the cluster, and whether its expected interval is correct."),
+    (Kind::ClusterRestarting, "MusterClusterRestarting", "restarting", "Read the log of pachd. If it is not restarted, set the interval with muster fleet set."),
+    (Kind::ClusterSecretRejected, "MusterClusterRejected", "wrong secret", "Register the cluster again, or find the other sender that uses its ID."),
+    (Kind::ClusterUnprotected, "MusterClusterUnprotected", "unprotected", "Repair the condition that muster fleet describe shows as failed."),
+    (Kind::RegionDisrupted, "MusterRegionDisrupted", "region disrupted", CHECK_NETWORK),
+    (Kind::FleetDisrupted, "MusterFleetDisrupted", "fleet disrupted", CHECK_NETWORK),
+    (Kind::RegionDisconnected, "MusterRegionDisconnected", "region disconnected", "Check the replicas of the region, and the network between the regions."),
+    (Kind::MemberUnreachable, "MusterReplicaUnreachable", "replica unreachable", "Start the replica, or replace it, before another one fails."),
+    (Kind::ReplicaProblem, "MusterReplicaProblem", "replica problem", "Apply the remedy that the problem names, then check muster replica list."),
+    (Kind::ConnectorFailing, "MusterConnectorFailing", "connector failing", "Read the error in muster idp list-connector, and repair the connector or its identity provider."),
+    (Kind::LicenseExpiring, "MusterLicenseExpiring", "license expiring", RENEW_LICENSE),
+    (Kind::LicenseExpired, "MusterLicenseExpired", "license expired", RENEW_LICENSE),
+    (Kind::ServerUnregistered, "MusterUnregistered", "not registered", "Activate the license again with muster license activate."),
+    (Kind::QuotaNear, "MusterQuotaNear", "quota near", "Delete unused registrations, or activate a license for more clusters."),
+    (Kind::CertificateExpiring, "MusterCertificateExpiring", "certificate expiring", "Replace the certificate file. The replica reloads it."),
+    (Kind::BackupFailed, "MusterBackupFailing", "backup failing", "Read the log of the leader, and check the destination of the backups."),
+    (Kind::AuditSinkFailed, "MusterAuditLag", "audit file failing", "Read the log of the replica, and check the disk of its audit file."),
+    (Kind::RestoreQuarantined, "MusterRestoreQuarantine", "restore not confirmed", "Check muster restore status, then run muster restore confirm."),
+    (Kind::ReceiverFailing, "MusterNotificationsFailing", "receiver failing", "Read the error in muster notification list, correct it, and run muster notification retry."),
+];
+
+impl Problem {
+    /// The problem of an opening or escalation of this kind.
+    pub fn of(kind: Kind) -> Problem {
+        let known = PROBLEMS.into_iter().find(|it| it.0 == kind);
+        let (_, alert, title, advice) = known.unwrap_or((kind, "MusterIncident", "problem", ""));
+        Problem { alert, title, advice }
+    }
+
+    pub fn all() -> impl Iterator<Item = Problem> {
+        PROBLEMS.into_iter().map(|it| Problem::of(it.0))
+    }
+
+    /// The current problem of an incident, with the advice for its cause if that is known.
+    pub fn of_incident(incident: &Incident) -> Problem {
+        let event = incident.problem();
+        let problem = Problem::of(event.kind());
+        // Only the certificate of a connector belongs to no replica.
+        let advice = if event.kind() == Kind::CertificateExpiring && event.subject.is_empty() {
+            REPLACE_CONNECTOR_CERTIFICATE
+        } else if event.kind() == Kind::ClusterUnprotected {
+            conditions::remedy(&event.current).unwrap_or(problem.advice)
+        } else if problem.advice != CHECK_CLUSTER || event.reason.is_empty() {
+            problem.advice
+        } else if event.reason == LOCKED_OUT {
+            REGISTER_AGAIN
+        } else {
+            CHECK_PACHD
+        };
+        Problem { advice, ..problem }
+    }
+
+    /// The sentence of a `problem` of this incident, in which a silence lasts until `now`.
+    pub fn sentence(incident: &Incident, problem: &FleetEvent, now: LogTime) -> String {
+        let duration_us = now.0.saturating_sub(incident.last_seen_us);
+        let is_silent = incident.is_open() && incident.last_seen_us != 0;
+        let is_counted = [Kind::ClusterMissing, Kind::ClusterLost].contains(&problem.kind());
+        if is_silent && is_counted && problem.reason.is_empty() {
+            let (FleetEvent { subject, current, .. }, seconds) = (problem, duration_us / 1_000_000);
+            format!("cluster {subject} is {current}: no heartbeat for {}", format_seconds(seconds))
+        } else if is_silent && problem.kind() == Kind::ClusterUnobserved {
+            event_sentence(&FleetEvent { duration_us, ..problem.clone() })
+        } else {
+            event_sentence(problem)
+        }
+    }
+
+    /// What to do about an incident, with the command that shows more.
+    pub fn next_step(incident: &Incident) -> String {
+        let advice = Problem::of_incident(incident).advice;
+        match incident.id {
+            0 => advice.to_owned(),
+            id => format!("{advice} Details: muster incident describe {id}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples::incident;
+
+    #[test]
+    fn the_advice_fits_the_cause() {
+        for (kind, subject, reason, advice) in [
+            (Kind::ClusterLost, "a", "", "that it reaches Muster"),
+            (Kind::ClusterLost, "a", "connection refused", "the problem that the agent reports"),
+            (Kind::ClusterMissing, "a", LOCKED_OUT, "Register the cluster again"),
+            (Kind::CertificateExpiring, "a", "", "The replica reloads it"),
+            (Kind::CertificateExpiring, "", "", "muster idp update-connector"),
+            (Kind::ReceiverFailing, "a", "HTTP status 500", "muster notification list"),
+        ] {
+            let mut incident = incident(1, subject);
+            let event = incident.updates[0].event.as_mut().unwrap();
+            (event.kind, event.reason) = (kind.into(), reason.to_owned());
+            assert!(Problem::next_step(&incident).contains(advice), "{advice}");
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Messages for an incoming webhook of Slack. All blocks but the link are plain text, so that nothing
+//! becomes markup or a mention.
+
+use serde_json::{Value, json};
+
+use super::links::{self, Links};
+use super::message::Message;
+use super::text::{self, PARAGRAPH_BYTES_MAX, Text};
+
+/// The bodies of responses that explain a failure. Any other text could repeat the secret URL.
+const ERRORS: [&str; 13] = [
+    "action_prohibited",
+    "channel_not_found",
+    "invalid_blocks",
+    "invalid_payload",
+    "invalid_token",
+    "msg_blocks_too_long",
+    "no_active_hooks",
+    "no_service",
+    "no_service_id",
+    "no_team",
+    "posting_to_general_channel_denied",
+    "rollup_error",
+    "team_disabled",
+];
+
+pub(super) fn body(message: &Message, links: &Links) -> Option<Value> {
+    text::fit(message, links, blocks)
+}
+
+/// The reason of a failure in the body of its response.
+pub(super) fn reason(response: &str) -> Option<&'static str> {
+    ERRORS.into_iter().find(|it| *it == response.trim())
+}
+
+fn blocks(Text { title, details, lists, link }: &Text) -> Value {
+    let details = details.iter().flat_map(|lines| text::join(lines, "\n", PARAGRAPH_BYTES_MAX));
+    // A message has at most 50 blocks, so short lists share one.
+    let sections = details.chain(text::join(lists, "\n", PARAGRAPH_BYTES_MAX));
+    let mut blocks = vec![block("header", title)];
+    blocks.extend(sections.map(|it| block("section", &it)));
+    blocks.extend(link.iter().map(|url| {
+        let text = format!("<{}|{}>", escape(url), links::LABEL);
+        json!({"type": "section", "text": {"type": "mrkdwn", "text": text, "verbatim": true}})
+    }));
+    json!({"text": escape(title), "mrkdwn": false, "blocks": blocks})
+}
+
+fn block(kind: &str, text: &str) -> Value {
+    json!({"type": kind, "text": {"type": "plain_text", "text": escape(text), "emoji": false}})
+}
+
+fn escape(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::samples::{full_messages, long_links, marker};
+
+    #[test]
+    fn full_messages_name_all_clusters_within_the_limits_and_without_markup() {
+        for notices in full_messages() {
+            let mut body = body(&Message::Digest(notices.clone()), &long_links()).unwrap();
+            assert!(body.to_string().len() <= text::BODY_BYTES_MAX);
+            let link = body["blocks"].as_array_mut().unwrap().pop().unwrap();
+            let expected = format!("<{}|Open in the console>", long_links().list().unwrap());
+            assert_eq!(link["text"]["text"], expected);
+            let blocks = body["blocks"].as_array().unwrap();
+            assert!(blocks.len() < 50);
+            for block in blocks {
+                let limit = if block["type"] == "header" { 150 } else { 3000 };
+                let length = block["text"]["text"].as_str().unwrap().encode_utf16().count();
+                assert!((1..=limit).contains(&length), "{block}");
+                assert_eq!(block["text"]["type"], "plain_text");
+            }
+            assert!(!body.to_string().contains(['<', '>', '\u{202e}']));
+            let sections = json!(blocks[1..]).to_string();
+            assert!(notices.iter().all(|it| sections.contains(&marker(it))));
+        }
+    }
+}

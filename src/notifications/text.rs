@@ -1,0 +1,419 @@
+//! What a message says to people: plain text, with limits that hold in every format.
+
+use std::cmp::Reverse;
+
+use muster_base::runtime::clock;
+use muster_log::{FleetEvent, FleetEventKind, Incident, IncidentChange, IncidentKind};
+use muster_state::LogTime;
+use muster_state::incidents::IncidentExt as _;
+use muster_state::monitoring::events::{kind_name, severity_name};
+use muster_state::monitoring::sentences::event_sentence;
+use serde_json::Value;
+
+use super::links::Links;
+use super::message::{Message, Notice, SUBJECT_CHARS_MAX};
+use super::problem::Problem;
+
+/// Notices that a message shows in full.
+pub(super) const DETAILS_MAX: usize = 5;
+pub(super) const TEST_SENTENCE: &str = "this is a test of the notifications of Muster";
+
+// Sizes are in bytes after escaping.
+
+/// Of the JSON for Slack or Teams. Both document higher limits, but Slack is known to reject blocks of
+/// about 13,000 characters in all, and Teams may count its 28 KB in UTF-16.
+pub(super) const BODY_BYTES_MAX: usize = 12_500;
+/// That of a header in Slack.
+const TITLE_BYTES_MAX: usize = 150;
+/// Of each line: that of a section in Slack.
+pub(super) const PARAGRAPH_BYTES_MAX: usize = 3000;
+const LABELS_BYTES_MAX: usize = 800;
+const ADDRESS_BYTES_MAX: usize = 300;
+/// What remains of a longer subject, with room for the ID of its incident.
+const SHORTENED_CHARS: usize = SUBJECT_CHARS_MAX - 40;
+
+/// No line has control characters.
+#[derive(Debug)]
+pub(super) struct Text {
+    pub(super) title: String,
+    /// The lines about each of the first notices.
+    pub(super) details: Vec<Vec<String>>,
+    /// Lines that name all other notices.
+    pub(super) lists: Vec<String>,
+    /// To the console.
+    pub(super) link: Option<String>,
+}
+
+impl Text {
+    /// Shows the first `details` notices in full. None if the message is not for people.
+    pub(super) fn of(message: &Message, details: usize, links: &Links) -> Option<Text> {
+        let text = match message {
+            Message::Digest(notices) => Text::about("Muster", notices, details, None),
+            Message::Reminder { notices, omitted, now } => {
+                let count = notices.len() + omitted;
+                let prefix = format!("Muster reminder, {count} not acknowledged");
+                let mut text = Text::about(&prefix, notices, details, Some(*now));
+                if *omitted > 0 {
+                    text.lists.push(format!("And {omitted} more: muster incident list"));
+                }
+                text.lists.push("To end the reminders: muster incident ack ID".to_owned());
+                text
+            }
+            Message::Test(_) => Text {
+                title: "Muster: test".to_owned(),
+                details: vec![vec![format!("[info] {TEST_SENTENCE}")]],
+                lists: Vec::new(),
+                link: None,
+            },
+            Message::Events(_)
+            | Message::Page { .. }
+            | Message::Alerts(_)
+            | Message::SignOfLife => return None,
+        };
+        Some(Text { link: links.message(message), ..text })
+    }
+
+    fn about(prefix: &str, notices: &[Notice], details: usize, now: Option<LogTime>) -> Text {
+        let (first, others) = notices.split_at(details.min(notices.len()));
+        Text {
+            title: clip(&format!("{prefix}: {}", overview(notices)), TITLE_BYTES_MAX),
+            details: first.iter().map(|it| lines(it, now)).collect(),
+            lists: lists(others),
+            link: None,
+        }
+    }
+}
+
+/// A message in this `format`. It shows fewer notices in full if that is needed to name all of them.
+pub(super) fn fit(message: &Message, links: &Links, format: fn(&Text) -> Value) -> Option<Value> {
+    let with = |details| Text::of(message, details, links).map(|text| format(&text));
+    let mut bodies = (1..=DETAILS_MAX).rev().filter_map(with);
+    bodies.find(|it| it.to_string().len() <= BODY_BYTES_MAX).or_else(|| with(0))
+}
+
+/// One line of any length, whose start says the most: problems come before ends, as in
+/// `[critical] lost: c; [resolved] lost (2): a, b`. Only the last problem has all its names.
+pub(super) fn overview(notices: &[Notice]) -> String {
+    let mut sorted: Vec<&Notice> = notices.iter().collect();
+    sorted.sort_by_key(|it| (!it.is_start(), Reverse(it.severity()), !it.is_general()));
+    let groups = groups(sorted);
+    let parts = groups.iter().zip(1..).map(|((heading, names), number)| match names.as_slice() {
+        [] => heading.clone(),
+        [name] => format!("{heading}: {name}"),
+        [first, second, _, ..] if number < groups.len() => {
+            format!("{heading} ({}): {first}, {second}, …", names.len())
+        }
+        _ => format!("{heading} ({}): {}", names.len(), names.join(", ")),
+    });
+    parts.collect::<Vec<_>>().join("; ")
+}
+
+/// Everything about one notice. With `now`, a silence is counted until then.
+pub(super) fn lines(notice: &Notice, now: Option<LogTime>) -> Vec<String> {
+    let first = format!("[{}] {}", tag(notice), sentence(notice, now));
+    let mut lines = vec![clip(&first, PARAGRAPH_BYTES_MAX)];
+    let Some(incident) = notice.incident() else {
+        lines.push(format!("Time: {}", time(notice.event().time_us)));
+        return lines;
+    };
+    let severity = severity_name(incident.severity());
+    let heard = if incident.kind() == IncidentKind::ClusterUnheard && incident.last_seen_us != 0 {
+        format!(", last heartbeat {}", time(incident.last_seen_us))
+    } else {
+        String::new()
+    };
+    let since = time(incident.opened().0);
+    lines.push(format!("Incident {} ({severity}) since {since}{heard}", incident.id));
+    if incident.merged > 0 {
+        lines.push(format!("Earlier incidents like it that were not sent: {}", incident.merged));
+    }
+    let is_news = notice.change() == IncidentChange::Acknowledged;
+    if let Some(FleetEvent { principal, reason, .. }) =
+        incident.acknowledgement().filter(|_| !is_news)
+    {
+        let by = if principal.is_empty() { "" } else { " by " };
+        let colon = if reason.is_empty() { "" } else { ": " };
+        lines.push(clip(
+            &format!("Acknowledged{by}{principal}{colon}{reason}"),
+            PARAGRAPH_BYTES_MAX,
+        ));
+    }
+    lines.extend(label_lines(incident));
+    if !incident.address.is_empty() {
+        lines.push(format!("Address: {}", clip(&incident.address, ADDRESS_BYTES_MAX)));
+    }
+    if notice.change() != IncidentChange::Resolved {
+        lines.push(format!("Next step: {}", Problem::next_step(incident)));
+    }
+    lines
+}
+
+/// The labels of operators, and those of the agent. They share their limit.
+fn label_lines(incident: &Incident) -> Vec<String> {
+    let keys = ["region", "tier"]
+        .into_iter()
+        .chain(incident.labels.iter().map(|label| label.key.as_str()));
+    let (reported, own): (Vec<_>, Vec<_>) =
+        keys.partition(|key| incident.reported_labels.iter().any(|reported| reported == key));
+    let bytes_max = if reported.is_empty() { LABELS_BYTES_MAX } else { LABELS_BYTES_MAX / 2 };
+    let line = |title: &str, keys: Vec<&str>| {
+        let pairs =
+            keys.into_iter().filter_map(|key| Some(format!("{key}={}", incident.label(key)?)));
+        let text = pairs.collect::<Vec<_>>().join(", ");
+        (!text.is_empty()).then(|| format!("{title}: {}", clip(&text, bytes_max)))
+    };
+    line("Labels", own)
+        .into_iter()
+        .chain(line("Labels from the agent, ignored by policies", reported))
+        .collect()
+}
+
+/// It is not clipped.
+pub(super) fn sentence(notice: &Notice, now: Option<LogTime>) -> String {
+    let event = FleetEvent { subject: shorten(&notice.event().subject), ..notice.event().clone() };
+    match notice.incident().zip(now) {
+        Some((incident, now)) => Problem::sentence(incident, &event, now),
+        None => event_sentence(&event),
+    }
+}
+
+/// Headings such as `[critical] lost` with their names, in the order of their first notices.
+fn groups<'a>(notices: impl IntoIterator<Item = &'a Notice>) -> Vec<(String, Vec<String>)> {
+    let mut groups: Vec<(String, Vec<String>)> = Vec::new();
+    for notice in notices {
+        let heading = format!("[{}] {}", tag(notice), problem(notice));
+        match groups.iter_mut().find(|(known, _)| *known == heading) {
+            Some((_, names)) => names.extend(name(notice)),
+            None => groups.push((heading, Vec::from_iter(name(notice)))),
+        }
+    }
+    groups
+}
+
+/// Lines such as `[critical] lost (2): a, b`.
+pub(super) fn lists(notices: &[Notice]) -> Vec<String> {
+    let mut lines = Vec::new();
+    for (heading, names) in groups(notices) {
+        if names.is_empty() {
+            lines.push(heading);
+            continue;
+        }
+        let count = if names.len() > 1 { format!(" ({})", names.len()) } else { String::new() };
+        let continued = format!("{heading} (continued): ");
+        let parts = join(&names, ", ", PARAGRAPH_BYTES_MAX - continued.len());
+        lines.extend(parts.iter().enumerate().map(|(at, part)| {
+            if at == 0 { format!("{heading}{count}: {part}") } else { format!("{continued}{part}") }
+        }));
+    }
+    lines
+}
+
+/// Joins `items` to as few texts as the limit allows.
+pub(super) fn join(items: &[String], separator: &str, bytes_max: usize) -> Vec<String> {
+    let mut texts = Vec::<String>::new();
+    let mut used = 0;
+    for item in items {
+        let bytes = escaped_bytes(item);
+        used += separator.len() + bytes;
+        if let Some(last) = texts.last_mut().filter(|_| used <= bytes_max) {
+            last.push_str(separator);
+            last.push_str(item);
+        } else {
+            texts.push(item.clone());
+            used = bytes;
+        }
+    }
+    texts
+}
+
+/// The severity of a start, or else the change. An end without a recovery has a word of its own.
+fn tag(notice: &Notice) -> &str {
+    let event = notice.event();
+    match (notice.change(), event.kind()) {
+        (IncidentChange::Acknowledged, _) => "acknowledged",
+        (IncidentChange::Resolved, FleetEventKind::ClusterDeleted) => "deleted",
+        (IncidentChange::Resolved, FleetEventKind::IncidentResolved)
+            if !event.current.is_empty() =>
+        {
+            &event.current
+        }
+        (IncidentChange::Resolved, _) => "resolved",
+        _ => severity_name(event.severity()),
+    }
+}
+
+fn problem(notice: &Notice) -> String {
+    let Some(incident) = notice.incident() else { return kind_name(notice.event().kind()) };
+    if !notice.is_start() {
+        return Problem::of(incident.problem().kind()).title.to_owned();
+    }
+    let known = if incident.acknowledgement().is_some() { ", acknowledged" } else { "" };
+    format!("{}{known}", Problem::of(notice.event().kind()).title)
+}
+
+/// The subject, with the ID of the incident if it is not complete. The license or the fleet has none.
+fn name(notice: &Notice) -> Option<String> {
+    let subject = notice.incident().map_or(&notice.event().subject, |it| &it.subject);
+    let short = Some(shorten(subject)).filter(|it| !it.is_empty())?;
+    Some(match notice.incident().filter(|_| subject.chars().count() > SUBJECT_CHARS_MAX) {
+        Some(incident) => format!("{short} (incident {})", incident.id),
+        None => short,
+    })
+}
+
+fn shorten(subject: &str) -> String {
+    let shown = subject.chars().map(visible);
+    if subject.chars().count() > SUBJECT_CHARS_MAX {
+        shown.take(SHORTENED_CHARS).chain(['…']).collect()
+    } else {
+        shown.collect()
+    }
+}
+
+/// One line of at most `bytes_max` after escaping.
+pub(super) fn clip(text: &str, bytes_max: usize) -> String {
+    let text: String = text.chars().map(visible).collect();
+    if escaped_bytes(&text) <= bytes_max {
+        return text;
+    }
+    let mut used = '…'.len_utf8();
+    let fitting = text.chars().take_while(|it| {
+        used += char_bytes(*it);
+        used <= bytes_max
+    });
+    fitting.chain(['…']).collect()
+}
+
+/// A space for what breaks a line or changes its direction.
+fn visible(char: char) -> char {
+    let is_layout = matches!(char, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    if char.is_control() || is_layout { ' ' } else { char }
+}
+
+fn escaped_bytes(text: &str) -> usize {
+    text.chars().map(char_bytes).sum()
+}
+
+/// The most that any format needs.
+fn char_bytes(char: char) -> usize {
+    match char {
+        '&' | '<' | '>' => "&amp;".len(),
+        '"' | '\\' | '{' => 2,
+        _ => char.len_utf8(),
+    }
+}
+
+fn time(micros: u64) -> String {
+    clock::rfc3339(micros - micros % 1_000_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use expect_test::expect;
+    use muster_log::{Incident, IncidentUpdate, Severity};
+
+    use super::*;
+    use crate::samples::{incident, lost};
+
+    fn updated(mut incident: Incident, change: IncidentChange, event: FleetEvent) -> Arc<Incident> {
+        let update =
+            IncidentUpdate { change: change.into(), event: Some(event), ..Default::default() };
+        incident.updates.push(update);
+        Arc::new(incident)
+    }
+
+    fn ended(subject: &str, kind: FleetEventKind, how: &str) -> Notice {
+        let event = FleetEvent { kind: kind.into(), current: how.to_owned(), ..Default::default() };
+        Notice::Update(updated(incident(1, subject), IncidentChange::Resolved, event), 1)
+    }
+
+    fn general(
+        kind: IncidentKind,
+        problem: FleetEventKind,
+        severity: Severity,
+        subject: &str,
+    ) -> Notice {
+        let mut incident = Incident { kind: kind.into(), ..incident(1, subject) };
+        let event = incident.updates[0].event.as_mut().unwrap();
+        (event.kind, event.severity) = (problem.into(), severity.into());
+        Notice::Update(Arc::new(incident), 0)
+    }
+
+    #[test]
+    fn a_title_starts_with_the_worst_and_names_the_subjects_of_each_problem() {
+        use FleetEventKind as Event;
+        let license = general(IncidentKind::License, Event::LicenseExpiring, Severity::Warning, "");
+        assert_eq!(overview(std::slice::from_ref(&license)), "[warning] license expiring");
+        assert_eq!(lists(std::slice::from_ref(&license)), ["[warning] license expiring"]);
+        let notices = [
+            ended("a", Event::ClusterRecovered, "RECOVERING"),
+            ended("b", Event::IncidentResolved, ""),
+            license,
+            lost(2, "db"),
+            general(
+                IncidentKind::RegionDisrupted,
+                Event::RegionDisrupted,
+                Severity::Critical,
+                "eu",
+            ),
+        ];
+        assert_eq!(
+            overview(&notices),
+            "[critical] region disrupted: eu; [critical] lost: db; [warning] license expiring; \
+             [resolved] lost (2): a, b"
+        );
+    }
+
+    #[test]
+    fn an_end_without_a_recovery_is_not_called_resolved() {
+        let muted = ended("a", FleetEventKind::IncidentResolved, "muted");
+        assert_eq!(overview(&[muted]), "[muted] lost: a");
+        assert_eq!(
+            overview(&[ended("a", FleetEventKind::ClusterDeleted, "")]),
+            "[deleted] lost: a"
+        );
+    }
+
+    #[test]
+    fn a_start_and_an_acknowledgement_have_the_whole_note_once() {
+        let note = "n".repeat(muster_state::limits::NOTE_BYTES_MAX);
+        let event = FleetEvent {
+            kind: FleetEventKind::IncidentAcknowledged.into(),
+            principal: "user:bob".to_owned(),
+            reason: note.clone(),
+            ..FleetEvent::default()
+        };
+        let merged = Incident { merged: 3, ..incident(1, "a") };
+        let incident = updated(merged, IncidentChange::Acknowledged, event);
+        for (at, title) in [(0, "[critical] lost, acknowledged: a"), (1, "[acknowledged] lost: a")]
+        {
+            let notice = Notice::Update(Arc::clone(&incident), at);
+            let text = lines(&notice, None).join("\n");
+            assert_eq!(text.matches(&format!("by user:bob: {note}")).count(), 1, "{text}");
+            assert!(text.contains("Earlier incidents like it that were not sent: 3"), "{text}");
+            assert_eq!(overview(&[notice]), title);
+        }
+    }
+
+    #[test]
+    fn the_first_notices_are_complete_and_all_others_are_named() {
+        let long = "x".repeat(200);
+        let notices = vec![lost(1, "payroll"), lost(2, "a\nb"), lost(3, &long)];
+        let reminder = Message::Reminder { notices, omitted: 4, now: LogTime(7_260_000_000) };
+        let text = Text::of(&reminder, 1, &Links::default()).unwrap();
+        let lines = [vec![text.title], text.details.concat(), text.lists].concat().join("\n");
+        expect![[r#"
+            Muster reminder, 7 not acknowledged: [critical] lost (3): payroll, a b, X…
+            [critical] cluster payroll is LOST: no heartbeat for 2h00m
+            Incident 1 (critical) since 1970-01-01T00:10:00Z, last heartbeat 1970-01-01T00:01:00Z
+            Labels: region=eu, tier=production, team=data
+            Address: grpc://pachd.example:30650
+            Next step: Check that pachd runs in the cluster and that it reaches Muster. Details: muster incident describe 1
+            [critical] lost (2): a b, X… (incident 3)
+            And 4 more: muster incident list
+            To end the reminders: muster incident ack ID"#]]
+        .assert_eq(&regex_lite::Regex::new("x{50,}").unwrap().replace_all(&lines, "X"));
+    }
+}
