@@ -26,7 +26,7 @@ const TYPED_KEYS: &[&str] = &[
 #[rustfmt::skip]
 const CONNECTOR_TEXT_KEYS: &[&str] = &[
     // All connectors
-    "allowedEmailDomains", "allowedGroups", "groupPrefix", "groupsFilter",
+    "allowedEmailDomains", "allowedGroups", "groupPrefix", "groupsFilter", "scimToken",
     // mockPassword
     "password", "username",
     // oidc

@@ -10,9 +10,6 @@ use super::ServeError;
 
 const MARK: &str = "drill";
 
-/// The restore has opened the folder once, and so has this start.
-const FIRST_START_AFTER_RESTORE: u64 = 2;
-
 pub(super) fn check_and_mark(config: &Config, folder: &DataFolder) -> Result<(), ServeError> {
     let mark = folder.path().join(MARK);
     if mark.exists() == config.drill {
@@ -22,10 +19,8 @@ pub(super) fn check_and_mark(config: &Config, folder: &DataFolder) -> Result<(),
         return Err(ServeError::DataOfDrill(mark));
     }
 
-    // A real replica would fall silent, and nobody would be told.
-    if let Some(identity) = folder.identity()
-        && (identity.lineage.epoch == 0 || folder.incarnation() > FIRST_START_AFTER_RESTORE)
-    {
+    // A real replica would fall silent, and nobody would be told. The log of a restored folder is empty.
+    if folder.identity().is_some() && folder.log_path().metadata()?.len() > 0 {
         return Err(ServeError::DrillOnRealData(folder.path().to_owned()));
     }
     File::create(mark)?;

@@ -63,10 +63,7 @@ def wait_for(condition, what):
 
 def free_ports(names):
     with contextlib.ExitStack() as stack:
-        return {
-            name: stack.enter_context(socket.create_server((HOST, 0))).getsockname()[1]
-            for name in names
-        }
+        return {name: stack.enter_context(socket.create_server((HOST, 0))).getsockname()[1] for name in names}
 
 
 def user_dn(user):
@@ -98,13 +95,8 @@ class Bench:
         self.stack = stack
         self.binary = binary
         self.accounts = accounts
-        self.work = Path(
-            stack.enter_context(tempfile.TemporaryDirectory(prefix="bench-ldap-"))
-        )
-        self.address = {
-            name: f"{HOST}:{port}"
-            for name, port in free_ports((*LISTENERS, "ldap")).items()
-        }
+        self.work = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bench-ldap-")))
+        self.address = {name: f"{HOST}:{port}" for name, port in free_ports((*LISTENERS, "ldap")).items()}
         self.issuer = f"http://{self.address['identity']}/dex"
         self.env = {"HOME": str(self.work), "PATH": os.environ["PATH"] + ":/usr/sbin"}
 
@@ -127,14 +119,10 @@ class Bench:
 
     def ldap(self, tool, *arguments, stdin=""):
         url = f"ldap://{self.address['ldap']}"
-        return self.run(
-            [tool, "-x", "-H", url, "-D", MANAGER, "-w", PASSWORD, *arguments], stdin
-        )
+        return self.run([tool, "-x", "-H", url, "-D", MANAGER, "-w", PASSWORD, *arguments], stdin)
 
     def get(self, path):
-        with contextlib.closing(
-            http.client.HTTPConnection(self.address["ops"], timeout=60)
-        ) as connection:
+        with contextlib.closing(http.client.HTTPConnection(self.address["ops"], timeout=60)) as connection:
             connection.request("GET", path)
             response = connection.getresponse()
             return response.status, response.read().decode()
@@ -142,9 +130,7 @@ class Bench:
     def spawn(self, name, command, is_ready):
         log = self.work / f"{name}.log"
         with log.open("w") as file:
-            process = subprocess.Popen(
-                command, cwd=self.work, env=self.env, stderr=file
-            )
+            process = subprocess.Popen(command, cwd=self.work, env=self.env, stderr=file)
         self.stack.enter_context(process)
         self.stack.callback(process.kill)
 
@@ -161,9 +147,7 @@ class Bench:
     def start_directory(self):
         (self.work / "entries").mkdir()
         (self.work / "slapd.conf").write_text(SLAPD_CONFIG)
-        self.run(
-            ["slapadd", "-q", "-f", "slapd.conf"], "\n".join(entries(self.accounts))
-        )
+        self.run(["slapadd", "-q", "-f", "slapd.conf"], "\n".join(entries(self.accounts)))
         command = [
             "slapd",
             "-d",
@@ -180,9 +164,7 @@ class Bench:
         (self.work / "token").write_text(token)
         (self.work / "data.key").write_text(secrets.token_hex(32))
         self.run(["openssl", "genrsa", "-out", "license.key", "2048"])
-        self.run(
-            ["openssl", "pkey", "-in", "license.key", "-pubout", "-out", "license.pub"]
-        )
+        self.run(["openssl", "pkey", "-in", "license.key", "-pubout", "-out", "license.pub"])
         flags = (
             "--name bench --data data --data-key-file data.key --license-public-key license.pub "
             "--no-rate-limits --log-format json --log-level warn,muster_server::actors::directory=debug"
@@ -260,9 +242,7 @@ class Bench:
                 "Cookie": "; ".join(cookies.values()),
                 "Content-Type": "application/x-www-form-urlencoded",
             }
-            connection.request(
-                "POST" if form else "GET", f"{parts.path}?{parts.query}", form, headers
-            )
+            connection.request("POST" if form else "GET", f"{parts.path}?{parts.query}", form, headers)
             response = connection.getresponse()
             response.read()
             for cookie in response.headers.get_all("Set-Cookie", []):
@@ -278,9 +258,7 @@ class Bench:
 
     def create_accounts(self):
         def browser(first):
-            with contextlib.closing(
-                http.client.HTTPConnection(self.address["identity"], timeout=60)
-            ) as connection:
+            with contextlib.closing(http.client.HTTPConnection(self.address["identity"], timeout=60)) as connection:
                 for user in range(first, self.accounts, BROWSERS):
                     self.sign_in(connection, user)
 
@@ -292,11 +270,7 @@ class Bench:
     def rounds(self):
         """The durations of the finished rounds."""
         lines = (self.work / "muster.log").read_text().split("\n")[:-1]
-        return [
-            json.loads(line)["duration"]
-            for line in lines
-            if "checked the directory" in line
-        ]
+        return [json.loads(line)["duration"] for line in lines if "checked the directory" in line]
 
     def finish_round(self):
         before = len(self.rounds())
@@ -310,9 +284,7 @@ class Bench:
             "monitorOpCompleted",
         )
         searches = re.search(r"monitorOpCompleted: (\d+)", monitor)
-        index = re.search(
-            r"\nmuster_raft_last_log_index (\d+)", self.get("/metrics")[1]
-        )
+        index = re.search(r"\nmuster_raft_last_log_index (\d+)", self.get("/metrics")[1])
         return int(searches[1]), int(index[1])
 
     def measure_idle(self):
@@ -320,9 +292,7 @@ class Bench:
         _, before = self.counters()
         time.sleep(3 * ROUND_SECONDS)
         _, after = self.counters()
-        report(
-            f"followDirectory off: {after - before} log entries in the time of three rounds"
-        )
+        report(f"followDirectory off: {after - before} log entries in the time of three rounds")
 
     def measure_rounds(self):
         self.finish_round()
@@ -332,9 +302,7 @@ class Bench:
             after = self.counters()
             # Reading the counter is a search, too.
             searches, written = after[0] - before[0] - 1, after[1] - before[1]
-            report(
-                f"round without changes: {self.rounds()[-1]}, {searches} searches, {written} log entries"
-            )
+            report(f"round without changes: {self.rounds()[-1]}, {searches} searches, {written} log entries")
             before = after
 
     def measure_heartbeats(self, label):
@@ -353,9 +321,7 @@ class Bench:
             leaver = sample * self.accounts // SAMPLES
             mover = leaver + 1
             changes.append(f"dn: {user_dn(leaver)}\nchangetype: delete\n")
-            changes.append(
-                f"dn: {group_dn(mover, 0)}\nchangetype: modify\ndelete: member\nmember: {user_dn(mover)}\n"
-            )
+            changes.append(f"dn: {group_dn(mover, 0)}\nchangetype: modify\ndelete: member\nmember: {user_dn(mover)}\n")
             pending |= {
                 f"u{leaver}@example.com": "leaver",
                 f"u{mover}@example.com": "group",
@@ -365,16 +331,12 @@ class Bench:
 
         def all_removed():
             time.sleep(1)
-            removed = json.loads(self.muster("directory describe bench -o json"))[
-                "removed"
-            ]
+            removed = json.loads(self.muster("directory describe bench -o json"))["removed"]
             if removed["total"] > len(changes):
                 raise SystemExit(f"too many removals: {removed}")
             for removal in removed["listed"]:
                 if kind := pending.pop(removal["address"], None):
-                    report(
-                        f"{kind} removed after {time.monotonic() - start:.0f} s: {removal['address']}"
-                    )
+                    report(f"{kind} removed after {time.monotonic() - start:.0f} s: {removal['address']}")
             return not pending
 
         wait_for(all_removed, "the removals")

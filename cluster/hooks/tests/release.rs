@@ -52,5 +52,5 @@ fn release_profiles_have_no_debug_assertions_and_the_simulator_enables_hooks() {
         assert!(!profile(name).contains("debug-assertions"), "{name}");
     }
     assert!(read("chaos/Cargo.toml").contains("features = [\"simulated\"]"));
-    assert!(read("deploy/static/build").contains("cargo build --profile dist"));
+    assert!(read("deploy/static/build").contains("--profile dist"));
 }

@@ -94,7 +94,8 @@ impl Presence {
         if self.expected.is_some_and(|expected| newest < Some(expected.seconds)) {
             return Some(
                 "the newest backup is missing at its destination, so it was deleted or the replicas do not \
-                 share it: give all one --backup-to, or write a new one with muster backup run"
+                 share it: give all one --backup-to, or write a new one with muster backup run --to \
+                 DESTINATION, and with --backup-key-file if the replicas have one"
                     .to_owned(),
             );
         }

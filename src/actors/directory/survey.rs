@@ -160,6 +160,7 @@ fn is_loss_of_groups(finding: &Finding) -> bool {
 
 fn known_account(account: &Account) -> KnownAccount {
     KnownAccount {
+        other_names: account.other_names.clone(),
         user_id: AccountRef::of_row(account).user_id.to_owned(),
         email: current_address(account).map(|address| address.email.clone()).unwrap_or_default(),
     }

@@ -44,7 +44,7 @@ pub(super) fn description(directory: &Directory, now: Option<&Timestamp>) -> Str
     if !directory.unmatched.is_empty() {
         let rows: Vec<_> = directory.unmatched.iter().map(|address| [address.clone()]).collect();
         parts.push(format!(
-            "These accounts match no SCIM user. Provision them, or lock those who have left:\n{}",
+            "These accounts match no active SCIM user. Provision them, or lock those who have left:\n{}",
             table(["ADDRESS"], &rows)
         ));
     }

@@ -14,7 +14,7 @@ use crate::client::remote::{Format, Remote};
 use crate::fleet::fleet_failure;
 use crate::output::{self, Failure};
 
-/// Show whom LDAP and SCIM have removed, and decide about a mass removal.
+/// Show whom LDAP and SCIM have removed. Decide about a mass removal.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Directory {
     /// List the connectors that follow a directory.

@@ -79,6 +79,8 @@ fn scim_tokens(config: &mut ConfigObject<'_>) -> Result<Vec<Digest>, ConnectorCo
 pub struct KnownAccount {
     pub user_id: String,
     pub email: String,
+    /// Login names and aliases. Accounts from earlier releases have none.
+    pub other_names: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -29,6 +29,10 @@ impl Draft {
     pub fn replace(&mut self, body: &Object) -> Result<(), ScimError> {
         for attribute in self.schema.attributes {
             match (attribute.name, field(body, attribute.name)) {
+                // Some clients write an empty list as null.
+                (MEMBERS, None) if body.contains_key(MEMBERS) => {
+                    self.members.change(Verb::Replace, &Value::Null)?;
+                }
                 // An omission must neither readmit a user nor empty a group.
                 (ACTIVE | MEMBERS, None) => (),
                 (MEMBERS, Some(members)) => self.members.change(Verb::Replace, members)?,

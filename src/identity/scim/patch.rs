@@ -69,11 +69,14 @@ impl Draft {
         let Some(attribute) = schema::find(self.schema.attributes, &path.attribute) else {
             return Ok(());
         };
-        // As in a PUT, a missing value must neither readmit a user nor empty a group.
-        if verb != Verb::Remove
-            && value.is_null()
-            && [schema::ACTIVE, MEMBERS].contains(&attribute.name)
-        {
+        if verb == Verb::Remove && attribute.name == self.schema.name_attribute {
+            return Err(ScimError::bad_request(
+                "mutability",
+                format!("{} is required", attribute.name),
+            ));
+        }
+        // As in a PUT, a missing value must not readmit a user.
+        if verb != Verb::Remove && value.is_null() && attribute.name == schema::ACTIVE {
             return Ok(());
         }
         if attribute.name == MEMBERS {

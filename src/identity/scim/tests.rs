@@ -87,7 +87,7 @@ fn invalid_operations_name_their_kind() {
         (json!({"op": "remove"}), "noTarget"),
         (json!({"op": "add", "path": "emails[", "value": 1}), "invalidPath"),
         (json!({"op": "add", "path": "active", "value": "maybe"}), "invalidValue"),
-        (json!({"op": "remove", "path": "userName"}), "invalidValue"),
+        (json!({"op": "remove", "path": "userName"}), "mutability"),
     ] {
         let error = patched(ann(), &operation).and_then(|draft| draft.content()).unwrap_err();
         assert_eq!(error.scim_type, Some(kind), "{operation}");

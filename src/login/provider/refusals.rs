@@ -1,5 +1,7 @@
 //! Users whom the provider does not admit, although a connector knows them.
 
+use std::time::Duration;
+
 use muster_log::{Grant, Person, RecordRefusal};
 use muster_replica::{ATTEMPT_TIMEOUT, CallOrigin};
 use muster_state::identity::accounts::AccountRef;
@@ -8,6 +10,9 @@ use muster_state::level::Feature;
 use tokio::time::Instant;
 
 use super::{Provider, ProviderView, Visitor};
+
+/// Time for the agents to learn that an address has a new owner.
+const HANDOVER_DELAY: Duration = Duration::from_secs(3);
 
 impl ProviderView {
     /// To a cluster, a user is only an address. So if this server's own login requires verified
@@ -59,6 +64,14 @@ impl Provider {
             && is_news
         {
             self.record_refusal(view, account, &person.email, origin).await;
+        }
+
+        // The lock of a directory may just have yielded the address. Agents then revoke its tokens a
+        // last time, which must happen before the new owner gets one.
+        if is_address_locked
+            && !self.0.server.reader.local().management().locks().is_locked(&principal_of(person))
+        {
+            tokio::time::sleep(HANDOVER_DELAY).await;
         }
     }
 

@@ -35,6 +35,13 @@ pub fn base_url(issuer: &Issuer, connector: &str) -> String {
     format!("{}/scim/{}", issuer.text().trim_end_matches('/'), id.replace('+', "%20"))
 }
 
+/// A quick check with the local state, which does not replace [`ScimSession::authenticate`].
+pub fn is_known_token(server: &ServerContext, id: &str, token: &str) -> bool {
+    let state = server.reader.local();
+    let connector = state.identity().connectors().get(id).and_then(|it| server.open_connector(it));
+    connector.is_some_and(|connector| connector.directory().accepts_scim_token(token))
+}
+
 pub struct ScimRequest<'a> {
     pub method: &'a str,
     /// The decoded segments of the path below the connector's URL.

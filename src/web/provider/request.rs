@@ -219,7 +219,7 @@ impl ProviderRequest {
         self.server.context.limits.check_password(peer, &forwarded, (connector, name), group)
     }
 
-    /// Checks the rate limit before the user code of a device is looked up.
+    /// Checks the rate limit before the user code of a device or an unknown SCIM token is looked up.
     pub(super) fn check_guess_limit(&self) -> Result<SecretAttempt, u64> {
         let (peer, forwarded) = client_addresses(&self.http);
         self.server.context.limits.check_secret(peer, &forwarded, None)

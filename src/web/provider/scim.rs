@@ -12,7 +12,7 @@ use actix_web::{HttpResponse, web};
 use bytes::Bytes;
 use muster_base::net::rate_limits::Limit;
 use muster_identity::scim::{BODY_BYTES_MAX, ScimError};
-use muster_login::scim::{ScimRequest, ScimResponse, ScimSession};
+use muster_login::scim::{ScimRequest, ScimResponse, ScimSession, is_known_token};
 use percent_encoding::percent_decode_str;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -84,28 +84,23 @@ async fn authenticate(
     connector: &str,
 ) -> Result<ScimSession, ScimError> {
     let resource = format!("SCIM of connector:{connector}");
-    let attempt = request.check_secret_limit(&resource).map_err(|_| too_many_requests())?;
     let token = match header(request, &AUTHORIZATION).split_once(' ') {
         Some((scheme, token)) if scheme.eq_ignore_ascii_case("Bearer") => token.trim(),
         _ => "",
     };
 
-    match ScimSession::authenticate(request.context(), request.view.issuer(), connector, token)
-        .await
-    {
-        Ok(Some(session)) => {
-            attempt.succeeded();
-            Ok(session)
-        }
-        Ok(None) => {
-            request.audit_refusal(resource, "wrong token");
-            Err(ScimError::new(401, "the bearer token is not the scimToken of this connector"))
-        }
-        Err(error) => {
-            attempt.not_checked();
-            Err(error)
-        }
+    // All tenants of a provider share its addresses, so wrong tokens must not block the right one.
+    let server = request.context();
+    if !is_known_token(server, connector, token) {
+        request.check_guess_limit().map_err(|_| too_many_requests())?;
     }
+
+    let session =
+        ScimSession::authenticate(server, request.view.issuer(), connector, token).await?;
+    session.ok_or_else(|| {
+        request.audit_refusal(resource, "wrong token");
+        ScimError::new(401, "the bearer token is not the scimToken of this connector")
+    })
 }
 
 async fn read_body(request: &ProviderRequest, payload: web::Payload) -> Result<Bytes, ScimError> {

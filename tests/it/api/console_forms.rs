@@ -129,6 +129,7 @@ async fn a_form_confirms_the_plan_on_its_page() {
     call("muster.v1.Notification/Set", json!({"receiver": receiver, "replace": true}));
     let page = confirm(path, "confirmation=hook", &page).text(200);
     call("license_v2.API/AddCluster", json!({"id": "a", "address": "grpc://127.0.0.1:1"}));
+    call("muster.v1.Fleet/SetAttributes", json!({"filter": {"ids": ["a"]}, "tier": "production"}));
     let page = confirm(path, "confirmation=typo", &page).text(400);
     assert!(page.contains("not the name") && page.contains("no longer the one shown"), "{page}");
     confirm(path, "confirmation=hook", &page).text(303);

@@ -312,8 +312,12 @@ async fn an_empty_group_beside_backups_must_be_requested_and_hides_no_damage() {
     let verify =
         |flags: &[&str]| site.cli.run(&[&["backup", "verify", "--from=backups"], flags].concat());
     let both: Value = serde_json::from_str(&verify(&["-o=json"]).out).unwrap();
-    let group = |at: usize| format!("--group={}", both["backups"][at]["group"].as_str().unwrap());
-    assert_eq!([&both["backups"][0]["name"], &both["backups"][1]["name"]], [&name, &other]);
+    // Backups of the same second have no fixed order.
+    let group = |at: usize| {
+        let mut backups = both["backups"].as_array().unwrap().iter();
+        let backup = backups.find(|backup| backup["name"] == *[&name, &other][at]).unwrap();
+        format!("--group={}", backup["group"].as_str().unwrap())
+    };
     assert!(verify(&[&name, &group(1)]).err.contains("there is no backup"));
     damage(&site.backup(&name));
     let exits = [verify(&[]), verify(&[&group(0)]), verify(&[&group(1)])].map(|it| it.code);

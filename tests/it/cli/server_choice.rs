@@ -17,6 +17,7 @@ const WITHOUT_CHOICE: &[&str] = &[
     "auth use-auth-token",
     "backup list",
     "backup restore",
+    "backup test",
     "backup verify",
     "bench",
     "completion",

@@ -260,7 +260,7 @@ fn check_warnings(cli: &Cli) {
         assert_eq!(ran.code, 0, "{ran:?}");
         ran.err
     };
-    assert!(warnings("fleet set payroll --tier Production").contains("only a warning"));
+    assert!(warnings("fleet set payroll --tier Production").contains("not the tier Production"));
     assert!(!warnings("fleet set payroll --tier production --region eu").contains("warning"));
     let added = warnings(&format!("notification add webhook ops {} --region eu,EU", receiver.url));
     assert!(added.contains("region \"EU\"") && !added.contains("region \"eu\""), "{added}");

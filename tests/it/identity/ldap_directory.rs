@@ -83,7 +83,9 @@ async fn the_next_leader_finishes_a_round() {
     let matcher = json!({"userAttr": "DN", "groupAttr": "member", "recursionGroupAttr": "member"});
     let settings = json!({"followDirectory": true, "groupSearch": {"userMatchers": [matcher]}});
     let Some(mut company) = Company::start(3, "8s", 3, &settings).await else { return };
-    let leader = company.replicas.leader().await;
+    let leader = wait::until("a leader", || {
+        (0..3).find(|at| company.replicas.metric(*at, "muster_raft_is_leader") == Some(1))
+    });
     let admin = root_cli(&company.replicas, (leader + 1) % 3);
 
     company.ldap.set_attribute("u2", "uid", "renamed");
@@ -121,7 +123,7 @@ async fn a_mass_removal_is_previewed_held_and_approved() {
         company.ldap.connector_config(&json!({"followDirectory": true, "maxRemovalPercent": 50}));
     let update = json!({"id": "co", "version": 1, "config": config});
     admin.ok_with(&["idp", "update-connector"], &update.to_string());
-    wait::until("the incident", || admin.ok(&["incident", "list"]).find("connector co: the brake"));
+    wait::until("the incident", || admin.ok(&["incident", "list"]).find("removals_held co"));
     assert_eq!(describe(&admin, "co")["removed"]["total"], 0);
 
     assert!(admin.fails(&["directory", "approve", "co", "--held=0", "--yes"]).contains("changed"));
@@ -142,8 +144,17 @@ async fn an_empty_search_is_an_incident_and_removes_nobody() {
         admin.ok_with(&["idp", "update-connector"], &update.to_string());
         wait::until(error, || admin.ok(&["directory", "describe", "co"]).find(error));
     }
-    wait::until("the incident", || {
-        admin.ok(&["incident", "list"]).find("connector co: the checks")
-    });
+    wait::until("the incident", || admin.ok(&["incident", "list"]).find("directory_failing co"));
     assert_eq!(describe(&admin, "co")["removed"]["total"], 0);
+}
+
+#[tokio::test]
+async fn a_leaver_is_removed_although_a_colleague_has_got_the_address() {
+    let settings = json!({"followDirectory": true, "userSearch": {"idAttr": "entryUUID"}});
+    let Some(company) = Company::start(1, "1s", 2, &settings).await else { return };
+
+    company.ldap.set_attribute("u1", "mail", "u0@example.com");
+    company.delete([dn("u0")]);
+    wait_removed(&root_cli(&company.replicas, 0), "co", &["u0: no longer found in the directory"]);
+    assert!(company.signs_in("u1").await);
 }

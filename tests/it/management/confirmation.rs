@@ -148,6 +148,8 @@ async fn an_enrollment_stops_if_pachd_changes_before_the_answer() {
     assert!(shown.contains(OUTDATED), "{shown}");
     assert_eq!(pachd.state().config.issuer, "https://id.example");
 
+    // A pachd that accepts the agent's token would be the same cluster.
+    pachd.state().tokens.retain(|_, owner| !owner.starts_with("robot:"));
     let first = std::mem::replace(&mut pachd.state().deployment_id, "second".to_owned());
     let shown = at_terminal(&admin.cli, &enroll("a --force"), || {
         pachd.state().deployment_id = "third".to_owned();

@@ -130,7 +130,7 @@ async fn the_settings_lead_to_a_group_that_survives_failures() {
         admin.relaunch(
             at,
             &format!(
-                "{} --join {} --join-token {token}",
+                "{} --join {} --join-token={token}",
                 flags("a"),
                 admin.replicas.pachd_address(0)
             ),

@@ -29,7 +29,9 @@ async fn a_drill_has_no_outside_effect_and_stays_a_drill() {
     assert_eq!(admin.json("backup test --from backups --data-key-file key")["clusters"], 1);
     admin.fails("backup test --from backups --data-key-file other", 1, "could not be restored");
 
-    admin.relaunch(1, &format!("{settings} --restore latest --drill"));
+    let copy = admin.replicas.data_folder(1);
+    admin.ok(&format!("backup restore latest --from backups --name r1 --data {}", copy.display()));
+    admin.relaunch(1, &format!("{settings} --drill"));
     let drill = format!("--address {}", admin.replicas.pachd_address(1));
     wait::until("its incident", || admin.ok(&format!("incident list {drill}")).find("restore"));
     assert!(admin.run(&format!("status {drill}")).out.contains("this is a drill"));
@@ -97,4 +99,34 @@ async fn ordinary_input_works_or_is_explained() {
     assert!(admin.ok("audit list --since 2020-01-31T12:00:00+0100").contains("policy:p"));
     admin.write("audit", &(admin.ok("audit export") + "\r\n"));
     admin.ok("audit verify --file audit");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_policy_that_takes_over_can_be_exported_and_applied() {
+    let admin = Administrator::start().await;
+    admin.ok("fleet policy set p --all --principal group:a --role repoReader --take-over --yes");
+    admin.write("all.yaml", &admin.ok("export"));
+    admin.ok("diff -f all.yaml");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rotation_in_files_never_keeps_the_wrong_token() {
+    let admin = Administrator::start().await;
+    admin.write("token", &"t".repeat(32));
+    let set_tokens = |tokens: &str| {
+        let config = format!(
+            "host: '127.0.0.1:1', scimToken: {tokens}, userSearch: {{baseDN: dc=a, username: uid}}"
+        );
+        admin.write(
+            "c.yaml",
+            &format!("connectors: {{c: {{name: C, type: ldap, config: {{{config}}}}}}}"),
+        );
+    };
+
+    for tokens in ["{file: token}", "[stored, {file: token}]"] {
+        set_tokens(tokens);
+        admin.ok("apply -f c.yaml --yes");
+    }
+    set_tokens("[stored]");
+    assert!(admin.run("apply -f c.yaml --yes").err.contains("which secret remains"));
 }

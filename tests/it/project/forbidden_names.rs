@@ -141,6 +141,11 @@ fn only_the_listed_files_start_tasks_and_threads_themselves() {
         }
     }
     expect![[r#"
+        src/actors/audit_sink.rs
+        src/actors/context/mailbox.rs
+        src/actors/heartbeat/mod.rs
+        src/actors/notifier/delivery.rs
+        src/actors/notifier/mod.rs
         src/api/stream.rs
         src/base/net/bench_connection.rs
         src/base/net/outbound.rs
@@ -151,11 +156,6 @@ fn only_the_listed_files_start_tasks_and_threads_themselves() {
         src/identity/connectors/ldap/mod.rs
         src/identity/connectors/ldap/transport.rs
         src/serve/membership_log.rs
-        src/actors/heartbeat/mod.rs
-        src/actors/notifier/delivery.rs
-        src/actors/notifier/mod.rs
-        src/actors/audit_sink.rs
-        src/actors/context/mailbox.rs
         src/web/workers.rs
     "#]]
     .assert_eq(&list);

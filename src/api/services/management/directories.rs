@@ -12,6 +12,7 @@ use muster_proto::v1::{
 };
 use muster_replica::Call;
 use muster_state::directory::findings::{is_absent, reason};
+use muster_state::directory::scim::content_of;
 use muster_state::identity::accounts::AccountRef;
 use muster_state::identity::addresses::current_address;
 use muster_state::{LogTime, State};
@@ -103,7 +104,8 @@ fn scim_facts(state: &State, id: &str, present: &[&Account]) -> Directory {
     let mut unmatched = present.to_vec();
     unmatched.retain(|account| {
         let key = AccountRef::of_row(account);
-        table.user_of_account(key.user_id).is_none()
+        table.user_of_account(key.user_id).is_none_or(|user| content_of(user).is_inactive)
+            && state.pending_finding(key).absence() == Absence::None
             && !state.management().locks().is_account_locked(key)
     });
 

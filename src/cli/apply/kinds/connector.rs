@@ -182,7 +182,9 @@ impl Resolver<'_> {
         stored: Option<&Value>,
     ) -> Result<Value, Problem> {
         let is_secret = is_secret(path, given);
-        if let Some(secret) = Secret::from_value(given).filter(|_| is_secret || given.is_object()) {
+        if let Some(secret) = Secret::from_value(given)
+            && (is_secret || given.is_object())
+        {
             self.hidden.push(path.to_owned());
             let text = secret.read(path, self.directory)?.map(Value::String);
             return text.or_else(|| stored.cloned()).ok_or_else(|| Problem::new(path, NOT_STORED));
@@ -194,11 +196,31 @@ impl Resolver<'_> {
             return self.object(path, fields, stored.and_then(Value::as_object)).map(Value::Object);
         }
         let Some(items) = given.as_array() else { return Ok(given.clone()) };
+        self.list(path, items, stored)
+    }
+
+    fn list(
+        &mut self,
+        path: &str,
+        items: &[Value],
+        stored: Option<&Value>,
+    ) -> Result<Value, Problem> {
+        let stored = match stored {
+            Some(Value::Array(list)) => list.as_slice(),
+            Some(only) => std::slice::from_ref(only),
+            None => &[],
+        };
+        // At the end of a rotation, the first position would keep the old secret instead of the new one.
+        if items.len() < stored.len()
+            && items.iter().any(|it| it == "stored" && is_secret(path, it))
+        {
+            let text = "stored does not say which secret remains: use {file: PATH} or {env: NAME}";
+            return Err(Problem::new(path, text));
+        }
+
         let known = self.hidden.len();
         let items = items.iter().enumerate();
-        let items =
-            items.map(|(at, item)| self.value(path, item, stored.and_then(|items| items.get(at))));
-        let list = items.collect();
+        let list = items.map(|(at, item)| self.value(path, item, stored.get(at))).collect();
         // A plan shows a list as one value.
         if self.hidden.len() > known {
             self.hidden.push(path.to_owned());

@@ -55,8 +55,11 @@ impl LdapConnection {
             ldap,
             close_reason,
             is_anonymous: settings.bind_dn.is_empty(),
-            certificate_expires_at: certificate_expires_at
-                .filter(|_| settings.verifies_certificate),
+            certificate_expires_at: if settings.verifies_certificate {
+                certificate_expires_at
+            } else {
+                None
+            },
         })
     }
 
@@ -171,6 +174,25 @@ impl LdapConnection {
             }
             _ => Ok((entries, false)),
         }
+    }
+
+    /// Up to two of the matching entries, without their attributes. The server ends the search there,
+    /// so this is cheap enough to repeat.
+    pub(super) async fn first_two(
+        &mut self,
+        place: &LdapSearch,
+        filter: &str,
+    ) -> Result<Vec<LdapEntry>, ConnectorError> {
+        let options = SearchOptions::new().timelimit(SEARCH_SECONDS_MAX).sizelimit(2);
+        let ldap = self.ldap.with_timeout(REQUEST_TIMEOUT).with_search_options(options);
+        let found = ldap.search(&place.base_dn, place.scope, filter, ["1.1"]).await;
+        let ldap3::SearchResult(entries, result) =
+            found.map_err(|error| ldap_error(&self.close_reason, error))?;
+
+        if result.rc != SIZE_LIMIT_EXCEEDED {
+            results::check(&result, self.is_anonymous)?;
+        }
+        Ok(entries.into_iter().filter_map(|entry| LdapEntry::new(entry.0)).collect())
     }
 
     /// Reads up to `count` entries, and the result of the search if there are fewer. References to

@@ -22,6 +22,9 @@ const ENTRIES_PER_SEARCH_MAX: usize = 1000;
 /// The size of a GUID. A shorter ID of hexadecimal digits is text.
 const BINARY_ID_BYTES_MIN: usize = 16;
 
+/// IDs that neither a rename nor a move changes.
+const STABLE_IDS: [&str; 5] = ["entryUUID", "objectGUID", SID, "nsUniqueId", "ipaUniqueID"];
+
 const NO_USERS: &str =
     "the search account sees no user at all: check its permissions and userSearch";
 const NO_MEMBERS: &str =
@@ -100,6 +103,7 @@ impl Lookup<'_> {
     async fn search_users(&mut self, either: &str) -> Result<Vec<LdapEntry>, ConnectorError> {
         let users = &self.settings.users;
         let mut attributes = users.attributes(self.groups);
+        attributes.extend(users.login_attributes.iter().cloned());
         attributes.extend(account::ATTRIBUTES.map(str::to_owned));
         let filter = users.search.filter(either);
         let entries = self
@@ -173,9 +177,7 @@ impl Lookup<'_> {
         attribute: &str,
     ) -> Result<Vec<LdapEntry>, ConnectorError> {
         let filter = place.filter(&presence_condition(attribute));
-        let (entries, _) =
-            self.connection.sample(place, &filter, &["objectClass".to_owned()], 2).await?;
-        Ok(entries)
+        self.connection.first_two(place, &filter).await
     }
 }
 
@@ -189,19 +191,33 @@ fn entries_of<'e>(
     account: &KnownAccount,
     entries: &'e [LdapEntry],
 ) -> Vec<&'e LdapEntry> {
-    let has_id = |entry: &&LdapEntry| {
-        entry.values(&users.id_attribute).iter().any(|id| case::is_same(id, &account.user_id))
-    };
+    let has_id = |entry: &&LdapEntry| entry.values(&users.id_attribute).contains(&account.user_id);
     let by_id: Vec<&LdapEntry> = entries.iter().filter(has_id).collect();
     if !by_id.is_empty() {
         return by_id;
     }
+    entries.iter().filter(|entry| has_changed_id(users, account, entry)).collect()
+}
 
+/// Whether an entry with another ID belongs to the user of the account.
+fn has_changed_id(users: &UserSearch, account: &KnownAccount, entry: &LdapEntry) -> bool {
+    if entry.values(&users.id_attribute).iter().any(|id| case::is_same(id, &account.user_id)) {
+        return true;
+    }
     // Further addresses of an entry do not count, because a colleague often inherits a leaver's mail.
-    let has_address = |entry: &&LdapEntry| {
-        users.address(entry).is_some_and(|address| case::is_same(&address, &account.email))
-    };
-    entries.iter().filter(has_address).collect()
+    if !users.address(entry).is_some_and(|address| case::is_same(&address, &account.email)) {
+        return false;
+    }
+    let is_stable = STABLE_IDS.iter().any(|id| users.id_attribute.eq_ignore_ascii_case(id));
+    if !is_stable || account.other_names.is_empty() {
+        return true;
+    }
+
+    // An import or another `idAttr` leaves the login name. The next owner of the address has another.
+    let mut names = users.login_attributes.iter().flat_map(|attribute| entry.values(attribute));
+    names.any(|name| {
+        account.other_names.iter().chain([&account.email]).any(|known| case::is_same(known, name))
+    })
 }
 
 fn id_condition(attribute: &str, id: &str) -> String {

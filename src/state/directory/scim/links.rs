@@ -5,7 +5,7 @@ use muster_log::{Absence, Account, Grant, ScimKind, ScimResource};
 use muster_text::case;
 
 use super::{ScimKey, ScimTable, content_of};
-use crate::directory::findings::Source;
+use crate::directory::findings::{Source, is_absent};
 use crate::identity::accounts::AccountRef;
 use crate::identity::addresses::current_address;
 use crate::{State, limits};
@@ -75,6 +75,15 @@ impl<'a> Names<'a> {
     }
 }
 
+/// A user that merely shared the address of a leaver, such as a second one for administration, must
+/// not bring the leaver back.
+fn is_leftover_of(user: &ScimResource, account: &Account) -> bool {
+    let removed_us = account.last_removal.as_ref().map_or(0, |removal| removal.removed_us);
+    is_absent(account)
+        && user.created_us < removed_us
+        && Names::of(account).evidence(user) == Some(Evidence::Email)
+}
+
 fn is_active(user: &ScimResource) -> bool {
     !content_of(user).is_inactive
 }
@@ -117,7 +126,10 @@ impl State {
         let mut user_ids = Vec::new();
         for account in names.flat_map(|name| self.accounts_named(name)) {
             let key = AccountRef::of_row(account);
-            if key.connector == connector && Names::of(account).moves_to(user, &table) {
+            if key.connector == connector
+                && !is_leftover_of(user, account)
+                && Names::of(account).moves_to(user, &table)
+            {
                 user_ids.push(key.user_id.to_owned());
             }
         }

@@ -112,3 +112,15 @@ fn the_brake_stops_a_stream_of_deactivations() {
     assert!(site.review().held.is_empty());
     assert_eq!(site.count_valid(&tokens), 3);
 }
+
+#[test]
+fn a_second_user_with_the_same_address_does_not_bring_a_leaver_back() {
+    let (mut site, _) = Site::with_users(1);
+    let second = ScimContent { emails: vec!["u0@x".to_owned()], ..active("u0-admin") };
+    site.put_user(1, active("u0"));
+    site.put_user(2, second.clone());
+
+    site.send(ChangeScimResource { id: 1, ..ChangeScimResource::default() });
+    site.put_user(2, second);
+    assert_eq!(site.enter(Login::ldap("u0", "u0@x")), None);
+}
