@@ -28,7 +28,7 @@ const UNCONFIRMED_MAX: Duration = Duration::from_secs(5);
 
 pub struct ManagementActor {
     server: &'static ServerContext,
-    /// The mailbox limits their number.
+    /// The reports for the next entries. The mailbox limits their number.
     waiting: VecDeque<(SyncRecord, oneshot::Sender<Result<(), CallError>>)>,
     is_writing: bool,
 }
@@ -51,6 +51,7 @@ impl ManagementActor {
             return;
         }
         self.is_writing = true;
+
         let mut records = Vec::new();
         let mut senders = Vec::new();
         let mut bytes = 0;
@@ -61,11 +62,12 @@ impl ManagementActor {
             records.push(record);
             senders.push(sender);
         }
+
         let call = own_call(Internal::LicenseServer);
         let entry = self.server.proposer().execute(call, RecordSyncs { records });
         context.spawn(entry.into_actor(self).map(|result, this, context| {
             for sender in senders {
-                // Its agent may have gone.
+                // The agent that sent the report may have stopped waiting.
                 drop(sender.send(result.clone()));
             }
             this.is_writing = false;

@@ -108,6 +108,17 @@ pub enum AgentError {
     Reflection(#[from] tonic_reflection::server::Error),
 }
 
+fn report_settings(options: &AgentOptions) -> ReportSettings {
+    // Enterprise servers ignore reports with a longer interval.
+    let interval = options.interval.map(|interval| interval.min(heartbeat::INTERVAL_MAX));
+    let interval = interval.and_then(|interval| interval.try_into().ok());
+    ReportSettings {
+        version: format_version(&options.version),
+        report: AgentReport { interval, ..options.attributes.clone() },
+        pachd: options.pachd.clone(),
+    }
+}
+
 /// An agent that is ready to serve.
 pub struct Agent {
     listener: TcpListener,
@@ -115,7 +126,7 @@ pub struct Agent {
     options: AgentOptions,
     enterprise_state: Arc<EnterpriseState>,
     deployment_id: String,
-    /// With the lock on its record.
+    /// The manager, and the file lock on its record.
     manager: Option<(Manager, File)>,
 }
 
@@ -125,6 +136,7 @@ impl Agent {
         let listen = |source| AgentError::Listen { address: options.listen, source };
         let listener = TcpListener::bind(options.listen).await.map_err(listen)?;
         let address = listener.local_addr().map_err(listen)?;
+
         let file = RecordFile::new(options.record.clone());
         let mut record: AgentRecord = if let Some(record) = file.read()? {
             record
@@ -133,9 +145,12 @@ impl Agent {
             file.write(&record)?;
             record
         };
+
         let dialer = ServerDialer::new(&options);
         let mut manager = None;
-        if let (Some(credentials), Some(pachd)) = (options.credentials.clone(), &options.pachd) {
+        if let Some(credentials) = options.credentials.clone()
+            && let Some(pachd) = &options.pachd
+        {
             let AgentCredentials { server, id, secret, .. } = credentials.clone();
             record.tie = Some(LicenseServerCredentials { license_server: server, id, secret });
             let path = &options.record;
@@ -143,16 +158,10 @@ impl Agent {
             let lock = file.lock()?;
             manager = Some((Manager::open(credentials, path, dialer.clone(), pachd, clock)?, lock));
         }
+
         let deployment_id =
             options.deployment_id.clone().unwrap_or_else(|| record.deployment_id.clone());
-        // Enterprise servers ignore reports with a longer interval.
-        let interval = options.interval.map(|interval| interval.min(heartbeat::INTERVAL_MAX));
-        let interval = interval.and_then(|interval| interval.try_into().ok());
-        let report = ReportSettings {
-            version: format_version(&options.version),
-            report: AgentReport { interval, ..options.attributes.clone() },
-            pachd: options.pachd.clone(),
-        };
+        let report = report_settings(&options);
         let enterprise_state = Arc::new(EnterpriseState::new(file, record, clock, dialer, report));
         Ok(Agent { listener, address, options, enterprise_state, deployment_id, manager })
     }
@@ -174,6 +183,7 @@ impl Agent {
             .register_encoded_file_descriptor_set(muster_pachyderm::DESCRIPTORS)
             .build_v1()?;
         let mut server = server(&self.options)?;
+
         let stopping = CancellationToken::new();
         let stop = async {
             stop.await;
@@ -191,6 +201,7 @@ impl Agent {
             info!(address = %self.address, "agent is ready");
             std::future::pending::<()>().await;
         };
+
         let serving = server
             .add_service(health_service)
             .add_service(reflection)

@@ -98,6 +98,7 @@ impl Registrar<'_> {
             id: registration.id.clone(),
             secret: known_secret.unwrap_or_else(entropy::url_secret),
         };
+
         let mut delays = RETRY_DELAYS;
         loop {
             let attempt = async {
@@ -128,7 +129,7 @@ impl Registrar<'_> {
         self.registration.secret.clone().or(stored.map(|credentials| credentials.secret))
     }
 
-    /// That of the pachd; without one, the agent is the cluster.
+    /// The identity of pachd. Without a pachd, the agent itself is the cluster.
     async fn identity(&self) -> PachdIdentity {
         let mut identity = match &self.options.pachd {
             Some(pachd) => pachd.identity().await,
@@ -151,6 +152,7 @@ impl Registrar<'_> {
         let channel = dialer.connect(&registration.server, DIAL_TIMEOUT).await?;
         let PachdIdentity { deployment_id, may_be_registered } = self.identity().await;
         let mut license = ApiClient::new(channel);
+
         let add = AddClusterRequest {
             id: registration.id.clone(),
             address: registration.address.clone(),
@@ -165,11 +167,8 @@ impl Registrar<'_> {
             Err(status) if status.message().contains(ID_NOT_UNIQUE) => status,
             added => return added.map(drop),
         };
-        let warnings = rejection.metadata().get_all_bin(WARNINGS);
-        for warning in warnings.iter().filter_map(|warning| warning.to_bytes().ok()) {
-            let warning = String::from_utf8_lossy(&warning);
-            warn!(id = registration.id, %warning, "updating an existing registration");
-        }
+        log_warnings(&rejection, registration);
+
         let update = UpdateClusterRequest {
             id: registration.id.clone(),
             address: registration.address.clone(),
@@ -181,12 +180,21 @@ impl Registrar<'_> {
         if heartbeat_metadata::has_agent_secret(rejection.metadata()) {
             heartbeat_metadata::insert_agent_secret(update.metadata_mut());
         } else if may_be_registered {
+            // This server keeps one secret for each cluster, which pachd may be using.
             if is_secret_new {
                 return Err(Status::failed_precondition(ONE_SECRET));
             }
             update.get_mut().secret.clear();
         }
         license.update_cluster(update).await.map(drop)
+    }
+}
+
+fn log_warnings(rejection: &Status, registration: &AgentRegistration) {
+    let warnings = rejection.metadata().get_all_bin(WARNINGS);
+    for warning in warnings.iter().filter_map(|warning| warning.to_bytes().ok()) {
+        let warning = String::from_utf8_lossy(&warning);
+        warn!(id = registration.id, %warning, "updating an existing registration");
     }
 }
 

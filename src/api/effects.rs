@@ -70,9 +70,11 @@ impl<'a> Comparison<'a> {
                 twin.is_none_or(|twin| twin.definition != policy.definition)
             }));
         }
-        let receivers = before.receivers().iter().chain(after.receivers().iter());
-        let receivers: BTreeSet<&str> =
-            receivers.filter(|_| shows_receivers).map(|receiver| name_of(receiver)).collect();
+        let mut receivers: BTreeSet<&str> = BTreeSet::new();
+        if shows_receivers {
+            let all = before.receivers().iter().chain(after.receivers().iter());
+            receivers.extend(all.map(|receiver| name_of(receiver)));
+        }
         Comparison {
             before: Side { state: before, evaluated: before.clone() },
             after: Side { state: after, evaluated: after.clone() },
@@ -115,10 +117,11 @@ impl<'a> Comparison<'a> {
     pub(crate) fn add_cluster(&mut self, id: &str) {
         let before = self.before.state;
         let after = self.after.state;
-        let (old, Some(new)) = (before.fleet().get(id), after.fleet().get(id)) else { return };
+        let Some(new) = after.fleet().get(id) else { return };
+        let old = before.fleet().get(id);
         let is_enrolled = |state: &State| state.management().clusters().get(id).is_some();
         // The first enrollment also brings the policies into force that selected the cluster before.
-        let with_roles = old.filter(|_| is_enrolled(before) == is_enrolled(after));
+        let with_roles = if is_enrolled(before) == is_enrolled(after) { old } else { None };
         let is_changed = with_roles.is_none_or(|old| old.attributes != new.attributes);
         let is_selected = || self.changed_policies.iter().any(|policy| policy.selects(new));
         let mut effects = role_effects::of_cluster(
@@ -171,8 +174,16 @@ impl<'a> Comparison<'a> {
         for kind in CLUSTER_KINDS {
             let old = self.before.severity(kind, id);
             let new = self.after.severity(kind, id);
-            changes.extend(new.filter(|_| new != old).map(|new| (EffectKind::IncidentsBegin, new)));
-            changes.extend(old.filter(|_| new < old).map(|old| (EffectKind::IncidentsEnd, old)));
+            if new != old
+                && let Some(new) = new
+            {
+                changes.insert((EffectKind::IncidentsBegin, new));
+            }
+            if new < old
+                && let Some(old) = old
+            {
+                changes.insert((EffectKind::IncidentsEnd, old));
+            }
         }
         changes.into_iter().map(|(kind, severity)| named(kind, severity_name(severity))).collect()
     }
@@ -221,9 +232,12 @@ impl Side<'_> {
     }
 
     fn coverage(&self, window: &str, id: &str, cluster: &Cluster) -> Coverage {
-        let own =
-            cluster.attributes.as_deref().filter(|_| self.own_maintenance(cluster) == Some(window));
-        let own = own.map_or(Coverage::None, |own| Coverage::RunningUntil(own.maintenance_until));
+        let own = match cluster.attributes.as_deref() {
+            Some(own) if self.own_maintenance(cluster) == Some(window) => {
+                Coverage::RunningUntil(own.maintenance_until)
+            }
+            _ => Coverage::None,
+        };
         let window = self.state.fleet().monitoring().maintenance().get(window);
         own.max(match window.filter(|window| window.selects(id, cluster)) {
             None => Coverage::None,

@@ -47,7 +47,7 @@ pub(crate) fn of_cluster(
         (Newer(_), _) => (Vec::new(), delay(&changes(of_server()))),
         (_, agent) => {
             let roles = changes(of_server());
-            let warning = delay(&roles).filter(|_| matches!(agent, Unknown));
+            let warning = if matches!(agent, Unknown) { delay(&roles) } else { None };
             (roles, warning)
         }
     };

@@ -143,7 +143,7 @@ impl BackupKeys {
                 .len();
             file.copy_within(read..read + length, written);
             read = end;
-            written = written + length;
+            written += length;
             if is_last {
                 break;
             }

@@ -26,8 +26,9 @@ fn seconds(time: LogTime) -> Option<i64> {
 /// The start of the occurrence that follows the one in the window, and is not over at `now`. None if
 /// the window does not recur.
 pub fn next_start(window: &MaintenanceWindow, now: LogTime) -> Option<LogTime> {
-    let (schedule, zone): (CronExpression, Zone) =
-        (window.schedule.parse().ok()?, window.time_zone.parse().ok()?);
+    let schedule: CronExpression = window.schedule.parse().ok()?;
+    let zone: Zone = window.time_zone.parse().ok()?;
+
     let after = seconds(LogTime(window.start_us.max(now.0.saturating_sub(window.duration_us))))?;
     let local = successors(schedule.after(zone.local(after)?), |last| schedule.after(*last));
     let start = local.map_while(|local| zone.resolve(local)).find(|start| *start > after)?;

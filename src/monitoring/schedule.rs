@@ -68,7 +68,8 @@ impl EvaluationSchedule {
         let started = Instant::now();
         let is_built = std::mem::replace(&mut self.level, state.level()) == state.level()
             && now <= self.horizon;
-        if let Some(changed) = fleet.changes().after(self.index).filter(|_| is_built) {
+
+        if is_built && let Some(changed) = fleet.changes().after(self.index) {
             self.deadlines.extend(changed.map(|id| (now, Arc::clone(id))));
         } else {
             let monitoring = fleet.monitoring();

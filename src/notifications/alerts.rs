@@ -21,7 +21,7 @@ const VALID_SECONDS: u64 = 4 * 60 * 60;
 /// The same for an alert whose end is not sent: a test, or a problem at feature level 2.
 const SHORT_VALID_SECONDS: u64 = 4 * 60;
 
-/// They identify an alert, so nothing in them may change while it is active.
+/// Labels identify an alert, so nothing in them may change while it is active.
 type Labels = BTreeMap<String, String>;
 
 /// The alerts of an incident for the receiver with this `bit`. `now` is the time of the wall clock.
@@ -80,11 +80,16 @@ fn incident_labels(incident: &Incident, event: &FleetEvent, state: &State) -> La
     }
     labels.insert("region".to_owned(), incident.region.clone());
     labels.insert("tier".to_owned(), event.tier.clone());
-    // The previous release, which may lead again at feature level 2, does not send these.
-    for label in incident.labels.iter().filter(|_| incident.id != 0) {
-        let key = label.key.replace(|it: char| !it.is_ascii_alphanumeric(), "_");
-        labels.insert(format!("label_{key}"), label.value.clone());
+
+    // Incidents have no ID at feature level 2. The previous release may then lead again, and it
+    // does not send the labels of the incident.
+    if incident.id != 0 {
+        for label in &incident.labels {
+            let key = label.key.replace(|it: char| !it.is_ascii_alphanumeric(), "_");
+            labels.insert(format!("label_{key}"), label.value.clone());
+        }
     }
+
     labels.retain(|_, value| !value.is_empty());
     labels
 }
@@ -98,16 +103,21 @@ fn annotations(
     let age =
         end.map_or(now.0, |end| end.time_us).saturating_sub(incident.last_seen_us) / 1_000_000;
     let was_seen = incident.kind() == IncidentKind::ClusterUnheard && incident.last_seen_us != 0;
-    let reported = Some(incident.reported_labels.join(",")).filter(|keys| !keys.is_empty());
+    let reported = incident.reported_labels.join(",");
+
     let annotations = [
         ("summary", Some(event_sentence(event))),
         ("description", Some(Problem::next_step(incident))),
         ("incident", (incident.id != 0).then(|| incident.id.to_string())),
-        ("address", Some(incident.address.clone()).filter(|it| !it.is_empty())),
-        ("from_agent_ignored_by_policies", reported),
+        ("address", non_empty(incident.address.clone())),
+        ("from_agent_ignored_by_policies", non_empty(reported)),
         ("last_heartbeat_age", was_seen.then(|| format_seconds(age))),
         ("acknowledgement", incident.acknowledgement().map(event_sentence)),
         ("resolution", end.map(event_sentence)),
     ];
     annotations.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+}
+
+fn non_empty(text: String) -> Option<String> {
+    if text.is_empty() { None } else { Some(text) }
 }

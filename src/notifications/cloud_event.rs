@@ -108,8 +108,11 @@ impl CloudEvent {
             "datacontenttype": "application/json",
             "data": data,
         });
-        // It must not be empty.
-        if let Some(event) = event.as_object_mut().filter(|_| !subject.is_empty()) {
+
+        // CloudEvents allows a missing subject, but not an empty one.
+        if let Some(event) = event.as_object_mut()
+            && !subject.is_empty()
+        {
             event.insert("subject".to_owned(), subject.into());
         }
         CloudEvent { id, body: event.to_string() }

@@ -25,9 +25,9 @@ use super::{packing, pages};
 
 /// The longest `Retry-After` that is observed.
 const PAUSE_MAX: u64 = 3600 * SECOND;
-/// Between two requests to Alertmanager with all alerts, as it forgets them when it restarts.
+/// How often Alertmanager gets all alerts, because it forgets them when it restarts.
 const ALERT_INTERVAL: u64 = 60 * SECOND;
-/// For how long it also gets an alert that has ended, in case one of its replicas was down.
+/// How long Alertmanager still gets an ended alert, in case one of its replicas was down.
 const RESOLVED_ALERT_TIME: u64 = 300 * SECOND;
 /// A sign of life needs a report of the leader that is at most this old.
 const REPORT_AGE_MAX: u64 = 15 * SECOND;
@@ -39,7 +39,7 @@ const OVERTAKEN: &str = "the receiver has refused it, and accepted a later one";
 /// The deliveries to one receiver, or to one of its recipients.
 #[derive(Debug, Default)]
 pub struct Dispatcher {
-    /// Of the receiver: an operator who changes it ends all delays.
+    /// The revision of the receiver. An operator who changes the receiver ends all delays.
     revision: u64,
     cursor: Cursor,
     recipient: Option<u32>,
@@ -48,8 +48,7 @@ pub struct Dispatcher {
     /// Failures of the receiver in a row.
     failures: u32,
     paused_until: LogTime,
-    /// The last event and the time at the last search without a result.
-    idle: (u64, LogTime),
+    idle: EmptySearch,
     pace: Pace,
     /// The last repetition of this leader.
     repeated: LogTime,
@@ -57,6 +56,13 @@ pub struct Dispatcher {
     next_repetition: LogTime,
     /// The incidents in each part of a rejected reminder. The last part is sent next.
     reminder_parts: Vec<BTreeSet<u64>>,
+}
+
+/// The last search that found nothing to send.
+#[derive(Debug, Default)]
+struct EmptySearch {
+    last_event: u64,
+    time: LogTime,
 }
 
 /// What to do now.
@@ -79,20 +85,17 @@ impl Dispatcher {
         let clock = Clock::of(state, now);
         let last_event = state.fleet().monitoring().events().last();
         if self.revision != receiver.revision {
-            let cursor = std::mem::take(&mut self.cursor);
-            *self = Dispatcher {
-                revision: receiver.revision,
-                cursor,
-                cards: self.cards,
-                ..Dispatcher::new(self.recipient)
-            };
+            self.reset(receiver.revision);
         }
-        let is_idle = self.idle.0 == last_event && !clock.has_passed(self.idle.1, FULL_INTERVAL);
+
+        let is_idle =
+            self.idle.last_event == last_event && !clock.has_passed(self.idle.time, FULL_INTERVAL);
         let is_limited =
             kind_of(receiver) == ReceiverKind::Teams && !self.cards.allows(receiver, now);
         if receiver.disabled || self.is_paused(receiver, now) || is_idle || is_limited {
             return Plan::default();
         }
+
         let chains = backlog::chains(
             state,
             Recipient::new(receiver, self.recipient),
@@ -106,18 +109,28 @@ impl Dispatcher {
         if !deliveries.is_empty() {
             return Plan { deliveries, record: None };
         }
-        self.idle = (last_event, now);
+
+        self.idle = EmptySearch { last_event, time: now };
         let mut record = self.record(receiver);
         if !has_backlog && now >= self.next_repetition {
+            // Nothing is left to retry, so the receiver no longer counts as failing.
             self.failures = 0;
             record.is_failing = (receiver.failing_since_us != 0).then_some(false);
             let retried = receiver.failed.iter().filter(|it| it.next_us > 0);
             record.settled = retried.map(|it| it.event).collect();
         }
+
         let is_due = record.is_failing.is_some()
             || !record.settled.is_empty()
             || record.position >= receiver.position + POSITION_EVENTS;
         Plan { deliveries, record: is_due.then_some(record) }
+    }
+
+    /// Forgets the failures and delays, because the change of the receiver may have repaired it.
+    fn reset(&mut self, revision: u64) {
+        let cursor = std::mem::take(&mut self.cursor);
+        *self =
+            Dispatcher { revision, cursor, cards: self.cards, ..Dispatcher::new(self.recipient) };
     }
 
     /// Whether the rest of a plan must not be sent.
@@ -140,6 +153,7 @@ impl Dispatcher {
             && delivery.overtakes.iter().all(|(subject, _)| self.retries.is_refused(subject))
     }
 
+    /// Packs the new notices first. Suspects, which may have caused a failure, follow separately.
     fn pack(
         &mut self,
         state: &State,
@@ -154,6 +168,7 @@ impl Dispatcher {
             new.retain(|chain| !pages::is_gathering(chain, state.incidents(), to, clock.now));
         }
         new.sort_by_cached_key(Chain::rank);
+
         let pack = |chains: &[Chain], combines: bool| match kind {
             ReceiverKind::Webhook => packing::events(chains, combines),
             ReceiverKind::Pagerduty => pages::pack(chains, state.incidents(), to),
@@ -170,6 +185,7 @@ impl Dispatcher {
         {
             return packing::overtaking(&chain, |rest| pack(&[rest], false));
         }
+
         let parts = if kind == ReceiverKind::Webhook { SINGLE_EVENTS_MAX } else { 1 };
         for part in suspects.chunks(self.retries.part_size()).take(parts) {
             deliveries.extend(pack(part, part.len() > SINGLE_EVENTS_MAX));
@@ -185,29 +201,52 @@ impl Dispatcher {
         clock: Clock,
     ) -> Option<Delivery> {
         let settings = receiver.settings.as_ref()?;
-        let to = Recipient::new(receiver, self.recipient);
         let now = clock.now;
-        let is_over = |start: u64, time: u64| now.0 >= start.saturating_add(time);
         if settings.kind() == ReceiverKind::Alertmanager {
-            let alerts = is_over(self.repeated.0, ALERT_INTERVAL)
-                .then(|| all_alerts(state, receiver, now))?;
-            if alerts.is_empty() {
-                self.repeated = now;
-                return None;
-            }
-            return Some(packing::repeated_alerts(&alerts));
+            return self.repeat_alerts(state, receiver, now);
         }
+
         let interval = settings.repeat_ms.saturating_mul(1000);
-        if interval == 0
-            || (self.reminder_parts.is_empty() && !is_over(receiver.repeated_us, interval))
-        {
+        let is_due =
+            !self.reminder_parts.is_empty() || has_elapsed(receiver.repeated_us, interval, now);
+        if interval == 0 || !is_due {
             return None;
         }
+
         if settings.kind() == ReceiverKind::Watchdog {
-            let reported = state.fleet().monitoring().outages().available_until();
-            let is_alive = !is_over(reported.0, REPORT_AGE_MAX) && !has_unheard_alarm(state);
-            return is_alive.then(|| Delivery::repetition(vec![Message::SignOfLife]));
+            sign_of_life(state, now)
+        } else {
+            self.reminder(state, receiver, interval, now)
         }
+    }
+
+    fn repeat_alerts(
+        &mut self,
+        state: &State,
+        receiver: &ReceiverRecord,
+        now: LogTime,
+    ) -> Option<Delivery> {
+        if !has_elapsed(self.repeated.0, ALERT_INTERVAL, now) {
+            return None;
+        }
+
+        let alerts = all_alerts(state, receiver, now);
+        if alerts.is_empty() {
+            self.repeated = now;
+            return None;
+        }
+        Some(packing::repeated_alerts(&alerts))
+    }
+
+    /// Reminds of the critical incidents that the receiver knows and nobody has acknowledged.
+    fn reminder(
+        &mut self,
+        state: &State,
+        receiver: &ReceiverRecord,
+        interval_us: u64,
+        now: LogTime,
+    ) -> Option<Delivery> {
+        let to = Recipient::new(receiver, self.recipient);
         let ignored = state.incidents().open().filter(|it| {
             it.severity() == Severity::Critical
                 && it.updates.last().is_some_and(|last| to.has_accepted(last))
@@ -215,12 +254,18 @@ impl Dispatcher {
         });
         let mut ignored: Vec<_> = ignored.collect();
         ignored.sort_by_key(|it| it.is_about_cluster());
+
+        // The parts of a rejected reminder are sent before a new reminder starts.
         if let Some(part) = self.reminder_parts.last() {
             ignored.retain(|incident| part.contains(&incident.id));
-            let is_obsolete = self.reminder_parts.pop_if(|_| ignored.is_empty()).is_some();
-            return (!is_obsolete).then(|| packing::reminder(&ignored, now));
+            if ignored.is_empty() {
+                self.reminder_parts.pop();
+                return None;
+            }
+            return Some(packing::reminder(&ignored, now));
         }
-        let is_due = ignored.iter().any(|it| is_over(it.problem().time_us, interval));
+
+        let is_due = ignored.iter().any(|it| has_elapsed(it.problem().time_us, interval_us, now));
         is_due.then(|| packing::reminder(&ignored, now))
     }
 
@@ -235,25 +280,28 @@ impl Dispatcher {
     ) -> RecordDeliveries {
         let clock = Clock::of(state, now);
         self.split_reminder(delivery, result.as_ref().err());
+
         let record = match result {
             Ok(()) => {
                 if !delivery.messages.is_empty() {
                     self.retries.note_success(clock);
                     self.cards.count(now);
                 }
-                self.settle((state, receiver), delivery, None, now)
+                self.settle(state, receiver, delivery, None, now)
             }
             Err(error)
                 if state.has(Feature::SeparateDeliveries)
                     && self.is_permanent(receiver, delivery, error) =>
             {
-                self.settle((state, receiver), delivery, Some(error), now)
+                self.settle(state, receiver, delivery, Some(error), now)
             }
             Err(error) => self.fail(receiver, delivery, error, clock),
         };
         if state.has(Feature::Incidents) {
             return record;
         }
+
+        // A group without incidents knows only these fields.
         let RecordDeliveries { name, id, position, settled, disable, .. } = record;
         RecordDeliveries { name, id, position, settled, disable, ..RecordDeliveries::default() }
     }
@@ -264,6 +312,7 @@ impl Dispatcher {
         if error.is_none_or(SendError::is_rejection) {
             self.reminder_parts.pop();
         }
+
         let is_content = error.is_some_and(|error| {
             error.is_rejection() && !matches!(error, SendError::Undeliverable(_))
         });
@@ -275,7 +324,7 @@ impl Dispatcher {
         }
     }
 
-    /// Whether a repetition cannot succeed. SMTP says so itself.
+    /// Whether another attempt cannot succeed. A refusal by a mail server is always permanent.
     fn is_permanent(
         &self,
         receiver: &ReceiverRecord,
@@ -294,7 +343,8 @@ impl Dispatcher {
     /// Records that the notices of a delivery wait no longer. With a `refusal`, they are skipped.
     fn settle(
         &mut self,
-        (state, receiver): (&State, &ReceiverRecord),
+        state: &State,
+        receiver: &ReceiverRecord,
         delivery: &Delivery,
         refusal: Option<&SendError>,
         now: LogTime,
@@ -303,6 +353,7 @@ impl Dispatcher {
             && matches!(refusal, Some(SendError::Undeliverable(_)));
         let overtaken = delivery.overtakes.iter().map(|cover| (cover, Some(OVERTAKEN)));
         let covered = delivery.covers.iter().map(|cover| (cover, refusal.map(SendError::text)));
+
         let mut updates = BTreeMap::new();
         let mut settled = Vec::new();
         let mut failed = Vec::new();
@@ -318,13 +369,20 @@ impl Dispatcher {
             } else {
                 self.cursor.mark_delivered(event);
             }
+
             let earlier = receiver.failed.iter().find(|failed| failed.event == event);
             settled.extend(earlier.map(|failed| failed.event));
-            if let Some(error) = error.filter(|_| failed.len() < limits::FAILED_DELIVERIES_MAX) {
-                let error = earlier
-                    .filter(|_| refusal.is_none())
-                    .map_or(error, |earlier| &earlier.error)
-                    .to_owned();
+            if let Some(error) = error
+                && failed.len() < limits::FAILED_DELIVERIES_MAX
+            {
+                // An overtaken notice keeps the error with which the receiver refused it.
+                let error = if let Some(earlier) = earlier
+                    && refusal.is_none()
+                {
+                    earlier.error.clone()
+                } else {
+                    error.to_owned()
+                };
                 failed.push(FailedDelivery {
                     event,
                     attempts: self.retries.get(subject).attempts + 1,
@@ -335,6 +393,7 @@ impl Dispatcher {
             }
             self.retries.remove(subject);
         }
+
         if delivery.covers.iter().any(|(_, notice)| notice.incident().is_none()) {
             self.cursor.waiting(state, receiver);
         }
@@ -343,6 +402,7 @@ impl Dispatcher {
             self.repeated = now;
             self.rejected_repetitions = 0;
         }
+
         let has_failed = !self.retries.is_empty()
             || receiver.failed.iter().any(|it| it.next_us > 0 && !settled.contains(&it.event));
         failed.sort_by_key(|failed| failed.event);
@@ -356,6 +416,7 @@ impl Dispatcher {
         }
     }
 
+    /// Delays the next attempt of a failed delivery, and returns the record of the failure.
     fn fail(
         &mut self,
         receiver: &ReceiverRecord,
@@ -365,26 +426,40 @@ impl Dispatcher {
     ) -> RecordDeliveries {
         let mut record = RecordDeliveries { is_failing: Some(true), ..self.record(receiver) };
         record.disable = *error == SendError::Gone;
+
         // After the rejection of one message, the others are still tried.
         if !error.is_rejection() {
-            self.failures = self.failures.saturating_add(1);
-            self.paused_until = clock.retry_at(self.failures);
-            if let SendError::Unavailable(_, Some(wait)) = error {
-                let wait = u64::try_from(wait.as_micros()).unwrap_or(u64::MAX).min(PAUSE_MAX);
-                self.paused_until = LogTime(clock.now.0.saturating_add(wait.max(SECOND)));
-            }
+            self.pause(error, clock);
             record.paused_until_us = Some(self.paused_until.0);
         } else if delivery.covers.is_empty() {
             self.rejected_repetitions = self.rejected_repetitions.saturating_add(1);
             self.next_repetition = clock.retry_at(self.rejected_repetitions);
         }
+
         // A receiver that limits its rate does not object to the message.
         if delivery.covers.is_empty()
             || matches!(error, SendError::Gone | SendError::Unavailable(_, Some(_)))
         {
             return record;
         }
+
         self.retries.note_failure(&delivery.subjects(), error, clock);
+        record.failed = self.failed_suspects(delivery, error);
+        record
+    }
+
+    /// Pauses all deliveries, for the time that the receiver asks for or else with a backoff.
+    fn pause(&mut self, error: &SendError, clock: Clock) {
+        self.failures = self.failures.saturating_add(1);
+        self.paused_until = clock.retry_at(self.failures);
+        if let SendError::Unavailable(_, Some(wait)) = error {
+            let wait = u64::try_from(wait.as_micros()).unwrap_or(u64::MAX).min(PAUSE_MAX);
+            self.paused_until = LogTime(clock.now.0.saturating_add(wait.max(SECOND)));
+        }
+    }
+
+    /// Lists the first notice of each subject that may have caused the failure.
+    fn failed_suspects(&self, delivery: &Delivery, error: &SendError) -> Vec<FailedDelivery> {
         let firsts = delivery.covers.chunk_by(|one, next| one.0 == next.0).filter_map(<[_]>::first);
         let failed = firsts.filter_map(|(subject, first)| {
             let retry = self.retries.get(subject);
@@ -396,9 +471,10 @@ impl Dispatcher {
                 is_undeliverable: false,
             })
         });
-        record.failed = failed.take(limits::FAILED_DELIVERIES_MAX).collect();
-        record.failed.sort_by_key(|failed| failed.event);
-        record
+
+        let mut failed: Vec<FailedDelivery> = failed.take(limits::FAILED_DELIVERIES_MAX).collect();
+        failed.sort_by_key(|failed| failed.event);
+        failed
     }
 
     fn record(&self, receiver: &ReceiverRecord) -> RecordDeliveries {
@@ -410,6 +486,19 @@ impl Dispatcher {
             ..RecordDeliveries::default()
         }
     }
+}
+
+fn has_elapsed(start_us: u64, duration_us: u64, now: LogTime) -> bool {
+    now.0 >= start_us.saturating_add(duration_us)
+}
+
+/// A watchdog gets no sign of life while the leader's reports are stale or an alarm is unheard.
+fn sign_of_life(state: &State, now: LogTime) -> Option<Delivery> {
+    let reported = state.fleet().monitoring().outages().available_until();
+    if has_elapsed(reported.0, REPORT_AGE_MAX, now) || has_unheard_alarm(state) {
+        return None;
+    }
+    Some(Delivery::repetition(vec![Message::SignOfLife]))
 }
 
 /// Whether a critical incident has reached none of its receivers. An acknowledgement shows that
@@ -436,6 +525,7 @@ fn all_alerts(state: &State, receiver: &ReceiverRecord, now: LogTime) -> Vec<Arc
             |it: &Arc<Incident>| route.as_ref().is_some_and(|route| route.matches(it, None));
         return state.open_incidents().filter(matches).collect();
     }
+
     let incidents = state.incidents();
     let to = Recipient::new(receiver, None);
     let current = incidents.iter().filter(|incident| {
@@ -443,7 +533,7 @@ fn all_alerts(state: &State, receiver: &ReceiverRecord, now: LogTime) -> Vec<Arc
             let mut all = incidents.of_subject(incident.kind(), &incident.subject);
             all.next_back().is_some_and(|last| last.id == incident.id)
         };
-        // One that was rejected would make the whole request fail.
+        // An alert that was rejected would make the whole request fail.
         incident.updates.last().is_some_and(|last| to.has_accepted(last))
             && incident
                 .resolution()

@@ -35,7 +35,10 @@ impl Links {
 
     /// Incidents that are not stored, at feature level 2, have no page.
     pub(super) fn incident(&self, incident: &Incident) -> Option<String> {
-        Some(format!("{}/{}", self.list()?, incident.id)).filter(|_| incident.id != 0)
+        if incident.id == 0 {
+            return None;
+        }
+        Some(format!("{}/{}", self.list()?, incident.id))
     }
 
     /// The incident of the notices, or the list if there are several.

@@ -74,41 +74,21 @@ impl Pace {
         pack: impl Fn(&[Chain], bool) -> Vec<Delivery>,
     ) -> Vec<Delivery> {
         let Some(first) = chains.first() else { return Vec::new() };
-        let is_critical = first.severity == Severity::Critical;
         if clock.has_passed(self.single_events.0, EVENT_WINDOW) {
             self.single_events = (clock.now, 0);
         }
         let combines = self.single_events.1 + chains.len() > SINGLE_EVENTS_MAX;
-        let is_for_people =
-            [ReceiverKind::Slack, ReceiverKind::Teams, ReceiverKind::Email].contains(&kind);
-        let has_gathered = |chain: &Chain| {
-            let first = chain.notices.first().map_or(0, |it| it.event().time_us);
-            clock.has_passed(LogTime(first), GATHER_TIME)
-        };
-        let is_due = clock.has_passed(self.combined, FULL_INTERVAL)
-            && if self.has_more {
-                true
-            } else if !is_for_people {
-                clock.has_passed(self.combined, GATHER_TIME)
-            } else if is_critical {
-                clock.has_passed(self.critical, GATHER_TIME)
-            } else {
-                clock.has_passed(self.combined, DIGEST_INTERVAL) && chains.iter().any(has_gathered)
-            };
-        if !is_due {
+        if !self.is_due(kind, chains, first.severity, clock) {
             return Vec::new();
         }
 
         let deliveries = pack(chains, combines);
         let covered: usize = deliveries.iter().map(|it| it.covers.len()).sum();
         self.has_more = covered < chains.iter().map(|it| it.notices.len()).sum::<usize>();
-        let is_shared = |delivery: &Delivery| {
-            delivery.covers.len() > 1
-                || delivery.messages.iter().any(|message| message.notices().len() > 1)
-        };
+
         let is_combined = match kind {
             ReceiverKind::Webhook => combines,
-            ReceiverKind::Pagerduty => deliveries.iter().any(is_shared),
+            ReceiverKind::Pagerduty => deliveries.iter().any(has_several_notices),
             ReceiverKind::Slack | ReceiverKind::Teams | ReceiverKind::Email => true,
             ReceiverKind::Alertmanager | ReceiverKind::Watchdog | ReceiverKind::Unspecified => {
                 false
@@ -116,12 +96,49 @@ impl Pace {
         };
         if is_combined {
             self.combined = clock.now;
-            self.critical = if is_critical { clock.now } else { self.critical };
+            if first.severity == Severity::Critical {
+                self.critical = clock.now;
+            }
         } else {
             self.single_events.1 += covered;
         }
         deliveries
     }
+
+    /// Whether the `chains` have waited long enough. `severity` is the highest among them.
+    fn is_due(
+        &self,
+        kind: ReceiverKind,
+        chains: &[Chain],
+        severity: Severity,
+        clock: Clock,
+    ) -> bool {
+        if !clock.has_passed(self.combined, FULL_INTERVAL) {
+            return false;
+        }
+        if self.has_more {
+            return true;
+        }
+
+        let is_for_people =
+            [ReceiverKind::Slack, ReceiverKind::Teams, ReceiverKind::Email].contains(&kind);
+        if !is_for_people {
+            return clock.has_passed(self.combined, GATHER_TIME);
+        }
+        if severity == Severity::Critical {
+            return clock.has_passed(self.critical, GATHER_TIME);
+        }
+
+        let has_gathered = |chain: &Chain| {
+            let first = chain.notices.first().map_or(0, |it| it.event().time_us);
+            clock.has_passed(LogTime(first), GATHER_TIME)
+        };
+        clock.has_passed(self.combined, DIGEST_INTERVAL) && chains.iter().any(has_gathered)
+    }
+}
+
+fn has_several_notices(delivery: &Delivery) -> bool {
+    delivery.covers.len() > 1 || delivery.messages.iter().any(|message| message.notices().len() > 1)
 }
 
 /// The rate limit of Teams, which accepts further cards but does not post them.

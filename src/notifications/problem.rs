@@ -90,7 +90,8 @@ impl Problem {
         let is_silent = incident.is_open() && incident.last_seen_us != 0;
         let is_counted = [Kind::ClusterMissing, Kind::ClusterLost].contains(&problem.kind());
         if is_silent && is_counted && problem.reason.is_empty() {
-            let (FleetEvent { subject, current, .. }, seconds) = (problem, duration_us / 1_000_000);
+            let FleetEvent { subject, current, .. } = problem;
+            let seconds = duration_us / 1_000_000;
             format!("cluster {subject} is {current}: no heartbeat for {}", format_seconds(seconds))
         } else if is_silent && problem.kind() == Kind::ClusterUnobserved {
             event_sentence(&FleetEvent { duration_us, ..problem.clone() })

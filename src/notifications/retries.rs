@@ -16,9 +16,10 @@ use super::pace::{Clock, FULL_INTERVAL, GATHER_TIME};
 
 /// Attempts while the receiver is unavailable, after which the message may be the cause.
 const UNAVAILABLE_ATTEMPTS: u32 = 5;
-/// Of a subject alone, before its message may be skipped.
+/// Refusals of a subject that is sent alone, before its message may be skipped.
 const REFUSALS_MIN: u32 = 3;
-/// The same for errors of the receiver, such as HTTP 500. Only a later notice of the subject skips it.
+/// Attempts of a subject alone, after which an error such as HTTP 500 counts as a refusal. Its
+/// message is then skipped only for a later notice of the subject.
 const ERRORS_MIN: u32 = 10;
 /// Seconds between two parts of a rejected message, after many rejections in a row.
 const PART_INTERVAL_MAX: u64 = 30;
@@ -48,6 +49,21 @@ pub(super) struct Retry {
     is_overtaken: bool,
 }
 
+impl Retry {
+    /// Notes the failure of a message that had no other subject.
+    fn note_failure_alone(&mut self, error: &SendError) {
+        self.attempts_alone = self.attempts_alone.saturating_add(1);
+        self.refusals = if matches!(error, SendError::Refused(_)) {
+            REFUSALS_MIN.min(self.refusals + 1)
+        } else if error.is_rejection() && self.attempts_alone >= ERRORS_MIN {
+            REFUSALS_MIN
+        } else {
+            0
+        };
+        self.is_overtaken = false;
+    }
+}
+
 impl Retries {
     pub(super) fn is_empty(&self) -> bool {
         self.by_subject.is_empty()
@@ -62,7 +78,10 @@ impl Retries {
         self.by_subject.retain(|subject, _| {
             chains.binary_search_by(|chain| chain.subject.cmp(subject)).is_ok()
         });
-        self.part_size = self.part_size.filter(|_| !self.is_empty());
+        if self.is_empty() {
+            self.part_size = None;
+        }
+
         let mut due: Vec<_> =
             chains.extract_if(.., |chain| self.get(&chain.subject).is_suspect).collect();
         due.retain(|chain| self.get(&chain.subject).next.max(self.next_part) <= now);
@@ -77,7 +96,12 @@ impl Retries {
     }
 
     pub(super) fn part_size(&self) -> usize {
-        self.part_size.filter(|_| !mutant!(RejectionUnsplit)).unwrap_or(usize::MAX)
+        if let Some(size) = self.part_size
+            && !mutant!(RejectionUnsplit)
+        {
+            return size;
+        }
+        usize::MAX
     }
 
     pub(super) fn is_refused(&self, subject: &str) -> bool {
@@ -97,14 +121,18 @@ impl Retries {
         suspects: &mut Vec<Chain>,
         clock: Clock,
     ) -> Option<Chain> {
+        if clock.now < self.next_overtaking {
+            return None;
+        }
+
         let blocked = suspects
             .iter()
             .enumerate()
             .filter(|(_, chain)| chain.notices.len() > 1 && self.is_refused(&chain.subject));
-        let blocked: Vec<usize> =
-            blocked.map(|(at, _)| at).filter(|_| clock.now >= self.next_overtaking).collect();
+        let blocked: Vec<usize> = blocked.map(|(at, _)| at).collect();
         let at = *blocked.get(self.overtakings.checked_rem(blocked.len())?)?;
-        self.overtakings = self.overtakings + 1;
+
+        self.overtakings += 1;
         self.next_overtaking = clock.retry_at(REFUSALS_MIN);
         Some(suspects.remove(at))
     }
@@ -133,6 +161,7 @@ impl Retries {
             self.next_part =
                 clock.after(clock.now, self.rejections_in_a_row.div_ceil(2).min(PART_INTERVAL_MAX));
         }
+
         for subject in subjects {
             let retry = self.by_subject.entry((*subject).to_owned()).or_default();
             retry.attempts = retry.attempts.saturating_add(1);
@@ -144,15 +173,7 @@ impl Retries {
                 clock.retry_at(retry.attempts)
             };
             if is_alone {
-                retry.attempts_alone = retry.attempts_alone.saturating_add(1);
-                retry.refusals = if matches!(error, SendError::Refused(_)) {
-                    REFUSALS_MIN.min(retry.refusals + 1)
-                } else if is_rejected && retry.attempts_alone >= ERRORS_MIN {
-                    REFUSALS_MIN
-                } else {
-                    0
-                };
-                retry.is_overtaken = false;
+                retry.note_failure_alone(error);
             }
         }
     }

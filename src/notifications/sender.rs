@@ -186,6 +186,7 @@ impl NotificationSender {
         if bodies.is_empty() {
             return Err(no_format());
         }
+
         for body in bodies {
             let headers = headers(&target.credentials)?;
             let response = self.post(target.url.clone(), headers, body.to_string()).await?;
@@ -215,10 +216,12 @@ impl NotificationSender {
             | Message::SignOfLife => None,
         };
         let event = event.ok_or_else(no_format)?;
+
         let secrets = webhook_secret::decrypt(target.receiver, self.data_key(), state.time())
             .map_err(SendError::unavailable)?;
         let timestamp = now.0 / 1_000_000;
         let signature = webhook_secret::sign(&secrets, &event.id, timestamp, &event.body);
+
         let mut headers = headers(&target.credentials)?;
         for (name, value) in [
             ("content-type", "application/cloudevents+json; charset=utf-8".to_owned()),
@@ -247,12 +250,14 @@ impl NotificationSender {
         } else {
             return Err(no_format());
         };
+
         let mut url = target.url.clone();
         let headers = headers(&target.credentials)?;
         // Error pages often repeat the path and the headers of the request, in any encoding.
         let may_log_body = !receiver_url::has_secret_part(&url)
             && !headers.values().any(HeaderValue::is_sensitive);
         url.set_path(&format!("{}{ALERTS_PATH}", url.path().trim_end_matches('/')));
+
         let mut response = self.post(url, headers, alerts.to_string()).await?;
         let sent = check_response(target.kind, &response);
         if sent.as_ref().is_err_and(SendError::is_rejection) {
@@ -354,6 +359,7 @@ async fn check_with_body(kind: ReceiverKind, mut response: Response) -> Result<(
     if status.is_success() && kind != ReceiverKind::Teams {
         return Ok(());
     }
+
     let body = match read_body(&mut response, REASON_BYTES_MAX).await {
         Ok(body) => body,
         // The missing part may report a failure.
@@ -363,13 +369,17 @@ async fn check_with_body(kind: ReceiverKind, mut response: Response) -> Result<(
         Err(_) => Vec::new(),
     };
     let body = String::from_utf8_lossy(&body);
-    let hidden = teams::failure(&body).filter(|_| status.is_success());
+
+    let status = if status.is_success() { teams::failure(&body).unwrap_or(status) } else { status };
     let reason = if kind == ReceiverKind::Pagerduty {
         pagerduty::reason(&body)
+    } else if kind == ReceiverKind::Slack {
+        slack::reason(&body)
     } else {
-        slack::reason(&body).filter(|_| kind == ReceiverKind::Slack)
+        None
     };
-    match (check_status(kind, hidden.unwrap_or(status), wait), reason) {
+
+    match (check_status(kind, status, wait), reason) {
         (Err(SendError::Rejected(text)), Some(reason)) => {
             Err(SendError::Rejected(format!("{text}: {reason}")))
         }
@@ -390,7 +400,8 @@ fn check_status(
     wait: Option<Duration>,
 ) -> Result<(), SendError> {
     let text = format!("HTTP status {}", status.as_u16());
-    // These two take the end of the requests for good or bad news.
+    // Without requests, Alertmanager resolves its alerts and a watchdog raises an alarm. So
+    // neither is disabled by HTTP 410.
     let can_end = ![ReceiverKind::Alertmanager, ReceiverKind::Watchdog].contains(&kind);
     if status.is_success() {
         Ok(())

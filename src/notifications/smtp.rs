@@ -136,16 +136,16 @@ impl SmtpClient {
             plain.command(Starttls).await.map_err(|it| failed("STARTTLS", &it))?;
             (tcp, "220 ready\r\n")
         };
+
         let server = ServerName::try_from(host(url).to_owned()).map_err(SendError::unavailable)?;
         let stream = TlsConnector::from(Arc::clone(&self.tls)).connect(server, tcp).await;
-        if stream.is_err()
-            && is_loopback
-            && is_anonymous
-            && !starts_with_tls
-            && let Some(tcp) = Some(open().await?).filter(has_loopback_peer)
-        {
-            return greet(Box::new(tcp), &name).await;
+        if stream.is_err() && is_loopback && is_anonymous && !starts_with_tls {
+            let tcp = open().await?;
+            if has_loopback_peer(&tcp) {
+                return greet(Box::new(tcp), &name).await;
+            }
         }
+
         let stream = stream.map_err(|it| not_connected(&it))?;
         greet(Box::new(Encrypted { greeting: greeting.as_bytes(), stream }), &name).await
     }

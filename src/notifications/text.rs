@@ -116,6 +116,7 @@ pub(super) fn lines(notice: &Notice, now: Option<LogTime>) -> Vec<String> {
         lines.push(format!("Time: {}", time(notice.event().time_us)));
         return lines;
     };
+
     let severity = severity_name(incident.severity());
     let heard = if incident.kind() == IncidentKind::ClusterUnheard && incident.last_seen_us != 0 {
         format!(", last heartbeat {}", time(incident.last_seen_us))
@@ -127,16 +128,12 @@ pub(super) fn lines(notice: &Notice, now: Option<LogTime>) -> Vec<String> {
     if incident.merged > 0 {
         lines.push(format!("Earlier incidents like it that were not sent: {}", incident.merged));
     }
-    let is_news = notice.change() == IncidentChange::Acknowledged;
-    if let Some(FleetEvent { principal, reason, .. }) =
-        incident.acknowledgement().filter(|_| !is_news)
+
+    // A notice of the acknowledgement itself already reports it in the first line.
+    if let Some(event) = incident.acknowledgement()
+        && notice.change() != IncidentChange::Acknowledged
     {
-        let by = if principal.is_empty() { "" } else { " by " };
-        let colon = if reason.is_empty() { "" } else { ": " };
-        lines.push(clip(
-            &format!("Acknowledged{by}{principal}{colon}{reason}"),
-            PARAGRAPH_BYTES_MAX,
-        ));
+        lines.push(acknowledgement_line(event));
     }
     lines.extend(label_lines(incident));
     if !incident.address.is_empty() {
@@ -146,6 +143,13 @@ pub(super) fn lines(notice: &Notice, now: Option<LogTime>) -> Vec<String> {
         lines.push(format!("Next step: {}", Problem::next_step(incident)));
     }
     lines
+}
+
+fn acknowledgement_line(event: &FleetEvent) -> String {
+    let FleetEvent { principal, reason, .. } = event;
+    let by = if principal.is_empty() { "" } else { " by " };
+    let colon = if reason.is_empty() { "" } else { ": " };
+    clip(&format!("Acknowledged{by}{principal}{colon}{reason}"), PARAGRAPH_BYTES_MAX)
 }
 
 /// The labels of operators, and those of the agent. They share their limit.
@@ -168,7 +172,7 @@ fn label_lines(incident: &Incident) -> Vec<String> {
         .collect()
 }
 
-/// It is not clipped.
+/// The sentence that describes a notice, which is not clipped.
 pub(super) fn sentence(notice: &Notice, now: Option<LogTime>) -> String {
     let event = FleetEvent { subject: shorten(&notice.event().subject), ..notice.event().clone() };
     match notice.incident().zip(now) {
@@ -215,7 +219,9 @@ pub(super) fn join(items: &[String], separator: &str, bytes_max: usize) -> Vec<S
     for item in items {
         let bytes = escaped_bytes(item);
         used += separator.len() + bytes;
-        if let Some(last) = texts.last_mut().filter(|_| used <= bytes_max) {
+        if let Some(last) = texts.last_mut()
+            && used <= bytes_max
+        {
             last.push_str(separator);
             last.push_str(item);
         } else {
@@ -254,11 +260,17 @@ fn problem(notice: &Notice) -> String {
 /// The subject, with the ID of the incident if it is not complete. The license or the fleet has none.
 fn name(notice: &Notice) -> Option<String> {
     let subject = notice.incident().map_or(&notice.event().subject, |it| &it.subject);
-    let short = Some(shorten(subject)).filter(|it| !it.is_empty())?;
-    Some(match notice.incident().filter(|_| subject.chars().count() > SUBJECT_CHARS_MAX) {
-        Some(incident) => format!("{short} (incident {})", incident.id),
-        None => short,
-    })
+    let short = shorten(subject);
+    if short.is_empty() {
+        return None;
+    }
+
+    if let Some(incident) = notice.incident()
+        && subject.chars().count() > SUBJECT_CHARS_MAX
+    {
+        return Some(format!("{short} (incident {})", incident.id));
+    }
+    Some(short)
 }
 
 fn shorten(subject: &str) -> String {

@@ -27,7 +27,7 @@ pub(super) async fn watch(replica: Replica) -> ! {
             tracing::info!("clock offset is back within bounds");
         }
         let held = replica.unaccepted_clock();
-        if let Some(clock) = held.as_ref().filter(|_| !is_held) {
+        if !is_held && let Some(clock) = held.as_ref() {
             tracing::error!(
                 %clock,
                 "the clocks of the voters are more than a week ahead of the group's time, which \

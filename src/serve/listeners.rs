@@ -59,7 +59,7 @@ pub(super) fn serve(
         versions,
         connection_age: config.connection_age,
     };
-    let pages_tls = ports.api_tls.clone().filter(|_| !config.plaintext_login);
+    let pages_tls = if config.plaintext_login { None } else { ports.api_tls.clone() };
     let serve_pages = |pages: &Pages, name, tcp, limit, tls: Option<ApiTls>, stop: &_| {
         let handler = pages.handler(tls.is_some());
         let stop = CancellationToken::clone(stop);

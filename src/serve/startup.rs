@@ -246,7 +246,9 @@ pub(super) async fn start_or_join_group(
     let token = config.bootstrap_token.as_ref().map(|token| TokenDigest::of(token.expose()));
     let mut seeds = configured_peer_addresses(config);
     seeds.entry(config.name.clone()).or_insert_with(|| peer_address(config));
-    if let Some(record) = folder.bootstrap_record().filter(|_| config.auto_join.is_some()) {
+    if let Some(record) = folder.bootstrap_record()
+        && config.auto_join.is_some()
+    {
         // The list grows with the group, which is no reason for a warning.
         seeds.retain(|name, _| record.names().any(|initial| initial == name));
     }
@@ -325,7 +327,7 @@ pub(super) fn current_peer_address(config: &Config, recorded: &str) -> Option<St
     let is_name = !recorded.is_empty() && recorded_at.is_none();
     let is_reachable = !config.peer_listen.ip().is_loopback()
         || recorded_at.is_none_or(|address| address.ip().is_loopback());
-    let listening = peer_listener_address(config).filter(|_| !is_name && is_reachable);
+    let listening = if is_reachable && !is_name { peer_listener_address(config) } else { None };
     peer_address_from_settings(config).or(listening)
 }
 

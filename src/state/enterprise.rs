@@ -99,7 +99,8 @@ impl State {
     /// The server's own heartbeat, with its auth state.
     fn own_heartbeat(&self, heartbeat: Beat) -> Beat {
         let is_on = self.auth.is_on();
-        let client_id = self.auth.configuration().filter(|_| is_on).map(|it| it.client_id.clone());
+        let configuration = if is_on { self.auth.configuration() } else { None };
+        let client_id = configuration.map(|it| it.client_id.clone());
         Beat { auth_enabled: is_on, client_id: client_id.unwrap_or_default(), ..heartbeat }
     }
 

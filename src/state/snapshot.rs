@@ -320,7 +320,7 @@ fn load_enterprise(
 
 fn cluster_record(id: &str, cluster: &Cluster) -> ClusterRecord {
     let other = cluster.other_secrets.as_deref().cloned().unwrap_or_default();
-    let previous = other.previous.filter(|_| !mutant!(PreviousForgotten));
+    let previous = if mutant!(PreviousForgotten) { None } else { other.previous };
     let bytes = |digest: Option<Digest>| digest.map(|it| it.to_vec().into()).unwrap_or_default();
     let texts = cluster.texts.unpack();
     ClusterRecord {

@@ -31,12 +31,8 @@ impl EffectSum {
         if let Some(sum) = self.effects.get_mut(&key) {
             sum.clusters += effect.clusters;
             sum.unmanaged += effect.unmanaged;
-            for id in effect
-                .ids
-                .into_iter()
-                .take(IDS_MAX.saturating_sub(sum.ids.len()))
-                .filter(|_| has_room)
-            {
+            let free_slots = if has_room { IDS_MAX.saturating_sub(sum.ids.len()) } else { 0 };
+            for id in effect.ids.into_iter().take(free_slots) {
                 self.bytes += id.len();
                 sum.ids.push(id);
             }

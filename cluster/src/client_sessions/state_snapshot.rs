@@ -27,7 +27,10 @@ impl<M: StateMachine> ReplicatedState<M> {
 
     fn session_records(&self) -> Vec<Bytes> {
         let mut records = Vec::new();
-        for (&origin, session) in self.sessions.iter().filter(|_| !mutant!(ForgetTable)) {
+        for (&origin, session) in &self.sessions {
+            if mutant!(ForgetTable) {
+                continue;
+            }
             let mut record = session.record(origin);
             let mut bytes = 0;
             for (&sequence, answer) in &session.responses {

@@ -176,7 +176,10 @@ impl GroupClock {
         let mut clocks: Vec<u64> = facts.voters.iter().filter_map(clock).collect();
         clocks.sort_unstable();
         let is_majority = clocks.len() > facts.voters.len() / 2;
-        clocks.get(clocks.len().saturating_sub(1) / 2).copied().filter(|_| is_majority)
+        if !is_majority {
+            return None;
+        }
+        clocks.get(clocks.len().saturating_sub(1) / 2).copied()
     }
 }
 

@@ -68,7 +68,8 @@ impl MembershipState {
         });
         let time = snapshot.map_or(Timestamp(0), |meta| meta.time);
         let is_voter = conf.voters.contains(&config.me);
-        let persisted_removals = group.tombstones.keys().copied().filter(|_| is_voter).collect();
+        let persisted_removals =
+            if is_voter { group.tombstones.keys().copied().collect() } else { BTreeSet::new() };
         let record = Arc::new(group);
         Ok(Self { record, conf, time, is_removed: false, own_removal: None, persisted_removals })
     }

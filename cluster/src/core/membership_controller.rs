@@ -211,7 +211,9 @@ impl Core {
             }
             return;
         }
-        if let Some(rejection) = self.below_quorum(&after).filter(|_| !force) {
+        if let Some(rejection) = self.below_quorum(&after)
+            && !force
+        {
             // A new leader may not have received messages of all members yet.
             if self.ticks_as_leader() > self.election_ticks() * 2 {
                 self.propose_cancellation(id, rejection, now);
@@ -225,7 +227,9 @@ impl Core {
             let unfit = self.readiness_problem(*new, now)?;
             Some(unfit.rejection(*new))
         });
-        if let Some(rejection) = rejection.filter(|_| !mutant!(PromoteUncaught)) {
+        if let Some(rejection) = rejection
+            && !mutant!(PromoteUncaught)
+        {
             if waited > self.config.membership_policy.stabilization_ticks {
                 self.propose_cancellation(id, rejection, now);
             }
@@ -280,8 +284,10 @@ impl Core {
                 return (is_even && self.is_in_contact(new))
                     .then(|| MembershipCommand::Remove { ids: vec![old], force: false });
             }
-            let role =
-                members.get(&old).filter(|_| self.ready_observers().any(|fit| fit == new))?.role;
+            let role = members.get(&old)?.role;
+            if !self.ready_observers().any(|fit| fit == new) {
+                return None;
+            }
             match role {
                 MemberRole::Observer => {
                     Some(MembershipCommand::Remove { ids: vec![old], force: false })

@@ -36,7 +36,11 @@ impl Core {
     pub(super) fn report_placement(&mut self, out: &mut Vec<Output>) {
         let is_due = self.ticks.is_multiple_of(self.election_ticks())
             && self.membership.record.formats.group >= 2;
-        let Some(leader) = self.leadership.leader.filter(|_| is_due) else { return };
+        if !is_due {
+            return;
+        }
+
+        let Some(leader) = self.leadership.leader else { return };
         let Some(placement) = self.unrecorded_placement() else { return };
         if leader == self.config.me {
             self.handle_placement(leader, placement);
@@ -111,7 +115,7 @@ impl Core {
         let proposed = &mut self.controller.placement.proposed_move;
         let is_recorded = proposed.take_if(|index| *index <= revision).is_some();
         let preferred = self.preferred_leader();
-        if let Some(to) = preferred.filter(|_| is_recorded) {
+        if is_recorded && let Some(to) = preferred {
             self.node.transfer_leader(to.0);
             return true;
         }

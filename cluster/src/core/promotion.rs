@@ -121,9 +121,11 @@ impl fmt::Display for PromotionBlocker {
 impl Core {
     pub(super) fn send_health_report(&self, out: &mut Vec<Output>) {
         let me = self.config.me;
-        let due = self.ticks.is_multiple_of(self.heartbeat_ticks());
-        let leader = self.leadership.leader.filter(|leader| *leader != me);
-        let Some(to) = leader.filter(|_| due) else { return };
+        if !self.ticks.is_multiple_of(self.heartbeat_ticks()) {
+            return;
+        }
+        let Some(to) = self.leadership.leader.filter(|leader| *leader != me) else { return };
+
         let report = MemberHealthReport {
             is_observer_only: self.config.placement.is_observer_only,
             round_trip_us: self.longest_round_trip(),
@@ -164,8 +166,10 @@ impl Core {
     pub(super) fn replication_problem(&self, id: ReplicaId, now: Timestamp) -> Option<NotReady> {
         let raft = &self.node.raft;
         let policy = self.config.membership_policy;
-        let peer = raft.prs().get(id.0).filter(|_| self.has_just_responded(id));
-        let Some(peer) = peer else { return Some(NotReady::NoContact) };
+        let Some(peer) = raft.prs().get(id.0) else { return Some(NotReady::NoContact) };
+        if !self.has_just_responded(id) {
+            return Some(NotReady::NoContact);
+        }
         if peer.state == ProgressState::Snapshot {
             return Some(NotReady::ReceivingSnapshot);
         }

@@ -102,7 +102,10 @@ impl Core {
         for message in late {
             let is_prompt = message.get_msg_type() == MessageType::MsgHeartbeatResponse
                 || message.get_msg_type() == MessageType::MsgReadIndex;
-            let wait = self.writes.last(is_prompt).filter(|_| !mutant!(SendBeforePersist));
+            let mut wait = self.writes.last(is_prompt);
+            if wait.is_some() && mutant!(SendBeforePersist) {
+                wait = None;
+            }
             self.send_after_write(message, wait, out);
         }
         if let Some(meta) = installed {

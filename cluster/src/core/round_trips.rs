@@ -38,7 +38,7 @@ impl RoundTrips {
     /// Like [`RoundTrips::to`], once a few slow samples cannot distort it.
     fn stable(&self, peer: ReplicaId) -> Option<u64> {
         let is_stable = self.peers.get(&peer)?.samples.len() >= SAMPLES / 2;
-        self.to(peer).filter(|_| is_stable)
+        if is_stable { self.to(peer) } else { None }
     }
 
     /// The nearest peer that has applied at least `index`, with its round-trip time.

@@ -184,7 +184,9 @@ impl SnapshotTransfers {
 
     pub(super) fn receive(&mut self, offer: Offer, tick: u64, out: &mut Vec<Output>) {
         let resumes = self.can_resume(&offer.meta);
-        let receiving = if let Some(previous) = self.receiving.take().filter(|_| resumes) {
+        let receiving = if let Some(previous) = self.receiving.take()
+            && resumes
+        {
             Receiving { offer, last_active_tick: tick, retries: 0, ..previous }
         } else {
             let from = offer.from;

@@ -100,7 +100,7 @@ impl Core {
             is_partly_applied: self.membership.record.is_partly_applied(conf),
             dropped_messages: self.dropped_messages,
             time: self.clock.follower_time(self.now),
-            unaccepted_clock: self.clock.unaccepted().filter(|_| leads),
+            unaccepted_clock: if leads { self.clock.unaccepted() } else { None },
             ticks_without_leader_contact: if leads { 0 } else { self.ticks_without_leader_contact },
             missing_entries: if leads { 0 } else { self.missing_entries },
             formats: self.membership.record.formats,

@@ -119,7 +119,7 @@ impl Gauges {
             round_trip.set(member.round_trip_us.map_or(f64::NAN, |micros| micros as f64 / 1e6));
             let behind = member.matched.map(|matched| core.last_index.saturating_sub(matched));
             lag.set(behind.map_or(f64::NAN, |entries| entries as f64));
-            let silence = member.last_contact.filter(|_| leads);
+            let silence = if leads { member.last_contact } else { None };
             contact.set(silence.map_or(f64::NAN, |ticks| ticks as f64 * tick.as_secs_f64()));
         }
     }

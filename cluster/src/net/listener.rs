@@ -84,12 +84,13 @@ impl PeerListener {
     /// Accepts connections until `stop`. Without TLS any local process could pretend to be a peer,
     /// so a replica without peers does not listen.
     pub(super) async fn listen_with_peers(self: Arc<Self>, listener: TcpListener) {
-        let address = listener.local_addr();
-        let (Ok(address), true) =
-            (address, self.connections.local.tls.is_none() && self.connections.is_alone())
-        else {
+        if self.connections.local.tls.is_some() || !self.connections.is_alone() {
+            return self.run(listener).await;
+        }
+        let Ok(address) = listener.local_addr() else {
             return self.run(listener).await;
         };
+
         drop(listener);
         tokio::select! {
             () = self.stop.cancelled() => return,

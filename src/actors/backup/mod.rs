@@ -114,29 +114,21 @@ impl Handler<BackUpIfDue> for BackupActor {
     fn handle(&mut self, _: BackUpIfDue, _: &mut Self::Context) -> Self::Result {
         let backups = self.backups;
         let mut known = self.known;
-        let replica = &backups.server.replica;
+        let wanted_since = self.wanted_since;
+
         // The machine's own clock may be wrong, and must neither name nor expire a backup.
-        if replica.group().time().is_none() {
+        if backups.server.replica.group().time().is_none() {
             return Box::pin(actix::fut::ready(()));
         }
 
-        let has_failed = replica
-            .is_failing(Check::Backups)
-            .unwrap_or_else(|| replica.has_incident(&unwritable("")));
-        let wanted_since = self.wanted_since;
-        let is_current =
-            known.verified.is_some() && backups.due_after(known.verified, wanted_since).is_none();
-        let is_due = has_failed || (replica.is_leader() && !is_current);
-        if !has_failed && !replica.is_leader() && !replica.has_incident(&unwritable("")) {
-            // At its next election, an old success would end the incident of the previous leader.
-            replica.forget(Check::Backups);
-        } else if !is_due {
-            replica.report(Check::Backups, None);
-        }
-        self.retry = self.retry.filter(|_| is_due);
-        if !is_due || self.retry.is_some_and(|(at, _)| Instant::now() < at) {
+        if !self.check_due() {
+            self.retry = None;
             return Box::pin(actix::fut::ready(()));
         }
+        if self.retry.is_some_and(|(at, _)| Instant::now() < at) {
+            return Box::pin(actix::fut::ready(()));
+        }
+
         let attempt = async move {
             let attempt =
                 timeout(ATTEMPT_TIMEOUT, Box::pin(backups.back_up(&mut known, wanted_since)));
@@ -170,6 +162,26 @@ impl BackupActor {
         }
     }
 
+    /// Whether this replica must attempt a backup. If not, it also clears its check of the backups.
+    fn check_due(&self) -> bool {
+        let replica = &self.backups.server.replica;
+        let has_failed = replica
+            .is_failing(Check::Backups)
+            .unwrap_or_else(|| replica.has_incident(&unwritable("")));
+        let verified = self.known.verified;
+        let is_current =
+            verified.is_some() && self.backups.due_after(verified, self.wanted_since).is_none();
+        let is_due = has_failed || (replica.is_leader() && !is_current);
+
+        if !has_failed && !replica.is_leader() && !replica.has_incident(&unwritable("")) {
+            // If this replica were elected, its old success would end the previous leader's incident.
+            replica.forget(Check::Backups);
+        } else if !is_due {
+            replica.report(Check::Backups, None);
+        }
+        is_due
+    }
+
     fn fail(&mut self, error: &BackupError) {
         let Backups { server, options } = self.backups;
         metrics::counter!("muster_backup_failures_total", "operation" => "backup").increment(1);
@@ -177,6 +189,7 @@ impl BackupActor {
         let cause = public_cause(error);
         server.monitor.notify(BackupFailed(cause));
         server.replica.report(Check::Backups, [unwritable(cause)]);
+
         let mut delays = self.retry.map_or(RETRY_DELAYS, |(_, delays)| delays);
         let delay = delays.next_delay().min(6 * server.delays().retry());
         self.retry = Some((Instant::now() + delay, delays));
@@ -198,8 +211,11 @@ impl Backups {
         let (store, mut backups) = self.open().await?;
         let newest = backups.last().map(|it| (it.name, it.written));
         let mut due = self.due_after(newest.map(|(name, _)| name), wanted_since);
-        // The previous leader may have stopped between writing and verifying it.
-        if let Some((name, written)) = newest.filter(|(name, _)| Some(*name) != known.verified) {
+
+        // The previous leader may have stopped between writing and verifying the newest backup.
+        if let Some((name, written)) = newest
+            && Some(name) != known.verified
+        {
             match self.verify(&store, name, written).await {
                 Ok(_) => known.verified = Some(name),
                 Err(error) => {
@@ -213,6 +229,7 @@ impl Backups {
                 }
             }
         }
+
         if let Some(seconds) = due {
             let name = BackupName::new(self.group(), seconds, BackupKind::Scheduled);
             backups.push(self.write(&store, name).await?);
@@ -273,6 +290,7 @@ impl Backups {
         let is_new = store.write(name, content.into()).await?;
         let written = self.server.replica.time();
         let bytes = self.verify(store, name, written).await?;
+
         if is_new {
             metrics::counter!("muster_backups_total").increment(1);
             metrics::gauge!("muster_backup_duration_seconds").set(started.elapsed());
@@ -349,7 +367,9 @@ impl Backups {
                 }
                 return;
             }
-            if !std::mem::replace(&mut known.has_logged_protection, true) {
+
+            if !known.has_logged_protection {
+                known.has_logged_protection = true;
                 tracing::info!(%name, %error, "expired backups are protected, will delete them later");
             }
             refused += 1;

@@ -151,8 +151,10 @@ impl ConnectorStates {
     }
 
     fn due<'s>(&self, state: &'s State, interval: Duration) -> Vec<&'s log::Connector> {
-        let (stored, mut entries) = (state.identity().connectors(), self.entries.lock());
+        let stored = state.identity().connectors();
+        let mut entries = self.entries.lock();
         entries.retain(|id, entry| stored.get(id).is_some_and(|it| it.version == entry.version));
+
         let due = stored.iter().filter(|connector| {
             let version = connector.version;
             let since = Instant::now();

@@ -89,7 +89,9 @@ impl<A: ReplicaActor> Mailbox<A> {
             self.address.send_replace(Some(context.address()));
             context.into_future(create())
         };
-        let (supervisor, guard) = (supervisor.clone(), supervisor.guard(A::NAME));
+
+        let guard = supervisor.guard(A::NAME);
+        let supervisor = supervisor.clone();
         std::thread::Builder::new().name(A::NAME.to_owned()).spawn(move || {
             let _guard = guard;
             actix::System::new().block_on(supervisor.supervise(A::NAME, policy, run));
@@ -112,13 +114,14 @@ impl<A: ReplicaActor> Mailbox<A> {
         let reply =
             timeout_at(deadline, address.send(Request { call, message, reply: PhantomData }));
         let (sender, receiver) = oneshot::channel();
-        // In a task, because the actor's work goes on, and must count, if the caller stops waiting.
-        // Boxed, so that the task is compiled once for all messages.
+        // A task waits for the reply, because the actor's work goes on, and must count, if the caller
+        // stops waiting. The future is boxed, so that the task is compiled once for all messages.
         let forward = reply.map(move |reply| {
             drop(counted);
             drop(sender.send(reply));
         });
         tokio::spawn(forward.boxed());
+
         match receiver.await {
             Ok(Ok(Ok(reply))) => reply,
             // Timed out, or the actor panicked, possibly after it had proposed a command.

@@ -137,6 +137,7 @@ pub async fn record(server: &'static ServerContext, beat: Beat, call: &Call) -> 
     let _measurement = server.heartbeats.mailbox.measure();
     let (sender, receiver) = oneshot::channel();
     enqueue(server, beat, sender)?;
+
     match tokio::time::timeout_at(call.deadline, receiver).await {
         Ok(Ok((index, result))) => {
             call.response_index.set(index);
@@ -157,6 +158,8 @@ fn enqueue(
     if waiting.queue.add(beat, sender).is_some() {
         return Err(NotDone::Overloaded.into());
     }
+
+    // 1. An entry is in progress: the heartbeat waits for the next one.
     if waiting.is_in_progress {
         waiting.first_arrival.get_or_insert_with(Instant::now);
         if waiting.queue.len() == waiting.expected_size {
@@ -164,21 +167,25 @@ fn enqueue(
         }
         return Ok(());
     }
+
     waiting.is_in_progress = true;
     if waiting.last_finished.is_none_or(|ended| ended.elapsed() > BATCH_SIZE_TTL) {
         waiting.expected_size = 0;
     }
+
+    // 2. More heartbeats are expected: the actor collects them into one entry.
     if waiting.expected_size > 1 {
         waiting.first_arrival = Some(Instant::now());
         drop(waiting);
         heartbeats.notify_actor();
         return Ok(());
     }
-    // No other heartbeat can be in the queue, as the lock is still held.
+
+    // 3. The heartbeat is proposed at once. It is alone in the queue, as the lock is still held.
     let batch = waiting.queue.take_batch();
     drop(waiting);
     let entry = DirectEntry(heartbeats);
-    // In a separate task, as the request may be cancelled.
+    // The commit has its own task, because the request may be cancelled.
     tokio::spawn(commit(server, batch, move || drop(entry)));
     Ok(())
 }
@@ -197,9 +204,13 @@ impl Drop for DirectEntry {
 /// Adds the cluster id to the rejection of one heartbeat.
 fn with_cluster_id(error: CallError, id: String) -> CallError {
     let CallError::Rejected(rejection) = error else { return error };
-    let of_one =
+    let concerns_one_cluster =
         matches!(rejection.kind(), RejectionKind::IdOrSecretInvalid | RejectionKind::Quarantined);
-    CallError::Rejected(if of_one { Rejection { subject: id, ..rejection } } else { rejection })
+    CallError::Rejected(if concerns_one_cluster {
+        Rejection { subject: id, ..rejection }
+    } else {
+        rejection
+    })
 }
 
 impl Default for Heartbeats {
@@ -277,8 +288,10 @@ async fn commit<T>(server: &'static ServerContext, batch: Batch, finish: impl Fn
         tokio::time::sleep(pause).await;
         return finish();
     }
+
     let outcome = propose(server, beats).await;
-    // Before the responses, so that the next heartbeats of these clusters count for the next batch.
+    // The entry finishes before the responses are sent, so that the next heartbeats of these
+    // clusters count for the next batch.
     let finished = finish();
     send_results(outcome, senders);
     finished

@@ -207,7 +207,7 @@ async fn take_key_step(server: &'static ServerContext, key_use: KeyUse) -> Resul
             kid = current_kid,
             "the signing key was encrypted with another data key, replacing it"
         );
-        return publish_key(server, key_use, current_kid, true, deadline).await;
+        return publish_key(server, key_use, current_kid, Takeover::AtOnce, deadline).await;
     }
     if identity.config().is_none_or(|config| config.issuer.is_empty()) {
         return Ok(());
@@ -215,7 +215,7 @@ async fn take_key_step(server: &'static ServerContext, key_use: KeyUse) -> Resul
 
     match keys.due_step(key_use, server.now()) {
         Some(KeyRotationStep::Publish) if server.data_key().is_some() => {
-            publish_key(server, key_use, current_kid, false, deadline).await
+            publish_key(server, key_use, current_kid, Takeover::AtNextRotation, deadline).await
         }
         Some(KeyRotationStep::Rotate) => {
             let for_clusters = key_use == KeyUse::Clusters;
@@ -226,19 +226,26 @@ async fn take_key_step(server: &'static ServerContext, key_use: KeyUse) -> Resul
     }
 }
 
+/// When a published key begins to sign in place of the current one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Takeover {
+    AtOnce,
+    AtNextRotation,
+}
+
 /// Publishes a successor of the key `current_kid`. Tokens that the current key signed stay valid.
 async fn publish_key(
     server: &'static ServerContext,
     key_use: KeyUse,
     current_kid: String,
-    at_once: bool,
+    takeover: Takeover,
     deadline: Instant,
 ) -> Result<(), CallError> {
     let key = Some(generate_key(server).await?);
     let publish = PublishSigningKey {
         current_kid,
         key,
-        at_once,
+        at_once: takeover == Takeover::AtOnce,
         replaces_all: false,
         for_clusters: key_use == KeyUse::Clusters,
     };

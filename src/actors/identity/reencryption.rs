@@ -25,7 +25,7 @@ use muster_state::level::Feature;
 use muster_state::notifications::{name_of, urls_of};
 use tokio::time::Instant;
 
-use super::{is_done_by_other_leader, publish_key};
+use super::{Takeover, is_done_by_other_leader, publish_key};
 use crate::context::ServerContext;
 use crate::license::reencrypt_registration;
 
@@ -80,7 +80,7 @@ pub(super) async fn reencrypt(
             }
             ReencryptionStep::RotateSigningKey(key_use, kid) => (
                 vec![format!("signing key:{kid}")],
-                publish_key(server, key_use, kid, true, deadline).await,
+                publish_key(server, key_use, kid, Takeover::AtOnce, deadline).await,
             ),
         };
         match outcome {
@@ -119,7 +119,8 @@ fn license(
     cipher: &ActivationCodeCipher,
     left: &mut RemainingSecrets,
 ) -> Option<ReencryptionStep> {
-    let own_license = state.enterprise().license().filter(|_| !uses_other_license_server(state));
+    let own_license =
+        if uses_other_license_server(state) { None } else { state.enterprise().license() };
     let Some(license) = state.licensing().record() else {
         if own_license.is_some_and(|it| needs_reencryption(key, &it.activation_code_sealed)) {
             let reason = "there is no license any more: activate one";
@@ -127,10 +128,12 @@ fn license(
         }
         return None;
     };
+
     let mut all = own_license.into_iter().chain([license.as_ref()]);
     if !all.any(|license| needs_reencryption(key, &license.activation_code_sealed)) {
         return None;
     }
+
     let license = or_remaining("license", cipher.reencrypt(license).ok(), left)?;
     let command = ActivateLicense { license: Some(license) };
     Some(propose("license", Kind::ActivateLicense(command)))
@@ -151,6 +154,7 @@ fn license_server(
     if !is_license_due && !needs_reencryption(key, stored.secret_sealed()) {
         return None;
     }
+
     let Some(license) = license else {
         let reason = "the license server rejected the last heartbeat: register this server again";
         left.push((NAME.to_owned(), reason.to_owned()));
@@ -331,7 +335,8 @@ fn signing_key(
 fn refresh_tokens(state: &State, key: &DataKey, left: &mut RemainingSecrets) {
     let sealed = state.identity().refresh_tokens().iter().filter_map(|it| {
         let person = it.grant.as_ref()?.person.as_ref()?;
-        Some(person.memory_sealed.as_ref()).filter(|sealed: &&[u8]| !sealed.is_empty())
+        let sealed: &[u8] = person.memory_sealed.as_ref();
+        if sealed.is_empty() { None } else { Some(sealed) }
     });
     let count = sealed.filter(|sealed| needs_reencryption(key, sealed)).count();
     if count > 0 {

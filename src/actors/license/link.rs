@@ -153,8 +153,10 @@ async fn send_heartbeat(server: &ServerContext, call: Call) -> Result<LicenseSta
     let Some(stored) = state.enterprise().registration().filter(|it| it.is_remote()) else {
         return Ok(server.proposer().execute(call, own).await?.state());
     };
+
     let rule = access_rule(&command::Kind::HeartbeatEnterprise(own));
     state.check_access(Some(&call.caller), rule, server.now()).map_err(CallError::Rejected)?;
+
     let registration = decrypt_registration(server, stored)?;
     let license = match request_license(server, &registration, &state, call.deadline).await {
         Ok(license) => Some(license),
@@ -213,7 +215,8 @@ async fn request_license(
     deadline: Instant,
 ) -> Result<LogLicense, CallError> {
     let auth = state.auth();
-    let client_id = auth.configuration().filter(|_| auth.is_on()).map(|it| it.client_id.clone());
+    let configuration = if auth.is_on() { auth.configuration() } else { None };
+    let client_id = configuration.map(|it| it.client_id.clone());
     let request = HeartbeatRequest {
         id: to.id.clone(),
         secret: to.secret.clone(),
@@ -221,6 +224,7 @@ async fn request_license(
         auth_enabled: auth.is_on(),
         client_id: client_id.unwrap_or_default(),
     };
+
     let attempt = async {
         let limit = deadline.saturating_duration_since(Instant::now()).min(DIAL_TIMEOUT);
         let channel = dial::connect_outbound(&to.address, limit)
@@ -232,6 +236,7 @@ async fn request_license(
     let response = tokio::time::timeout_at(deadline, attempt)
         .await
         .map_err(|_| CallError::LicenseServer("context deadline exceeded".to_owned()))??;
+
     let license = response
         .into_inner()
         .license

@@ -118,7 +118,8 @@ impl Handler<Request<ActivateCode, Option<Timestamp>>> for LicenseActor {
         request: Request<ActivateCode, Option<Timestamp>>,
         _: &mut Self::Context,
     ) -> Self::Result {
-        let (server, ActivateCode { code, ends }) = (self.server, request.message);
+        let server = self.server;
+        let ActivateCode { code, ends } = request.message;
         let now = clock::to_message(server.replica.time());
         let license = self.license_of(code, ends, move |roots, code| roots.verify(code, &now));
         Box::pin(async move {
@@ -136,7 +137,8 @@ impl Handler<Request<RegisterCluster, String>> for LicenseActor {
         request: Request<RegisterCluster, String>,
         _: &mut Self::Context,
     ) -> Self::Result {
-        let (server, RegisterCluster(cluster)) = (self.server, request.message);
+        let server = self.server;
+        let RegisterCluster(cluster) = request.message;
         Box::pin(async move {
             check_secret(&cluster.secret)?;
             let (secret, command) = add_cluster_command(server, cluster);
@@ -150,15 +152,21 @@ impl Handler<Request<ChangeCluster>> for LicenseActor {
     type Result = Reply;
 
     fn handle(&mut self, request: Request<ChangeCluster>, _: &mut Self::Context) -> Self::Result {
-        let (server, ChangeCluster(cluster)) = (self.server, request.message);
+        let server = self.server;
+        let ChangeCluster(cluster) = request.message;
         Box::pin(async move {
             check_secret(&cluster.secret)?;
             if cluster.by_agent && !has_agent_secrets(server) {
                 return Err(CallError::Rejected(rejection::new(RejectionKind::CommandIncomplete)));
             }
-            let secret = Some(&cluster.secret).filter(|secret| !secret.is_empty());
+
+            let secret_digest = if cluster.secret.is_empty() {
+                bytes::Bytes::new()
+            } else {
+                digest(&cluster.id, &cluster.secret)
+            };
             let command = UpdateCluster {
-                secret_digest: secret.map(|it| digest(&cluster.id, it)).unwrap_or_default(),
+                secret_digest,
                 id: cluster.id,
                 address: cluster.address,
                 user_address: cluster.user_address,
@@ -174,7 +182,8 @@ impl Handler<Request<Bootstrap>> for LicenseActor {
     type Result = Reply;
 
     fn handle(&mut self, request: Request<Bootstrap>, _: &mut Self::Context) -> Self::Result {
-        let (server, Bootstrap { code, cluster }) = (self.server, request.message);
+        let server = self.server;
+        let Bootstrap { code, cluster } = request.message;
         let license = self.license_of(code, None, TrustRoots::verify_even_if_expired);
         Box::pin(async move {
             let command = BootstrapEnterprise {
@@ -222,6 +231,7 @@ impl LicenseActor {
             let (verified, code) =
                 supervisor::blocking(move || (verify(&roots, &code), code)).await;
             let claims = verified.map_err(CallError::CodeInvalid)?.claims;
+
             let expires = earlier_expiry(claims.expiry, ends);
             let license = log::License {
                 activation_code: code,
@@ -229,7 +239,7 @@ impl LicenseActor {
                 customer: claims.customer,
                 max_clusters: claims.max_clusters,
                 // A requested expiry that shortens the license has no grace period.
-                grace_days: claims.grace_days.filter(|_| expires == claims.expiry),
+                grace_days: if expires == claims.expiry { claims.grace_days } else { None },
                 ..log::License::default()
             };
             server.replica.code_cipher().encrypt(license, &server.reader.local())
@@ -261,7 +271,7 @@ fn add_cluster_command(
     (secret, command)
 }
 
-/// Checked here, as the state gets only the digest of the secret.
+/// The actor checks the length, because the state gets only the digest of the secret.
 fn check_secret(secret: &str) -> Result<(), CallError> {
     if secret.len() <= limits::SECRET_BYTES_MAX {
         return Ok(());

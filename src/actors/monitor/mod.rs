@@ -20,6 +20,7 @@ use muster_log::{ConfigureMonitoring, EvaluateFleet, Internal};
 use muster_monitoring::recurrence::next_occurrences;
 use muster_monitoring::schedule::EvaluationSchedule;
 use muster_replica::{CallError, Command};
+use muster_state::State;
 use tokio::time::Instant;
 
 use self::member_reports::MemberReports;
@@ -77,7 +78,7 @@ impl ReplicaActor for MonitorActor {
     const NAME: &'static str = "monitor";
 
     fn start_timers(&self, context: &mut Self::Context) {
-        // On all replicas, because a former leader must free its schedule.
+        // `Evaluate` runs on all replicas, because a former leader must free its schedule.
         self.server.monitor.every((TICK, On::AllReplicas), Evaluate, self.server, context);
         self.server.monitor.every((TICK, On::AllReplicas), WriteEvents, self.server, context);
         self.server.monitor.every((TICK, On::AllReplicas), WatchHealth, self.server, context);
@@ -97,6 +98,7 @@ impl Handler<Evaluate> for MonitorActor {
         if !server.replica.is_leader() {
             return Box::pin(actix::fut::ready(()));
         }
+
         let run = async move {
             let leadership = match known {
                 Some(known) => known,
@@ -121,25 +123,26 @@ impl Leadership {
         let now = server.now();
         let state = server.reader.local();
         let monitoring = state.fleet().monitoring();
-        let has_work = !state.fleet().is_empty()
-            || !state.receivers().is_empty()
-            || monitoring.maintenance().iter().next().is_some()
-            || state.incidents().open().next().is_some();
-        if !monitoring.is_enabled() || !has_work {
+        if !monitoring.is_enabled() || !has_work(&state) {
             return self;
         }
+
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
         if monitoring.grace() != grace_ms.saturating_mul(1000) {
             propose(server, ConfigureMonitoring { grace_ms }).await;
             return self;
         }
+
         let status = server.replica.group().status();
         let members = self.members.changed(status, monitoring.members(), Instant::now());
         let has_due_window = monitoring.maintenance().is_due(now);
         let evaluation = move || {
-            (self.schedule.take_due(&state, term, now), next_occurrences(&state, now), self)
+            let clusters = self.schedule.take_due(&state, term, now);
+            let occurrences = next_occurrences(&state, now);
+            (clusters, occurrences, self)
         };
         let (clusters, occurrences, mut this) = supervisor::blocking(evaluation).await;
+
         let is_reported =
             this.reported.is_some_and(|at| at.elapsed() < REPORT_INTERVAL.min(grace / 4));
         let has_news = !clusters.is_empty() || !members.is_empty() || !occurrences.is_empty();
@@ -149,6 +152,14 @@ impl Leadership {
         }
         this
     }
+}
+
+/// Whether the state has a cluster, a receiver, a maintenance window or an open incident.
+fn has_work(state: &State) -> bool {
+    !state.fleet().is_empty()
+        || !state.receivers().is_empty()
+        || state.fleet().monitoring().maintenance().iter().next().is_some()
+        || state.incidents().open().next().is_some()
 }
 
 /// Returns whether the command was applied.

@@ -30,16 +30,22 @@ const RECORD_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// URL is left out until they have ended; it catches up with the next repetition of all alerts.
 const SLOW_REQUESTS_MAX: usize = 32;
 
-/// The number of the message, the URL in its stored form, and the result.
-type Attempt = (u64, String, Result<(), SendError>);
+/// A finished request that sent one message to one URL.
+struct Attempt {
+    message_number: u64,
+    /// The URL in its stored form.
+    url: String,
+    result: Result<(), SendError>,
+}
 
+/// The receiver, or the one recipient of it, that a task serves during one term.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Target {
-    /// Of the receiver.
+    /// The name of the receiver.
     pub(super) name: String,
     pub(super) id: u64,
     pub(super) recipient: Option<u32>,
-    /// In which this replica leads.
+    /// The term in which this replica leads.
     pub(super) term: u64,
 }
 
@@ -51,11 +57,12 @@ pub(super) struct DeliveryTask {
     dispatcher: Dispatcher,
     /// Log index of the last record.
     recorded_index: u64,
-    messages: u64,
+    /// Counts the messages, so that a late response is not taken for the current message.
+    message_number: u64,
     requests: JoinSet<Attempt>,
-    /// The URLs of these requests.
+    /// The URL of each entry in `requests`.
     requested: Vec<String>,
-    /// Not recorded yet; one for each URL at most.
+    /// The results that are not recorded yet, at most one for each URL.
     results: Vec<DeliveryResult>,
 }
 
@@ -71,7 +78,7 @@ impl DeliveryTask {
             target,
             connections,
             recorded_index: 0,
-            messages: 0,
+            message_number: 0,
             requests: JoinSet::new(),
             requested: Vec::new(),
             results: Vec::new(),
@@ -86,29 +93,28 @@ impl DeliveryTask {
                 state.receivers().get(&self.target.name).filter(|it| it.id == self.target.id);
             let Some(receiver) = receiver else { return };
             let receiver = Arc::new(recipient_view(receiver, self.target.recipient));
-            if state.index() < self.recorded_index || !self.deliver(state, receiver).await {
+
+            // A plan from a state without the last record would repeat its messages.
+            let is_behind = state.index() < self.recorded_index;
+            if is_behind || !self.deliver(state, receiver).await {
                 tokio::time::sleep(TICK).await;
             }
         }
     }
 
-    /// Returns whether there was anything to send.
+    /// Makes a plan and carries it out. Returns false if it had no deliveries or is out of date.
     async fn deliver(&mut self, state: State, receiver: Arc<ReceiverRecord>) -> bool {
         let mut dispatcher = std::mem::take(&mut self.dispatcher);
         let now = self.server.now();
-        // A large fleet may have many incidents.
+        // Planning runs on a blocking thread, because a large fleet may have many incidents.
         let plan = move || (dispatcher.plan(&state, &receiver, now), dispatcher, state, receiver);
         let (Plan { deliveries, record }, dispatcher, state, receiver) =
             supervisor::blocking(plan).await;
         self.dispatcher = dispatcher;
-        while let Some(attempt) = self.requests.try_join_next() {
-            if let Ok(attempt) = attempt {
-                self.note(&receiver, &attempt);
-            }
-        }
-        if record.is_some() || !self.results.is_empty() {
-            self.record(&receiver, record).await;
-        }
+
+        self.note_late_attempts(&receiver);
+        self.record(&receiver, record).await;
+
         let started = Instant::now();
         let state = Arc::new(state);
         for delivery in &deliveries {
@@ -117,10 +123,12 @@ impl DeliveryTask {
             let Some(result) = in_turn(&connections, sending).await else {
                 return false;
             };
+
             let now = self.server.now();
             let record = self.dispatcher.finish((&state, &receiver), delivery, &result, now);
             self.record(&receiver, Some(record)).await;
             self.server.notifier.notify(Attempted { target: self.target.clone(), result });
+
             if self.dispatcher.is_paused(&receiver, now) || started.elapsed() > PLAN_TIME {
                 break;
             }
@@ -128,7 +136,7 @@ impl DeliveryTask {
         !deliveries.is_empty()
     }
 
-    /// None if the plan is out of date.
+    /// Sends the messages of a delivery until one fails. Returns `None` if the plan is out of date.
     async fn send_all(
         &mut self,
         state: &Arc<State>,
@@ -154,55 +162,83 @@ impl DeliveryTask {
         receiver: &Arc<ReceiverRecord>,
         message: &Message,
     ) -> Result<(), SendError> {
-        self.messages += 1;
-        let server = self.server;
-        let number = self.messages;
+        self.message_number += 1;
+
         let mut running = 0;
         for url in urls_of(receiver) {
-            if self.requested.iter().filter(|it| *it == url).count() >= SLOW_REQUESTS_MAX {
-                continue;
+            let unfinished = self.requested.iter().filter(|it| *it == url).count();
+            if unfinished < SLOW_REQUESTS_MAX {
+                self.start_request(state, receiver, url.clone(), message.clone());
+                running += 1;
             }
-            let state = Arc::clone(state);
-            let receiver = Arc::clone(receiver);
-            let message = message.clone();
-            let url = url.clone();
-            let term = self.target.term;
-            self.requested.push(url.clone());
-            running += 1;
-            self.requests.spawn(async move {
-                let is_leader =
-                    Box::pin(async { confirm_leadership(server, term).await.is_some() });
-                let sent =
-                    server.notifications.send((&state, &receiver), &url, &message, is_leader).await;
-                (number, url, sent)
-            });
         }
+
+        self.wait_for_acceptance(receiver, running).await
+    }
+
+    /// Each request is a task, so that it continues after another URL has accepted the message.
+    fn start_request(
+        &mut self,
+        state: &Arc<State>,
+        receiver: &Arc<ReceiverRecord>,
+        url: String,
+        message: Message,
+    ) {
+        let server = self.server;
+        let term = self.target.term;
+        let message_number = self.message_number;
+        let state = Arc::clone(state);
+        let receiver = Arc::clone(receiver);
+
+        self.requested.push(url.clone());
+        self.requests.spawn(async move {
+            let is_leader = Box::pin(async { confirm_leadership(server, term).await.is_some() });
+            let result =
+                server.notifications.send((&state, &receiver), &url, &message, is_leader).await;
+            Attempt { message_number, url, result }
+        });
+    }
+
+    /// Waits until one of the `running` requests of the current message succeeds, or all fail.
+    async fn wait_for_acceptance(
+        &mut self,
+        receiver: &ReceiverRecord,
+        mut running: usize,
+    ) -> Result<(), SendError> {
         let mut result = Err(SendError::unavailable("earlier requests have not ended"));
         while running > 0 && result.is_err() {
             let Some(attempt) = self.requests.join_next().await else { break };
             let attempt = attempt.map_err(SendError::unavailable)?;
             self.note(receiver, &attempt);
-            if attempt.0 == number {
-                running = running - 1;
-                result = attempt.2;
+
+            if attempt.message_number == self.message_number {
+                running -= 1;
+                result = attempt.result;
             }
         }
         result
     }
 
-    /// Counts an attempt, and keeps its result for the next record.
-    fn note(&mut self, receiver: &ReceiverRecord, (_, url, sent): &Attempt) {
+    /// Notes the requests that ended after another URL had accepted their message.
+    fn note_late_attempts(&mut self, receiver: &ReceiverRecord) {
+        while let Some(attempt) = self.requests.try_join_next() {
+            if let Ok(attempt) = attempt {
+                self.note(receiver, &attempt);
+            }
+        }
+    }
+
+    /// Counts an attempt, logs a new error, and keeps the result for the next record.
+    fn note(&mut self, receiver: &ReceiverRecord, attempt: &Attempt) {
+        let Attempt { url, result, .. } = attempt;
         if let Some(at) = self.requested.iter().position(|it| it == url) {
             self.requested.swap_remove(at);
         }
-        let kind = receiver.settings.as_ref().map(ReceiverSettings::kind).unwrap_or_default();
-        let kind = kind.as_str_name().trim_start_matches("RECEIVER_KIND_").to_ascii_lowercase();
-        let result = if sent.is_ok() { "ok" } else { "error" };
-        metrics::counter!("muster_notifications_total", "receiver_kind" => kind, "result" => result)
-            .increment(1);
-        let error = sent.as_ref().err().map(SendError::text).unwrap_or_default();
+        count_attempt(receiver, attempt);
+
+        let error = result.as_ref().err().map(SendError::text).unwrap_or_default();
         let is_known = receiver.results.iter().any(|it| it.url == *url && it.error == error);
-        if sent.is_err() && !is_known {
+        if result.is_err() && !is_known {
             let receiver = name_of(receiver);
             tracing::warn!(
                 receiver,
@@ -210,11 +246,12 @@ impl DeliveryTask {
                 "notification not delivered: see muster notification list"
             );
         }
+
         self.results.retain(|it| it.url != *url);
         self.results.push(DeliveryResult { url: url.clone(), time_us: 0, error: error.to_owned() });
     }
 
-    /// Records the deliveries, and the results of all URLs. A command has the result of one.
+    /// Records the deliveries, and the waiting results, if any. Each URL needs its own command.
     async fn record(&mut self, receiver: &ReceiverRecord, mut record: Option<RecordDeliveries>) {
         while record.is_some() || !self.results.is_empty() {
             let command = RecordDeliveries {
@@ -227,6 +264,14 @@ impl DeliveryTask {
             self.recorded_index = propose(self.server, command).await;
         }
     }
+}
+
+fn count_attempt(receiver: &ReceiverRecord, attempt: &Attempt) {
+    let kind = receiver.settings.as_ref().map(ReceiverSettings::kind).unwrap_or_default();
+    let kind = kind.as_str_name().trim_start_matches("RECEIVER_KIND_").to_ascii_lowercase();
+    let result = if attempt.result.is_ok() { "ok" } else { "error" };
+    metrics::counter!("muster_notifications_total", "receiver_kind" => kind, "result" => result)
+        .increment(1);
 }
 
 /// Waits for a permit, and holds it during the `work`, but at most for [`TURN_TIME`].
@@ -249,7 +294,7 @@ async fn propose(server: &ServerContext, record: RecordDeliveries) -> u64 {
             Err(error) => {
                 tracing::debug!(%error, "cannot record the deliveries of notifications");
                 tokio::time::sleep(RECORD_RETRY_DELAY).await;
-                // The receiver was removed.
+                // A rejection means that the receiver was removed, so a retry cannot succeed.
                 if matches!(error, CallError::Rejected(_)) {
                     return 0;
                 }

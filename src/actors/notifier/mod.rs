@@ -30,10 +30,10 @@ use super::{ENTRY_TIMEOUT, own_call};
 use crate::context::ServerContext;
 use crate::context::mailbox::{On, ReplicaActor};
 
-/// Between two searches for new receivers.
+/// The time between two searches for new receivers.
 const TICK: Duration = Duration::from_millis(500);
 
-/// To the mail server of one receiver. Microsoft 365 allows no more.
+/// Concurrent connections to the mail server of one receiver. Microsoft 365 allows no more.
 const CONNECTIONS_MAX: usize = 3;
 
 pub struct NotifierActor {
@@ -79,6 +79,7 @@ impl Handler<UpdateDeliveries> for NotifierActor {
         if is_new {
             self.deliveries.clear();
         }
+
         let prepare = async move {
             let term = term?;
             if is_new {
@@ -116,27 +117,28 @@ impl NotifierActor {
             for recipient in recipients_of(receiver, &state) {
                 let target =
                     Target { name: name_of(receiver).to_owned(), id: receiver.id, recipient, term };
-                let task = running
-                    .remove(&target)
-                    .filter(|task| !task.is_finished())
-                    .unwrap_or_else(|| {
-                        let target = target.clone();
-                        let connections = Arc::clone(&connections);
-                        let start = move |delay| {
-                            deliver(
-                                server,
-                                DeliveryTask::new(server, target.clone(), Arc::clone(&connections)),
-                                delay,
-                            )
-                        };
-                        let task =
-                            server.supervisor.supervise("delivery", Policy::Restartable, start);
-                        AbortOnDropHandle::new(tokio::spawn(task))
-                    });
+                let alive = running.remove(&target).filter(|task| !task.is_finished());
+                let task = alive.unwrap_or_else(|| {
+                    spawn_delivery(server, target.clone(), Arc::clone(&connections))
+                });
                 self.deliveries.insert(target, task);
             }
         }
     }
+}
+
+/// Starts a delivery task that the supervisor may restart.
+fn spawn_delivery(
+    server: &'static ServerContext,
+    target: Target,
+    connections: Arc<Semaphore>,
+) -> AbortOnDropHandle<()> {
+    let start = move |delay| {
+        let task = DeliveryTask::new(server, target.clone(), Arc::clone(&connections));
+        deliver(server, task, delay)
+    };
+    let supervised = server.supervisor.supervise("delivery", Policy::Restartable, start);
+    AbortOnDropHandle::new(tokio::spawn(supervised))
 }
 
 /// Returns when the receiver was removed, or the shutdown begins.
@@ -161,6 +163,7 @@ async fn encrypt_plaintext_urls(server: &ServerContext) {
     {
         return;
     }
+
     for command in due.into_iter().filter_map(|it| receiver_url::reencrypt(it, key)) {
         let call = own_call(Internal::LicenseServer);
         let receiver = command.name.clone();

@@ -20,7 +20,7 @@ pub(super) enum GroupCheck {
     AlsoSettled,
 }
 
-/// For what was read back after a change.
+/// Fails if reading back a change has shown that pachd did not store it.
 pub(super) fn verify(is_stored: bool, what: &str) -> Result<(), Status> {
     if is_stored { Ok(()) } else { Err(Status::unknown(format!("pachd has not stored {what}"))) }
 }
@@ -33,6 +33,7 @@ impl Manager {
         let due = record.locks.due();
         let known = if record.locks.is_idle() { Vec::new() } else { self.cluster.users().await? };
         let revocations = due.revocations(&known);
+
         let mut done = Vec::new();
         for (user, names) in &revocations {
             for name in names {
@@ -43,6 +44,7 @@ impl Manager {
                 break;
             }
         }
+
         self.change(|stored| {
             stored.locks.revoked(&due.only(&done), started);
             if done.len() == revocations.len() {
@@ -67,9 +69,12 @@ impl Manager {
             }
             sweep.revoked(name, had_token);
         }
-        let found =
-            sweep.intruder().map(|user| Status::unknown(format!("{user} had a token again")));
-        self.note(Task::Sweep, &found.map_or(Ok(()), Err));
+
+        let outcome = match sweep.intruder() {
+            Some(user) => Err(Status::unknown(format!("{user} had a token again"))),
+            None => Ok(()),
+        };
+        self.note(Task::Sweep, &outcome);
         Ok(())
     }
 
@@ -81,30 +86,40 @@ impl Manager {
         if !record.groups.values().any(|groups| checks_settled || !groups.is_settled) {
             return Ok(());
         }
+
         let known = BTreeSet::from_iter(self.cluster.users().await?);
         let users = record.groups.iter().filter(|(user, _)| known.contains(*user));
         let (settled, due): (Vec<_>, Vec<_>) = users.partition(|(_, groups)| groups.is_settled);
         for (user, groups) in due {
             self.store_groups(user, &groups.names).await?;
         }
-        // A restore of the cluster's database brings back the earlier groups, and the user's token.
-        let swept =
-            if checks_settled { self.sweep.lock().await.next_members(settled) } else { Vec::new() };
-        for (user, groups) in swept {
-            let stored = self.stored_groups(user).await?.unwrap_or_default();
-            if stored.iter().any(|name| !groups.names.contains(name)) {
-                warn!(user, "removing groups that the provider does not name");
-                self.store_groups(user, &groups.names).await?;
+        if checks_settled {
+            let swept = self.sweep.lock().await.next_members(settled);
+            for (user, groups) in swept {
+                self.remove_extra_groups(user, &groups.names).await?;
             }
         }
+
         self.change(|stored| {
             stored.groups.retain(|user, groups| {
-                groups.is_settled |=
-                    started.0 > groups.repeat_until_us && record.groups.get(user) == Some(&*groups);
+                let is_unchanged = record.groups.get(user) == Some(&*groups);
+                if is_unchanged && started.0 > groups.repeat_until_us {
+                    groups.is_settled = true;
+                }
                 !groups.is_settled || started.0.saturating_sub(groups.repeat_until_us) < SESSION_US
             });
         })
         .await
+    }
+
+    /// A restore of the cluster's database brings back a user's token and earlier groups.
+    async fn remove_extra_groups(&self, user: &str, names: &[String]) -> Result<(), Status> {
+        let stored = self.stored_groups(user).await?.unwrap_or_default();
+        if stored.iter().any(|name| !names.contains(name)) {
+            warn!(user, "removing groups that the provider does not name");
+            self.store_groups(user, names).await?;
+        }
+        Ok(())
     }
 
     async fn store_groups(&self, user: &str, names: &[String]) -> Result<(), Status> {
@@ -132,6 +147,7 @@ impl Manager {
         if record.applied.license == record.received.license && !is_wanted {
             return Ok(());
         }
+
         match self.cluster.license().await?.map(|license| license.state()) {
             None => (),
             Some(State::None) => return Err(Status::unknown("pachd has no license server")),
@@ -141,6 +157,7 @@ impl Manager {
                 self.observe().await;
             }
         }
+
         self.shared.send_modify(|shared| shared.has_sent_heartbeat = shared.wants_heartbeat);
         self.change(|stored| stored.applied.license = record.received.license).await
     }
@@ -163,12 +180,9 @@ impl Manager {
     /// pachd returns no error if its license server rejects it.
     async fn send_heartbeat(&self) -> Result<(), Status> {
         self.cluster.send_heartbeat().await?;
-        if self
-            .cluster
-            .license()
-            .await?
-            .is_some_and(|license| license.state() == State::HeartbeatFailed)
-        {
+
+        let license = self.cluster.license().await?;
+        if license.is_some_and(|license| license.state() == State::HeartbeatFailed) {
             return Err(Status::unknown(
                 "the license server rejects the ID or the secret of pachd",
             ));
@@ -185,24 +199,34 @@ impl Manager {
         if record.applied.rotation == rotation {
             return Ok(());
         }
+
         let stored = record.new_secrets.clone().filter(|secrets| secrets.rotation == rotation);
         let mut secrets = match stored {
             Some(secrets) => secrets,
             None => self.generate_secrets(rotation, clients).await?,
         };
         if secrets.is_delivered {
-            // Shows that pachd uses the new secret, and repairs the rejection of a late heartbeat.
-            if !secrets.cluster_secret.is_empty() {
-                self.send_heartbeat().await?;
-            }
-            self.change(|stored| (stored.applied.rotation, stored.new_secrets) = (rotation, None))
-                .await?;
-            info!("secrets rotated");
-            return Ok(());
+            return self.confirm_rotation(&secrets, rotation).await;
         }
+
         self.deliver(secrets.clone()).await?;
         secrets.is_delivered = true;
         self.change(|stored| stored.new_secrets = Some(secrets)).await
+    }
+
+    async fn confirm_rotation(&self, secrets: &NewSecrets, rotation: u64) -> Result<(), Status> {
+        // A heartbeat shows that pachd uses the new secret, and repairs the rejection of a late one.
+        if !secrets.cluster_secret.is_empty() {
+            self.send_heartbeat().await?;
+        }
+
+        self.change(|stored| {
+            stored.applied.rotation = rotation;
+            stored.new_secrets = None;
+        })
+        .await?;
+        info!("secrets rotated");
+        Ok(())
     }
 
     async fn generate_secrets(
@@ -234,9 +258,10 @@ impl Manager {
             client_id: client_id.clone(),
             client_secret: client_secret.clone(),
         };
-        // Without its code, which would be taken for one of pachd.
+        // Muster's status code is dropped, because the report would blame pachd for it.
         let of_server = |status: Status| Status::unavailable(status.message());
         self.server.submit_secrets(request).await.map_err(of_server)?;
+
         if !cluster_secret.is_empty() {
             let id = credentials.id.clone();
             let license_server = credentials.address_for_pachd().to_owned();
@@ -244,14 +269,13 @@ impl Manager {
                 .register(ActivateRequest { license_server, id, secret: cluster_secret })
                 .await?;
         }
+
         let mut config = self.cluster.login_config().await?;
         if !client_id.is_empty() && config.client_id == client_id {
             config.client_secret.clone_from(&client_secret);
             self.cluster.set_login_config(config).await?;
-            verify(
-                self.cluster.login_config().await?.client_secret == client_secret,
-                "the secret of the client",
-            )?;
+            let stored = self.cluster.login_config().await?;
+            verify(stored.client_secret == client_secret, "the secret of the client")?;
             // Muster must see the new secret before the previous one ends.
             self.observe().await;
         }

@@ -42,12 +42,19 @@ struct Lock {
     repeat_until_us: u64,
     is_unlocked: bool,
     progress: Progress,
-    /// It is from another group than the current one, such as before a restore.
+    /// The lock is from another group than the current one, such as before a restore.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_inherited: bool,
 }
 
-/// By user, in lower case.
+impl Lock {
+    /// Whether the user is unlocked, and the last revocation has succeeded.
+    fn has_ended(&self) -> bool {
+        self.is_unlocked && self.progress == Progress::Finished
+    }
+}
+
+/// The lock of each user, by the user's name in lower case.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Locks(BTreeMap<String, Lock>);
 
@@ -74,17 +81,22 @@ impl Locks {
         now: Timestamp,
     ) {
         let locked_at_us = micros(change.locked_at).unwrap_or_default();
-        let known = self.0.get(&change.user).filter(|_| change.unlocked);
-        // A restored server repeats the end of an earlier lock.
-        if known.is_some_and(|lock| lock.locked_at_us > locked_at_us) {
-            return;
+
+        let mut progress = Progress::New;
+        if change.unlocked
+            && let Some(known) = self.0.get(&change.user)
+        {
+            // A restored server repeats the end of an earlier lock, which must not end a later one.
+            if known.locked_at_us > locked_at_us {
+                return;
+            }
+            // An unlock revokes once more, because a token from after the last repetition would
+            // outlast the lock. Receiving the same unlock again must not sign the user out.
+            if known.locked_at_us == locked_at_us && known.has_ended() {
+                progress = Progress::Finished;
+            }
         }
-        // Otherwise a token from after the last repetition would outlast the lock.
-        let is_done = known.is_some_and(|lock| {
-            lock.locked_at_us == locked_at_us
-                && lock.is_unlocked
-                && lock.progress == Progress::Finished
-        });
+
         let lock = Lock {
             revision,
             spellings: change.spellings,
@@ -92,7 +104,7 @@ impl Locks {
             repeat_until_us: repeat_until_us(change.id_tokens_expire_at, server_time, now),
             is_unlocked: change.unlocked,
             is_inherited: false,
-            progress: if is_done { Progress::Finished } else { Progress::New },
+            progress,
         };
         self.0.insert(change.user, lock);
     }
@@ -100,16 +112,16 @@ impl Locks {
     /// Ends the locks from before an unlock, also those that a restore of the server has lost.
     pub(super) fn lift(&mut self, unlocked: &str, time: prost_types::Timestamp) {
         for (user, lock) in &mut self.0 {
-            lock.is_unlocked |=
-                case::is_same(user, unlocked) && Some(lock.locked_at_us) < micros(Some(time));
+            let is_earlier = Some(lock.locked_at_us) < micros(Some(time));
+            if is_earlier && case::is_same(user, unlocked) {
+                lock.is_unlocked = true;
+            }
         }
     }
 
     pub(super) fn forget_old(&mut self, now: Timestamp) {
         self.0.retain(|_, lock| {
-            !lock.is_unlocked
-                || lock.progress != Progress::Finished
-                || now.0 < lock.repeat_until_us.saturating_add(RETENTION_US)
+            !lock.has_ended() || now.0 < lock.repeat_until_us.saturating_add(RETENTION_US)
         });
     }
 
@@ -121,7 +133,7 @@ impl Locks {
         Locks(due.map(|(user, lock)| (user.clone(), lock.clone())).collect())
     }
 
-    /// Before another group sends all its locks.
+    /// Marks all locks as inherited, before another group sends its own.
     pub(super) fn inherit(&mut self) {
         self.0.values_mut().for_each(|lock| lock.is_inherited = true);
     }
@@ -141,7 +153,7 @@ impl Locks {
 
     /// Whether there is nothing to revoke.
     pub(super) fn is_idle(&self) -> bool {
-        self.0.values().all(|lock| lock.is_unlocked && lock.progress == Progress::Finished)
+        self.0.values().all(Lock::has_ended)
     }
 
     /// Each lock with the names to revoke, the most urgent first: users whom the cluster knows, and
@@ -151,6 +163,7 @@ impl Locks {
         for user in users_of_cluster {
             known.entry(case::fold(user)).or_default().push(user.clone());
         }
+
         let mut by_urgency = BTreeMap::new();
         for (user, lock) in &self.0 {
             let of_server = lock.spellings.iter().chain([user]);
@@ -163,6 +176,16 @@ impl Locks {
             by_urgency.insert(urgency, (user.as_str(), names));
         }
         by_urgency.into_values().collect()
+    }
+
+    /// The case-folded names of the locked users whose tokens only the [`Sweep`] still revokes.
+    fn swept_names(&self) -> BTreeSet<String> {
+        self.0
+            .iter()
+            .filter(|(_, lock)| !lock.is_unlocked && lock.progress == Progress::Finished)
+            .flat_map(|(user, lock)| lock.spellings.iter().chain([user]))
+            .map(|name| case::fold(name))
+            .collect()
     }
 
     /// The locks of these users.
@@ -178,7 +201,9 @@ impl Locks {
     /// The revocation for `applied`, which began at `started`, has succeeded.
     pub(super) fn revoked(&mut self, applied: &Locks, started: Timestamp) {
         for (user, applied) in &applied.0 {
-            if let Some(lock) = self.0.get_mut(user).filter(|lock| *lock == applied) {
+            if let Some(lock) = self.0.get_mut(user)
+                && *lock == *applied
+            {
                 let is_last = lock.is_unlocked || started.0 > lock.repeat_until_us;
                 lock.progress = if is_last { Progress::Finished } else { Progress::Repeating };
             }
@@ -203,19 +228,14 @@ impl Sweep {
         locks: &Locks,
         users_of_cluster: &[String],
     ) -> Vec<String> {
-        let rounds = &mut self.suspect_rounds;
-        let count = if *rounds == SUSPECT_ROUNDS { usize::MAX } else { SWEPT_PER_ROUND };
-        *rounds = rounds.saturating_sub(1);
-        let older = locks
-            .0
-            .iter()
-            .filter(|(_, lock)| !lock.is_unlocked && lock.progress == Progress::Finished);
-        let locked: BTreeSet<String> = older
-            .flat_map(|(user, lock)| lock.spellings.iter().chain([user]))
-            .map(|name| case::fold(name))
-            .collect();
+        let has_just_found_token = self.suspect_rounds == SUSPECT_ROUNDS;
+        let count = if has_just_found_token { usize::MAX } else { SWEPT_PER_ROUND };
+        self.suspect_rounds = self.suspect_rounds.saturating_sub(1);
+
+        let locked = locks.swept_names();
         let mut names: Vec<&String> =
             users_of_cluster.iter().filter(|name| locked.contains(&case::fold(name))).collect();
+        // The round continues after the last revoked name, and then wraps around.
         names.sort_by_key(|name| (**name <= self.last, *name));
         names.into_iter().take(count).cloned().collect()
     }
@@ -235,7 +255,7 @@ impl Sweep {
 
     pub(super) fn revoked(&mut self, name: String, had_token: bool) {
         if had_token {
-            self.intruder = name.clone();
+            self.intruder.clone_from(&name);
             self.suspect_rounds = SUSPECT_ROUNDS;
         }
         self.last = name;

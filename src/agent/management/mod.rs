@@ -26,7 +26,7 @@ pub use interfaces::{Cluster, RecordStore, Server};
 use muster_base::runtime::clock::Clock;
 use muster_base::runtime::supervisor;
 use muster_base::secrets::entropy;
-use muster_types::v1::{ClusterObservation, IssuerChange, SyncReport, SyncRequest};
+use muster_types::v1::{ClusterObservation, IssuerChange, SyncReport, SyncRequest, SyncResponse};
 pub use policies::Binding;
 pub use record::ManagementRecord;
 use sha2::{Digest, Sha256};
@@ -57,6 +57,21 @@ enum Task {
 }
 
 impl Task {
+    /// Describes a failure of this task. A known problem of pachd explains a refused token, because
+    /// pachd refuses every token while it has no database.
+    fn problem(self, status: &Status, pachd_problem: &str) -> String {
+        let is_token_refused =
+            [Code::Unauthenticated, Code::PermissionDenied].contains(&status.code());
+        let reason = if is_token_refused && !pachd_problem.is_empty() {
+            pachd_problem
+        } else if is_token_refused {
+            "pachd does not accept the agent as its administrator: enroll the cluster again"
+        } else {
+            status.message()
+        };
+        limit_text(&format!("cannot {}: {reason}", self.action()), PROBLEM_BYTES_MAX)
+    }
+
     fn action(self) -> &'static str {
         match self {
             Task::Store => "store what Muster sends",
@@ -81,7 +96,7 @@ struct Shared {
     /// None until the first round.
     observation: Option<ClusterObservation>,
     wants_heartbeat: bool,
-    /// pachd has sent one since the server began to want it.
+    /// pachd has sent a heartbeat since the server began to want one.
     has_sent_heartbeat: bool,
     issuer_change: Option<IssuerChange>,
     /// Why the last call to Muster has failed.
@@ -144,7 +159,7 @@ impl Manager {
         }
     }
 
-    /// Its record is a file beside that of the license, which earlier releases can still read.
+    /// The management record has its own file, so earlier releases can still read the license record.
     pub(super) fn open(
         credentials: AgentCredentials,
         license_record: &Path,
@@ -174,6 +189,7 @@ impl Manager {
         if self.shared.borrow().observation.is_none() {
             self.observe().await;
         }
+
         let mut changes = self.shared.subscribe();
         let (report, received, is_known) = {
             let shared = changes.borrow();
@@ -186,8 +202,9 @@ impl Manager {
             secret: self.credentials.secret.clone(),
             received: Some(received.into()),
             report: Some(report.clone()),
-            wait: WAIT.try_into().ok().filter(|_| is_known),
+            wait: if is_known { WAIT.try_into().ok() } else { None },
         };
+
         let changed = async { changes.wait_for(|shared| shared.report() != report).await.is_ok() };
         let response = tokio::select! {
             biased;
@@ -198,23 +215,32 @@ impl Manager {
             shared.acknowledged = response.is_ok().then_some(report);
             shared.sync_problem = response.as_ref().err().map(|status| status.message().to_owned());
         });
+
         let response = response?;
+        let has_newer_state = response.has_newer_state;
+        self.store_response(response).await?;
+        Ok(Some(has_newer_state))
+    }
+
+    /// Keeps the server's requests in memory, and saves its changes in the record.
+    async fn store_response(&self, response: SyncResponse) -> Result<(), Status> {
         self.shared.send_modify(|shared| {
             shared.issuer_change.clone_from(&response.issuer_change);
             shared.wants_heartbeat = response.wants_heartbeat;
             shared.has_sent_heartbeat &= response.wants_heartbeat;
         });
-        let has_newer_state = response.has_newer_state;
+
         let now = self.clock.now();
         let users: Vec<_> =
             response.locks.iter().map(|lock| (lock.user.clone(), lock.unlocked)).collect();
         let stored = self.change(|record| record.receive(response, now)).await;
         self.note(Task::Store, &stored);
         stored?;
+
         for (user, unlocked) in users {
             info!(user, unlocked, "lock received");
         }
-        Ok(Some(has_newer_state))
+        Ok(())
     }
 
     /// Observes the cluster, and revokes the tokens of locked users. Returns whether it succeeded.
@@ -234,7 +260,7 @@ impl Manager {
             self.note(Task::License, &self.fetch_license().await),
             self.note(Task::Issuer, &self.follow_issuer().await),
             self.note(Task::Rotation, &self.rotate_secrets().await),
-            // Last, because it can take long.
+            // Binding roles comes last, because it can take long.
             self.note(Task::Policies, &self.bind_roles().await),
         ];
         let record = self.record();
@@ -261,18 +287,10 @@ impl Manager {
 
     /// Keeps the problem of a task for the report, and logs when it changes.
     fn note(&self, task: Task, result: &Result<(), Status>) -> bool {
-        let of_pachd = self.shared.borrow().observation.clone().unwrap_or_default().pachd_problem;
-        let problem = result.as_ref().err().map(|status| {
-            let is_token = [Code::Unauthenticated, Code::PermissionDenied].contains(&status.code());
-            let reason = if is_token && !of_pachd.is_empty() {
-                &of_pachd
-            } else if is_token {
-                "pachd does not accept the agent as its administrator: enroll the cluster again"
-            } else {
-                status.message()
-            };
-            limit_text(&format!("cannot {}: {reason}", task.action()), PROBLEM_BYTES_MAX)
-        });
+        let pachd_problem =
+            self.shared.borrow().observation.clone().unwrap_or_default().pachd_problem;
+        let problem = result.as_ref().err().map(|status| task.problem(status, &pachd_problem));
+
         self.shared.send_if_modified(|shared| {
             if shared.problems.get(&task) == problem.as_ref() {
                 return false;

@@ -51,7 +51,7 @@ struct Drift {
 /// A grant that a policy contains, or has contained.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Tracked {
-    /// The first one that contains it.
+    /// The first policy that contains the grant.
     policy: Option<String>,
     pub(super) origin: Option<Origin>,
     drift: Option<Drift>,
@@ -83,14 +83,22 @@ impl Tracked {
     pub(super) fn step(&self, grant: &Grant, binding: &Binding) -> Step {
         let exists = binding.get(&grant.principal).is_some_and(|roles| roles.contains(&grant.role));
         let is_own = matches!(self.origin, Some(Origin::Claimed | Origin::Bound));
-        match (self.policy.is_some(), exists, is_own) {
-            (true, false, _) => Step::Add,
-            (true, true, true) => Step::Settle(Some(Origin::Bound)),
-            (true, true, false) => Step::Settle(Some(Origin::Found)),
-            (false, true, _) if is_role_of_agent(grant) => Step::Settle(None),
-            (false, true, true) => Step::Remove,
-            (false, true, false) => Step::Leave,
-            (false, false, _) => Step::Settle(None),
+
+        if self.policy.is_some() {
+            if !exists {
+                return Step::Add;
+            }
+            let origin = if is_own { Origin::Bound } else { Origin::Found };
+            return Step::Settle(Some(origin));
+        }
+
+        // No policy grants the role any more.
+        if !exists || is_role_of_agent(grant) {
+            Step::Settle(None)
+        } else if is_own {
+            Step::Remove
+        } else {
+            Step::Leave
         }
     }
 
@@ -117,7 +125,7 @@ impl Tracked {
     }
 }
 
-/// The enrollment has bound it, whatever policies say.
+/// Whether this is the agent's own role, which the enrollment has bound and no policy removes.
 fn is_role_of_agent(grant: &Grant) -> bool {
     grant.project.is_empty() && grant.principal == ROBOT && grant.role == ADMIN
 }
@@ -141,29 +149,43 @@ impl From<Policies> for Vec<(Grant, Tracked)> {
 
 impl Policies {
     pub(super) fn replace(&mut self, policies: Vec<AccessPolicy>, now: Timestamp) {
+        self.withdraw_all(now);
+        for policy in policies {
+            self.track(policy);
+        }
+        self.forget_unused();
+    }
+
+    /// Detaches every grant from its policy. The policies that still exist are tracked again.
+    fn withdraw_all(&mut self, now: Timestamp) {
         for tracked in self.0.values_mut() {
             tracked.withdrawn_us.take_if(|time| now.0.saturating_sub(*time) > WATCHED_US);
             if tracked.policy.take().is_some() && tracked.origin.is_some() {
                 tracked.withdrawn_us = Some(now.0);
             }
         }
-        for AccessPolicy { name, principals, roles, project, take_over, .. } in policies {
-            for principal in &principals {
-                for role in roles.iter().cloned() {
-                    let grant =
-                        Grant { project: project.clone(), principal: principal.clone(), role };
-                    let tracked = self.0.entry(grant).or_default();
-                    tracked.policy.get_or_insert_with(|| name.clone());
-                    if take_over && tracked.origin != Some(Origin::Bound) {
-                        tracked.origin = Some(Origin::Claimed);
-                    }
+    }
+
+    /// Tracks a grant for each principal and role of the policy.
+    fn track(&mut self, policy: AccessPolicy) {
+        let AccessPolicy { name, principals, roles, project, take_over, .. } = policy;
+        for principal in &principals {
+            for role in roles.iter().cloned() {
+                let grant = Grant { project: project.clone(), principal: principal.clone(), role };
+                let tracked = self.0.entry(grant).or_default();
+                tracked.policy.get_or_insert_with(|| name.clone());
+                if take_over && tracked.origin != Some(Origin::Bound) {
+                    tracked.origin = Some(Origin::Claimed);
                 }
             }
         }
+    }
+
+    fn forget_unused(&mut self) {
         self.0.retain(|_, tracked| *tracked != Tracked::default());
     }
 
-    /// Those with drift last, so that what pachd keeps refusing does not delay the others.
+    /// Grants with drift come last, so that what pachd keeps refusing does not delay the others.
     pub(super) fn grants(&self) -> Vec<(Grant, Tracked)> {
         let mut grants: Vec<(Grant, Tracked)> = self.clone().into();
         grants.sort_by_key(|(_, tracked)| tracked.drift.is_some());
@@ -179,10 +201,11 @@ impl Policies {
     /// Takes over the roles of an agent whose record is lost.
     pub(super) fn adopt(&mut self, bound: Vec<BoundRole>, left: Vec<BoundRole>, now: Timestamp) {
         let watched = Tracked { withdrawn_us: Some(now.0), ..Tracked::default() };
-        // Its policy may have ended since.
+        // A claimed role is also watched, because its policy may have ended in the meantime.
         let claimed = Tracked { origin: Some(Origin::Claimed), ..watched.clone() };
         let mut foreign = watched.clone();
         foreign.leave(now);
+
         for (roles, withdrawn) in [(left, foreign), (bound, watched)] {
             for BoundRole { project, principal, role, is_withdrawn } in roles {
                 let tracked = if is_withdrawn { &withdrawn } else { &claimed };
@@ -210,19 +233,22 @@ impl Policies {
             tracked.origin = origin;
             tracked.drift = drift;
         }
-        self.0.retain(|_, tracked| *tracked != Tracked::default());
+        self.forget_unused();
     }
 
-    /// The most serious first.
+    /// The drift to report, the most serious first.
     pub(super) fn drift(&self) -> Vec<PolicyDrift> {
         let drifted = self
             .0
             .iter()
             .filter_map(|(grant, tracked)| Some((grant, tracked, tracked.drift.as_ref()?)));
         let mut drifted: Vec<_> = drifted.collect();
+
+        // Kinds that are not listed have no position, and so come first.
         let lesser =
             [DriftKind::LeftBehind, DriftKind::MissingProject, DriftKind::Repaired].map(i32::from);
         drifted.sort_by_key(|(_, _, drift)| lesser.iter().position(|kind| *kind == drift.kind));
+
         let messages = drifted.into_iter().map(|(grant, tracked, drift)| PolicyDrift {
             kind: drift.kind,
             policy: tracked.policy.clone().unwrap_or_default(),

@@ -48,7 +48,7 @@ impl From<Revisions> for SyncRevisions {
 pub(super) struct Groups {
     pub(super) names: Vec<String>,
     pub(super) repeat_until_us: u64,
-    /// They were set after that time, and are only checked in turn.
+    /// The groups were set after `repeat_until_us`, and are only checked in turn.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_settled: bool,
 }
@@ -102,27 +102,13 @@ impl ManagementRecord {
     }
 
     pub(super) fn receive(&mut self, response: SyncResponse, now: Timestamp) {
-        let had_locks = self.received.locks != 0;
-        self.received = response.revisions.unwrap_or_default().into();
-        self.awaits_locks &= !response.has_last_lock;
-        // Earlier releases name no group, and tell only by `has_newer_state` that they were restored.
-        if response.group.is_empty() && response.has_newer_state {
-            self.locks.inherit();
-        } else if !response.group.is_empty() && response.group != self.group {
-            self.locks.inherit();
-            // A restored server may see no change in the groups of the next login.
-            self.groups.retain(|_, groups| !groups.is_settled);
-            self.group = response.group;
-            self.awaits_locks = had_locks || !response.has_last_lock;
-            if had_locks {
-                self.received.locks = 0;
-                self.applied.locks = 0;
-            }
-        }
+        self.receive_revisions(&response);
+
         self.policies.adopt(response.bound_roles, response.left_roles, now);
         if let Some(policies) = response.policies {
             self.policies.replace(policies.policies, now);
         }
+
         for change in response.locks {
             self.locks.receive(change, self.received.locks, response.time, now);
         }
@@ -130,6 +116,7 @@ impl ManagementRecord {
             self.locks.lift(&user, time);
         }
         self.locks.forget_old(now);
+
         for change in response.groups {
             let repeat_until_us = repeat_until_us(change.id_tokens_expire_at, response.time, now);
             self.groups.insert(
@@ -137,20 +124,59 @@ impl ManagementRecord {
                 Groups { names: change.groups, repeat_until_us, is_settled: false },
             );
         }
+
         self.rotating_clients = response.rotation.map(|rotation| rotation.clients);
         self.has_newer_state = response.has_newer_state;
     }
 
+    /// Takes over the revisions, and notices a server that was restored or replaced.
+    fn receive_revisions(&mut self, response: &SyncResponse) {
+        let had_locks = self.received.locks != 0;
+        self.received = response.revisions.unwrap_or_default().into();
+        if response.has_last_lock {
+            self.awaits_locks = false;
+        }
+
+        // Earlier releases name no group, and tell only by `has_newer_state` that they were restored.
+        if response.group.is_empty() {
+            if response.has_newer_state {
+                self.locks.inherit();
+            }
+            return;
+        }
+        if response.group == self.group {
+            return;
+        }
+
+        self.group.clone_from(&response.group);
+        // A restored server may see no change in the groups of the next login.
+        self.groups.retain(|_, groups| !groups.is_settled);
+
+        self.locks.inherit();
+        self.awaits_locks = had_locks || !response.has_last_lock;
+        if had_locks {
+            // The request had a revision of the previous group, so the next one asks for all locks.
+            self.received.locks = 0;
+            self.applied.locks = 0;
+        }
+    }
+
     pub(super) fn report(&self) -> SyncReport {
         let Revisions { policies, locks, license, rotation, .. } = self.applied;
-        let lost = self.locks.inherited().take_while(|_| !self.awaits_locks);
+        // An inherited lock is missing on the server only after the group has sent all its locks.
+        let locked_users = if self.awaits_locks {
+            Vec::new()
+        } else {
+            within(LOST_LOCKS_BYTES_MAX, self.locks.inherited())
+        };
+
         SyncReport {
             policies,
             locks,
             license,
             rotation,
             drift: self.policies.drift(),
-            locked_users: within(LOST_LOCKS_BYTES_MAX, lost),
+            locked_users,
             bound_roles: within(BOUND_ROLES_BYTES_MAX, self.policies.bound()),
             ..SyncReport::default()
         }

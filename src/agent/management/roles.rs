@@ -7,7 +7,7 @@ use tonic::{Code, Status};
 use tracing::info;
 
 use super::apply::verify;
-use super::policies::{Grant, Origin, Step, Tracked};
+use super::policies::{Grant, Origin, Policies, Step, Tracked};
 use super::{Binding, Manager};
 use crate::pachd::limit_text;
 
@@ -28,17 +28,73 @@ const REFUSALS: [(&str, DriftKind); 5] = [
     ("cannot modify cluster role bindings", DriftKind::Refused),
 ];
 
+/// The tracked grants, compared with the role bindings of the cluster.
+struct Comparison {
+    missing: Vec<(Grant, Tracked)>,
+    unwanted: Vec<(Grant, Tracked)>,
+    /// These grants need no change in the cluster.
+    settled: Vec<(Grant, Tracked)>,
+}
+
+/// The drift that an error of pachd stands for, if pachd has refused the change.
+fn refusal_kind(status: &Status) -> Option<DriftKind> {
+    REFUSALS.iter().find(|(text, _)| status.message().contains(text)).map(|(_, kind)| *kind)
+}
+
 impl Manager {
     /// Stops early if something new has arrived, which starts the next round.
     pub(super) async fn bind_roles(&self) -> Result<(), Status> {
         let record = self.record();
-        // Also a server of an earlier release must learn of a useless token.
+        // This call fails with a useless token, so that a server of an earlier release learns of it.
         self.cluster.login_config().await?;
+
+        let Comparison { mut missing, mut unwanted, settled } =
+            self.compare_grants(&record.policies).await?;
+        self.change(|stored| stored.policies.update(settled)).await?;
+
+        let mut result = Ok(());
+        while !missing.is_empty() || !unwanted.is_empty() {
+            // Additions first, so that nobody is without a role while one policy replaces another.
+            let mut batch: Vec<_> = missing.drain(..BATCH.min(missing.len())).collect();
+            self.change(|stored| stored.policies.claim(batch.iter().map(|(grant, _)| grant)))
+                .await?;
+            batch.extend(unwanted.drain(..BATCH.min(unwanted.len())));
+
+            let mut failure = None;
+            for (grant, tracked) in &mut batch {
+                match self.reconcile(grant, tracked).await {
+                    Ok(()) => (),
+                    // An error of pachd that concerns one role must not hold up the others.
+                    Err(status) if status.code() == Code::Unknown => result = Err(status),
+                    Err(status) => {
+                        failure = Some(status);
+                        break;
+                    }
+                }
+            }
+
+            // The update also gives up the claims that were not used.
+            self.change(|stored| stored.policies.update(batch)).await?;
+            if let Some(status) = failure {
+                return Err(status);
+            }
+            if self.record().received.settings() != record.received.settings() {
+                return result;
+            }
+        }
+
+        result?;
+        self.change(|stored| stored.applied.policies = record.received.policies).await
+    }
+
+    /// Reads the binding of each project once, and sorts the grants by what they need.
+    async fn compare_grants(&self, policies: &Policies) -> Result<Comparison, Status> {
         let mut bindings = BTreeMap::<String, Binding>::new();
         let mut missing = Vec::new();
         let mut unwanted = Vec::new();
         let mut settled = Vec::new();
-        for (grant, mut tracked) in record.policies.grants() {
+
+        for (grant, mut tracked) in policies.grants() {
             if !bindings.contains_key(&grant.project) {
                 bindings.insert(grant.project.clone(), self.cluster.binding(&grant.project).await?);
             }
@@ -56,36 +112,7 @@ impl Manager {
                 }
             }
         }
-        self.change(|stored| stored.policies.update(settled)).await?;
-
-        let mut result = Ok(());
-        while !missing.is_empty() || !unwanted.is_empty() {
-            // Additions first, so that nobody is without a role while one policy replaces another.
-            let mut batch: Vec<_> = missing.drain(..BATCH.min(missing.len())).collect();
-            self.change(|stored| stored.policies.claim(batch.iter().map(|(grant, _)| grant)))
-                .await?;
-            batch.extend(unwanted.drain(..BATCH.min(unwanted.len())));
-            let mut failure = None;
-            for (grant, tracked) in &mut batch {
-                match self.reconcile(grant, tracked).await {
-                    Ok(()) => (),
-                    // An error of pachd that concerns one role must not hold up the others.
-                    Err(status) if status.code() == Code::Unknown => result = Err(status),
-                    Err(status) => {
-                        failure = Some(status);
-                        break;
-                    }
-                }
-            }
-            // Also gives up the claims that were not used.
-            self.change(|stored| stored.policies.update(batch)).await?;
-            failure.map_or(Ok(()), Err)?;
-            if self.record().received.settings() != record.received.settings() {
-                return result;
-            }
-        }
-        result?;
-        self.change(|stored| stored.applied.policies = record.received.policies).await
+        Ok(Comparison { missing, unwanted, settled })
     }
 
     /// pachd can only replace all roles of a principal, so they are read again just before.
@@ -94,6 +121,7 @@ impl Manager {
         let binding = self.cluster.binding(project).await?;
         let origin = tracked.origin;
         let now = self.clock.now();
+
         let mut roles = binding.get(principal).cloned().unwrap_or_default();
         let is_added = match tracked.step(grant, &binding) {
             Step::Settle(origin) => {
@@ -114,17 +142,21 @@ impl Manager {
                 false
             }
         };
+
         if let Err(status) = self.cluster.set_roles(project, principal, Vec::from_iter(roles)).await
         {
-            let refusal = REFUSALS.iter().find(|(text, _)| status.message().contains(text));
-            let Some(&(_, kind)) = refusal else { return Err(status) };
-            // If the role appears later, someone else has bound it.
-            tracked.origin.take_if(|_| is_added);
+            let Some(kind) = refusal_kind(&status) else { return Err(status) };
+            if is_added {
+                // The claim ends: if the role appears later, someone else has bound it.
+                tracked.origin = None;
+            }
             tracked.drifted(kind, limit_text(status.message(), DETAIL_BYTES_MAX), now);
             return Ok(());
         }
+
         let stored = self.cluster.binding(project).await?.remove(principal).unwrap_or_default();
         verify(stored.contains(role) == is_added, &format!("the roles of {principal}"))?;
+
         let is_repair = is_added && matches!(origin, Some(Origin::Bound | Origin::Found));
         if is_added {
             info!(project, principal, role, is_repair, "role bound");

@@ -179,7 +179,10 @@ impl FieldLimits {
         depth: usize,
         counts: &mut ItemCounts,
     ) -> Result<(), Status> {
-        let Some(fields) = self.messages.get(at).filter(|_| depth <= DEPTH_MAX) else {
+        if depth > DEPTH_MAX {
+            return Ok(());
+        }
+        let Some(fields) = self.messages.get(at) else {
             return Ok(());
         };
         while let Some((number, bytes)) = next_field(&mut message) {

@@ -54,8 +54,11 @@ impl AgentHeartbeat {
             .map_err(str::to_owned)
             .and_then(|report| checked(report, interval))
             .inspect_err(|reason| debug!(id, reason, "report of an agent ignored"));
-        let report = report.ok().filter(|_| state.has(Feature::FleetMonitoring));
-        let report = report.map(|mut report| {
+        if !state.has(Feature::FleetMonitoring) {
+            return AgentHeartbeat { report: None, interval };
+        }
+
+        let report = report.ok().map(|mut report| {
             report.is_recommended &= state.has(Feature::Incidents);
             with_known_region(report, id, state)
         });

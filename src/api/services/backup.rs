@@ -61,7 +61,7 @@ impl backup_server::Backup for BackupService {
             keep_weekly: u64::try_from(options.retention.weekly).unwrap_or(u64::MAX),
             key_id: self.server.config.backup_keys.id().unwrap_or_default(),
             max_age: max_age.and_then(|age| age.try_into().ok()),
-            due: due.filter(|_| error.is_empty()).map(time),
+            due: if error.is_empty() { due.map(time) } else { None },
             backups: files.collect(),
             total: u64::try_from(backups.len()).unwrap_or(u64::MAX),
             error,

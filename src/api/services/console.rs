@@ -36,11 +36,15 @@ impl console_server::Console for ConsoleService {
         let config = &self.server.config;
         // Only the caller knows the port and the scheme that it has used, as a proxy may change both.
         let own_address = request.extensions().get::<FromSharedPort>().map(|_| 0);
-        let port = own_address.or(self.server.login_port).filter(|_| config.console).ok_or_else(|| {
-            Status::failed_precondition(
-                "this replica does not serve the console: see its settings console and login-listen",
-            )
-        })?;
+        let port = match own_address.or(self.server.login_port) {
+            Some(port) if config.console => port,
+            _ => {
+                return Err(Status::failed_precondition(
+                    "this replica does not serve the console: see its settings console and \
+                     login-listen",
+                ));
+            }
+        };
         let token = request.metadata().get(TOKEN).and_then(|it| it.to_str().ok());
         let path = match token {
             Some(token) if state.auth().is_on() && state.has(Feature::SignInRecords) => {

@@ -39,7 +39,8 @@ pub(crate) fn registration_error(
     new: &ClusterRegistration,
     state: &State,
 ) -> Status {
-    let known = state.fleet().get(&new.id).filter(|_| is(&error, RejectionKind::ClusterIdTaken));
+    let known =
+        if is(&error, RejectionKind::ClusterIdTaken) { state.fleet().get(&new.id) } else { None };
     let mut status = Status::from(error);
     if new.by_agent && state.has(Feature::AgentBesidePachd) {
         heartbeat_metadata::insert_agent_secret(status.metadata_mut());
@@ -84,7 +85,7 @@ pub(crate) fn client_error(
     new: &OidcClient,
     known: Option<OidcClient>,
 ) -> Status {
-    let known = known.filter(|_| is(&error, RejectionKind::IdentityIdTaken));
+    let known = if is(&error, RejectionKind::IdentityIdTaken) { known } else { None };
     let mut status = Status::from(error);
     if let Some(known) = known.filter(|known| is_other_application(known, new)) {
         metrics::counter!("muster_id_conflicts_total", "kind" => "client").increment(1);

@@ -165,7 +165,10 @@ fn most_severe(
         }
     }
     let last = incidents.iter().take(response.incidents.len()).next_back();
-    if let Some((at, _)) = last.filter(|_| response.omitted > 0 && request.limit_per_alert == 0) {
+    if let Some((at, _)) = last
+        && response.omitted > 0
+        && request.limit_per_alert == 0
+    {
         response.next_page_token.clone_from(at);
     }
     response
@@ -207,7 +210,11 @@ fn timeline_entry(update: &IncidentUpdate) -> IncidentTimelineEntry {
 /// None if the receiver does not get the incident.
 fn delivery(incident: &Incident, receiver: &ReceiverRecord) -> Option<IncidentDelivery> {
     let bit = bit_of(receiver);
-    let settings = receiver.settings.as_ref().filter(|_| incident.audience() & bit != 0)?;
+    let settings = receiver.settings.as_ref()?;
+    if incident.audience() & bit == 0 {
+        return None;
+    }
+
     let mut delivery =
         IncidentDelivery { receiver: settings.name.clone(), ..IncidentDelivery::default() };
     for update in &incident.updates {

@@ -72,7 +72,11 @@ impl MembershipService {
     /// can record the result.
     async fn record_own_removal(&self, leaving: &[String], call: &Call) {
         let own = self.server.replica.group().status().me.to_string();
-        let Some(act) = call.origin.action().filter(|_| leaving.contains(&own)) else { return };
+        if !leaving.contains(&own) {
+            return;
+        }
+        let Some(act) = call.origin.action() else { return };
+
         let begun = ServedCall {
             caller: Some(call.caller.clone()),
             context: call.origin.context().cloned(),

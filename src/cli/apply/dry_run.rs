@@ -34,18 +34,17 @@ pub(super) async fn effects(
     let mut after_id = String::new();
     let mut has_more = clusters.peek().is_some() || !others.is_empty();
     while has_more {
-        let (mut part, mut bytes): (Vec<_>, _) =
-            (plan.preparation.iter().filter_map(step).collect(), 0);
+        let mut part: Vec<_> = plan.preparation.iter().filter_map(step).collect();
+        let mut bytes = 0;
         while let Some((change, step)) = clusters.next_if(|_| bytes < CLUSTERS_BYTES_TARGET) {
             bytes += step.encoded_len();
             part.push((change, step));
         }
         has_more = clusters.peek().is_some();
-        let last_id = part
-            .last()
-            .filter(|_| has_more)
-            .map(|(change, _)| change.name.clone())
-            .unwrap_or_default();
+        let last_id = match part.last() {
+            Some((change, _)) if has_more => change.name.clone(),
+            _ => String::new(),
+        };
         let (changes, steps): (Vec<_>, _) = part.into_iter().chain(others.iter().cloned()).unzip();
         let request = PlanRequest {
             steps,
@@ -92,8 +91,9 @@ async fn check_clusters(
         else {
             continue;
         };
-        let Some(place) = place(document, change).filter(|_| is_about_the_entry(&status)) else {
-            return Err(request_failure(server, "cannot check the changes at", &status));
+        let place = match place(document, change) {
+            Some(place) if is_about_the_entry(&status) => place,
+            _ => return Err(request_failure(server, "cannot check the changes at", &status)),
         };
         problems.add_at(place, &format!("{} {}", change.kind, change.name), &status.into());
     }
@@ -125,7 +125,10 @@ fn step(change: &Change) -> Option<(&Change, PlanStep)> {
 
 fn place<'a>(document: &'a Document, change: &Change) -> Option<&'a Place> {
     fn find<'a, K: Kind>(section: Option<&'a Section<K>>, change: &Change) -> Option<&'a Place> {
-        let Section(entries) = section.filter(|_| change.kind == K::NOUN)?;
+        if change.kind != K::NOUN {
+            return None;
+        }
+        let Section(entries) = section?;
         entries.get(&change.name).map(|(_, place)| place)
     }
     find(document.clusters.as_ref(), change)

@@ -232,7 +232,9 @@ impl Planner<'_> {
                 Err(problem) => self.problems.add_at(place, &K::title(name), &problem),
             }
         }
-        if let Some((name, place)) = last_new.filter(|_| count > K::COUNT_MAX) {
+        if count > K::COUNT_MAX
+            && let Some((name, place)) = last_new
+        {
             let section = K::SECTION;
             let limit = K::COUNT_MAX;
             let text = format!("{section} would have {count} entries, but the limit is {limit}");

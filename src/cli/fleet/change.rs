@@ -160,7 +160,9 @@ impl ChangeOptions {
                     "dry_run": self.dry_run,
                     "effects": effects::json(&plan.effects),
                 });
-                if let Some(fields) = value.as_object_mut().filter(|_| !starts.is_empty()) {
+                if !starts.is_empty()
+                    && let Some(fields) = value.as_object_mut()
+                {
                     fields.insert("next_starts".to_owned(), json!(starts));
                 }
                 format!("{value:#}\n")

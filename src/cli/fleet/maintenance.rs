@@ -135,8 +135,8 @@ impl Start {
         if !self.ids.is_empty() && first.clusters < u64::from(PLAN_IDS) {
             check_found(Some(&filter), &first)?;
         }
-        let zone = times.time_zone.filter(|_| times.is_planned());
-        let duration = times.duration.filter(|_| times.schedule.is_some());
+        let zone = if times.is_planned() { times.time_zone } else { None };
+        let duration = if times.schedule.is_some() { times.duration } else { None };
         let window = MaintenanceWindow {
             name: self.name.clone(),
             selector,

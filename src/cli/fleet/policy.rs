@@ -131,9 +131,9 @@ fn split_principals(list: &str) -> Vec<String> {
         let name = part.trim_start();
         let is_next = name == ALL_CLUSTER_USERS
             || [USER_PREFIX, GROUP_PREFIX, ROBOT_PREFIX].iter().any(|it| name.starts_with(it));
-        match principals.last_mut().filter(|_| !is_next) {
-            Some(last) => last.extend([",", part]),
-            None => principals.push(name.to_owned()),
+        match principals.last_mut() {
+            Some(last) if !is_next => last.extend([",", part]),
+            _ => principals.push(name.to_owned()),
         }
     }
     principals

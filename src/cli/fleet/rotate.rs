@@ -48,8 +48,8 @@ impl RotateSecrets {
         let mut filter = if all { filter } else { targets(ids, filter)? };
         let server = options.remote.connect_for_plan(invocation).await?;
         let planned = send(&server, &filter, true).await?;
-        let (plan, skipped) =
-            (sample::plan(planned.requested.as_ref()), sample::plan(planned.skipped.as_ref()));
+        let plan = sample::plan(planned.requested.as_ref());
+        let skipped = sample::plan(planned.skipped.as_ref());
         let found = Plan {
             clusters: plan.clusters + skipped.clusters,
             ids: [plan.ids.clone(), skipped.ids.clone()].concat(),

@@ -43,11 +43,11 @@ impl Review<'_> {
         }
         let effects = plan.effects.unwrap_or_default();
         let is_read = options.dry_run || is_interactive();
-        let note = self
-            .note
-            .filter(|_| is_read && plan.failures.is_empty())
-            .map(|note| format!("note: {note}\n"));
-        let lines = note.unwrap_or_default() + &effects::text(&effects);
+        let note = match self.note {
+            Some(note) if is_read && plan.failures.is_empty() => format!("note: {note}\n"),
+            _ => String::new(),
+        };
+        let lines = note + &effects::text(&effects);
         if !options.dry_run {
             output::write_stderr(&lines);
             return Ok(true);

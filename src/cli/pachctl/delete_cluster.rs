@@ -60,15 +60,16 @@ impl DeleteCluster {
                  heartbeat, and then only its administrators can use it",
             );
         }
-        for id in clients.iter().filter(|_| !is_kept) {
-            delete_client(server, id, &clients).await?;
-            output::write_stderr_line(&format!("deleted the OIDC client {id}"));
-        }
         if is_kept {
             output::write_stderr_line(&format!(
                 "warning: users can still log in at the cluster: delete its OIDC clients \
                  ({names}) with muster idp delete-client"
             ));
+        } else {
+            for id in &clients {
+                delete_client(server, id, &clients).await?;
+                output::write_stderr_line(&format!("deleted the OIDC client {id}"));
+            }
         }
         // Only the cluster's heartbeats name it, so it may belong to another one.
         let reported = cluster.client_id;

@@ -271,14 +271,18 @@ impl Check<'_> {
         let is_api_plain = !["tls-cert", "tls-key"].iter().any(is_set);
         let is_peer_plain = !["peer-ca", "peer-cert", "peer-key"].iter().any(is_set);
         let is_shared_plain = !["shared-tls-cert", "shared-tls-key"].iter().any(is_set);
-        let shared = config.shared_listen.filter(|_| is_shared_plain);
-        let shared_flags = "--shared-tls-cert and --shared-tls-key";
-        let api_listeners = api_listeners.into_iter().filter(|_| is_api_plain && is_known);
-        let plain = api_listeners
-            .map(|(name, address)| (name, address, api))
-            .chain(shared.map(|address| ("shared-listen", address, shared_flags)))
-            .chain(is_peer_plain.then_some(peer))
-            .collect::<Vec<_>>();
+
+        let mut plain = Vec::new();
+        if is_api_plain && is_known {
+            plain.extend(api_listeners.map(|(name, address)| (name, address, api)));
+        }
+        if is_shared_plain && let Some(address) = config.shared_listen {
+            plain.push(("shared-listen", address, "--shared-tls-cert and --shared-tls-key"));
+        }
+        if is_peer_plain {
+            plain.push(peer);
+        }
+
         for (name, address, flags) in plain {
             if !self.invalid.contains(name) && !address.ip().is_loopback() {
                 let what = format!(

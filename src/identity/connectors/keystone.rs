@@ -158,7 +158,7 @@ impl Keystone {
             };
             let response = self.get(&["users", id], &token).await?;
             let is_refused = matches!(response.status, 401 | 403);
-            *self.service_token.lock() = Some(token.clone()).filter(|_| !is_refused);
+            *self.service_token.lock() = if is_refused { None } else { Some(token.clone()) };
             match response.status {
                 401 | 403 if !is_new => (),
                 403 => {

@@ -36,7 +36,9 @@ impl RelyingParty {
         with_userinfo: bool,
     ) -> Result<Account, OidcError> {
         let provider = self.providers.get(configuration).await?;
-        response.verifier = response.verifier.filter(|_| supports_pkce(&provider));
+        if !supports_pkce(&provider) {
+            response.verifier = None;
+        }
         let VerifiedTokens { mut claims, tokens } =
             self.exchange_code(configuration, &provider, response).await?;
         let subject = string_claim(&claims, "sub").unwrap_or_default().to_owned();

@@ -164,8 +164,8 @@ impl ProviderCache {
     async fn discover(&self, source: &CacheKey) -> Result<RemoteProvider, OidcError> {
         let issuer =
             IssuerUrl::new(source.issuer.clone()).map_err(|_| OidcError::InvalidUrl("issuer"))?;
-        let fetch =
-            self.clients.for_issuer(issuer.url(), self.own.as_ref().filter(|_| source.localhost));
+        let own = if source.localhost { self.own.as_ref() } else { None };
+        let fetch = self.clients.for_issuer(issuer.url(), own);
         let discovery = DiscoveryClient {
             http: fetch.clone(),
             issuer: source.issuer.clone(),

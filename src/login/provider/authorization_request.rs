@@ -215,7 +215,7 @@ fn accepts_any_loopback(client: &OidcClient) -> bool {
 /// Exact comparison, including the query. A public client may listen on any port of a loopback
 /// address (RFC 8252, section 7.3).
 pub(super) fn is_one_of(uris: &[String], uri: &str, is_public: bool) -> bool {
-    let loopback = split_loopback(uri).filter(|_| is_public);
+    let loopback = if is_public { split_loopback(uri) } else { None };
     uris.iter().any(|it| it == uri || (loopback.is_some() && split_loopback(it) == loopback))
 }
 

@@ -41,10 +41,12 @@ pub(super) fn parse_credentials(
         ));
     }
     let (scheme, basic) = authorization.split_once(' ').ok_or(TokenError::InvalidClient)?;
-    let basic = Some(basic.trim()).filter(|_| scheme.eq_ignore_ascii_case("basic"));
-    let basic = basic.and_then(|basic| STANDARD.decode(basic).ok());
-    let basic =
-        basic.and_then(|basic| String::from_utf8(basic).ok()).ok_or(TokenError::InvalidClient)?;
+    if !scheme.eq_ignore_ascii_case("basic") {
+        return Err(TokenError::InvalidClient);
+    }
+
+    let basic = STANDARD.decode(basic.trim()).map_err(|_| TokenError::InvalidClient)?;
+    let basic = String::from_utf8(basic).map_err(|_| TokenError::InvalidClient)?;
     let (client, secret) = basic.split_once(':').ok_or(TokenError::InvalidClient)?;
     let client = decode_form_value(client);
     if !id.is_empty() && id != client {

@@ -42,7 +42,11 @@ impl Provider {
         interval: Duration,
         visitor: &Visitor,
     ) {
-        let key = self.0.server.data_key().filter(|_| view.has_sign_in_records());
+        if !view.has_sign_in_records() {
+            return;
+        }
+
+        let key = self.0.server.data_key();
         let Some(id) = key.and_then(|key| count_id(connector, name, key)) else { return };
         let interval_us = u64::try_from(interval.as_micros()).unwrap_or(u64::MAX);
         let command = CountWrongPassword { id, interval_us };

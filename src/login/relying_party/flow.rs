@@ -304,7 +304,7 @@ pub(super) fn state_digest(state: &str) -> Result<Digest, CallError> {
 pub(super) fn groups_claim(state: &State, user: &OidcUser) -> GroupsClaim {
     let issuers = state.auth().configuration().zip(state.identity().config());
     let is_built_in = issuers.is_some_and(|(used, own)| used.issuer == own.issuer);
-    let newest = newest_groups(state, &user.subject).filter(|_| is_built_in);
+    let newest = if is_built_in { newest_groups(state, &user.subject) } else { None };
     let groups =
         user.groups.iter().filter(|name| newest.is_none_or(|newest| newest.contains(name)));
     let groups = groups.map(|name| format!("{GROUP_PREFIX}{name}")).collect();

@@ -94,7 +94,9 @@ fn scan(state: &State, now: LogTime) -> FleetScan {
     let mut ages: BTreeMap<Option<&str>, [u64; AGES]> = BTreeMap::new();
     let mut scan = FleetScan::default();
     for (_, cluster) in state.fleet().iter() {
-        let ages = ages.entry(Some(cluster.region()).filter(|it| !it.is_empty())).or_default();
+        let region = cluster.region();
+        let key = if region.is_empty() { None } else { Some(region) };
+        let ages = ages.entry(key).or_default();
         if let Some(count) = ages.get_mut(age_position(cluster, now)) {
             *count += 1;
         }

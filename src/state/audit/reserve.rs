@@ -50,8 +50,11 @@ impl Reserve {
         for _ in 0..limits::AUDIT_DELETED_PER_RECORD_MAX {
             let expired = self.records.get_min().filter(|(_, oldest)| is_expired(oldest));
             let kind = self.by_kind.values().max_by_key(|kind| kind.records);
-            let largest =
-                kind.and_then(|it| it.ranks.get_max()).filter(|_| self.len() > records_max);
+            let largest = if self.len() > records_max {
+                kind.and_then(|it| it.ranks.get_max())
+            } else {
+                None
+            };
             let sequence = expired.map(|(it, _)| *it).or(largest.map(|(_, oldest)| oldest.0));
             let Some(record) = sequence.and_then(|it| self.records.remove(&it)) else { return };
             self.change(&record.principal, |numbers| {

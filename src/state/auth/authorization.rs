@@ -65,7 +65,7 @@ impl State {
                 .auth
                 .roles_on(&Resource::Cluster, &token.subject)
                 .contains(&&roles::FLEET_VIEWER);
-        if let Some(permission) = permission.filter(|_| !is_viewer) {
+        if !is_viewer && let Some(permission) = permission {
             self.auth.require_permissions(&principal, &[permission], &Resource::Cluster)?;
         }
         Ok(principal)

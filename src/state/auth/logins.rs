@@ -212,7 +212,7 @@ impl ReplicatedCommand for StartLogin {
             logins.delete_expired(now);
         }
         let is_full = logins.len() >= limits::LOGINS_MAX;
-        let replaced = logins.unfinished.replaceable().filter(|_| replaces);
+        let replaced = if replaces { logins.unfinished.replaceable() } else { None };
         if is_full && replaced.is_none() {
             return Err(rejection::too_many("logins", limits::LOGINS_MAX));
         }

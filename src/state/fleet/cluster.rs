@@ -135,8 +135,14 @@ impl Cluster {
     /// The value of a label, or of the attributes `region` and `tier`.
     pub fn label(&self, key: &str) -> Option<&str> {
         match key {
-            selector::REGION => Some(self.region()).filter(|region| !region.is_empty()),
-            selector::TIER => Some(self.tier()).filter(|tier| !tier.is_empty()),
+            selector::REGION => match self.region() {
+                "" => None,
+                region => Some(region),
+            },
+            selector::TIER => match self.tier() {
+                "" => None,
+                tier => Some(tier),
+            },
             _ => {
                 let configured = self.attributes.as_ref().and_then(|it| it.labels.get(key));
                 let reported = || self.report.as_ref().and_then(|it| it.labels.get(key));

@@ -291,7 +291,8 @@ impl ReplicatedCommand for UpdateCluster {
         if is_other_agent {
             state.supersede_report(&id);
         }
-        let change = self.audited_change(state).filter(|_| state.has(Feature::AttributedAudit));
+        let change =
+            if state.has(Feature::AttributedAudit) { self.audited_change(state) } else { None };
         state.fleet.record_update(&id, caller.name(), &change.unwrap_or_default());
         Ok(DONE)
     }

@@ -44,8 +44,10 @@ impl OtherSecrets {
 
     /// Invalidates the previous secret. Of several, pachd has the oldest.
     fn retire_previous(&mut self, has_agent_secrets: bool) {
-        let previous = self.previous.take().filter(|_| has_agent_secrets);
-        self.retired = self.retired.or(previous.map(|it| it.secret));
+        let previous = self.previous.take();
+        if has_agent_secrets {
+            self.retired = self.retired.or(previous.map(|it| it.secret));
+        }
     }
 }
 

@@ -163,10 +163,11 @@ impl ReplicatedCommand for CreateClient {
         let requested = validated(self)?;
         let clients = &state.identity.clients;
         let client = if let Some(known) = clients.get(&requested.id) {
-            let repeated =
-                after_repetition(state, known, requested).filter(|_| self.secret_generated);
-            repeated
-                .ok_or_else(|| rejection::with_subject(RejectionKind::IdentityIdTaken, &known.id))?
+            let taken = || rejection::with_subject(RejectionKind::IdentityIdTaken, &known.id);
+            if !self.secret_generated {
+                return Err(taken());
+            }
+            after_repetition(state, known, requested).ok_or_else(taken)?
         } else if clients.len() >= limits::CLIENTS_MAX {
             return Err(rejection::too_many("clients", limits::CLIENTS_MAX));
         } else {
@@ -226,8 +227,10 @@ impl ReplicatedCommand for UpdateClient {
             client.trusted_peers.clone_from(&peers.texts);
         }
         if let Some(settings) = &self.settings {
-            client.settings = Some(settings.clone()).filter(|it| *it != ClientSettings::default());
+            let is_default = *settings == ClientSettings::default();
+            client.settings = if is_default { None } else { Some(settings.clone()) };
         }
+
         let mut previous_seconds = self.previous_secret_seconds;
         if !self.secret_sealed.is_empty() && self.secret_sealed != client.secret_sealed {
             client.previous_secret_sealed =

@@ -1,4 +1,4 @@
-//! Which clients are those of Pachyderm clusters.
+//! Which clients belong to Pachyderm clusters.
 
 use crate::State;
 use crate::fleet::OWN_ID;

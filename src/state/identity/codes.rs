@@ -164,8 +164,12 @@ impl ReplicatedCommand for IssueCode {
         if !self.user_code.is_empty() && !is_pending {
             return Err(invalid());
         }
-        let login = (grant, grant_id_of(&digest));
-        let session = identity.session_after_login(login, self.session.as_deref(), now)?;
+        let session = identity.session_after_login(
+            grant,
+            grant_id_of(&digest),
+            self.session.as_deref(),
+            now,
+        )?;
         let codes = &mut state.identity.codes;
         if codes.len() >= limits::CODES_MAX {
             codes.delete_expired(now);

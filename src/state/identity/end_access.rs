@@ -56,20 +56,20 @@ pub(crate) struct Ended {
     pub(crate) has_withdrawn_keys: bool,
 }
 
-/// By ID.
+/// Browser sessions by their IDs.
 type Sessions = BTreeMap<String, BrowserSession>;
 
 impl State {
     /// Needs `Feature::Accounts`.
     pub(crate) fn end_access(&mut self, scope: Scope<'_>) -> Ended {
-        let (user, locked) = match scope {
-            Scope::Browser(_) => (None, None),
-            Scope::AllSessions(user) => (Some(user), None),
-            Scope::Lock(user) => (Some(user), Some(user)),
+        let user = match scope {
+            Scope::Browser(_) => None,
+            Scope::AllSessions(user) | Scope::Lock(user) => Some(user),
         };
         let sessions = self.sessions_in(scope);
         let now = self.time;
         let names = || user.into_iter().flat_map(|user| &user.names);
+
         let mut ended = Ended::default();
         for credential in CREDENTIALS {
             match credential {
@@ -99,11 +99,12 @@ impl State {
                     }
                 }
                 Credential::ClusterIdToken => {
-                    ended.has_withdrawn_keys =
-                        locked.is_some_and(|user| self.withdraw_keys_of(user));
+                    if let Scope::Lock(user) = scope {
+                        ended.has_withdrawn_keys = self.withdraw_keys_of(user);
+                    }
                 }
                 Credential::EnrollmentToken => {
-                    if let Some(user) = locked {
+                    if let Scope::Lock(user) = scope {
                         self.management
                             .enrollment_tokens
                             .retain(|token| !user.has_name(&token.created_by));
@@ -152,6 +153,7 @@ impl State {
             });
             ids.extend(own.map(|family| family.grant_id.as_str()));
         }
+
         if let Some(user) = user {
             let is_own = |grant: &Grant| {
                 user.has_account(AccountRef::of_grant(grant))
@@ -160,6 +162,7 @@ impl State {
             let own = families.iter().filter(|family| family.grant.as_ref().is_some_and(is_own));
             ids.extend(own.map(|family| family.grant_id.as_str()));
         }
+
         let mut refresh_tokens = 0;
         for id in ids {
             refresh_tokens += u64::from(self.identity.refresh_tokens.get(id, now).is_some());
@@ -173,9 +176,10 @@ impl State {
         let is_ended = |console: &&ConsoleSession| {
             user.is_some_and(|user| user.names.contains(&console.principal))
                 || sessions.contains_key(&console.browser_session_id)
-                // Its login is from a lower feature level, and may have been in this browser.
+                // A login at a lower feature level recorded no browser, so it may have been this one.
                 || (console.owns_token && console.browser_session_id.is_empty())
         };
+
         let owners = sessions.values().map(|session| principal_of(session.person.as_ref()));
         for name in owners.chain(user.into_iter().flat_map(|user| user.names.clone())) {
             let own = table.of_owner(&name).filter_map(|id| table.get(id, self.time));

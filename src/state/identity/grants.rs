@@ -61,77 +61,105 @@ impl ReplicatedCommand for RedeemCode {
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let now = state.time;
-        let has_accounts = state.has(Feature::Accounts);
-        let identity = &mut state.identity;
         let digest = secret::read("code_digest", &self.code_digest)?;
         let id = grant_id_of(&digest);
-        let code =
-            identity.codes.get(&digest).filter(|code| belongs_to_client(code, &self.client_id));
+        let code = state
+            .identity
+            .codes
+            .get(&digest)
+            .filter(|code| belongs_to_client(code, &self.client_id));
         let mut code = code.ok_or_else(|| grant_invalid("code"))?.clone();
-        let issued = LogTime(code.issued_us);
-        let locks = state.management.locks();
-        let user = code.grant.as_ref().map(user_of).unwrap_or_default();
-        let is_locked = code
-            .grant
-            .as_ref()
-            .is_some_and(|grant| locks.is_account_locked(AccountRef::of_grant(grant)));
-        if is_locked || identity.revoked_grants.covers(&user, issued) || locks.covers(&user, issued)
-        {
+        if is_user_refused(state, &code) {
             return Err(grant_invalid("code"));
         }
+
         if !code.attempt.is_empty() {
             if code.attempt == self.attempt {
                 return Ok(granted_reply(state, &code, id));
             }
-            identity.revoke_grant(&id, now);
+            state.identity.revoke_grant(&id, now);
             return Ok(reply::Kind::GrantEnded(GrantEnded {}));
         }
-        if self.attempt.is_empty() {
-            return Err(rejection::with_subject(RejectionKind::CommandIncomplete, "attempt"));
-        }
-        let is_known =
-            code.grant.as_ref().is_some_and(|grant| identity.has_client_and_connector(grant));
-        let has_session = code.grant.as_ref().is_some_and(|grant| !grant.session_id.is_empty());
-        let is_signed_out = (has_session || has_accounts) && identity.revoked_grants.contains(&id);
-        if !codes::is_redeemable(&code, now) || !is_known || is_signed_out {
-            return Err(grant_invalid("code"));
-        }
-        if code.redirect_uri != self.redirect_uri {
-            return Err(grant_invalid("redirect_uri"));
-        }
-        // PKCE (RFC 7636): the command has the challenge of the client's verifier.
-        if code.challenge != self.challenge {
-            return Err(grant_invalid("code_verifier"));
-        }
+        check_first_use(self, state, &code, &id)?;
 
         if let Some(grant) = &mut code.grant {
             state.order_claims(grant, false);
         }
-        let identity = &mut state.identity;
-        if identity.refresh_tokens.len() >= limits::REFRESH_TOKENS_MAX {
-            identity.refresh_tokens.delete_expired(now);
-        }
-        // Beyond the limit there is no refresh token, and the user must log in again later.
-        let has_refresh =
-            self.refresh_seconds > 0 && identity.refresh_tokens.len() < limits::REFRESH_TOKENS_MAX;
-        if has_refresh && let Some(grant) = &code.grant {
-            identity.refresh_tokens.evict_oldest(grant);
-            identity.refresh_tokens.set(RefreshRecord {
-                grant_id: id.clone(),
-                grant: code.grant.clone(),
-                generation: 1,
-                rotated_us: now.0,
-                created_us: now.0,
-                ends_us: now.plus_seconds(self.refresh_seconds).0,
-                ..RefreshRecord::default()
-            });
-        }
+        let has_refresh = issue_refresh_token(state, &code, &id, self.refresh_seconds);
         let code =
             CodeRecord { attempt: self.attempt.clone(), redeemed_us: now.0, has_refresh, ..code };
         let reply = granted_reply(state, &code, id);
         state.identity.codes.set(digest, code);
         Ok(reply)
     }
+}
+
+/// Whether a lock or a revocation of its user covers the code.
+fn is_user_refused(state: &State, code: &CodeRecord) -> bool {
+    let locks = state.management.locks();
+    let grant = code.grant.as_ref();
+    let user = grant.map(user_of).unwrap_or_default();
+    let issued = LogTime(code.issued_us);
+
+    grant.is_some_and(|grant| locks.is_account_locked(AccountRef::of_grant(grant)))
+        || state.identity.revoked_grants.covers(&user, issued)
+        || locks.covers(&user, issued)
+}
+
+/// Checks that an unused code is still valid, and that the request matches its login.
+fn check_first_use(
+    command: &RedeemCode,
+    state: &State,
+    code: &CodeRecord,
+    grant_id: &str,
+) -> Result<(), Rejection> {
+    if command.attempt.is_empty() {
+        return Err(rejection::with_subject(RejectionKind::CommandIncomplete, "attempt"));
+    }
+
+    let identity = &state.identity;
+    let is_known =
+        code.grant.as_ref().is_some_and(|grant| identity.has_client_and_connector(grant));
+    let has_session = code.grant.as_ref().is_some_and(|grant| !grant.session_id.is_empty());
+    let is_signed_out =
+        (has_session || state.has(Feature::Accounts)) && identity.revoked_grants.contains(grant_id);
+    if !codes::is_redeemable(code, state.time) || !is_known || is_signed_out {
+        return Err(grant_invalid("code"));
+    }
+
+    if code.redirect_uri != command.redirect_uri {
+        return Err(grant_invalid("redirect_uri"));
+    }
+    // PKCE (RFC 7636): the command has the challenge of the client's verifier.
+    if code.challenge != command.challenge {
+        return Err(grant_invalid("code_verifier"));
+    }
+    Ok(())
+}
+
+/// Returns whether the grant gets a refresh token. It gets none if `seconds` is 0.
+fn issue_refresh_token(state: &mut State, code: &CodeRecord, grant_id: &str, seconds: u64) -> bool {
+    let now = state.time;
+    let identity = &mut state.identity;
+    if identity.refresh_tokens.len() >= limits::REFRESH_TOKENS_MAX {
+        identity.refresh_tokens.delete_expired(now);
+    }
+
+    // Beyond the limit there is no refresh token, and the user must log in again later.
+    let has_refresh = seconds > 0 && identity.refresh_tokens.len() < limits::REFRESH_TOKENS_MAX;
+    if has_refresh && let Some(grant) = &code.grant {
+        identity.refresh_tokens.evict_oldest(grant);
+        identity.refresh_tokens.set(RefreshRecord {
+            grant_id: grant_id.to_owned(),
+            grant: code.grant.clone(),
+            generation: 1,
+            rotated_us: now.0,
+            created_us: now.0,
+            ends_us: now.plus_seconds(seconds).0,
+            ..RefreshRecord::default()
+        });
+    }
+    has_refresh
 }
 
 fn belongs_to_client(code: &CodeRecord, client: &str) -> bool {
@@ -163,11 +191,12 @@ impl ReplicatedCommand for RefreshGrant {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let now = state.time;
         let identity = &mut state.identity;
-        let is_of = |it: &&RefreshRecord| {
+        let is_of_client = |it: &&RefreshRecord| {
             it.grant.as_ref().is_some_and(|grant| grant.client_id == self.client_id)
         };
-        let family = identity.refresh_tokens.get(&self.grant_id, now).filter(is_of);
+        let family = identity.refresh_tokens.get(&self.grant_id, now).filter(is_of_client);
         let mut family = family.ok_or_else(|| grant_invalid("refresh_token"))?.clone();
+
         let mut grant = family.grant.clone().unwrap_or_default();
         if !identity.has_client_and_connector(&grant) {
             return Err(grant_invalid("refresh_token"));
@@ -176,6 +205,7 @@ impl ReplicatedCommand for RefreshGrant {
             grant.person.clone_from(&self.person);
             codes::check(&grant)?;
         }
+
         // The user may have been revoked under an address that the grant gets only now.
         let user = user_of(&grant);
         let created = LogTime(family.created_us);
@@ -185,9 +215,12 @@ impl ReplicatedCommand for RefreshGrant {
         {
             return Err(grant_invalid("refresh_token"));
         }
+
         let is_one_behind = self.generation.checked_add(1) == Some(family.generation);
-        let until = LogTime(family.rotated_us).plus_seconds(limits::REFRESH_REUSE_GRACE_SECONDS);
-        if self.generation < family.generation && !(is_one_behind && now <= until) {
+        let grace_ends =
+            LogTime(family.rotated_us).plus_seconds(limits::REFRESH_REUSE_GRACE_SECONDS);
+        let is_retry = is_one_behind && now <= grace_ends;
+        if self.generation < family.generation && !is_retry {
             identity.revoke_grant(&self.grant_id, now);
             return Ok(reply::Kind::GrantEnded(GrantEnded {}));
         }
@@ -210,6 +243,7 @@ impl ReplicatedCommand for RefreshGrant {
         if self.person.is_some() {
             state.record_user(&grant, was_asked);
         }
+
         let reply = Granted { grant: Some(grant), grant_id: self.grant_id.clone(), generation };
         Ok(reply::Kind::Granted(reply))
     }

@@ -51,7 +51,8 @@ impl IdentityState {
     /// just come from the connector.
     pub(super) fn session_after_login(
         &self,
-        (grant, grant_id): (&Grant, String),
+        grant: &Grant,
+        grant_id: String,
         renewed: Option<&BrowserSession>,
         now: LogTime,
     ) -> Result<Option<BrowserSession>, Rejection> {
@@ -67,6 +68,7 @@ impl IdentityState {
         if !known.into_iter().chain(renewed).all(is_of_user) {
             return Err(grant_invalid("session"));
         }
+
         let mut session = match renewed {
             None => {
                 let usable = known.filter(|it| now.0 <= it.ends_us);
@@ -82,11 +84,24 @@ impl IdentityState {
                 ..renewed.clone()
             },
         };
+        self.add_login(&mut session, grant, grant_id, now);
+        Ok(Some(session))
+    }
+
+    /// Lists the client and the grant in the session. A full list forgets an older entry.
+    fn add_login(
+        &self,
+        session: &mut BrowserSession,
+        grant: &Grant,
+        grant_id: String,
+        now: LogTime,
+    ) {
         session.client_ids.retain(|id| *id != grant.client_id);
         if session.client_ids.len() >= limits::SESSION_LOGINS_MAX {
             session.client_ids.remove(0);
         }
         session.client_ids.push(grant.client_id.clone());
+
         if session.grant_ids.len() >= limits::SESSION_LOGINS_MAX {
             // The tokens of a grant without a refresh token expire soon anyway.
             let is_short = |id: &String| self.refresh_tokens.get(id, now).is_none();
@@ -94,7 +109,6 @@ impl IdentityState {
             session.grant_ids.remove(forgotten);
         }
         session.grant_ids.push(grant_id);
-        Ok(Some(session))
     }
 
     pub(super) fn queue_logout_notices(&mut self, session: &BrowserSession, now: LogTime) {
@@ -124,6 +138,7 @@ impl State {
             session.earlier_ids.retain(|id| table.get(id, now).is_some());
             let excess = session.earlier_ids.len().saturating_sub(limits::SESSIONS_PER_USER_MAX);
             let mut displaced: Vec<String> = session.earlier_ids.drain(..excess).collect();
+
             // Strangers can claim an unverified address, so they displace each other first.
             let is_verified = |other: &&BrowserSession| {
                 now <= other.ends()
@@ -131,6 +146,7 @@ impl State {
             };
             let first = table.displaceable(&session).into_iter().min_by_key(is_verified);
             displaced.extend(first.map(|other| other.id.clone()));
+
             for id in &displaced {
                 self.end_access(Scope::Browser(id));
             }
@@ -152,6 +168,7 @@ impl State {
                 self.end_access(Scope::Browser(&session.id));
             }
         }
+
         let families =
             before.refresh_tokens.iter().map(|family| (family.grant_id.clone(), &family.grant));
         for (id, grant) in families.chain(before.codes.grants()) {
@@ -200,26 +217,31 @@ impl ReplicatedCommand for EndSessions {
         }
 
         if state.has(Feature::Accounts) {
-            let browsers: Vec<String> =
-                self.ids.iter().map(|id| state.last_session_of_browser(id).to_owned()).collect();
-            let user = (!self.user.is_empty()).then(|| state.find_user(&self.user));
-            let mut all = SessionsEnded::default();
-            for scope in browsers
-                .iter()
-                .map(|id| Scope::Browser(id))
-                .chain(user.as_ref().map(Scope::AllSessions))
-            {
-                let ended = state.end_access(scope);
-                all.number += ended.sessions;
-                all.tokens += ended.tokens;
-                all.refresh_tokens += ended.refresh_tokens;
-            }
-            return Ok(reply::Kind::SessionsEnded(all));
+            return Ok(reply::Kind::SessionsEnded(end_named_sessions(self, state)));
         }
+
         let identity = &mut state.identity;
         let now = state.time;
         let named: u64 = self.ids.iter().map(|id| u64::from(identity.end_session(id, now))).sum();
         let number = named + identity.end_sessions_of(&self.user, now);
         Ok(reply::Kind::SessionsEnded(SessionsEnded { number, ..SessionsEnded::default() }))
     }
+}
+
+/// Ends the access of the browsers and of the user that the command names.
+fn end_named_sessions(command: &EndSessions, state: &mut State) -> SessionsEnded {
+    let browsers: Vec<String> =
+        command.ids.iter().map(|id| state.last_session_of_browser(id).to_owned()).collect();
+    let user = (!command.user.is_empty()).then(|| state.find_user(&command.user));
+    let scopes =
+        browsers.iter().map(|id| Scope::Browser(id)).chain(user.as_ref().map(Scope::AllSessions));
+
+    let mut all = SessionsEnded::default();
+    for scope in scopes {
+        let ended = state.end_access(scope);
+        all.number += ended.sessions;
+        all.tokens += ended.tokens;
+        all.refresh_tokens += ended.refresh_tokens;
+    }
+    all
 }

@@ -96,8 +96,10 @@ impl<R: Row> Table<R> {
         let owner = row.owner();
         let mut ids: Vec<_> = owner.iter().flat_map(|owner| self.of_owner(owner)).collect();
         if ids.len() < R::PER_OWNER_MAX {
-            let first = self.by_expiry.get_min().filter(|_| self.len() >= R::MAX);
-            ids = first.map(|(_, id)| id).into_iter().collect();
+            if self.len() < R::MAX {
+                return Vec::new();
+            }
+            ids = self.by_expiry.get_min().map(|(_, id)| id).into_iter().collect();
         }
         ids.into_iter().filter_map(|id| self.rows.get(id)).map(Arc::as_ref).collect()
     }

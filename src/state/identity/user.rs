@@ -41,7 +41,9 @@ impl State {
             return self.find_user_by_logins(name);
         }
         let Some(email) = name.strip_prefix(USER_PREFIX) else { return User::default() };
-        self.user_with(self.linked_accounts(self.accounts_with_address(email)), [name.to_owned()])
+
+        let accounts = self.linked_accounts(self.accounts_with_address(email));
+        self.user_with(accounts, [name.to_owned()])
     }
 
     /// The person with this address, earlier address, login name or account. Rejects a login name
@@ -59,12 +61,7 @@ impl State {
         let alias = plain.contains('@').then(|| name.to_owned());
         let person = self.user_with(self.linked_accounts(vec![first]), alias);
         if let Some(other) = named.iter().find(|it| !person.has_account(AccountRef::of_row(it))) {
-            let [one, other] =
-                [first, other].map(|it| current_address(it).map_or("", |it| &it.email));
-            let text = format!(
-                "user: several people have this name, such as {one} and {other}; give the address"
-            );
-            return Err(rejection::with_subject(RejectionKind::FieldInvalid, &text));
+            return Err(ambiguous_name(first, other));
         }
         Ok(person)
     }
@@ -79,6 +76,7 @@ impl State {
         if !holders.is_empty() {
             return holders.into_iter().map(|holder| holder.account).collect();
         }
+
         let mut claimants = self.accounts_named(email);
         claimants.retain(|account| {
             account.addresses.iter().any(|it| !it.is_passed_on && case::is_same(&it.email, email))
@@ -101,26 +99,29 @@ impl State {
         named
     }
 
-    /// These accounts, and all that hold an address together with one of them.
+    /// These accounts, and all that shared addresses or links connect with them, up to a limit.
     pub(crate) fn linked_accounts<'a>(&'a self, mut pending: Vec<&'a Account>) -> Vec<AccountId> {
         let mut linked = BTreeSet::new();
         while !pending.is_empty() && linked.len() < limits::LOCK_ACCOUNTS_MAX {
             let account = pending.remove(0);
             if linked.insert(AccountRef::of_row(account)) {
-                let holders =
-                    held_addresses(account).flat_map(|address| self.holders_of(&address.email));
-                pending.extend(holders.map(|holder| holder.account));
-
-                // A link ends when one of its accounts is deleted, although the ID may be used again.
-                let id = AccountRef::of_row(account).to_id();
-                let others = account
-                    .linked
-                    .iter()
-                    .filter_map(|other| self.stored_account(AccountRef::of_id(other)));
-                pending.extend(others.filter(|other| other.linked.contains(&id)));
+                pending.extend(self.directly_linked_accounts(account));
             }
         }
         linked.into_iter().map(AccountRef::to_id).collect()
+    }
+
+    /// The accounts that hold an address of this account, and then the accounts with a link to it.
+    fn directly_linked_accounts<'a>(&'a self, account: &'a Account) -> Vec<&'a Account> {
+        let holders = held_addresses(account).flat_map(|address| self.holders_of(&address.email));
+        let mut accounts: Vec<&Account> = holders.map(|holder| holder.account).collect();
+
+        // A link counts only if both accounts have it, as the ID of a deleted account may be used again.
+        let id = AccountRef::of_row(account).to_id();
+        let others =
+            account.linked.iter().filter_map(|other| self.stored_account(AccountRef::of_id(other)));
+        accounts.extend(others.filter(|other| other.linked.contains(&id)));
+        accounts
     }
 
     /// These accounts with all their names, in addition to the `given` ones.
@@ -139,15 +140,29 @@ impl State {
         }
 
         // Logins at another identity provider have no account.
-        let folded: BTreeSet<String> = user.names.iter().map(|name| case::fold(name)).collect();
+        let spellings = self.spellings_with_logins(&user.names);
+        user.is_known |= !spellings.is_empty();
+        user.names.extend(spellings);
+        user
+    }
+
+    /// The spellings of these names that have a token, a finished login, or a record of a login.
+    fn spellings_with_logins(&self, names: &BTreeSet<String>) -> Vec<String> {
+        let folded: BTreeSet<String> = names.iter().map(|name| case::fold(name)).collect();
         let signed_in = self.auth.tokens.subjects().chain(self.auth.logins.finished_subjects());
         let mut spellings: Vec<&str> =
             signed_in.filter(|name| folded.contains(&case::fold(name))).collect();
-        let recorded = user.names.iter().flat_map(|name| self.management.users().spellings(name));
-        spellings.extend(recorded.map(|known| known.user.as_str()));
 
-        user.is_known |= !spellings.is_empty();
-        user.names.extend(spellings.into_iter().map(str::to_owned));
-        user
+        let recorded = names.iter().flat_map(|name| self.management.users().spellings(name));
+        spellings.extend(recorded.map(|known| known.user.as_str()));
+        spellings.into_iter().map(str::to_owned).collect()
     }
+}
+
+fn ambiguous_name(one: &Account, other: &Account) -> Rejection {
+    let one = current_address(one).map_or("", |address| &address.email);
+    let other = current_address(other).map_or("", |address| &address.email);
+    let text =
+        format!("user: several people have this name, such as {one} and {other}; give the address");
+    rejection::with_subject(RejectionKind::FieldInvalid, &text)
 }

@@ -6,6 +6,7 @@ use muster_log::{
     IncidentUpdate, Label, Rejection, RejectionKind, SetClusterAttributes, Severity, reply,
 };
 
+use super::pages::Gathering;
 use super::{IncidentExt as _, UpdateExt as _};
 use crate::access::AccessRule;
 use crate::auth::principal::Principal;
@@ -31,25 +32,21 @@ impl Monitoring {
         if !self.incidents.is_news(kind, subject, event.kind(), event.severity()) {
             return;
         }
+
         let open = self.incidents.find_open(kind, subject);
         if let Some(incident) = open.filter(|it| it.severity() > event.severity()) {
             let end = closure(incident, "downgraded", "a less severe incident replaces it");
             self.resolve(kind, subject, end);
         }
+
         let kept = cluster.and_then(|it| self.kept_acknowledgement(kind, &event, it));
         let (id, change) = if let Some(incident) = self.incidents.find_open(kind, subject) {
             (incident.id, IncidentChange::Escalated)
         } else {
-            self.incidents.limit_subject(kind, subject);
-            self.incidents.last_id += 1;
-            let id = self.incidents.last_id;
-            let mut incident = Incident { id, ..new_incident(kind, subject, &event, cluster) };
-            if !self.has(Feature::Conditions) {
-                incident.reported_labels.clear();
-            }
-            self.incidents.insert(incident);
+            let id = self.insert_incident(kind, subject, &event, cluster);
             (id, IncidentChange::Opened)
         };
+
         self.add_update(id, change, event);
         if let Some(kept) = kept {
             self.acknowledge(id, &kept.principal, &kept.reason);
@@ -57,8 +54,28 @@ impl Monitoring {
         self.incidents.unrouted.push_back(id);
     }
 
-    /// The acknowledgement of the previous incident, if the `problem` continues its silence: it was
-    /// resolved without a heartbeat, such as by a maintenance.
+    /// Stores a new incident without updates, and returns its ID.
+    fn insert_incident(
+        &mut self,
+        kind: IncidentKind,
+        subject: &str,
+        event: &FleetEvent,
+        cluster: Option<&Cluster>,
+    ) -> u64 {
+        self.incidents.limit_subject(kind, subject);
+
+        self.incidents.last_id += 1;
+        let id = self.incidents.last_id;
+        let mut incident = Incident { id, ..new_incident(kind, subject, event, cluster) };
+        if !self.has(Feature::Conditions) {
+            incident.reported_labels.clear();
+        }
+        self.incidents.insert(incident);
+        id
+    }
+
+    /// The acknowledgement of the previous incident, if the `problem` is still the same silence. That
+    /// happens if the incident was resolved without a heartbeat, such as by a maintenance.
     fn kept_acknowledgement(
         &self,
         kind: IncidentKind,
@@ -71,7 +88,7 @@ impl Monitoring {
             && previous.last_seen_us == cluster.last_seen().0
             && previous.opened() >= cluster.created_at
             && previous.severity() >= problem.severity();
-        previous.acknowledgement().filter(|_| is_continued).cloned()
+        if is_continued { previous.acknowledgement().cloned() } else { None }
     }
 
     /// Nothing happens unless the incident is open, and the acknowledgement or its note is new.
@@ -80,6 +97,7 @@ impl Monitoring {
         if incident.acknowledgement().is_some_and(|it| note.is_empty() || it.reason == note) {
             return;
         }
+
         let event = FleetEvent {
             principal: principal.to_owned(),
             ..general_event(FleetEventKind::IncidentAcknowledged, incident, note)
@@ -104,10 +122,12 @@ impl Monitoring {
             0 => String::new(),
             seconds => format!(" for {}", format_seconds(seconds)),
         };
+
         if let Some(end) = self.maintenance_end(cluster, now) {
             let why = format!("the cluster is in maintenance{}", left(end));
             return closure(incident, "maintenance", &why);
         }
+
         let attributes = cluster.attributes.as_deref();
         let left = attributes.map(|it| left(it.muted_until)).unwrap_or_default();
         let reason = attributes.map(|it| &it.mute_reason).filter(|it| !it.is_empty());
@@ -128,6 +148,7 @@ impl Monitoring {
         for incident in gone.cloned().collect::<Vec<_>>() {
             self.resolve(kind, &incident.subject, end(&incident));
         }
+
         for problem in problems {
             self.raise(kind, &problem.subject.clone(), problem, None);
         }
@@ -137,6 +158,7 @@ impl Monitoring {
     fn add_update(&mut self, id: u64, change: IncidentChange, event: FleetEvent) {
         let event = self.recorded(FleetEvent { incident: id, ..event }).as_ref().clone();
         let Some(incident) = self.incidents.get(id) else { return };
+
         let mut update = IncidentUpdate {
             change: change.into(),
             addressed: incident.audience(),
@@ -144,12 +166,10 @@ impl Monitoring {
             ..IncidentUpdate::default()
         };
         if update.is_start() {
-            let previous = incident.updates.iter().rfind(|it| it.is_start());
-            update.page = match previous.filter(|it| it.event().severity == event.severity) {
-                Some(previous) => previous.page.clone(),
+            update.page = match page_with_severity(incident, event.severity) {
+                Some(page) => page.to_owned(),
                 None if incident.is_about_cluster() => {
-                    let closes = self.has(Feature::SeparateDeliveries) && !mutant!(PageJoined);
-                    self.incidents.cluster_page(&event, self.grace(), closes)
+                    self.incidents.cluster_page(&event, self.grace(), self.page_gathering())
                 }
                 None => event_id(&event),
             };
@@ -158,6 +178,7 @@ impl Monitoring {
             update.pending = 0;
         }
         update.event = Some(event);
+
         self.incidents.change(id, |incident| {
             // A new note replaces the previous one, so that the number of updates is limited.
             if change == IncidentChange::Acknowledged {
@@ -167,6 +188,20 @@ impl Monitoring {
             incident.updates.push(update);
         });
     }
+
+    fn page_gathering(&self) -> Gathering {
+        if self.has(Feature::SeparateDeliveries) && !mutant!(PageJoined) {
+            Gathering::Brief
+        } else {
+            Gathering::WholeBurst
+        }
+    }
+}
+
+/// The current page of an incident, if it has this severity. Only a new severity needs a new page.
+fn page_with_severity(incident: &Incident, severity: i32) -> Option<&str> {
+    let start = incident.updates.iter().rfind(|update| update.is_start())?;
+    (start.event().severity == severity).then_some(start.page.as_str())
 }
 
 /// An incident without an ID and updates.
@@ -190,9 +225,11 @@ pub(crate) fn new_incident(
 
 /// Copies the region, the address and the labels.
 pub fn describe_cluster(incident: &mut Incident, cluster: &Cluster) {
-    let address = Some(cluster.user_address()).filter(|address| !address.is_empty());
-    address.unwrap_or(cluster.address()).clone_into(&mut incident.address);
+    let address =
+        if cluster.user_address().is_empty() { cluster.address() } else { cluster.user_address() };
+    address.clone_into(&mut incident.address);
     cluster.region().clone_into(&mut incident.region);
+
     incident.labels =
         cluster.labels().into_iter().map(|(key, value)| Label { key, value }).collect();
     let region = cluster.is_region_reported().then(|| "region".to_owned());
@@ -227,7 +264,7 @@ fn general_event(kind: FleetEventKind, incident: &Incident, reason: &str) -> Fle
 }
 
 impl ReplicatedCommand for AcknowledgeIncidents {
-    /// Who may mute a cluster may also do less.
+    /// An acknowledgement hides less than muting a cluster, so the same permission suffices.
     const ACCESS: AccessRule = SetClusterAttributes::ACCESS;
     const GROWS_STATE: bool = false;
 

@@ -38,18 +38,22 @@ impl UpdateExt for IncidentUpdate {
     }
 }
 
+fn non_empty(text: &str) -> Option<&str> {
+    if text.is_empty() { None } else { Some(text) }
+}
+
 pub trait IncidentExt {
     /// The event of the last escalation, or of the opening.
     fn problem(&self) -> &FleetEvent;
 
-    /// It never decreases.
+    /// The severity of an incident never decreases: a lower one opens a new incident.
     fn severity(&self) -> Severity {
         self.problem().severity()
     }
 
     fn opened(&self) -> LogTime;
 
-    /// The last one, unless the severity has increased since.
+    /// The last acknowledgement, unless the severity has increased since.
     fn acknowledgement(&self) -> Option<&FleetEvent>;
 
     fn resolution(&self) -> Option<&FleetEvent>;
@@ -102,8 +106,8 @@ impl IncidentExt for Incident {
 
     fn label(&self, key: &str) -> Option<&str> {
         match key {
-            selector::REGION => Some(self.region.as_str()).filter(|it| !it.is_empty()),
-            selector::TIER => Some(self.problem().tier.as_str()).filter(|it| !it.is_empty()),
+            selector::REGION => non_empty(&self.region),
+            selector::TIER => non_empty(&self.problem().tier),
             _ => self.labels.iter().find(|it| it.key == key).map(|it| it.value.as_str()),
         }
     }

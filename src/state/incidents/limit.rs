@@ -16,6 +16,7 @@ impl Incidents {
             if all.len() < limits::SUBJECT_INCIDENTS_MAX {
                 return;
             }
+
             if let Some(delivered) = all.iter().find(|it| it.pending() == 0) {
                 self.remove(delivered.id);
             } else if let Some((repetition, later)) = find_repetition(&all) {
@@ -36,10 +37,12 @@ fn find_repetition(all: &[Arc<Incident>]) -> Option<(&Incident, &Incident)> {
     all.iter().enumerate().find_map(|(at, incident)| {
         let pending = incident.pending();
         let mut later = all.iter().skip(at + 1).filter(|it| problem(it) == problem(incident));
+
         // The next incident of a receiver may be on its way, and then needs its end.
-        let is_unsent =
-            incident.told() & pending == 0 && pending & !all.iter().take(at).fold(0, waiting) == 0;
+        let waiting_for_earlier = all.iter().take(at).fold(0, waiting);
+        let is_unsent = incident.told() & pending == 0 && pending & !waiting_for_earlier == 0;
         let is_repeated = pending & !later.clone().fold(0, waiting) == 0;
+
         let later = later.find(|it| it.pending() & pending != 0)?;
         (is_unsent && is_repeated).then_some((incident.as_ref(), later.as_ref()))
     })

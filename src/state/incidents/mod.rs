@@ -42,9 +42,9 @@ pub struct Incidents {
     /// IDs by kind and subject, oldest first. Only the last one can be open.
     by_subject: OrdMap<IncidentKind, OrdMap<Arc<str>, Arc<[u64]>>>,
     open: OrdSet<u64>,
-    /// Those that a receiver waits for.
+    /// The incidents that a receiver waits for.
     undelivered: OrdSet<u64>,
-    /// The others that are resolved, by the time of their end.
+    /// The incidents that are resolved and delivered, by the time of their end.
     finished: OrdSet<(LogTime, u64)>,
     /// The number of updates that wait, by the bit of their receiver.
     waiting: OrdMap<u64, u64>,
@@ -137,20 +137,22 @@ impl Incidents {
         let Some(incident) = self.find_open(kind, subject) else { return 0 };
         let id = incident.id;
         let since = incident.calm_since_us;
-        if is_calm != (since != 0) {
+        let was_calm = since != 0;
+
+        if is_calm != was_calm {
             self.change(id, |it| it.calm_since_us = if is_calm { now.0 } else { 0 });
             return 0;
         }
         if is_calm { now.0.saturating_sub(since) } else { 0 }
     }
 
-    /// After the labels of a cluster may have changed.
+    /// Routes a cluster's open incidents again, because new labels may match further receivers.
     pub(crate) fn route_cluster_again(&mut self, id: &str) {
         let open = CLUSTER_KINDS.map(|kind| self.find_open(kind, id).map(|it| it.id));
         self.unrouted.extend(open.into_iter().flatten());
     }
 
-    /// After a receiver has changed.
+    /// Routes all open incidents again, because a changed receiver may match more of them.
     pub(crate) fn route_all_again(&mut self) {
         self.unrouted = self.open.iter().copied().collect();
     }
@@ -211,13 +213,12 @@ impl Incidents {
     /// Removes some of the finished incidents that are too old or too many.
     pub(crate) fn remove_expired(&mut self, now: LogTime) {
         for _ in 0..limits::INCIDENTS_PER_COMMAND_MAX {
+            let Some((end, id)) = self.finished.get_min().copied() else { return };
             let is_full = self.finished.len() > limits::RESOLVED_INCIDENTS_MAX;
-            match self.finished.get_min().copied() {
-                Some((end, id)) if is_full || end.plus_seconds(limits::EVENT_SECONDS_MAX) < now => {
-                    self.remove(id);
-                }
-                _ => return,
+            if !is_full && end.plus_seconds(limits::EVENT_SECONDS_MAX) >= now {
+                return;
             }
+            self.remove(id);
         }
     }
 
@@ -225,13 +226,13 @@ impl Incidents {
         let subjects = self.by_subject.entry(incident.kind()).or_default();
         let ids = subjects.entry(Arc::from(incident.subject.as_str())).or_default();
         *ids = ids.iter().copied().chain([incident.id]).collect();
-        self.index(&incident, true);
+        self.index(&incident, Indexing::Add);
         self.all.insert(incident.id, Arc::new(incident));
     }
 
     fn remove(&mut self, id: u64) {
         let Some(incident) = self.all.remove(&id) else { return };
-        self.index(&incident, false);
+        self.index(&incident, Indexing::Remove);
         let subjects = self.by_subject.entry(incident.kind()).or_default();
         if let Some((subject, ids)) = subjects.remove_with_key(incident.subject.as_str())
             && ids.len() > 1
@@ -242,33 +243,30 @@ impl Incidents {
 
     fn change(&mut self, id: u64, change: impl FnOnce(&mut Incident)) {
         let Some(mut incident) = self.all.remove(&id) else { return };
-        self.index(&incident, false);
+        self.index(&incident, Indexing::Remove);
         change(Arc::make_mut(&mut incident));
-        self.index(&incident, true);
+        self.index(&incident, Indexing::Add);
         self.all.insert(id, incident);
     }
 
     /// Adds an incident to the sets and counts that depend on its updates, or removes it.
-    fn index(&mut self, incident: &Incident, adds: bool) {
-        fn set<T: Ord + Clone>(set: &mut OrdSet<T>, item: T, adds: bool) {
-            if adds {
-                set.insert(item)
-            } else {
-                set.remove(&item)
-            };
-        }
+    fn index(&mut self, incident: &Incident, indexing: Indexing) {
         if incident.is_open() {
-            set(&mut self.open, incident.id, adds);
+            indexing.apply(&mut self.open, incident.id);
         }
         if incident.pending() != 0 {
-            set(&mut self.undelivered, incident.id, adds);
+            indexing.apply(&mut self.undelivered, incident.id);
         } else if let Some(end) = incident.resolution() {
-            set(&mut self.finished, (LogTime(end.time_us), incident.id), adds);
+            indexing.apply(&mut self.finished, (LogTime(end.time_us), incident.id));
         }
+
         for update in &incident.updates {
             for bit in bits(update.pending) {
                 let count = self.waiting.entry(bit).or_default();
-                *count = if adds { *count + 1 } else { count.saturating_sub(1) };
+                *count = match indexing {
+                    Indexing::Add => *count + 1,
+                    Indexing::Remove => count.saturating_sub(1),
+                };
             }
         }
     }
@@ -312,6 +310,23 @@ impl Incidents {
     }
 }
 
+/// Whether an incident enters the indexes or leaves them.
+#[derive(Clone, Copy, Debug)]
+enum Indexing {
+    Add,
+    Remove,
+}
+
+impl Indexing {
+    fn apply<T: Ord + Clone>(self, set: &mut OrdSet<T>, item: T) {
+        match self {
+            Indexing::Add => set.insert(item),
+            Indexing::Remove => set.remove(&item),
+        };
+    }
+}
+
+/// Each bit of a set, as a mask of its own.
 fn bits(set: u64) -> impl Iterator<Item = u64> {
     (0..u64::BITS).map(|slot| 1 << slot).filter(move |bit| set & bit != 0)
 }

@@ -19,44 +19,44 @@ const GATHER_US_MAX: u64 = 5_000_000;
 /// Ends the key of a shared page.
 const SHARED: &str = "-group";
 
+/// For how long a shared page takes further incidents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Gathering {
+    /// The page closes after a few seconds, and the next incident starts another shared page.
+    Brief,
+    /// The page is open for its whole burst. Groups without separate deliveries use this rule.
+    WholeBurst,
+}
+
 impl Incidents {
-    /// The page of a cluster's incident that reaches the severity of this event. `period` is the
-    /// duration of a burst, in microseconds.
+    /// The page of a cluster's incident that reaches the severity of this event. The first incidents
+    /// of a burst get their own pages, and the others share pages. A burst lasts for `period_us`.
     pub(super) fn cluster_page(
         &mut self,
         event: &FleetEvent,
-        period: u64,
-        closes_pages: bool,
+        period_us: u64,
+        gathering: Gathering,
     ) -> String {
-        let at = self.bursts.binary_search_by_key(&event.severity, |it| it.severity);
-        let at = at.unwrap_or_else(|at| {
-            self.bursts
-                .insert(at, IncidentBurst { severity: event.severity, ..Default::default() });
-            at
-        });
-        let Some(burst) = self.bursts.get_mut(at) else { return event_id(event) };
-        let age = event.time_us.saturating_sub(burst.start_us);
-        if age >= period {
-            *burst = IncidentBurst {
-                severity: event.severity,
-                start_us: event.time_us,
-                is_continued: !closes_pages
-                    && burst.count > OWN_PAGES_MAX
-                    && age < period.saturating_mul(2),
-                ..IncidentBurst::default()
-            };
-        }
+        let Some(burst) = self.burst_mut(event.severity) else { return event_id(event) };
+        restart_if_over(burst, event, period_us, gathering);
         burst.count = burst.count.saturating_add(1);
+
         if burst.count <= OWN_PAGES_MAX && !burst.is_continued {
             return event_id(event);
         }
-        if burst.page.is_empty() || (closes_pages && event.time_us >= burst.page_until_us) {
-            burst.page = format!("{}{SHARED}", event_id(event));
-            if closes_pages {
-                burst.page_until_us = event.time_us.saturating_add(GATHER_US_MAX.min(period / 12));
+        shared_page(burst, event, period_us, gathering)
+    }
+
+    /// Finds or adds the burst of a severity.
+    fn burst_mut(&mut self, severity: i32) -> Option<&mut IncidentBurst> {
+        let at = match self.bursts.binary_search_by_key(&severity, |burst| burst.severity) {
+            Ok(at) => at,
+            Err(at) => {
+                self.bursts.insert(at, IncidentBurst { severity, ..IncidentBurst::default() });
+                at
             }
-        }
-        burst.page.clone()
+        };
+        self.bursts.get_mut(at)
     }
 
     /// Whether further incidents can join the page.
@@ -64,19 +64,58 @@ impl Incidents {
         self.bursts.iter().any(|burst| burst.page == page && now.0 < burst.page_until_us)
     }
 
-    /// For `receivers` that are addressed by the later log entry `index`, and may have the page already.
+    /// Moves an incident from its shared page to a new one, for `receivers` that the later log entry
+    /// `index` addresses. They may have got the shared page already, and would not be notified again.
     pub(crate) fn separate_page(&mut self, id: u64, receivers: u64, index: u64) {
         self.change(id, |incident| {
             let start = incident.updates.iter_mut().rfind(|update| update.is_start());
-            let Some(start) =
-                start.filter(|start| start.page.ends_with(SHARED) && start.event().index != index)
-            else {
+            let Some(start) = start else { return };
+            if !start.page.ends_with(SHARED) || start.event().index == index {
                 return;
-            };
+            }
+
             let page = format!("{}-{index}", start.page);
             for bit in bits(receivers) {
                 progress_mut(start, bit).page.clone_from(&page);
             }
         });
     }
+}
+
+/// Starts a new burst with this event, if the period of the current burst is over.
+fn restart_if_over(
+    burst: &mut IncidentBurst,
+    event: &FleetEvent,
+    period_us: u64,
+    gathering: Gathering,
+) {
+    let age_us = event.time_us.saturating_sub(burst.start_us);
+    if age_us < period_us {
+        return;
+    }
+
+    let follows_large_burst = burst.count > OWN_PAGES_MAX && age_us < period_us.saturating_mul(2);
+    *burst = IncidentBurst {
+        severity: event.severity,
+        start_us: event.time_us,
+        is_continued: gathering == Gathering::WholeBurst && follows_large_burst,
+        ..IncidentBurst::default()
+    };
+}
+
+/// The key of the burst's shared page. The event starts a new page if none is open.
+fn shared_page(
+    burst: &mut IncidentBurst,
+    event: &FleetEvent,
+    period_us: u64,
+    gathering: Gathering,
+) -> String {
+    let is_closed = gathering == Gathering::Brief && event.time_us >= burst.page_until_us;
+    if burst.page.is_empty() || is_closed {
+        burst.page = format!("{}{SHARED}", event_id(event));
+        if gathering == Gathering::Brief {
+            burst.page_until_us = event.time_us.saturating_add(GATHER_US_MAX.min(period_us / 12));
+        }
+    }
+    burst.page.clone()
 }

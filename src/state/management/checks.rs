@@ -80,7 +80,7 @@ impl<'a> Checks<'a> {
         if seen.pachd_problem.is_empty() { Ok(seen) } else { Err(NOT_READABLE) }
     }
 
-    /// For what only an administrator of a running pachd can see.
+    /// Passes if the agent can see what only an administrator of a running pachd can see.
     fn readable(&self) -> Check {
         let basics = [self.pachd(), self.auth(), self.token()];
         if basics.iter().any(|check| matches!(check, Err(Verdict::Failed(_)))) {
@@ -138,7 +138,7 @@ impl<'a> Checks<'a> {
     fn license(&self) -> Check {
         match self.seen()?.license_state.as_str() {
             "" | "ACTIVE" => Ok(()),
-            // That is one incident for the whole fleet.
+            // The expiry of Muster's license is one incident for the whole fleet.
             "EXPIRED" if self.state.licensing.state(self.now) == LicenseState::Expired => {
                 Err(Verdict::Unknown("the license of Muster has expired"))
             }
@@ -193,6 +193,7 @@ impl<'a> Checks<'a> {
                 || "it may have a login of its own, and its agent of an earlier release has stopped revoking",
             )?;
         }
+
         let seen = self.seen()?;
         if self.state.issuer_change(&self.row.id).is_some() {
             return Ok(());

@@ -13,7 +13,7 @@ use crate::{State, limits};
 #[derive(Clone, Debug, Default)]
 pub struct ManagedClusters {
     by_id: OrdMap<Arc<str>, Arc<ManagedCluster>>,
-    /// The ID of the cluster by that of each linked client.
+    /// Maps the ID of each linked client to the ID of its cluster.
     by_client: OrdMap<Arc<str>, Arc<str>>,
 }
 

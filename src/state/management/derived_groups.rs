@@ -24,8 +24,8 @@ impl State {
         }
     }
 
-    /// Runs after each change of an account. `lost` are the groups that it had before, and has no more.
-    pub(crate) fn derive_groups(&mut self, key: AccountRef<'_>, lost: &BTreeSet<String>) {
+    /// Runs after each change of an account. `removed` are the groups that the change took from it.
+    pub(crate) fn derive_groups(&mut self, key: AccountRef<'_>, removed: &BTreeSet<String>) {
         let Some(account) = self.stored_account(key).cloned() else { return };
         let Some(current) = current_address(&account).filter(|it| !it.email.is_empty()) else {
             return;
@@ -49,7 +49,7 @@ impl State {
                 } else if decides {
                     self.reduce_cluster_groups(spelling, &account);
                 }
-                self.reduce_own_groups(spelling, &address.email, lost);
+                self.reduce_own_groups(spelling, &address.email, removed);
             }
         }
     }
@@ -108,7 +108,7 @@ impl State {
     }
 
     /// Only a login to Muster adds a group there. It ends when an account loses it, or none has it.
-    fn reduce_own_groups(&mut self, name: &str, email: &str, lost: &BTreeSet<String>) {
+    fn reduce_own_groups(&mut self, name: &str, email: &str, removed: &BTreeSet<String>) {
         let issuers = self.auth.configuration().zip(self.identity.config());
         if issuers.is_none_or(|(used, built_in)| used.issuer != built_in.issuer) {
             return;
@@ -116,7 +116,7 @@ impl State {
 
         let held = self.holders_of(email).into_iter().flat_map(|holder| &holder.account.groups);
         let kept = held
-            .filter(|group| !lost.contains(*group))
+            .filter(|group| !removed.contains(*group))
             .map(|group| format!("{GROUP_PREFIX}{group}"));
         let kept: BTreeSet<String> = kept.collect();
         self.auth.groups.keep_claimed(name, &kept, self.time);

@@ -32,8 +32,8 @@ const HANDOVER_SECONDS: u64 = 5;
 pub(super) fn attribute_change(attributes: Option<&EnrolledAttributes>) -> SetClusterAttributes {
     let EnrolledAttributes { region, tier, labels } = attributes.cloned().unwrap_or_default();
     SetClusterAttributes {
-        region: Some(region).filter(|it| !it.is_empty()),
-        tier: Some(tier).filter(|it| !it.is_empty()),
+        region: if region.is_empty() { None } else { Some(region) },
+        tier: if tier.is_empty() { None } else { Some(tier) },
         set_labels: labels,
         ..SetClusterAttributes::default()
     }
@@ -85,6 +85,7 @@ impl ReplicatedCommand for EnrollCluster {
             caller: holder.map_or_else(|| caller.clone(), Principal::TokenOwner),
             token,
         };
+
         // Each step has checks of its own, so they change a copy.
         let mut next = state.clone();
         enrollment.authorize(&mut next)?;
@@ -132,26 +133,35 @@ impl Enrollment<'_> {
         state.require_permissions(&self.caller, &[P::ClusterModifyBindings])
     }
 
-    /// Also counts the use of the token.
+    /// Checks the enrollment token and counts its use. Without a token, checks the caller's permissions.
     fn authorize(&self, state: &mut State) -> Result<(), Rejection> {
-        let id = &self.command.id;
-        let known = state.fleet.get(id);
         let has_clients = !self.command.clients.is_empty();
         if has_clients && !state.auth.is_on() {
             return Err(rejection::new(RejectionKind::AuthNotActivated));
         }
-        let Some(token) = &self.token else {
-            let clients = [P::ClusterIdentityCreateOidcClient, P::ClusterIdentityUpdateOidcClient];
-            let clients = clients.into_iter().filter(|_| has_clients);
-            let needed: Vec<P> = clients.chain([P::ClusterLicenseUpdateCluster]).collect();
-            return state.require_permissions(&self.caller, &needed);
-        };
+        if let Some(token) = &self.token {
+            return self.use_token(state, token);
+        }
+
+        let mut needed = Vec::new();
+        if has_clients {
+            needed.extend([P::ClusterIdentityCreateOidcClient, P::ClusterIdentityUpdateOidcClient]);
+        }
+        needed.push(P::ClusterLicenseUpdateCluster);
+        state.require_permissions(&self.caller, &needed)
+    }
+
+    fn use_token(&self, state: &mut State, token: &EnrollmentToken) -> Result<(), Rejection> {
+        let id = &self.command.id;
+        let known = state.fleet.get(id);
         let row = state.management.clusters.get(id);
+        // An agent that repeats its own enrollment does not use the token again.
         if known.is_some_and(|it| it.is_agent_secret(&self.agent_secret))
             && row.is_some_and(|it| it.enrollment_token_id == self.token_id())
         {
             return Ok(());
         }
+
         if token.uses >= token.max_uses && !token.is_reusable {
             return Err(rejection::new(RejectionKind::EnrollmentTokenInvalid));
         }
@@ -211,65 +221,19 @@ impl Enrollment<'_> {
     }
 
     fn register(&self, state: &mut State) -> Result<(), Rejection> {
-        let EnrollCluster { id, address, user_address, cluster_deployment_id, .. } = self.command;
+        let id = &self.command.id;
         let own = &self.command.secret_digest;
         let agent = &self.command.agent_secret_digest;
         if own == agent {
             return Err(invalid("agent_secret", "it must differ from the secret of the cluster"));
         }
+
         if let Some((_, known)) = state.fleet.get_shared(id) {
-            if known.enterprise_server {
-                return Err(invalid("id", "it is that of an enterprise server"));
-            }
-            self.check_first_agent(state, &known)?;
-            let changed =
-                |new: &String, old: &str| if new == old { String::new() } else { new.clone() };
-            let unchanged = UpdateCluster { id: id.clone(), ..UpdateCluster::default() };
-            let of_cluster = UpdateCluster {
-                address: changed(address, known.address()),
-                user_address: changed(user_address, known.user_address()),
-                cluster_deployment_id: changed(cluster_deployment_id, known.deployment_id()),
-                secret_digest: Some(own.clone())
-                    .filter(|it| **it != known.secret)
-                    .unwrap_or_default(),
-                ..unchanged.clone()
-            };
-            if of_cluster != unchanged {
-                of_cluster.check_names(state)?;
-                of_cluster.execute(state, &self.caller)?;
-            }
-            if !of_cluster.cluster_deployment_id.is_empty() {
-                state.supersede_report(id);
-            }
-            if !known.is_agent_secret(&self.agent_secret) {
-                state.supersede_report(id);
-                if self.token.is_none() {
-                    state.check_removal_of_agent(&self.caller, id)?;
-                }
-                state.fleet.modify(id, |cluster| cluster.set_agent_secret(self.agent_secret));
-                state.fleet.record_update(id, self.caller.name(), "sets the secret of its agent");
-            }
+            self.update_cluster(state, &known)?;
         } else {
-            let own_registration = state.enterprise.registration().filter(|own| !own.is_remote());
-            if state.has(Feature::Conditions) && own_registration.is_some_and(|own| own.id == *id) {
-                return Err(invalid("id", "it is that of an enterprise server"));
-            }
-            if self.token.is_some() && state.has(Feature::Conditions) {
-                state.fleet.deleted_attributes.remove(id.as_str());
-            }
-            let registration = AddCluster {
-                id: id.clone(),
-                address: address.clone(),
-                user_address: user_address.clone(),
-                cluster_deployment_id: cluster_deployment_id.clone(),
-                secret_digest: if own.is_empty() { agent.clone() } else { own.clone() },
-                by_agent: own.is_empty(),
-                ..AddCluster::default()
-            };
-            registration.check_names(state)?;
-            registration.execute(state, &self.caller)?;
-            state.fleet.modify(id, |cluster| cluster.set_agent_secret(self.agent_secret));
+            self.add_cluster(state)?;
         }
+
         let now = state.time;
         state.modify_managed(id, |cluster| {
             cluster.enrollment_token_id = self.token_id();
@@ -277,6 +241,74 @@ impl Enrollment<'_> {
                 cluster.enrolled_us = now.0;
             }
         });
+        Ok(())
+    }
+
+    fn update_cluster(&self, state: &mut State, known: &Cluster) -> Result<(), Rejection> {
+        let EnrollCluster { id, address, user_address, cluster_deployment_id, .. } = self.command;
+        let own = &self.command.secret_digest;
+        if known.enterprise_server {
+            return Err(invalid("id", "it is that of an enterprise server"));
+        }
+        self.check_first_agent(state, known)?;
+
+        // An empty field of the update leaves the stored value as it is.
+        let changed =
+            |new: &String, old: &str| if new == old { String::new() } else { new.clone() };
+        let unchanged = UpdateCluster { id: id.clone(), ..UpdateCluster::default() };
+        let mut update = UpdateCluster {
+            address: changed(address, known.address()),
+            user_address: changed(user_address, known.user_address()),
+            cluster_deployment_id: changed(cluster_deployment_id, known.deployment_id()),
+            ..unchanged.clone()
+        };
+        if **own != known.secret {
+            update.secret_digest.clone_from(own);
+        }
+        if update != unchanged {
+            update.check_names(state)?;
+            update.execute(state, &self.caller)?;
+        }
+
+        if !update.cluster_deployment_id.is_empty() {
+            state.supersede_report(id);
+        }
+        if !known.is_agent_secret(&self.agent_secret) {
+            state.supersede_report(id);
+            if self.token.is_none() {
+                state.check_removal_of_agent(&self.caller, id)?;
+            }
+            state.fleet.modify(id, |cluster| cluster.set_agent_secret(self.agent_secret));
+            state.fleet.record_update(id, self.caller.name(), "sets the secret of its agent");
+        }
+        Ok(())
+    }
+
+    fn add_cluster(&self, state: &mut State) -> Result<(), Rejection> {
+        let EnrollCluster { id, address, user_address, cluster_deployment_id, .. } = self.command;
+        let own = &self.command.secret_digest;
+        let agent = &self.command.agent_secret_digest;
+
+        let own_registration = state.enterprise.registration().filter(|own| !own.is_remote());
+        if state.has(Feature::Conditions) && own_registration.is_some_and(|own| own.id == *id) {
+            return Err(invalid("id", "it is that of an enterprise server"));
+        }
+        if self.token.is_some() && state.has(Feature::Conditions) {
+            state.fleet.deleted_attributes.remove(id.as_str());
+        }
+
+        let registration = AddCluster {
+            id: id.clone(),
+            address: address.clone(),
+            user_address: user_address.clone(),
+            cluster_deployment_id: cluster_deployment_id.clone(),
+            secret_digest: if own.is_empty() { agent.clone() } else { own.clone() },
+            by_agent: own.is_empty(),
+            ..AddCluster::default()
+        };
+        registration.check_names(state)?;
+        registration.execute(state, &self.caller)?;
+        state.fleet.modify(id, |cluster| cluster.set_agent_secret(self.agent_secret));
         Ok(())
     }
 
@@ -292,12 +324,14 @@ impl Enrollment<'_> {
             if new == old.cloned().unwrap_or_default() {
                 continue;
             }
+
             let selection_differs = state.management.policies.differ(old, &new);
             if self.token.is_none() {
                 state.check_policy_selection(&self.caller, cluster, &new)?;
             } else if is_asked && (selection_differs || contradict(&fixed, &asked)) {
                 return Err(rejection::new(RejectionKind::EnrollmentAttributesDenied));
             }
+
             if selection_differs {
                 state.management.next_revision(state.time);
             }
@@ -316,6 +350,7 @@ impl Enrollment<'_> {
         if linked.len().max(clients.len()) > limits::LINKED_CLIENTS_MAX {
             return Err(rejection::too_many("clients of a cluster", limits::LINKED_CLIENTS_MAX));
         }
+
         for client in clients {
             limits::check_text("id", &client.id, limits::TEXT_BYTES_MAX)?;
             if !self.may_have(before, client) {
@@ -324,6 +359,7 @@ impl Enrollment<'_> {
             self.store_client(state, client)?;
             state.management.clusters.unlink(&client.id);
         }
+
         state.modify_managed(id, |cluster| cluster.clients = linked);
         if !clients.is_empty() && state.has(Feature::LastingEnrollments) {
             state.note_current_issuer(id);
@@ -331,6 +367,7 @@ impl Enrollment<'_> {
         Ok(())
     }
 
+    /// Whether the cluster may get this client, which must not take over the login of another party.
     fn may_have(&self, state: &State, client: &OidcClient) -> bool {
         let clusters = &state.management.clusters;
         let id = self.command.id.as_str();
@@ -345,6 +382,7 @@ impl Enrollment<'_> {
             return known.secret_sealed == client.secret_sealed
                 && self.token.as_ref().is_none_or(|it| it.cluster == id);
         }
+
         // A client that another one trusts gets tokens for that one.
         let trusts = |other: &OidcClient| {
             other.trusted_peers.contains(&client.id) && clusters.of_client(&other.id) != Some(id)
@@ -359,6 +397,7 @@ impl Enrollment<'_> {
             let creation = CreateClient { client: Some(client.clone()), secret_generated: false };
             return creation.execute(state, &self.caller).map(drop);
         };
+
         let extended = |known: &[String], asked: &[String]| {
             let added = asked.iter().filter(|it| !known.contains(it));
             Some(Texts { texts: known.iter().chain(added).cloned().collect() })

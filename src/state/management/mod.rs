@@ -48,8 +48,9 @@ const ADMINISTRATOR: AccessRule = AccessRule::PermissionIfAuthOn(Permission::Clu
 #[derive(Clone, Debug, Default)]
 pub struct Management {
     counters: ManagementCounters,
-    /// Oldest first; empty once an operator has confirmed or changed the policies.
-    lost: imbl::Vector<LostTime>,
+    /// The spans of log time whose changes a restore has discarded, oldest first. Empty once an
+    /// operator has confirmed or changed the policies.
+    discarded: imbl::Vector<LostTime>,
     /// The lost locks that deleted clusters had reported: the users, by their folded names.
     orphaned_locks: imbl::OrdMap<String, String>,
     pub(super) clusters: ManagedClusters,

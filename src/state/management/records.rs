@@ -18,12 +18,15 @@ impl Management {
                     .map(|$field| ManagementRecords { $field, ..ManagementRecords::default() })
             };
         }
-        let counters = Some(self.counters).filter(|it| *it != ManagementCounters::default());
-        let counters = counters
-            .map(|it| ManagementRecords { counters: Some(it), ..ManagementRecords::default() });
+
+        let has_counters = self.counters != ManagementCounters::default();
+        let counters = has_counters.then(|| ManagementRecords {
+            counters: Some(self.counters),
+            ..ManagementRecords::default()
+        });
         counters
             .into_iter()
-            .chain(chunks!(lost: self.lost.iter().copied()))
+            .chain(chunks!(lost: self.discarded.iter().copied()))
             .chain(chunks!(clusters: self.clusters.iter().cloned()))
             .chain(chunks!(policies: self.policies.iter().map(Policy::record)))
             .chain(chunks!(enrollment_tokens: self.enrollment_tokens.iter().cloned()))
@@ -36,7 +39,7 @@ impl Management {
     /// The number of items in all records.
     pub(crate) fn items(&self) -> usize {
         usize::from(self.counters != ManagementCounters::default())
-            + self.lost.len()
+            + self.discarded.len()
             + self.orphaned_locks.len()
             + self.clusters.iter().count()
             + self.policies.iter().count()
@@ -57,7 +60,7 @@ impl Management {
             orphaned_locks,
         } = records;
         self.counters = counters.unwrap_or(self.counters);
-        self.lost.extend(lost);
+        self.discarded.extend(lost);
         self.keep_lost_locks(orphaned_locks);
         for cluster in clusters {
             self.clusters.set(cluster);
@@ -86,7 +89,7 @@ impl Management {
         }
         let is_sound = self.locks.is_consistent(self.revision())
             && self.users.is_consistent(self.revision())
-            && self.lost.len() <= limits::LOST_TIMES_MAX
+            && self.discarded.len() <= limits::LOST_TIMES_MAX
             && self.policies.iter().count() <= limits::POLICIES_MAX
             && self.enrollment_tokens.iter().count()
                 <= limits::ENROLLMENT_TOKENS_MAX + limits::REUSABLE_TOKENS_MAX;

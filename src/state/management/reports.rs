@@ -70,12 +70,14 @@ impl State {
         let id = request.id.as_str();
         let given = request.report.clone().unwrap_or_default();
         let report = self.report_record(request, &given, secret);
+
         let is_new = self.management.clusters.report(id) != Some(&report);
         let rotation = self.management.clusters.get(id).and_then(|row| row.rotation.as_ref());
         let finishes = rotation.is_some_and(|rotation| rotation.revision == given.rotation);
         let renews = self.protection(id).is_some_and(|known| {
             known.is_superseded || now.0.saturating_sub(known.renewed_us) >= self.sync_wait_us(id)
         });
+
         (is_new || finishes || renews).then(|| SyncRecord {
             id: id.to_owned(),
             secret_digest: cluster_secret_digest(id, &request.secret).to_vec().into(),
@@ -98,16 +100,8 @@ impl State {
         let locks = management.known_revision(given.locks).min(management.locks.revision());
         let has_newer_state = self.has_newer_state(&request.id, &received);
 
-        let is_lost = |user: &&String| {
-            (has_newer_state || given.observation.is_some())
-                && check_user(user).is_ok()
-                && management.is_lock_lost(user, received.locks.max(1))
-        };
-        let known = management.lost_locks_of(stored).filter(|_| self.has(Feature::Conditions));
-        let mut listed = BTreeSet::new();
-        let lost = known
-            .chain(given.locked_users.iter().filter(is_lost))
-            .filter(|user| listed.insert(*user));
+        let checks_locks = has_newer_state || given.observation.is_some();
+        let locked_users: &[String] = if checks_locks { &given.locked_users } else { &[] };
         let mut report = SyncReport {
             policies: given.policies,
             locks: locks.max(stored.locks),
@@ -115,37 +109,72 @@ impl State {
             problem: sanitized(&given.problem, limits::AGENT_PROBLEM_BYTES_MAX),
             drift: given.drift.iter().take(limits::DRIFT_MAX).map(drift_record).collect(),
             has_newer_state,
-            lost_locks: within(LOST_LOCKS_BYTES_MAX, lost.cloned()),
+            lost_locks: self.lost_locks_record(stored, locked_users, received.locks),
             ..SyncReport::default()
         };
         if !self.has(Feature::Conditions) {
             return report;
         }
+
         if !report.lost_locks.is_empty() {
             report.lost_locks_revision = management.locks.revision().max(1);
         }
         if let Some(seen) = &given.observation {
-            let mut record = observation_record(seen, locks);
-            if self.has(Feature::CompleteConditions) {
-                record.has_wrong_client_secret = secret == ClientSecret::Wrong;
-                record.redirect_uri = observed_name(&seen.redirect_uri);
-                record.agent_instance = observed_name(&seen.agent_instance);
-                record.license_server = observed_name(&seen.license_server);
-                record.login_problem = observed_name(&seen.login_problem);
-            }
-            report.observation = Some(record);
+            report.observation = Some(self.observation_to_store(seen, locks, secret));
         }
-        // A new agent has not fetched them yet.
-        report.bound_roles = if received.policies == 0 {
+
+        if received.policies == 0 {
+            // A new agent has not fetched the roles and the drift of its predecessor yet, so they stay.
             if has_newer_state {
                 report.policies = stored.policies;
             }
             report.drift.clone_from(&stored.drift);
-            stored.bound_roles.clone()
+            report.bound_roles.clone_from(&stored.bound_roles);
         } else {
-            within(BOUND_ROLES_BYTES_MAX, given.bound_roles.iter().map(role_record))
-        };
+            report.bound_roles =
+                within(BOUND_ROLES_BYTES_MAX, given.bound_roles.iter().map(role_record));
+        }
         report
+    }
+
+    /// The users whose locks are lost, each once: first from the stored report, and then from the
+    /// `locked_users` of an agent that has received the locks up to `revision`.
+    fn lost_locks_record(
+        &self,
+        stored: &SyncReport,
+        locked_users: &[String],
+        revision: u64,
+    ) -> Vec<String> {
+        let management = &self.management;
+        let mut known: Vec<&String> = Vec::new();
+        if self.has(Feature::Conditions) {
+            known.extend(management.lost_locks_of(stored));
+        }
+        let reported = locked_users.iter().filter(|user| {
+            check_user(user).is_ok() && management.is_lock_lost(user, revision.max(1))
+        });
+
+        let mut listed = BTreeSet::new();
+        let users = known.into_iter().chain(reported).filter(|user| listed.insert(*user));
+        within(LOST_LOCKS_BYTES_MAX, users.cloned())
+    }
+
+    /// As much of an observation as the feature level allows.
+    fn observation_to_store(
+        &self,
+        seen: &v1::ClusterObservation,
+        locks: u64,
+        secret: ClientSecret,
+    ) -> ClusterObservation {
+        let mut record = observation_record(seen, locks);
+        if self.has(Feature::CompleteConditions) {
+            record.has_wrong_client_secret = secret == ClientSecret::Wrong;
+            record.redirect_uri = observed_name(&seen.redirect_uri);
+            record.agent_instance = observed_name(&seen.agent_instance);
+            record.license_server = observed_name(&seen.license_server);
+            record.login_problem = observed_name(&seen.login_problem);
+        }
+        record
     }
 
     fn fresh_protection(&self) -> Protection {
@@ -156,8 +185,8 @@ impl State {
         }
     }
 
-    /// When the group gets `Feature::Conditions`. Agents are then in calls that know no period, so
-    /// the first one is never short.
+    /// Starts the first report periods when the group gets `Feature::Conditions`. Agents are then in
+    /// calls that know no period, so the first period is never short.
     pub(crate) fn expect_reports(&mut self) {
         for row in self.management.clusters.clone().iter() {
             let seen = self.time.0;
@@ -170,7 +199,7 @@ impl State {
         }
     }
 
-    /// After the cluster has got another agent or deployment, about which the report says nothing.
+    /// Marks the report as outdated, because the cluster has got another agent or deployment.
     pub(crate) fn supersede_report(&mut self, id: &str) {
         if let Some(known) = self.protection(id).cloned() {
             self.fleet.set_protection(id, Protection { is_superseded: true, ..known }, true);
@@ -183,18 +212,24 @@ impl State {
         let now = self.time;
         // The report may have been computed from an earlier state, or be a late one.
         report.locks = report.locks.max(stored.map_or(0, |stored| stored.locks));
-        report.has_newer_state &= !self.management.lost.is_empty();
-        let progress = [
-            (stored.map(applied_locks) != Some(applied_locks(&report)))
-                .then_some(ConditionKind::Locks),
-            (stored.map(|stored| stored.policies) != Some(report.policies))
-                .then_some(ConditionKind::Policies),
-        ];
+        report.has_newer_state &= !self.management.discarded.is_empty();
+
+        let mut progress = Vec::new();
+        if stored.map(applied_locks) != Some(applied_locks(&report)) {
+            progress.push(ConditionKind::Locks);
+        }
+        if stored.map(|stored| stored.policies) != Some(report.policies) {
+            progress.push(ConditionKind::Policies);
+        }
+
         if stored.is_none() {
             self.fleet.record_update(id, &agent_name(id), "managed by its agent");
         }
-        self.modify_managed(id, |row| (row.report, row.reported_us) = (Some(report), now.0));
-        progress.into_iter().flatten().collect()
+        self.modify_managed(id, |row| {
+            row.report = Some(report);
+            row.reported_us = now.0;
+        });
+        progress
     }
 
     fn renew_report(&mut self, id: &str, progress: &[ConditionKind]) {
@@ -206,11 +241,13 @@ impl State {
             !(progress.contains(&condition.kind)
                 && matches!(condition.verdict, Verdict::Pending(_)))
         });
+
         let before = self.protection(id).unwrap_or(&fresh);
         let mut failures = protection::failures(before, conditions, now);
         if self.has(Feature::CompleteConditions) {
             protection::mark_unannounced(before, &mut failures);
         }
+
         let after = Protection { failures, cause: before.cause, ..fresh.clone() };
         let is_news = protection::is_expired(before, now)
             || after != Protection { renewed_us: now.0, ..before.clone() };

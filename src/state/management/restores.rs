@@ -1,5 +1,8 @@
-//! A restore loses the changes after its backup, but agents have applied them. They must not go back
-//! to older policies unless an operator wants that.
+//! A restore discards the changes after its backup, but agents have applied them. Agents must not go
+//! back to older policies unless an operator wants that.
+//!
+//! The log time between the backup and the restore is *discarded*. A lock is *lost* if an agent
+//! enforces it and the server no longer has it.
 
 use std::collections::BTreeSet;
 
@@ -18,18 +21,18 @@ use crate::{LogTime, State, limits};
 /// Which policies the agent of a cluster enforces.
 #[derive(Clone, Copy, Debug)]
 pub enum AgentPolicies<'a> {
-    /// It follows the server, or the cluster is not enrolled.
+    /// The agent follows the server, or the cluster is not enrolled.
     Current,
-    /// Those that a restore has lost. A long list of their roles is incomplete.
+    /// Policies that a restore has discarded. A long list of their roles is incomplete.
     Newer(&'a [BoundRole]),
-    /// It has not reported since a restore.
+    /// The agent has not reported since a restore.
     Unknown,
 }
 
 impl Management {
     /// The last restore, until the policies are confirmed.
     pub fn unconfirmed_restore(&self) -> Option<&LostTime> {
-        self.lost.last()
+        self.discarded.last()
     }
 
     /// The users that agents have reported as locked, and that were neither locked nor unlocked since.
@@ -52,9 +55,10 @@ impl Management {
         report.lost_locks.iter().filter(|user| self.is_lock_lost(user, report.lost_locks_revision))
     }
 
-    /// For a user whom an agent still has as locked, with all changes up to this revision; 0 = unknown.
+    /// Whether the server lacks a lock that an agent enforces. The agent has received all changes up
+    /// to `revision`, which is 0 if unknown.
     pub(super) fn is_lock_lost(&self, user: &str, revision: u64) -> bool {
-        if mutant!(LostLocksForgotten) && self.lost.is_empty() {
+        if mutant!(LostLocksForgotten) && self.discarded.is_empty() {
             return false;
         }
         self.locks
@@ -66,48 +70,56 @@ impl Management {
         self.lost_locks().iter().any(|lost| case::is_same(lost, user))
     }
 
-    /// Whether an agent can have this log time or revision only from a state that a restore has lost.
-    pub(super) fn is_lost(&self, time: u64) -> bool {
-        self.lost.iter().any(|it| it.after_us < time && time < it.until_us)
+    /// Whether this log time or revision lies in a span that a restore has discarded.
+    pub(super) fn is_discarded(&self, time: u64) -> bool {
+        self.discarded.iter().any(|it| it.after_us < time && time < it.until_us)
     }
 }
 
 impl State {
     /// Deletes the row of a cluster. It may have been the last witness of a lost lock.
     pub(crate) fn remove_managed(&mut self, id: &str) {
-        let report = self.management.clusters.report(id).filter(|_| self.has(Feature::Conditions));
-        let lost = report.into_iter().flat_map(|report| self.management.lost_locks_of(report));
-        let lost = lost.cloned().collect();
-        self.management.keep_lost_locks(lost);
+        if self.has(Feature::Conditions)
+            && let Some(report) = self.management.clusters.report(id)
+        {
+            let users = self.management.lost_locks_of(report).cloned().collect();
+            self.management.keep_lost_locks(users);
+        }
+
         if self.management.clusters.get(id).is_some() {
             self.management.enrollment_tokens.end_reuse(id, None);
         }
         self.management.clusters.remove(id);
     }
 
-    /// After a restore has moved the time forward from that of the backup.
+    /// Marks the time since the backup as discarded. The restore must have moved the time forward.
     pub(crate) fn record_lost_time(&mut self, backup: LogTime) {
         if !self.has(Feature::CentralManagement) {
             return;
         }
-        let after_us = backup.0.max(self.management.revision());
-        let lost = &mut self.management.lost;
-        // Beyond the limit, the last one grows: that only keeps more agents from changing anything.
-        let merged = (lost.len() >= limits::LOST_TIMES_MAX).then(|| lost.pop_back()).flatten();
-        let after_us = merged.map_or(after_us, |it| it.after_us);
-        lost.push_back(LostTime { after_us, until_us: self.time.0, has_deferred_changes: false });
+
+        let mut after_us = backup.0.max(self.management.revision());
+        let spans = &mut self.management.discarded;
+        // At the limit the last span grows, which only keeps more agents from changing anything.
+        if spans.len() >= limits::LOST_TIMES_MAX
+            && let Some(last) = spans.pop_back()
+        {
+            after_us = last.after_us;
+        }
+        spans.push_back(LostTime { after_us, until_us: self.time.0, has_deferred_changes: false });
     }
 
     pub fn agent_policies(&self, id: &str) -> AgentPolicies<'_> {
         let management = &self.management;
-        let Some(lost) = management.unconfirmed_restore() else { return AgentPolicies::Current };
+        let Some(span) = management.unconfirmed_restore() else { return AgentPolicies::Current };
         let Some((row, cluster)) = management.clusters.get(id).zip(self.fleet.get(id)) else {
             return AgentPolicies::Current;
         };
         let Some(report) = &row.report else { return AgentPolicies::Unknown };
+
         if report.has_newer_state && report.policies != version(management.policies.of(cluster)) {
             AgentPolicies::Newer(&report.bound_roles)
-        } else if cluster.health.protection().is_none_or(|known| known.renewed_us < lost.until_us) {
+        } else if cluster.health.protection().is_none_or(|known| known.renewed_us < span.until_us) {
             AgentPolicies::Unknown
         } else {
             AgentPolicies::Current
@@ -118,12 +130,13 @@ impl State {
     pub(super) fn publish_policies(&mut self, keep_newer: bool) {
         self.management.next_revision(self.time);
         if keep_newer && self.has(Feature::KeptPolicies) {
-            if let Some(lost) = self.management.lost.back_mut() {
-                lost.has_deferred_changes = true;
+            if let Some(span) = self.management.discarded.back_mut() {
+                span.has_deferred_changes = true;
             }
             return;
         }
-        if std::mem::take(&mut self.management.lost).is_empty() {
+
+        if std::mem::take(&mut self.management.discarded).is_empty() {
             return;
         }
         for cluster in self.management.clusters.clone().iter() {
@@ -145,7 +158,7 @@ impl ReplicatedCommand for ConfirmPolicies {
     }
 
     fn has_effect(&self, before: &State, _: &State) -> bool {
-        !before.management.lost.is_empty()
+        !before.management.discarded.is_empty()
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {

@@ -86,6 +86,7 @@ impl ReplicatedCommand for SubmitSecrets {
         require_feature(state)?;
         let agent = secret::read("agent_secret_digest", &self.agent_secret_digest)?;
         let cluster = state.authenticate_agent(&self.id, &agent)?;
+
         let row = state.management.clusters.get(&self.id);
         let rotation = row.and_then(|it| it.rotation.as_ref());
         let rotation = rotation.filter(|it| it.revision == self.rotation);
@@ -95,6 +96,8 @@ impl ReplicatedCommand for SubmitSecrets {
         if secret::is_same(&cluster.secret, &agent) {
             return Err(invalid("secret", "the agent needs one of its own: enroll the cluster"));
         }
+
+        // Either update can be rejected, so both change a copy.
         let caller = Principal::TokenOwner(agent_name(&self.id).into());
         let mut next = state.clone();
         if !self.secret_digest.is_empty() && *self.secret_digest != cluster.secret {
@@ -105,17 +108,7 @@ impl ReplicatedCommand for SubmitSecrets {
             next.fleet.modify(&self.id, |cluster| cluster.hold_previous_secret(state.time));
         }
         if !self.client_id.is_empty() {
-            if state.management.clusters.of_client(&self.client_id) != Some(self.id.as_str()) {
-                return Err(invalid("client_id", "the client is not linked to this cluster"));
-            }
-            let known = state.identity.clients.get(&self.client_id);
-            let is_new = known.is_some_and(|it| it.secret_sealed != self.client_secret_sealed);
-            let update = UpdateClient {
-                id: self.client_id.clone(),
-                secret_sealed: self.client_secret_sealed.clone(),
-                previous_secret_seconds: is_new.then_some(limits::ROTATION_SECONDS_MAX),
-                ..UpdateClient::default()
-            };
+            let update = client_update(self, state)?;
             update.execute(&mut next, &caller)?;
             rotation.clients.retain(|it| state.management.clusters.of_client(it) == Some(&self.id));
             rotation.clients = sorted(rotation.clients.iter().chain([&self.client_id]));
@@ -127,22 +120,43 @@ impl ReplicatedCommand for SubmitSecrets {
     }
 }
 
+/// The command that gives a linked client the submitted secret.
+fn client_update(command: &SubmitSecrets, state: &State) -> Result<UpdateClient, Rejection> {
+    if state.management.clusters.of_client(&command.client_id) != Some(command.id.as_str()) {
+        return Err(invalid("client_id", "the client is not linked to this cluster"));
+    }
+
+    let known = state.identity.clients.get(&command.client_id);
+    let is_new = known.is_some_and(|it| it.secret_sealed != command.client_secret_sealed);
+    Ok(UpdateClient {
+        id: command.client_id.clone(),
+        secret_sealed: command.client_secret_sealed.clone(),
+        previous_secret_seconds: is_new.then_some(limits::ROTATION_SECONDS_MAX),
+        ..UpdateClient::default()
+    })
+}
+
 impl State {
-    /// After an agent has reported a rotation.
+    /// Ends the rotation that an agent has reported, so that the previous secrets expire.
     pub(super) fn finish_rotation(&mut self, id: &str, revision: u64) {
         let rotation = self.management.clusters.get(id).and_then(|it| it.rotation.clone());
         let Some(rotation) = rotation.filter(|it| it.revision == revision) else { return };
+
         for client in rotation.clients {
             if self.management.clusters.of_client(&client) == Some(id) {
                 let previous_secret_seconds = Some(FINISHED_SECONDS);
                 let end = UpdateClient { id: client, previous_secret_seconds, ..<_>::default() };
-                // It changes only a time of an existing client.
+                // The result is ignored, because the update changes only a time of an existing client.
                 drop(end.execute(self, &Principal::Unauthenticated));
             }
         }
+
         let now = self.time;
         self.fleet.modify(id, |cluster| cluster.release_previous_secret(now, FINISHED_SECONDS));
-        self.modify_managed(id, |cluster| (cluster.rotation, cluster.rotated_us) = (None, now.0));
+        self.modify_managed(id, |cluster| {
+            cluster.rotation = None;
+            cluster.rotated_us = now.0;
+        });
         self.fleet.record_update(id, &agent_name(id), "secrets rotated");
     }
 }

@@ -1,6 +1,6 @@
 //! What an agent fetches for its cluster.
 
-use muster_log::{KnownUser, PolicyDrift, Rejection, RejectionKind, UserLock};
+use muster_log::{KnownUser, PolicyDrift, Rejection, RejectionKind, SyncReport, UserLock};
 use muster_types::v1::{
     BoundRole, ClusterPolicies, DriftKind, GroupChange, LockChange, SecretRotation, SyncResponse,
     SyncRevisions,
@@ -15,118 +15,150 @@ use crate::level::Feature;
 use crate::secret::Digest;
 use crate::{LogTime, State, rejection};
 
-/// The locks of a response end with the one that exceeds this size, and so do its groups.
+/// A page of locks or of groups ends with the change that reaches this size.
 const CHANGES_BYTES_TARGET: usize = 64 << 10;
+
+/// The part of a response that concerns policies.
+struct PolicyUpdate<'a> {
+    /// None if the agent keeps the policies that it has.
+    policies: Option<ClusterPolicies>,
+    version: u64,
+    /// The log time at which the agent got this version.
+    time: u64,
+    /// The report of the previous agent, if a new agent takes over the roles in it.
+    inherited: Option<&'a SyncReport>,
+}
+
+/// As many changes as fit into one response.
+struct Page<'a, T> {
+    changes: Vec<&'a T>,
+    /// The revision that the agent has after these changes.
+    revision: u64,
+}
+
+/// Where a cluster gets its ID tokens, and with them the groups of its users.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LoginProvider {
+    BuiltIn,
+    Other,
+}
 
 impl State {
     /// The cluster of an agent. The secret of pachd does not count, as a `licenseAdmin` can set it.
     /// The rejection never has the text that disables a cluster.
     pub fn authenticate_agent(&self, id: &str, secret: &Digest) -> Result<&Cluster, Rejection> {
-        // Nor does that of an agent which has registered itself, without an enrollment.
+        // An agent that registered itself chose its own secret, so that secret proves no enrollment.
         let is_enrolled =
             !self.has(Feature::Conditions) || self.management.clusters.get(id).is_some();
-        let cluster = self.fleet.get(id).filter(|it| !it.enterprise_server && is_enrolled);
-        cluster.filter(|it| it.is_agent_secret(secret)).ok_or_else(|| {
-            let is_restored = self.quarantine.is_active();
-            rejection::new(if is_restored {
-                RejectionKind::Quarantined
-            } else {
-                RejectionKind::AgentUnknown
-            })
-        })
+        if let Some(cluster) = self.fleet.get(id)
+            && !cluster.enterprise_server
+            && is_enrolled
+            && cluster.is_agent_secret(secret)
+        {
+            return Ok(cluster);
+        }
+
+        if self.quarantine.is_active() {
+            return Err(rejection::new(RejectionKind::Quarantined));
+        }
+        Err(rejection::new(RejectionKind::AgentUnknown))
     }
 
-    /// What is new for the agent of a cluster: nothing if the revisions of the response are those that
-    /// it has received. None if the cluster is unknown. The caller adds the ID of the group.
+    /// What is new for the agent of a cluster. Nothing is new if the response repeats the `received`
+    /// revisions. None if the cluster is unknown. The caller adds the ID of the group.
     pub fn sync_response(
         &self,
         id: &str,
         received: &SyncRevisions,
         now: LogTime,
     ) -> Option<SyncResponse> {
-        let management = &self.management;
         let cluster = self.fleet.get(id)?;
-        let row = management.clusters.get(id);
-        let stored = management.clusters.report(id);
-        let mut revisions = SyncRevisions {
-            locks: management.known_revision(received.locks),
-            groups: management.known_revision(received.groups),
+        let management = &self.management;
+        let report = management.clusters.report(id);
+        let provider = management.login_provider(id);
+
+        let update = self.policies_since(cluster, report, received);
+        let locks = management.locks_since(received.locks);
+        let groups = management.groups_since(received.groups, provider);
+        let (rotation, rotation_revision) = management.pending_rotation(id).unzip();
+
+        let revisions = SyncRevisions {
+            policies: update.version,
+            policies_time: update.time,
+            locks: locks.revision,
+            groups: groups.revision,
             license: management.counters.license_revision,
-            ..*received
+            rotation: rotation_revision.unwrap_or(received.rotation),
         };
+        let unlocks =
+            locks.changes.iter().filter(|lock| lock.is_unlocked).filter_map(|lock| {
+                Some((lock.user.clone(), LogTime(lock.unlocked_us).to_proto()?))
+            });
 
-        let selecting = management.policies.of(cluster);
-        let version = policies::version(selecting.iter().copied());
-        let is_lost = management.is_lost(received.policies_time);
-        // An agent without a record must not undo the newer policies of its predecessor either.
-        let is_held = received.policies == 0
-            && self.has(Feature::Conditions)
-            && stored.is_some_and(|report| report.has_newer_state && report.policies != version);
-        let sends_policies = version != received.policies && !is_lost && !is_held;
-        if sends_policies || (is_lost && version == received.policies) {
-            revisions.policies = version;
-            revisions.policies_time = self.time.0;
-        }
-        let policies = sends_policies.then(|| ClusterPolicies {
-            policies: selecting.iter().map(|it| it.for_agents()).collect(),
-        });
-
-        let locks = page(management.locks.after(revisions.locks));
-        revisions.locks = locks.last().map_or(revisions.locks, |it| it.revision);
-        let unlocks = locks.iter().filter(|lock| lock.is_unlocked);
-        // An agent that has lost its record must not end the sessions of unlocked users again.
-        let confirmed = stored.map_or(0, |it| it.locks);
-        let locks = locks.iter().filter(|it| !it.is_unlocked || it.revision > confirmed);
-        let unlocks = unlocks
-            .filter_map(|lock| Some((lock.user.clone(), LogTime(lock.unlocked_us).to_proto()?)));
-        // Other clusters get the groups of their users from another provider.
-        let has_login = row.is_some_and(|it| !it.clients.is_empty());
-        let users = page(management.users.after(revisions.groups).take_while(|_| has_login));
-        revisions.groups = users.last().map_or(revisions.groups, |it| it.revision);
-
-        let rotation = row.and_then(|row| Some((row.rotation.as_ref()?.revision, &row.clients)));
-        revisions.rotation = rotation.map_or(received.rotation, |(revision, _)| revision);
-        let inherited = stored.filter(|_| received.policies == 0 && !is_held).into_iter();
-        let left = inherited
-            .clone()
-            .flat_map(|report| &report.drift)
-            .filter(|drift| drift.kind == i32::from(DriftKind::LeftBehind));
-        let left = left.cloned().map(|PolicyDrift { project, principal, role, .. }| BoundRole {
-            project,
-            principal,
-            role,
-            is_withdrawn: true,
-        });
         Some(SyncResponse {
             revisions: Some(revisions),
-            policies,
+            policies: update.policies,
             unlocks: unlocks.collect(),
-            locks: locks
-                .filter(|lock| was_locked(lock))
-                .map(|lock| lock_change(lock, has_login))
-                .collect(),
-            groups: users.into_iter().map(|it| group_change(self, it)).collect(),
-            rotation: rotation.map(|(_, clients)| SecretRotation { clients: clients.clone() }),
+            locks: locks_to_apply(&locks.changes, report, provider),
+            groups: groups.changes.into_iter().map(|user| group_change(self, user)).collect(),
+            rotation,
             has_newer_state: self.has_newer_state(id, received),
             time: now.max(self.time).to_proto(),
             group: String::new(),
-            has_last_lock: revisions.locks >= management.locks.revision(),
+            has_last_lock: locks.revision >= management.locks.revision(),
             wants_heartbeat: self.wants_heartbeat(id, now),
-            bound_roles: inherited
-                .flat_map(|report| &report.bound_roles)
-                .map(role_message)
-                .collect(),
-            left_roles: left.collect(),
+            bound_roles: update.inherited.map(bound_roles).unwrap_or_default(),
+            left_roles: update.inherited.map(left_roles).unwrap_or_default(),
             issuer_change: self.issuer_change(id),
         })
     }
 
+    /// An agent gets the policies of its cluster if its own differ, unless they would undo newer
+    /// policies that a restore has discarded here.
+    fn policies_since<'a>(
+        &self,
+        cluster: &Cluster,
+        report: Option<&'a SyncReport>,
+        received: &SyncRevisions,
+    ) -> PolicyUpdate<'a> {
+        let selecting = self.management.policies.of(cluster);
+        let version = policies::version(selecting.iter().copied());
+        let is_current = version == received.policies;
+        let is_discarded = self.management.is_discarded(received.policies_time);
+
+        // A new agent has no record of policies, so only the report of its predecessor shows that
+        // the cluster has newer ones.
+        let is_new_agent = received.policies == 0;
+        let predecessor_had_newer = is_new_agent
+            && self.has(Feature::Conditions)
+            && report.is_some_and(|report| report.has_newer_state && report.policies != version);
+
+        let mut update = PolicyUpdate {
+            policies: None,
+            version: received.policies,
+            time: received.policies_time,
+            inherited: if is_new_agent && !predecessor_had_newer { report } else { None },
+        };
+        if is_current && is_discarded {
+            // The restore has not changed these policies. A new time lets the agent follow again.
+            update.time = self.time.0;
+        } else if !is_current && !is_discarded && !predecessor_had_newer {
+            update.policies = Some(ClusterPolicies {
+                policies: selecting.iter().map(|it| it.for_agents()).collect(),
+            });
+            update.version = version;
+            update.time = self.time.0;
+        }
+        update
+    }
+
+    /// Whether the agent has received changes that a restore has discarded here.
     pub(super) fn has_newer_state(&self, id: &str, received: &SyncRevisions) -> bool {
         let management = &self.management;
         let version = |cluster| policies::version(management.policies.of(cluster));
         management.clusters.report(id).is_some_and(|it| it.has_newer_state)
-            || management.is_lost(received.locks)
-            || (management.is_lost(received.policies_time)
+            || management.is_discarded(received.locks)
+            || (management.is_discarded(received.policies_time)
                 && self.fleet.get(id).map(version) != Some(received.policies))
     }
 }
@@ -134,7 +166,36 @@ impl State {
 impl Management {
     /// The revision that an agent has sent, or 0 if it cannot be from this server.
     pub(super) fn known_revision(&self, revision: u64) -> u64 {
-        if revision <= self.revision() || self.is_lost(revision) { revision } else { 0 }
+        if revision <= self.revision() || self.is_discarded(revision) { revision } else { 0 }
+    }
+
+    fn login_provider(&self, id: &str) -> LoginProvider {
+        let has_clients = self.clusters.get(id).is_some_and(|row| !row.clients.is_empty());
+        if has_clients { LoginProvider::BuiltIn } else { LoginProvider::Other }
+    }
+
+    fn locks_since(&self, received: u64) -> Page<'_, UserLock> {
+        let known = self.known_revision(received);
+        let changes = page(self.locks.after(known));
+        let revision = changes.last().map_or(known, |lock| lock.revision);
+        Page { changes, revision }
+    }
+
+    fn groups_since(&self, received: u64, provider: LoginProvider) -> Page<'_, KnownUser> {
+        let known = self.known_revision(received);
+        let changes = match provider {
+            LoginProvider::BuiltIn => page(self.users.after(known)),
+            LoginProvider::Other => Vec::new(),
+        };
+        let revision = changes.last().map_or(known, |user| user.revision);
+        Page { changes, revision }
+    }
+
+    /// The rotation that the agent has yet to finish, and its revision.
+    fn pending_rotation(&self, id: &str) -> Option<(SecretRotation, u64)> {
+        let row = self.clusters.get(id)?;
+        let revision = row.rotation.as_ref()?.revision;
+        Some((SecretRotation { clients: row.clients.clone() }, revision))
     }
 }
 
@@ -148,9 +209,24 @@ fn page<'a, T: Message>(changes: impl Iterator<Item = &'a T>) -> Vec<&'a T> {
     changes.take_while(has_room).collect()
 }
 
-/// `has_login`: the cluster gets its ID tokens from the built-in provider.
-fn lock_change(lock: &UserLock, has_login: bool) -> LockChange {
-    let has_ended = has_login && lock.id_tokens_ended_us > 0;
+/// Leaves out the ended locks that the cluster has confirmed. Otherwise an agent without its record
+/// would end the sessions of unlocked users again.
+fn locks_to_apply(
+    locks: &[&UserLock],
+    report: Option<&SyncReport>,
+    provider: LoginProvider,
+) -> Vec<LockChange> {
+    let confirmed = report.map_or(0, |report| report.locks);
+    locks
+        .iter()
+        .filter(|lock| !lock.is_unlocked || lock.revision > confirmed)
+        .filter(|lock| was_locked(lock))
+        .map(|lock| lock_change(lock, provider))
+        .collect()
+}
+
+fn lock_change(lock: &UserLock, provider: LoginProvider) -> LockChange {
+    let has_ended = provider == LoginProvider::BuiltIn && lock.id_tokens_ended_us > 0;
     let until = if has_ended { lock.id_tokens_ended_us } else { lock.id_tokens_until_us };
     LockChange {
         user: lock.user.clone(),
@@ -171,6 +247,26 @@ fn group_change(state: &State, user: &KnownUser) -> GroupChange {
         groups: groups.collect(),
         id_tokens_expire_at: expiry.to_proto(),
     }
+}
+
+fn bound_roles(report: &SyncReport) -> Vec<BoundRole> {
+    report.bound_roles.iter().map(role_message).collect()
+}
+
+/// The roles that the report lists as left behind in the cluster.
+fn left_roles(report: &SyncReport) -> Vec<BoundRole> {
+    report
+        .drift
+        .iter()
+        .filter(|drift| drift.kind == i32::from(DriftKind::LeftBehind))
+        .cloned()
+        .map(|PolicyDrift { project, principal, role, .. }| BoundRole {
+            project,
+            principal,
+            role,
+            is_withdrawn: true,
+        })
+        .collect()
 }
 
 fn role_message(role: &muster_log::BoundRole) -> BoundRole {

@@ -18,11 +18,12 @@ impl Fleet {
     /// Changes the health of a cluster to what it should be now.
     pub(crate) fn evaluate(&mut self, id: &str, now: LogTime) {
         let Some(cluster) = self.get(id) else { return };
-        let (old, (new, _)) = (cluster.health.evaluation(), self.monitoring.evaluate(cluster, now));
+        let old = cluster.health.evaluation();
+        let (new, _) = self.monitoring.evaluate(cluster, now);
         if new == old {
             return;
         }
-        let unmuted = cluster.attributes.as_deref().filter(|_| new.ends_muting);
+        let unmuted = if new.ends_muting { cluster.attributes.as_deref() } else { None };
         let unmuted = unmuted.cloned().map(Attributes::unmuted);
         let due = self.monitoring.down_since(cluster);
         let planned_since = self.monitoring.maintenance.start_for(cluster, now);
@@ -40,10 +41,11 @@ impl Fleet {
     /// Opens, escalates and resolves the incidents of a cluster, and records the `facts`. A fact that
     /// changes an incident is the event of that change.
     pub(crate) fn update_incidents(&mut self, id: &str, facts: Vec<FleetEvent>) {
-        let Some((id, cluster)) = self.get_shared(id).filter(|_| self.monitoring.has_incidents)
-        else {
+        if !self.monitoring.has_incidents {
             return;
-        };
+        }
+        let Some((id, cluster)) = self.get_shared(id) else { return };
+
         self.monitoring.update_incidents(&id, &cluster, facts);
         let is_open = |kind| self.monitoring.incidents.find_open(kind, &id).is_some();
         let has_incidents = CLUSTER_KINDS.into_iter().any(is_open);
@@ -189,7 +191,8 @@ impl Monitoring {
                 && CLUSTER_KINDS.into_iter().all(|kind| !end_of(kind).0.contains(&fact.kind()));
             let is_covered =
                 fact.kind() == FleetEventKind::ClusterMissing && cluster.health.flapping;
-            let why = silenced_by.or(is_covered.then_some("flapping")).filter(|_| would_notify);
+            let why =
+                if would_notify { silenced_by.or(is_covered.then_some("flapping")) } else { None };
             self.record_event(FleetEvent {
                 suppressed: why.unwrap_or_default().to_owned(),
                 ..fact

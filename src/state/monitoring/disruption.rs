@@ -29,7 +29,8 @@ impl Share {
 
 impl Monitoring {
     pub(super) fn update_disruption_incidents(&mut self, counts: &ClusterCounts) {
-        let (mut regions, mut all) = (BTreeMap::<&str, Share>::new(), Share::default());
+        let mut regions = BTreeMap::<&str, Share>::new();
+        let mut all = Share::default();
         for (region, _, group) in counts.groups() {
             for share in [regions.entry(region).or_default(), &mut all] {
                 share.clusters += group.watched;

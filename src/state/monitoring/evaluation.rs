@@ -168,7 +168,11 @@ impl Monitoring {
     /// Until when a wrong secret counts: until the next heartbeat of its sender is missing. That takes
     /// at least an hour: pachd sends no more, whatever the interval of an agent beside it is.
     fn rejected_until(&self, cluster: &Cluster) -> Option<LogTime> {
-        let rejected = Some(cluster.health.secret_rejected()).filter(|it| *it != LogTime::NEVER)?;
+        let rejected = cluster.health.secret_rejected();
+        if rejected == LogTime::NEVER {
+            return None;
+        }
+
         let interval = self.interval(cluster).max(INTERVAL_DEFAULT_MS * 1000);
         Some(LogTime(rejected.0.saturating_add(interval + interval / 4)))
     }

@@ -55,7 +55,8 @@ impl ReplicatedCommand for RecordServerEvent {
             ..plain_event(self.kind(), *severity)
         };
         let monitoring = &mut state.fleet.monitoring;
-        match server_incident(self).filter(|_| monitoring.has_incidents) {
+        let incident = if monitoring.has_incidents { server_incident(self) } else { None };
+        match incident {
             None => monitoring.record_event(event),
             Some((kind, subject)) if self.severity() != Severity::None => {
                 monitoring.raise(

@@ -196,7 +196,7 @@ impl ClusterHealth {
         let recent = changes.iter().rev().take_while(|at| at.0.saturating_add(span) > now.0);
         let recent: Vec<LogTime> = recent.copied().collect();
         let is_flapping = recent.len() >= if self.flapping { 3 } else { 6 };
-        let ends = recent.get(2).filter(|_| is_flapping);
+        let ends = if is_flapping { recent.get(2) } else { None };
         (is_flapping, ends.map(|third| LogTime(third.0.saturating_add(span))))
     }
 

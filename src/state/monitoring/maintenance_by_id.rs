@@ -25,7 +25,8 @@ impl Fleet {
         changed: &[(&str, Arc<Attributes>)],
         principal: &str,
     ) {
-        let (mut ended, mut started) = (BTreeMap::<String, BTreeSet<&str>>::new(), BTreeSet::new());
+        let mut ended = BTreeMap::<String, BTreeSet<&str>>::new();
+        let mut started = BTreeSet::new();
         for (id, new) in changed {
             let old = self.get(id).and_then(|cluster| cluster.attributes.as_deref());
             let stops = |old: &&Attributes| {
@@ -48,7 +49,9 @@ impl Fleet {
             let end = event(FleetEventKind::MaintenanceEnded, &name);
             self.monitoring.record_event(FleetEvent { previous: ids_text(ids), ..end });
         }
-        if let Some((_, new)) = changed.first().filter(|_| !started.is_empty()) {
+        if !started.is_empty()
+            && let Some((_, new)) = changed.first()
+        {
             self.monitoring.record_event(FleetEvent {
                 current: ids_text(started),
                 reason: new.maintenance_reason.clone(),

@@ -49,7 +49,7 @@ impl Outages {
         let is_new_term = std::mem::replace(&mut self.term, term) != term;
         let outage = match longest {
             // A long gap has its own outage already.
-            Some(longest) => is_new_term.then_some(longest).filter(|it| it.duration() <= GAP_MAX),
+            Some(longest) => (is_new_term && longest.duration() <= GAP_MAX).then_some(longest),
             None => (is_new_term || gap.duration() > GAP_MAX).then_some(gap),
         };
         let outage = outage.or((gap.duration() > GAP_MAX).then_some(gap))?;

@@ -42,9 +42,9 @@ pub(crate) fn failures(
             Verdict::Pending(detail) => detail.to_owned(),
             Verdict::Failed(detail) => detail,
         };
-        let tolerated_us = match known.filter(|_| !mutant!(FailureTolerated)) {
-            Some(known) => known.tolerated_us.saturating_sub(elapsed),
-            None => before.period_us.saturating_mul(TOLERATED_PERIODS),
+        let tolerated_us = match known {
+            Some(known) if !mutant!(FailureTolerated) => known.tolerated_us.saturating_sub(elapsed),
+            Some(_) | None => before.period_us.saturating_mul(TOLERATED_PERIODS),
         };
         Some(FailedCondition { kind: kind.into(), detail, tolerated_us, is_unannounced: false })
     };
@@ -80,7 +80,8 @@ impl ClusterHealth {
 
     /// The condition that makes the cluster unprotected, as of the last evaluation.
     pub fn unprotected(&self) -> Option<ConditionKind> {
-        Some(self.protection()?.cause()).filter(|kind| *kind != ConditionKind::Unspecified)
+        let cause = self.protection()?.cause();
+        if cause == ConditionKind::Unspecified { None } else { Some(cause) }
     }
 
     /// The detail of that condition.

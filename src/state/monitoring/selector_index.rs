@@ -105,7 +105,8 @@ impl<T: Copy> SelectorIndex<T> {
         &self,
         labels: impl Iterator<Item = (&'a str, &'a str)>,
     ) -> impl Iterator<Item = T> {
-        let (mut rejecting, mut requiring): (Mask, Vec<Mask>) = (0, Vec::new());
+        let mut rejecting: Mask = 0;
+        let mut requiring: Vec<Mask> = Vec::new();
         for (key, value) in labels {
             let Some(key) = self.keys.get(key) else { continue };
             let value = key.values.get(value).copied().unwrap_or_default();

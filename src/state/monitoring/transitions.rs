@@ -29,7 +29,7 @@ impl Transitions {
     pub fn since(&self, earlier: &Transitions) -> impl Iterator<Item = ((Status, Status), u64)> {
         let is_continued = self.loaded == earlier.loaded;
         self.counts.iter().map(move |(change, count)| {
-            let known = earlier.counts.get(change).copied().filter(|_| is_continued);
+            let known = if is_continued { earlier.counts.get(change).copied() } else { None };
             (*change, count.saturating_sub(known.unwrap_or(0)))
         })
     }

@@ -1,7 +1,11 @@
+//! The commands that change a receiver, and that record what was delivered to it.
+
+use std::sync::Arc;
+
 use muster_log::{
-    DeliveryResult, FailedDelivery, IncidentChange, ReceiverKind, ReceiverRecord, RecordDeliveries,
-    ReencryptReceiver, Rejection, RejectionKind, RemoveReceiver, RetryDeliveries, SetReceiver,
-    reply,
+    DeliveryResult, FailedDelivery, Incident, IncidentChange, ReceiverKind, ReceiverRecord,
+    ReceiverSettings, RecordDeliveries, ReencryptReceiver, Rejection, RejectionKind,
+    RemoveReceiver, RetryDeliveries, SetReceiver, reply,
 };
 use muster_pachyderm::auth_v2::Permission;
 
@@ -38,84 +42,51 @@ impl ReplicatedCommand for SetReceiver {
     fn audited_change(&self, _: &State) -> Option<String> {
         let settings = self.settings.as_ref()?;
         let action = if self.replace { "replaced" } else { "added" };
-        let severity = Some(severity_name(settings.min_severity())).filter(|it| !it.is_empty());
-        let regions = Some(settings.regions.join(" ")).filter(|it| !it.is_empty());
-        let severity = severity.unwrap_or("all");
-        let regions = regions.as_deref().unwrap_or("all");
+        let severity = or_all(severity_name(settings.min_severity()));
+        let regions = settings.regions.join(" ");
+        let regions = or_all(&regions);
         let secret = if self.secret_sealed.is_empty() { "" } else { ", new secret" };
         let credentials = match &self.credentials_sealed {
             Some(sealed) if sealed.is_empty() => ", no credentials",
             Some(_) => ", new credentials",
             None => "",
         };
-        let selector = Some(&settings.selector).filter(|it| !it.is_empty());
-        let selector = selector.map(|it| format!(", selector {it}")).unwrap_or_default();
+        let selector = if settings.selector.is_empty() {
+            String::new()
+        } else {
+            format!(", selector {}", settings.selector)
+        };
+
         Some(format!(
             "{action}, severity {severity}, regions {regions}{secret}{credentials}{selector}"
         ))
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let incomplete = || rejection::with_subject(RejectionKind::CommandIncomplete, "settings");
-        let settings = self.settings.as_ref().ok_or_else(incomplete)?;
-        let is_newer = needs_incidents(settings) || self.credentials_sealed.is_some();
-        if !state.has(if is_newer { Feature::Incidents } else { Feature::FleetMonitoring }) {
-            return Err(incomplete());
-        }
-        check(settings, state.has(Feature::EncryptedReceiverUrls))?;
-        let current = state.receivers.get(&settings.name);
-        let has_secret = match current {
-            Some(_) if !self.replace => {
-                return Err(rejection::with_subject(
-                    RejectionKind::ReceiverNameTaken,
-                    &settings.name,
-                ));
-            }
-            Some(current) if current.settings.as_ref().map(|it| it.kind) != Some(settings.kind) => {
-                return Err(invalid("kind", "it cannot change: remove the receiver first"));
-            }
-            Some(current) => !current.secret_sealed.is_empty(),
-            None if state.receivers.len() >= limits::RECEIVERS_MAX => {
-                return Err(rejection::too_many("notification receivers", limits::RECEIVERS_MAX));
-            }
-            None => false,
-        };
-        let needs_secret = settings.kind() == ReceiverKind::Webhook && !has_secret;
-        if needs_secret || !self.secret_sealed.is_empty() {
-            limits::check_encrypted("secret", &self.secret_sealed, limits::ENCRYPTED_BYTES_MAX)?;
-        }
-        if let Some(sealed) = &self.credentials_sealed {
-            limits::check_size("credentials", sealed.len(), limits::ENCRYPTED_BYTES_MAX)?;
-        }
+        let settings = checked_settings(self, state)?;
 
-        let new = || ReceiverRecord {
-            id: state.index,
-            position: state.fleet.monitoring().events().last(),
-            ..ReceiverRecord::default()
+        let mut receiver = match state.receivers.get(&settings.name) {
+            Some(current) => current.as_ref().clone(),
+            None => ReceiverRecord {
+                id: state.index,
+                position: state.fleet.monitoring().events().last(),
+                ..ReceiverRecord::default()
+            },
         };
-        let mut receiver = current.map_or_else(new, |current| current.as_ref().clone());
-        if !self.secret_sealed.is_empty() && receiver.secret_sealed != self.secret_sealed {
-            let until = state.time.plus_seconds(limits::PREVIOUS_SECRET_SECONDS_MAX);
-            receiver.previous_until_us =
-                if receiver.secret_sealed.is_empty() { 0 } else { until.0 };
-            receiver.previous_secret_sealed =
-                std::mem::replace(&mut receiver.secret_sealed, self.secret_sealed.clone());
-        }
+        rotate_secret(self, &mut receiver, state.time);
+
         let is_moved = has_new_destination(self, &receiver);
-        let previous = addresses_of(&receiver).to_vec();
+        let previous_addresses = addresses_of(&receiver).to_vec();
         receiver.settings = Some(settings.clone());
-        if previous != settings.email_to && state.has(Feature::SeparateDeliveries) {
-            // Records name a recipient by its position.
-            receiver.id = state.index;
-            receiver.failing_since_us = 0;
-            (receiver.recipients, receiver.failed, receiver.results) = Default::default();
-            state.fleet.monitoring.incidents.move_recipients(&previous, &receiver);
+        if previous_addresses != settings.email_to && state.has(Feature::SeparateDeliveries) {
+            reset_recipients(state, &mut receiver, &previous_addresses);
         }
         if state.has(Feature::Incidents) && is_moved {
-            // With a new ID, a message that is on its way to the previous one is not recorded.
+            // With a new ID, a message on its way to the previous destination is not recorded.
             receiver.id = state.index;
             state.fleet.monitoring.incidents.send_again(bit_of(&receiver));
         }
+
         if let Some(sealed) = &self.credentials_sealed {
             receiver.credentials_sealed = sealed.clone();
         }
@@ -123,10 +94,84 @@ impl ReplicatedCommand for SetReceiver {
         for own in &mut receiver.recipients {
             own.results.retain(|result| settings.urls.contains(&result.url));
         }
+
         resume(state, receiver);
         state.fleet.monitoring.incidents.route_all_again();
         Ok(DONE)
     }
+}
+
+/// An empty condition selects everything, so the audit log shows it as `all`.
+fn or_all(condition: &str) -> &str {
+    if condition.is_empty() { "all" } else { condition }
+}
+
+/// Checks the whole command, also against the receiver that it replaces, and returns its settings.
+fn checked_settings<'a>(
+    command: &'a SetReceiver,
+    state: &State,
+) -> Result<&'a ReceiverSettings, Rejection> {
+    let incomplete = || rejection::with_subject(RejectionKind::CommandIncomplete, "settings");
+    let settings = command.settings.as_ref().ok_or_else(incomplete)?;
+    let is_newer = needs_incidents(settings) || command.credentials_sealed.is_some();
+    if !state.has(if is_newer { Feature::Incidents } else { Feature::FleetMonitoring }) {
+        return Err(incomplete());
+    }
+    check(settings, state.has(Feature::EncryptedReceiverUrls))?;
+
+    let current = state.receivers.get(&settings.name);
+    let has_secret = match current {
+        Some(_) if !command.replace => {
+            return Err(rejection::with_subject(RejectionKind::ReceiverNameTaken, &settings.name));
+        }
+        Some(current) if current.settings.as_ref().map(|it| it.kind) != Some(settings.kind) => {
+            return Err(invalid("kind", "it cannot change: remove the receiver first"));
+        }
+        Some(current) => !current.secret_sealed.is_empty(),
+        None if state.receivers.len() >= limits::RECEIVERS_MAX => {
+            return Err(rejection::too_many("notification receivers", limits::RECEIVERS_MAX));
+        }
+        None => false,
+    };
+
+    let needs_secret = settings.kind() == ReceiverKind::Webhook && !has_secret;
+    if needs_secret || !command.secret_sealed.is_empty() {
+        limits::check_encrypted("secret", &command.secret_sealed, limits::ENCRYPTED_BYTES_MAX)?;
+    }
+    if let Some(sealed) = &command.credentials_sealed {
+        limits::check_size("credentials", sealed.len(), limits::ENCRYPTED_BYTES_MAX)?;
+    }
+
+    Ok(settings)
+}
+
+/// Stores the command's secret, if it is new. The previous secret stays in use for a while, so that
+/// the destination has time to switch.
+fn rotate_secret(command: &SetReceiver, receiver: &mut ReceiverRecord, now: LogTime) {
+    if command.secret_sealed.is_empty() || receiver.secret_sealed == command.secret_sealed {
+        return;
+    }
+
+    let until = now.plus_seconds(limits::PREVIOUS_SECRET_SECONDS_MAX);
+    receiver.previous_until_us = if receiver.secret_sealed.is_empty() { 0 } else { until.0 };
+    receiver.previous_secret_sealed =
+        std::mem::replace(&mut receiver.secret_sealed, command.secret_sealed.clone());
+}
+
+/// Forgets the attempts of a receiver whose addresses have changed. Records name a recipient by its
+/// position, so the receiver gets a new ID, and records that are on their way are rejected.
+fn reset_recipients(
+    state: &mut State,
+    receiver: &mut ReceiverRecord,
+    previous_addresses: &[String],
+) {
+    receiver.id = state.index;
+    receiver.failing_since_us = 0;
+    receiver.recipients.clear();
+    receiver.failed.clear();
+    receiver.results.clear();
+
+    state.fleet.monitoring.incidents.move_recipients(previous_addresses, receiver);
 }
 
 /// Stores a receiver that an operator has changed, and ends all its delays.
@@ -194,70 +239,20 @@ impl ReplicatedCommand for RecordDeliveries {
     }
 
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
-        let unknown = || rejection::with_subject(RejectionKind::ReceiverUnknown, &self.name);
-        let receiver = state.receivers.require(&self.name)?;
+        let whole = Arc::clone(state.receivers.require(&self.name)?);
         let is_known =
-            receiver.id == self.id && recipients_of(receiver, state).contains(&self.recipient);
-        let whole = Some(receiver).filter(|_| is_known).cloned().ok_or_else(unknown)?;
+            whole.id == self.id && recipients_of(&whole, state).contains(&self.recipient);
+        if !is_known {
+            return Err(rejection::with_subject(RejectionKind::ReceiverUnknown, &self.name));
+        }
         let mut receiver = recipient_view(&whole, self.recipient);
         let position = receiver.position.max(self.position);
-        let last = state.fleet.monitoring().events().last();
-        let last_failed = if state.has(Feature::Incidents) { last } else { position };
-        let is_ahead = position > last || self.failed.iter().any(|it| it.event > last_failed);
-        if is_ahead {
-            return Err(rejection::with_subject(RejectionKind::CommandIncomplete, "position"));
-        }
-        if self.failed.len() > limits::FAILED_DELIVERIES_MAX {
-            let limit = u64::try_from(limits::FAILED_DELIVERIES_MAX).unwrap_or(u64::MAX);
-            return Err(rejection::limit_exceeded(RejectionKind::CommandTooLarge, limit));
-        }
-        if self.delivered.len() > limits::INCIDENTS_PER_COMMAND_MAX {
-            return Err(rejection::too_many("incidents", limits::INCIDENTS_PER_COMMAND_MAX));
-        }
-        let errors = self.failed.iter().map(|it| &it.error);
-        for error in errors.chain(self.result.iter().map(|it| &it.error)) {
-            limits::check_text("error", error, limits::DELIVERY_ERROR_BYTES_MAX)?;
-        }
+        check_deliveries(self, position, state)?;
 
         receiver.position = position;
-        receiver.failed.retain(|failed| !self.settled.contains(&failed.event));
-        for failed in &self.failed {
-            add_failed(&mut receiver.failed, failed.clone());
-        }
-        if let Some(result) = &self.result {
-            record_result(&mut receiver, result, state.time);
-        }
-        receiver.disabled |= self.disable;
-        let can_skip = state.has(Feature::SeparateDeliveries);
-        for update in self.delivered.iter().filter(|update| can_skip || !update.is_skipped) {
-            let incidents = &mut state.fleet.monitoring.incidents;
-            let to = Recipient::new(&whole, self.recipient);
-            incidents.deliver(update, to);
-            if let Some(incident) = incidents.get(update.incident).filter(|_| update.is_skipped)
-                && incident.updates.iter().any(|missed| {
-                    to.has_skipped(missed) && missed.change() != IncidentChange::Acknowledged
-                })
-            {
-                receiver.set_skipped_severity(receiver.skipped_severity().max(incident.severity()));
-            }
-        }
-        if can_skip
-            && receiver.skipped_us == 0
-            && self.failed.iter().any(|failed| failed.next_us == 0)
-        {
-            receiver.skipped_us = state.time.0;
-        }
-        match self.is_failing {
-            Some(true) if receiver.failing_since_us == 0 => {
-                receiver.failing_since_us = state.time.0;
-            }
-            Some(false) => receiver.failing_since_us = 0,
-            Some(true) | None => (),
-        }
-        receiver.paused_until_us = self.paused_until_us.unwrap_or(receiver.paused_until_us);
-        if self.has_repeated {
-            receiver.repeated_us = state.time.0;
-        }
+        record_attempts(self, &mut receiver, state.time);
+        record_updates(self, &mut receiver, Recipient::new(&whole, self.recipient), state);
+        record_times(self, &mut receiver, state.time);
 
         let is_accepted = self.result.as_ref().is_some_and(|result| result.error.is_empty());
         let accepts_again = is_accepted && state.has_undeliverable_mail(&receiver);
@@ -266,11 +261,105 @@ impl ReplicatedCommand for RecordDeliveries {
             state.repeat_skipped(&mut whole);
         }
         state.receivers.insert(whole);
-        // So that no reader sees a disabled receiver without its incident.
+
+        // The incident opens in this entry, so that no reader sees a disabled receiver without it.
         if self.disable && state.has(Feature::Incidents) {
             state.evaluate_receivers();
         }
         Ok(DONE)
+    }
+}
+
+/// Checks that the command is within its limits, and that neither its failures nor the receiver's
+/// new `position` are ahead of the events.
+fn check_deliveries(
+    command: &RecordDeliveries,
+    position: u64,
+    state: &State,
+) -> Result<(), Rejection> {
+    let last = state.fleet.monitoring().events().last();
+    let last_failed = if state.has(Feature::Incidents) { last } else { position };
+    let is_ahead = position > last || command.failed.iter().any(|it| it.event > last_failed);
+    if is_ahead {
+        return Err(rejection::with_subject(RejectionKind::CommandIncomplete, "position"));
+    }
+
+    if command.failed.len() > limits::FAILED_DELIVERIES_MAX {
+        let limit = u64::try_from(limits::FAILED_DELIVERIES_MAX).unwrap_or(u64::MAX);
+        return Err(rejection::limit_exceeded(RejectionKind::CommandTooLarge, limit));
+    }
+    if command.delivered.len() > limits::INCIDENTS_PER_COMMAND_MAX {
+        return Err(rejection::too_many("incidents", limits::INCIDENTS_PER_COMMAND_MAX));
+    }
+    let errors = command.failed.iter().map(|it| &it.error);
+    for error in errors.chain(command.result.iter().map(|it| &it.error)) {
+        limits::check_text("error", error, limits::DELIVERY_ERROR_BYTES_MAX)?;
+    }
+
+    Ok(())
+}
+
+/// Records which deliveries have failed or are settled, and the result of the last attempt.
+fn record_attempts(command: &RecordDeliveries, receiver: &mut ReceiverRecord, now: LogTime) {
+    receiver.failed.retain(|failed| !command.settled.contains(&failed.event));
+    for failed in &command.failed {
+        add_failed(&mut receiver.failed, failed.clone());
+    }
+    if let Some(result) = &command.result {
+        record_result(receiver, result, now);
+    }
+    receiver.disabled |= command.disable;
+}
+
+/// Marks the updates of incidents as accepted or skipped. The receiver notes since when it skips,
+/// and the highest severity, because both decide the incident about the receiver itself.
+fn record_updates(
+    command: &RecordDeliveries,
+    receiver: &mut ReceiverRecord,
+    to: Recipient,
+    state: &mut State,
+) {
+    let can_skip = state.has(Feature::SeparateDeliveries);
+    let incidents = &mut state.fleet.monitoring.incidents;
+    for update in &command.delivered {
+        if update.is_skipped && !can_skip {
+            continue;
+        }
+
+        incidents.deliver(update, to);
+        if update.is_skipped
+            && let Some(incident) = incidents.get(update.incident)
+            && has_skipped_start_or_end(to, incident)
+        {
+            receiver.set_skipped_severity(receiver.skipped_severity().max(incident.severity()));
+        }
+    }
+
+    let has_given_up = command.failed.iter().any(|failed| failed.next_us == 0);
+    if can_skip && has_given_up && receiver.skipped_us == 0 {
+        receiver.skipped_us = state.time.0;
+    }
+}
+
+fn has_skipped_start_or_end(to: Recipient, incident: &Incident) -> bool {
+    incident
+        .updates
+        .iter()
+        .any(|update| to.has_skipped(update) && update.change() != IncidentChange::Acknowledged)
+}
+
+/// Records since when the receiver fails, until when it pauses, and when it last got a repetition.
+fn record_times(command: &RecordDeliveries, receiver: &mut ReceiverRecord, now: LogTime) {
+    match command.is_failing {
+        Some(true) if receiver.failing_since_us == 0 => {
+            receiver.failing_since_us = now.0;
+        }
+        Some(false) => receiver.failing_since_us = 0,
+        Some(true) | None => (),
+    }
+    receiver.paused_until_us = command.paused_until_us.unwrap_or(receiver.paused_until_us);
+    if command.has_repeated {
+        receiver.repeated_us = now.0;
     }
 }
 
@@ -309,22 +398,14 @@ impl ReplicatedCommand for ReencryptReceiver {
     fn execute(&self, state: &mut State, _: &Principal) -> Result<reply::Kind, Rejection> {
         let mut receiver = state.receivers.require(&self.name)?.as_ref().clone();
         if state.has(Feature::Incidents) && !self.credentials_sealed.is_empty() {
-            let credentials_sealed = self.credentials_sealed.clone();
-            limits::check_encrypted(
-                "credentials",
-                &credentials_sealed,
-                limits::ENCRYPTED_BYTES_MAX,
-            )?;
-            if self.revision != receiver.revision {
-                return Err(invalid("credentials", "the receiver was changed"));
-            }
-            state.receivers.insert(ReceiverRecord { credentials_sealed, ..receiver });
+            state.receivers.insert(with_reencrypted_credentials(receiver, self)?);
             return Ok(DONE);
         }
         if state.has(Feature::EncryptedReceiverUrls) && !self.urls.is_empty() {
             state.receivers.insert(with_reencrypted_urls(receiver, self)?);
             return Ok(DONE);
         }
+
         limits::check_encrypted("secret", &self.secret_sealed, limits::ENCRYPTED_BYTES_MAX)?;
         limits::check_size(
             "previous_secret",
@@ -337,6 +418,19 @@ impl ReplicatedCommand for ReencryptReceiver {
         state.receivers.insert(receiver);
         Ok(DONE)
     }
+}
+
+fn with_reencrypted_credentials(
+    receiver: ReceiverRecord,
+    command: &ReencryptReceiver,
+) -> Result<ReceiverRecord, Rejection> {
+    let credentials_sealed = command.credentials_sealed.clone();
+    limits::check_encrypted("credentials", &credentials_sealed, limits::ENCRYPTED_BYTES_MAX)?;
+    if command.revision != receiver.revision {
+        return Err(invalid("credentials", "the receiver was changed"));
+    }
+
+    Ok(ReceiverRecord { credentials_sealed, ..receiver })
 }
 
 /// Each URL keeps the result of its last attempt.

@@ -13,16 +13,10 @@ const RECEIVER_FAILURE_PERIODS: u64 = 2;
 const SKIPPED_PERIODS: u64 = 60;
 
 impl State {
+    /// Opens an incident for each receiver that misses notifications, and resolves the other ones.
     pub(crate) fn evaluate_receivers(&mut self) {
-        let delay = self.fleet.monitoring.grace().saturating_mul(SKIPPED_PERIODS);
-        let due = self.receivers.iter().filter(|receiver| {
-            (1..=self.time.0.saturating_sub(delay)).contains(&receiver.skipped_us)
-        });
-        for mut receiver in due.map(|receiver| ReceiverRecord::clone(receiver)).collect::<Vec<_>>()
-        {
-            self.repeat_skipped(&mut receiver);
-            self.receivers.insert(receiver);
-        }
+        self.repeat_overdue_updates();
+
         let failing = self.failing_receivers();
         let can_skip = self.has(Feature::SeparateDeliveries);
         self.fleet.monitoring.update_all(IncidentKind::Receiver, failing, |incident| {
@@ -36,25 +30,46 @@ impl State {
         });
     }
 
+    /// Repeats the skipped updates of each receiver that began to skip [`SKIPPED_PERIODS`] ago.
+    fn repeat_overdue_updates(&mut self) {
+        let due: Vec<_> = self
+            .receivers
+            .iter()
+            .filter(|receiver| self.has_lasted_periods(receiver.skipped_us, SKIPPED_PERIODS))
+            .map(|receiver| ReceiverRecord::clone(receiver))
+            .collect();
+
+        for mut receiver in due {
+            self.repeat_skipped(&mut receiver);
+            self.receivers.insert(receiver);
+        }
+    }
+
+    /// Whether a problem has lasted for this many grace periods. `since_us` is 0 without a problem.
+    fn has_lasted_periods(&self, since_us: u64, periods: u64) -> bool {
+        let delay = self.fleet.monitoring.grace().saturating_mul(periods);
+        since_us != 0 && since_us <= self.time.0.saturating_sub(delay)
+    }
+
     fn failing_receivers(&self) -> Vec<FleetEvent> {
-        let delay = self.fleet.monitoring.grace().saturating_mul(RECEIVER_FAILURE_PERIODS);
-        let failing = self.receivers.iter().filter(|it| {
-            let is_failing = (1..=self.time.0.saturating_sub(delay)).contains(&it.failing_since_us);
-            it.disabled || is_failing || it.skipped_us > 0
+        let failing = self.receivers.iter().filter(|receiver| {
+            receiver.disabled
+                || self.has_lasted_periods(receiver.failing_since_us, RECEIVER_FAILURE_PERIODS)
+                || receiver.skipped_us > 0
         });
-        failing
-            .map(|receiver| {
-                let errors = receiver.results.iter().map(|it| &it.error);
-                let mut errors = errors.chain(receiver.failed.iter().map(|it| &it.error));
-                FleetEvent {
-                    subject: name_of(receiver).to_owned(),
-                    reason: errors.find(|it| !it.is_empty()).cloned().unwrap_or_default(),
-                    kind: FleetEventKind::ReceiverFailing.into(),
-                    severity: self.missed_severity(receiver).into(),
-                    ..FleetEvent::default()
-                }
-            })
-            .collect()
+        failing.map(|receiver| self.receiver_failure(receiver)).collect()
+    }
+
+    fn receiver_failure(&self, receiver: &ReceiverRecord) -> FleetEvent {
+        let errors = receiver.results.iter().map(|it| &it.error);
+        let mut errors = errors.chain(receiver.failed.iter().map(|it| &it.error));
+        FleetEvent {
+            subject: name_of(receiver).to_owned(),
+            reason: errors.find(|it| !it.is_empty()).cloned().unwrap_or_default(),
+            kind: FleetEventKind::ReceiverFailing.into(),
+            severity: self.missed_severity(receiver).into(),
+            ..FleetEvent::default()
+        }
     }
 
     /// The highest severity that the receiver has missed since it began to fail, and at least a warning.
@@ -76,7 +91,8 @@ impl State {
         self.has(Feature::RepeatedMail) && receiver.failed.iter().any(|mail| mail.is_undeliverable)
     }
 
-    /// For a new leader: a mail server that denies relaying may have refused only the previous one.
+    /// A new leader repeats refused mail, because a mail server that denies relaying may have refused
+    /// only the previous leader.
     pub(crate) fn repeat_undeliverable_mail(&mut self) {
         for receiver in self.receivers.clone().iter() {
             if self.has_undeliverable_mail(receiver) {
@@ -92,6 +108,7 @@ impl State {
         if receiver.skipped_us == 0 {
             return;
         }
+
         let is_repeated = self.fleet.monitoring.incidents.repeat_skipped(receiver, self.index);
         let parts =
             receiver.recipients.iter_mut().map(|own| (&mut own.failed, &mut own.failing_since_us));
@@ -102,6 +119,7 @@ impl State {
                 *since = receiver.skipped_us;
             }
         }
+
         receiver.skipped_us = 0;
         receiver.skipped_severity = 0;
     }

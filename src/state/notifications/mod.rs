@@ -133,6 +133,14 @@ fn check(settings: &ReceiverSettings, has_encrypted_urls: bool) -> Result<(), Re
     if !is_kind || settings.min_severity() == Severity::None {
         return Err(rejection::with_subject(RejectionKind::CommandIncomplete, "settings"));
     }
+
+    check_urls(settings, has_encrypted_urls)?;
+    check_regions(settings)?;
+    check_email(settings)?;
+    Selector::parse(&settings.selector).map(drop)
+}
+
+fn check_urls(settings: &ReceiverSettings, has_encrypted_urls: bool) -> Result<(), Rejection> {
     match (settings.kind(), settings.urls.len()) {
         (_, 0) => return Err(rejection::with_subject(RejectionKind::FieldEmpty, "urls")),
         (ReceiverKind::Webhook, 2..) => {
@@ -149,6 +157,7 @@ fn check(settings: &ReceiverSettings, has_encrypted_urls: bool) -> Result<(), Re
         }
         _ => {}
     }
+
     for (number, url) in settings.urls.iter().enumerate() {
         let is_encrypted = has_encrypted_urls && url.starts_with(ENCRYPTED_URL_PREFIX);
         let bytes_max = if is_encrypted { ENCRYPTED_URL_BYTES_MAX } else { limits::URL_BYTES_MAX };
@@ -157,14 +166,17 @@ fn check(settings: &ReceiverSettings, has_encrypted_urls: bool) -> Result<(), Re
             return Err(invalid("urls", "the same one is given twice"));
         }
     }
+    Ok(())
+}
+
+fn check_regions(settings: &ReceiverSettings) -> Result<(), Rejection> {
     if settings.regions.len() > limits::RECEIVER_REGIONS_MAX {
         return Err(rejection::too_many("regions of a receiver", limits::RECEIVER_REGIONS_MAX));
     }
     if settings.regions.iter().any(|region| region.is_empty() || !is_label_value(region)) {
         return Err(invalid("region", "it must be like a label value in Kubernetes"));
     }
-    check_email(settings)?;
-    Selector::parse(&settings.selector).map(drop)
+    Ok(())
 }
 
 fn check_email(settings: &ReceiverSettings) -> Result<(), Rejection> {
@@ -172,9 +184,12 @@ fn check_email(settings: &ReceiverSettings) -> Result<(), Rejection> {
     let from = &settings.email_from;
     let to = &settings.email_to;
     if settings.kind() != ReceiverKind::Email {
-        let has_none = from.is_empty() && to.is_empty();
-        return has_none.then_some(()).ok_or_else(|| invalid("from, to", "only e-mail has them"));
+        if from.is_empty() && to.is_empty() {
+            return Ok(());
+        }
+        return Err(invalid("from, to", "only e-mail has them"));
     }
+
     if from.is_empty() || to.is_empty() {
         return Err(invalid("from, to", "e-mail needs a sender and at least one recipient"));
     }

@@ -5,7 +5,7 @@ use muster_log::{ReceiverRecord, RecipientRecord};
 use crate::level::Feature;
 use crate::{State, limits};
 
-// Their progress is a set of bits.
+// The progress of an update has one bit of a `u64` for each recipient.
 const _: () = assert!(limits::RECEIVER_RECIPIENTS_MAX < 64);
 
 pub fn addresses_of(receiver: &ReceiverRecord) -> &[String] {
@@ -30,10 +30,12 @@ fn index(position: Option<u32>) -> Option<usize> {
 pub fn recipient_view(receiver: &ReceiverRecord, position: Option<u32>) -> ReceiverRecord {
     let mut view = receiver.clone();
     let Some(at) = index(position) else { return view };
+
     let new =
         || RecipientRecord { repeated_us: receiver.repeated_us, ..RecipientRecord::default() };
     let RecipientRecord { failed, results, failing_since_us, paused_until_us, repeated_us } =
         receiver.recipients.get(at).cloned().unwrap_or_else(new);
+
     view.settings.get_or_insert_default().email_to =
         Vec::from_iter(addresses_of(receiver).get(at).cloned());
     ReceiverRecord { failed, results, failing_since_us, paused_until_us, repeated_us, ..view }
@@ -46,40 +48,45 @@ pub(super) fn with_view(
     mut view: ReceiverRecord,
 ) -> ReceiverRecord {
     let Some(at) = index(position) else { return view };
+
     let mut all = std::mem::take(&mut view.recipients);
     let new = RecipientRecord { repeated_us: receiver.repeated_us, ..RecipientRecord::default() };
     all.resize(addresses_of(receiver).len(), new);
+
     if let Some(own) = all.get_mut(at) {
         let ReceiverRecord {
             failed, results, failing_since_us, paused_until_us, repeated_us, ..
         } = view.clone();
         *own = RecipientRecord { failed, results, failing_since_us, paused_until_us, repeated_us };
-        // Together, they must fit into a record of a snapshot.
-        own.failed.drain(
-            ..own
-                .failed
-                .len()
-                .saturating_sub(limits::FAILED_DELIVERIES_MAX / addresses_of(receiver).len()),
-        );
+
+        // The recipients share the limit, because the receiver must fit into a record of a snapshot.
+        let failed_max = limits::FAILED_DELIVERIES_MAX / addresses_of(receiver).len();
+        let excess = own.failed.len().saturating_sub(failed_max);
+        own.failed.drain(..excess);
     }
+
+    view.settings.clone_from(&receiver.settings);
+    with_recipients(view, all)
+}
+
+/// The `receiver` with `all` its recipients, and with the worst state among them as its own.
+fn with_recipients(receiver: ReceiverRecord, all: Vec<RecipientRecord>) -> ReceiverRecord {
     let mut failed: Vec<_> = all.iter().flat_map(|own| own.failed.clone()).collect();
     failed.sort_by_key(|failed| failed.event);
     failed.dedup_by_key(|failed| failed.event);
+
     let results = all.iter().flat_map(|own| &own.results);
+    let worst_result =
+        results.max_by_key(|result| (!result.error.is_empty(), result.time_us)).cloned();
+    let first_failure = all.iter().map(|own| own.failing_since_us).filter(|since| *since > 0).min();
+    let longest_pause = all.iter().map(|own| own.paused_until_us).max();
+
     ReceiverRecord {
-        settings: receiver.settings.clone(),
         failed,
-        results: Vec::from_iter(
-            results.max_by_key(|result| (!result.error.is_empty(), result.time_us)).cloned(),
-        ),
-        failing_since_us: all
-            .iter()
-            .map(|own| own.failing_since_us)
-            .filter(|since| *since > 0)
-            .min()
-            .unwrap_or(0),
-        paused_until_us: all.iter().map(|own| own.paused_until_us).max().unwrap_or(0),
+        results: Vec::from_iter(worst_result),
+        failing_since_us: first_failure.unwrap_or(0),
+        paused_until_us: longest_pause.unwrap_or(0),
         recipients: all,
-        ..view
+        ..receiver
     }
 }

@@ -37,6 +37,7 @@ impl Route<'_> {
         let region = cluster.map_or(incident.region.as_str(), Cluster::region);
         let is_own =
             incident.kind() == IncidentKind::Receiver && incident.subject == self.settings.name;
+
         !is_own
             && self.is_urgent(incident.severity())
             && (!has_region || self.is_in_region(region))
@@ -66,7 +67,8 @@ impl Route<'_> {
         let has_region = is_cluster
             || !event.region.is_empty()
             || [RegionDisrupted, RegionRecovered].contains(&event.kind());
-        let cluster = || state.fleet.get(&event.subject).filter(|_| is_cluster);
+        let cluster = || if is_cluster { state.fleet.get(&event.subject) } else { None };
+
         self.is_urgent(event.severity())
             && (!has_region || self.is_in_region(&event.region))
             && self.selector.matches(|key| cluster()?.label(key))
@@ -104,11 +106,13 @@ pub fn plain_events<'a>(
 pub fn queue_len(receiver: &ReceiverRecord, state: &State) -> u64 {
     let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
     let events = plain_events(receiver, state, receiver.position).count();
+
     let is_counted = |event: u64| {
         let stored = state.fleet.monitoring.events().get(event);
         event > receiver.position || stored.is_none_or(|it| it.incident != 0)
     };
     let failed = receiver.failed.iter().filter(|it| it.next_us > 0 && is_counted(it.event)).count();
+
     (state.incidents().waiting(bit_of(receiver)) + count(events)).saturating_sub(count(failed))
 }
 
@@ -133,25 +137,34 @@ impl State {
         if next.is_none() {
             return;
         }
+
         self.receivers.assign_slots();
         let routes = self.receivers.iter().filter_map(|it| Some((bit_of(it), Route::of(it)?)));
         let routes: Vec<_> = routes.collect();
         let pagers =
             routes.iter().filter(|(_, route)| route.settings.kind() == ReceiverKind::Pagerduty);
         let pagers = pagers.fold(0, |bits, (bit, _)| bits | bit);
+
         while let Some(id) = next {
-            let incident = self.incidents().get(id).filter(|it| it.is_open());
-            let receivers = incident.map_or(0, |incident| {
-                let cluster =
-                    self.fleet.get(&incident.subject).filter(|_| incident.is_about_cluster());
-                let matching = routes.iter().filter(|(_, route)| route.matches(incident, cluster));
-                matching.fold(0, |bits, (bit, _)| bits | bit)
-            });
+            let receivers = self.matching_receivers(id, &routes);
             let new = self.fleet.monitoring.incidents.address(id, receivers);
             if new & pagers != 0 && self.has(Feature::SeparateDeliveries) {
                 self.fleet.monitoring.incidents.separate_page(id, new & pagers, self.index);
             }
             next = self.fleet.monitoring.incidents.take_unrouted();
         }
+    }
+
+    /// The bits of the receivers whose routes match an incident. A resolved incident matches none.
+    fn matching_receivers(&self, id: u64, routes: &[(u64, Route<'_>)]) -> u64 {
+        let Some(incident) = self.incidents().get(id) else { return 0 };
+        if !incident.is_open() {
+            return 0;
+        }
+
+        let cluster =
+            if incident.is_about_cluster() { self.fleet.get(&incident.subject) } else { None };
+        let matching = routes.iter().filter(|(_, route)| route.matches(incident, cluster));
+        matching.fold(0, |bits, (bit, _)| bits | bit)
     }
 }

@@ -144,7 +144,7 @@ async fn run_agent(
         has_lock = response.locks.iter().any(|it| !it.unlocked && it.user == *user.borrow());
         let SyncRevisions { policies, locks, license, .. } = response.revisions.unwrap_or_default();
         let report = Some(SyncReport { policies, locks, license, ..SyncReport::default() });
-        request.wait = WAIT.try_into().ok().filter(|_| report == request.report);
+        request.wait = if report == request.report { WAIT.try_into().ok() } else { None };
         request.received = response.revisions;
         request.report = report;
     }

@@ -47,7 +47,9 @@ impl Login {
         let token = read_token(&self.token_file)?;
         let channels = self.load.connect().await?;
         let mut providers = self.provider.clone();
-        if let Some(channel) = channels.first().filter(|_| providers.is_empty()) {
+        if providers.is_empty()
+            && let Some(channel) = channels.first()
+        {
             let request = signed(GetIdentityServerConfigRequest {}, &token);
             let found =
                 IdentityClient::new(channel.clone()).get_identity_server_config(request).await;

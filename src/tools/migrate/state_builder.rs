@@ -134,7 +134,7 @@ impl StateBuilder {
             expires: Some(expires),
             customer: claims.customer,
             max_clusters: claims.max_clusters,
-            grace_days: claims.grace_days.filter(|_| expires == claims.expiry),
+            grace_days: if expires == claims.expiry { claims.grace_days } else { None },
             ..log::License::default()
         };
         let cipher = ActivationCodeCipher::new(Some(self.key.clone()));

@@ -95,8 +95,10 @@ async fn handle_callback(
     };
     metrics::counter!("muster_login_callbacks_total", "outcome" => page.metric_label())
         .increment(1);
-    let to_console = to_console.filter(|_| page == Page::SignedIn);
-    let mut response = to_console.unwrap_or_else(|| page.response(&request));
+    let mut response = match to_console {
+        Some(redirect) if page == Page::SignedIn => redirect,
+        _ => page.response(&request),
+    };
     if let Err(seconds) = allowed {
         response.headers_mut().insert(RETRY_AFTER, seconds.into());
     }

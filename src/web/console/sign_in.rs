@@ -135,7 +135,8 @@ pub(super) async fn with_link(visit: &Visit) -> Outcome {
     let link = ConsoleSessions(visit.server).find(&visit.state, code);
     let link = link.filter(|session| session.record.is_link && visit.has_quorum);
     // Link checkers send HEAD.
-    let secret = match link.filter(|_| visit.request.method() != "HEAD") {
+    let link = if visit.request.method() == "HEAD" { None } else { link };
+    let secret = match link {
         Some(link) => start(visit, &link.token, SessionKind::FromLink(code)).await,
         None if !visit.needs_sign_in() => return Ok(redirect("/console")),
         None if !visit.has_quorum => Err(Status::unavailable("no quorum")),
@@ -151,7 +152,9 @@ pub(super) async fn with_link(visit: &Visit) -> Outcome {
 /// Starts the same login as `muster auth login`, so the console needs no client of its own.
 pub(super) async fn start_login(visit: &Visit) -> Outcome {
     let next = own_page(visit.get("next"));
-    if let Some(origin) = other_callback_origin(visit).filter(|_| visit.get("moved").is_empty()) {
+    if let Some(origin) = other_callback_origin(visit)
+        && visit.get("moved").is_empty()
+    {
         let path = url("/console/sign-in/provider", &[("next", next), ("moved", "1")]);
         return Ok(redirect(&(origin + &path)));
     }

@@ -30,8 +30,10 @@ pub(super) fn message(text: &str, subject: &str) -> String {
 pub(super) fn plain(text: &str, subject: &str) -> String {
     let words = text.split(' ').map(|part| {
         let word = part.trim_matches(['(', ')', ',', ':', ';']);
-        let replacement = replacement(word).filter(|_| !subject.contains(word));
-        replacement.map_or_else(|| part.to_owned(), |new| part.replace(word, &new))
+        match replacement(word) {
+            Some(new) if !subject.contains(word) => part.replace(word, &new),
+            _ => part.to_owned(),
+        }
     });
     words.collect::<Vec<_>>().join(" ").replace("up to 0s", "less than a second")
 }

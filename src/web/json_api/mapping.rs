@@ -86,9 +86,12 @@ fn invalid_field(descriptor: &MessageDescriptor, value: &Value) -> Option<String
             descriptor.get_field_by_json_name(key).or_else(|| descriptor.get_field_by_name(key))?;
         DynamicMessage::deserialize(descriptor.clone(), json!({key: value})).err()?;
         let Kind::Message(inner) = field.kind() else { return Some(key.clone()) };
+        if field.is_map() {
+            return Some(key.clone());
+        }
+
         let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-        let mut items = items.iter().filter(|_| !field.is_map());
-        let inner = items.find_map(|item| invalid_field(&inner, item));
+        let inner = items.iter().find_map(|item| invalid_field(&inner, item));
         Some(inner.map_or_else(|| key.clone(), |inner| format!("{key}.{inner}")))
     })
 }

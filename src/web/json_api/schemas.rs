@@ -29,7 +29,9 @@ impl Schemas {
 
     fn field(&mut self, field: &FieldDescriptor) -> Value {
         let kind = field.kind();
-        let schema = if let Some(entry) = kind.as_message().filter(|_| field.is_map()) {
+        let schema = if field.is_map()
+            && let Some(entry) = kind.as_message()
+        {
             let values = self.value(&entry.map_entry_value_field().kind());
             json!({"type": "object", "additionalProperties": values})
         } else if field.is_list() {
@@ -102,7 +104,9 @@ pub(super) fn reference(name: &str) -> Value {
 
 /// Adds a description, unless it is empty.
 pub(super) fn described(mut item: Value, description: &str) -> Value {
-    if let Some(object) = item.as_object_mut().filter(|_| !description.is_empty()) {
+    if !description.is_empty()
+        && let Some(object) = item.as_object_mut()
+    {
         object.insert("description".to_owned(), description.into());
     }
     item

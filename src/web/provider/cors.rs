@@ -28,8 +28,10 @@ pub(super) async fn allow_origins(
     };
     let allowed = if is_document {
         Some(HeaderValue::from_static("*"))
+    } else if is_endpoint {
+        request.headers().get(header::ORIGIN).filter(is_of_client).cloned()
     } else {
-        request.headers().get(header::ORIGIN).filter(|_| is_endpoint).filter(is_of_client).cloned()
+        None
     };
     let Some(allowed) = allowed else { return next.call(request).await };
     let mut response = if request.method() == Method::OPTIONS {

@@ -103,7 +103,7 @@ impl ProviderRequest {
         let link = |id: &str| format!("{}?{query}", connector_path(self.view.issuer().path(), id));
         let named = parameters.get("connector_id");
         let session = self.view.session(self.cookie(Cookie::Session));
-        let session = session.filter(|_| !request.anew && !request.select_account);
+        let session = if request.anew || request.select_account { None } else { session };
         match (choices.as_slice(), session) {
             _ if !named.is_empty() => return self.redirect_at_start(&link(named)),
             (_, Some(session)) => return self.start_login_at(&session.connector_id).await,
@@ -321,8 +321,9 @@ impl ProviderRequest {
             return self.invalid_login_response();
         };
         let connector = &login.transaction.connector;
-        let response =
-            (self.query(), self.proxy_headers().filter(|_| self.connector() == *connector));
+        let proxy_headers =
+            if self.connector() == *connector { self.proxy_headers() } else { None };
+        let response = (self.query(), proxy_headers);
         match self.provider().handle_callback(&self.view, &login, response, &self.visitor()).await {
             Ok(CallbackOutcome::SignedIn(signed_in)) => self.redirect_signed_in(&login, &signed_in),
             Ok(CallbackOutcome::Retry(started)) => {

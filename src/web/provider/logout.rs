@@ -31,7 +31,9 @@ impl ProviderRequest {
                 return self.error_response(&error, pages::LOGOUT_FAILED);
             }
         }
-        if let Some(session) = own.filter(|_| confirmed.is_none()) {
+        if let Some(session) = own
+            && confirmed.is_none()
+        {
             let user = session.person.as_ref().map_or("", |it| it.email.as_str());
             return self.logout_form(&session.id, user);
         }

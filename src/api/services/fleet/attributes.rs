@@ -28,7 +28,7 @@ fn command(
 ) -> Result<SetClusterAttributes, Status> {
     let labels = request.set_labels.iter();
     let until = log_time("maintenance_until", request.maintenance_until.as_ref())?;
-    let filter = request.filter.as_ref().filter(|_| state.has(Feature::AttributedAudit));
+    let filter = if state.has(Feature::AttributedAudit) { request.filter.as_ref() } else { None };
     let name = &request.maintenance_name;
     let reason = &request.maintenance_reason;
     if !(name.is_empty() && reason.is_empty()) && until.is_none_or(|until| until <= now) {

@@ -36,7 +36,7 @@ pub(super) fn fleet_cluster(
         Health::Missing => 2,
         Health::Lost => 3,
     });
-    let next = silence.next_status(cluster.health.status, now).filter(|_| was_seen);
+    let next = if was_seen { silence.next_status(cluster.health.status, now) } else { None };
     let (interval_ms, source) = monitoring.interval_ms(cluster);
     let attributes = cluster.attributes.as_deref();
     let own =

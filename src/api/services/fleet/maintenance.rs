@@ -223,7 +223,10 @@ pub(super) fn window_message(window: &log::MaintenanceWindow, now: LogTime) -> M
     let mut start = LogTime(window.start_us);
     let mut end = LogTime(window.end_us);
     let next = upcoming_start(window, now);
-    if let Some(next) = next.filter(|_| window.is_waiting && recurs) {
+    if let Some(next) = next
+        && window.is_waiting
+        && recurs
+    {
         start = next;
         end = LogTime(next.0.saturating_add(window.duration_us));
     }
@@ -237,7 +240,11 @@ pub(super) fn window_message(window: &log::MaintenanceWindow, now: LogTime) -> M
         reason: window.reason.clone(),
         schedule: window.schedule.clone(),
         time_zone: window.time_zone.clone(),
-        duration: Duration::from_micros(window.duration_us).try_into().ok().filter(|_| recurs),
+        duration: if recurs {
+            Duration::from_micros(window.duration_us).try_into().ok()
+        } else {
+            None
+        },
         clusters: window.clusters.clone(),
         waiting: window.is_waiting,
         next_start: next.and_then(LogTime::to_proto),

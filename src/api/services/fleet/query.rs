@@ -243,12 +243,13 @@ fn by_severity<'a>(
     let all_of = |status: Health| {
         let exists = fleet.counts().groups().any(|(.., group)| group.of(status) > 0);
         let is_wanted = query.states.is_empty() || query.states.contains(&status);
-        let after = after(status).filter(|_| exists && is_wanted);
+        let after = if exists && is_wanted { after(status) } else { None };
         let clusters = after.into_iter().flat_map(move |id| fleet.iter_after(id, &query.id_prefix));
         search.scan(clusters).filter(move |(_, cluster)| cluster.health.status == status)
     };
     let is_listed = position.is_none_or(|(status, _)| status > Health::Healthy);
-    let unhealthy = fleet.counts().unhealthy_after(position.filter(|_| is_listed));
+    let listed_position = if is_listed { position } else { None };
+    let unhealthy = fleet.counts().unhealthy_after(listed_position);
     let unhealthy = search
         .scan(unhealthy)
         .take_while(move |_| is_listed)
@@ -293,7 +294,8 @@ fn counts(state: &State) -> Vec<ClusterCount> {
 }
 
 fn silenced(search: &Search, state: &State, now: LogTime) -> Vec<ClusterCount> {
-    let (fleet, mut counts) = (state.fleet(), BTreeMap::<_, u64>::new());
+    let fleet = state.fleet();
+    let mut counts = BTreeMap::<_, u64>::new();
     let unhealthy = search.scan(fleet.counts().unhealthy_after(None));
     for (status, id) in unhealthy.take_while(|(status, _)| *status >= Health::Late) {
         if let Some(cluster) = fleet.get(id)

@@ -87,7 +87,7 @@ fn cluster_report(
         tier: cluster.tier().to_owned(),
         version: cluster.version().to_owned(),
         uses_license: own_id(state) != Some(id),
-        availability: availability.filter(|_| cluster.last_heartbeat != LogTime::NEVER),
+        availability: if cluster.last_heartbeat == LogTime::NEVER { None } else { availability },
     }
 }
 

@@ -61,7 +61,10 @@ impl IdentityService {
         let report = checked.connector.check(callback.as_deref(), user).await;
         let id = &checked.record.id;
         let stored = state.identity().connectors().get(id);
-        if let Some(stored) = stored.filter(|_| !has_config && user.is_none()) {
+        if let Some(stored) = stored
+            && !has_config
+            && user.is_none()
+        {
             self.server.connector_states.record(stored, &report, self.server.now());
         }
         warnings.extend(report.warnings.iter().map(|it| format!("connector {id}: {it}")));

@@ -32,7 +32,8 @@ impl IdentityService {
         request: Request<CreateOidcClientRequest>,
     ) -> Result<CreateOidcClientResponse, Status> {
         let (state, _) = self.admission.current_state(&call).await?;
-        let owner = owner(request.metadata()).filter(|_| state.has(Feature::CompletedActivations));
+        let owner =
+            if state.has(Feature::CompletedActivations) { owner(request.metadata()) } else { None };
         let given = request.into_inner().client;
         let asked = given.ok_or_else(|| required("CreateOIDCClientRequest", "Client"))?;
         let client = self.store_new_client(call, asked, owner, None).await?;

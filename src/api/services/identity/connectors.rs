@@ -156,7 +156,7 @@ impl IdentityService {
             r#type: connector.r#type.clone(),
             config_version: connector.version,
             json_config: if knows_objects { String::new() } else { text },
-            config: Some(config).filter(|_| knows_objects),
+            config: if knows_objects { Some(config) } else { None },
         })
     }
 }

@@ -77,9 +77,11 @@ fn leftovers(
 ) -> Vec<LeftoverRole> {
     let mut found: BTreeMap<_, ClusterSample> = BTreeMap::new();
     for (id, cluster) in view.members() {
-        let Some(report) = view.report(id).filter(|_| query.matches(id, cluster, view.now)) else {
+        let Some(report) = view.report(id) else { continue };
+        if !query.matches(id, cluster, view.now) {
             continue;
-        };
+        }
+
         let bound = report.bound_roles.iter().filter(|bound| !bound.is_withdrawn).map(|bound| {
             ((&bound.project, &bound.principal, &bound.role), "the agent has not removed it yet")
         });

@@ -116,8 +116,11 @@ fn plan(command: &EnrollCluster, before: &State, after: &State) -> EnrollRespons
     let cluster = after.fleet().get(id);
     let attributes = cluster.and_then(|it| it.attributes.as_deref()).cloned().unwrap_or_default();
     let policies = cluster.into_iter().flat_map(|it| after.management().policies().of(it));
-    let of_pachd =
-        managed.get(id).map(|row| row.pachd_seen_us).filter(|_| before.has(Feature::Conditions));
+    let of_pachd = if before.has(Feature::Conditions) {
+        managed.get(id).map(|row| row.pachd_seen_us)
+    } else {
+        None
+    };
     EnrollResponse {
         heartbeat_revision: of_pachd.or_else(|| Some(before.fleet().get(id)?.last_heartbeat.0)),
         cluster: action(before.fleet().get(id), cluster, is_enrolled),

@@ -189,9 +189,11 @@ pub(super) fn describe(
     for (id, cluster) in view.members() {
         let standing = Standing::of(view, id, cluster);
         let state = lock_state(standing.as_ref(), lock);
-        let reason = standing
-            .and_then(|standing| standing.obstacle)
-            .filter(|_| state == LockState::Unreachable);
+        let reason = if state == LockState::Unreachable {
+            standing.and_then(|standing| standing.obstacle)
+        } else {
+            None
+        };
         count(&mut status, state, 1);
         let listed = by_state.entry(state).or_default();
         if listed.len() < LISTED_MAX {

@@ -131,10 +131,12 @@ pub(super) fn stored_urls(
             limits::check_text("url", url, limits::URL_BYTES_MAX).map_err(CallError::Rejected)?;
             url.clone()
         };
-        match key.filter(|_| state.has(Feature::EncryptedReceiverUrls)) {
-            Some(key) => receiver_url::encrypt(name, &url, key)
-                .map_err(|error| Status::failed_precondition(error.to_string())),
-            None => Ok(url),
+        match key {
+            Some(key) if state.has(Feature::EncryptedReceiverUrls) => {
+                receiver_url::encrypt(name, &url, key)
+                    .map_err(|error| Status::failed_precondition(error.to_string()))
+            }
+            _ => Ok(url),
         }
     };
     given.urls.iter().map(stored_url).collect()
@@ -163,7 +165,7 @@ pub(super) fn stored_credentials(
 ) -> Result<Option<Bytes>, Status> {
     let current = state.receivers().get(&settings.name);
     let current = current.filter(|it| !it.credentials_sealed.is_empty());
-    let kept = current.filter(|_| keeps_stored);
+    let kept = if keeps_stored { current } else { None };
     let is_moved = kept.is_some_and(|it| has_new_origin(settings, it, key));
     if kept.is_some() && given.is_empty() && !is_moved {
         return Ok(None);

@@ -68,12 +68,12 @@ impl Kind for Cluster {
         let is_muted = stored.muted && stored.muted_until.is_none();
         let has_interval = stored.interval_source() == IntervalSource::Configured;
         Cluster {
-            region: if_set(stored.region.clone()).filter(|_| !stored.region_reported),
+            region: if stored.region_reported { None } else { if_set(stored.region.clone()) },
             tier: if_set(stored.tier.clone()),
             labels: if_set(labels),
-            interval: Duration::from_message(stored.interval).filter(|_| has_interval),
+            interval: if has_interval { Duration::from_message(stored.interval) } else { None },
             muted: if_set(is_muted),
-            mute_reason: if_set(stored.mute_reason.clone()).filter(|_| is_muted),
+            mute_reason: if is_muted { if_set(stored.mute_reason.clone()) } else { None },
         }
     }
 
@@ -90,7 +90,9 @@ impl Kind for Cluster {
             return Err(Problem::new("mute_reason", "it needs muted: true"));
         }
         let mut old = Cluster::exported(stored);
-        if let Some(until) = stored.muted_until.filter(|_| stored.muted) {
+        if stored.muted
+            && let Some(until) = stored.muted_until
+        {
             old.muted = Some(true);
             old.mute_reason = Some(format!("(until {until})"));
         }
@@ -138,7 +140,9 @@ impl Kind for Cluster {
         }
         let count = groups.len();
         let limit = limits::REGION_TIERS_MAX;
-        if let Some((id, place)) = last_new.filter(|_| count > limit) {
+        if count > limit
+            && let Some((id, place)) = last_new
+        {
             let text = format!(
                 "there would be {count} combinations of region and tier, but the limit is {limit}"
             );
@@ -159,7 +163,8 @@ impl Cluster {
     /// The attributes after the change, in the form of an export.
     fn merged(&self, old: &Cluster, prunes: bool) -> Cluster {
         let keeps_others = !prunes || self.labels.is_none();
-        let mut labels = old.labels.clone().filter(|_| keeps_others).unwrap_or_default();
+        let kept_labels = if keeps_others { old.labels.clone() } else { None };
+        let mut labels = kept_labels.unwrap_or_default();
         labels.extend(self.labels.clone().unwrap_or_default());
         labels.retain(|_, value| value.is_some());
         let keeps_muting =
@@ -190,9 +195,13 @@ impl Cluster {
                 .filter_map(|(key, value)| Some((key.clone(), value.clone()?)))
                 .collect(),
             remove_labels: removed.cloned().collect(),
-            interval: interval.filter(|_| self.interval != old.interval),
+            interval: if self.interval == old.interval { None } else { interval },
             muted: mutes.then_some(self.muted == Some(true)),
-            mute_reason: self.mute_reason.clone().filter(|_| mutes).unwrap_or_default(),
+            mute_reason: if mutes {
+                self.mute_reason.clone().unwrap_or_default()
+            } else {
+                String::new()
+            },
             ..SetAttributesRequest::default()
         }
     }

@@ -59,9 +59,11 @@ impl<'a> Context<'a> {
         let remaining = principals.iter().filter_map(|principal| {
             let given =
                 self.document.role_bindings.as_ref().and_then(|section| section.0.get(principal));
-            given
-                .map(|(binding, _)| binding)
-                .or_else(|| stored.get(principal).filter(|_| !self.prunes))
+            match given {
+                Some((binding, _)) => Some(binding),
+                None if self.prunes => None,
+                None => stored.get(principal),
+            }
         });
         let remaining_roles = remaining.flat_map(|binding| binding.0.clone()).collect();
         let own = principals.iter().filter_map(|principal| stored.get(principal));

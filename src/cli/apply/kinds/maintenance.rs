@@ -67,14 +67,14 @@ impl Kind for Maintenance {
 
     fn exported(stored: &MaintenanceWindow) -> Maintenance {
         let time = |time: Option<Timestamp>| {
-            time.filter(|_| stored.schedule.is_empty()).map(|time| time.to_string())
+            if stored.schedule.is_empty() { time.map(|time| time.to_string()) } else { None }
         };
         Maintenance {
             selector: stored.clusters.is_empty().then(|| stored.selector.clone()),
             clusters: stored.clusters.clone(),
             schedule: stored.schedule.clone(),
             duration: Duration::from_message(stored.duration),
-            start: time(stored.start.filter(|_| stored.waiting)),
+            start: if stored.waiting { time(stored.start) } else { None },
             end: time(stored.end),
             time_zone: stored.time_zone.clone(),
             reason: stored.reason.clone(),

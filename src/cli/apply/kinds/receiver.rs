@@ -138,8 +138,10 @@ impl Kind for Receiver {
             change.field == "secret"
                 || CREDENTIALS.iter().any(|credential| credential.field == change.field)
         });
-        for field in checked.changed_secrets.iter().filter(|_| target.stored.is_some()) {
-            change.replace_secret(field);
+        if target.stored.is_some() {
+            for field in &checked.changed_secrets {
+                change.replace_secret(field);
+            }
         }
         Ok(Outcome::Change(change))
     }

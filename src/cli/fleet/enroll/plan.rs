@@ -79,7 +79,7 @@ impl Enrollment<'_> {
         }
         // It only proves the ownership. Later, it would undo a rotation.
         let is_enrolled = registered.as_ref().is_some_and(|cluster| cluster.management.is_some());
-        if let Some(path) = self.args.cluster_secret_file.as_deref().filter(|_| !is_enrolled) {
+        if !is_enrolled && let Some(path) = self.args.cluster_secret_file.as_deref() {
             plan.request.cluster_secret =
                 self.given_secret.get_or_init(|| read_token(path)).clone()?;
         }
@@ -303,7 +303,10 @@ impl Enrollment<'_> {
                 && !it.localhost_issuer
                 && (may_keep_client || it.client_id == *client_id)
         });
-        if let Some(other) = current.as_ref().filter(|_| kept.is_none() && !args.replace_login) {
+        if let Some(other) = current.as_ref()
+            && kept.is_none()
+            && !args.replace_login
+        {
             let text = format!("users log in at {} as client {}", other.issuer, other.client_id);
             if args.redirect.is_some() || args.console_redirect.is_some() || !may_keep_client {
                 return Err(Failure::new(text).cause(

@@ -75,7 +75,8 @@ impl LoginSetup<'_> {
         if self.flags.issuer.is_some() && !self.is_own() {
             write_notice("--issuer is ignored: a member uses the issuer of its enterprise server");
         }
-        if let Some(current) = current.filter(|_| *self.flags == LoginFlags::default())
+        if let Some(current) = current
+            && *self.flags == LoginFlags::default()
             && !self.has_lost_client(current).await
         {
             write_notice(&format!(

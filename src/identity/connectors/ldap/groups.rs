@@ -122,7 +122,7 @@ impl MatcherSearch<'_> {
         let is_own_dn = ["DN", "distinguishedName"].iter().any(|it| user.eq_ignore_ascii_case(it));
         let is_membership = user.eq_ignore_ascii_case(MEMBER_OF)
             || (is_own_dn && (is_chain || group.eq_ignore_ascii_case("member")));
-        let sid = active_directory::primary_group(self.person).filter(|_| is_membership);
+        let sid = if is_membership { active_directory::primary_group(self.person) } else { None };
         let mut found = self.find(SID, sid.as_slice()).await?;
         if is_chain {
             let dns = escaped(found.keys());

@@ -187,9 +187,12 @@ impl UserSearch {
         ];
         let matchers = groups.into_iter().flat_map(|groups| &groups.matchers);
         let of_groups = matchers.filter(|it| !it.uses_token_groups()).map(|it| &it.user);
-        let of_primary_group = [SID, PRIMARY_GROUP].map(str::to_owned);
-        let of_primary_group = of_primary_group.iter().filter(|_| groups.is_some());
-        requested_attributes(own.into_iter().chain(of_groups).chain(of_primary_group))
+        let of_primary_group = if groups.is_some() {
+            vec![SID.to_owned(), PRIMARY_GROUP.to_owned()]
+        } else {
+            Vec::new()
+        };
+        requested_attributes(own.into_iter().chain(of_groups).chain(&of_primary_group))
     }
 }
 

@@ -126,7 +126,7 @@ impl RedirectConnector for OAuthConnector {
             return Err(ConnectorError::InvalidConfig(reason.to_owned()));
         }
         let data = self.connector_data(tokens, false);
-        let connector_data = data.filter(|_| response.requirements.offline_access);
+        let connector_data = if response.requirements.offline_access { data } else { None };
         Ok(ConnectorIdentity { connector_data, ..user? })
     }
 

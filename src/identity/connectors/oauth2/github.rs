@@ -81,10 +81,14 @@ pub(in super::super) fn create(
     let host = config.string("hostName")?;
     let (base, api) = match (custom_urls(config)?, host.is_empty()) {
         (None, true) => urls("https://github.com", "https://api.github.com")?,
-        (None, false) => urls(&format!("https://{host}"), &format!("https://{host}/api/v3"))
-            .ok()
-            .filter(|_| !host.contains(['/', '?', '#', '@']))
-            .ok_or_else(|| invalid_setting("hostName must be a host, not a URL"))?,
+        (None, false) => {
+            let not_a_host = || invalid_setting("hostName must be a host, not a URL");
+            if host.contains(['/', '?', '#', '@']) {
+                return Err(not_a_host());
+            }
+            urls(&format!("https://{host}"), &format!("https://{host}/api/v3"))
+                .map_err(|_| not_a_host())?
+        }
         (Some(custom), _) => custom,
     };
     let loads_all = flag(config, "loadAllGroups")?;

@@ -121,8 +121,11 @@ impl ClaimMapping {
         &self,
         claims: &Map<String, Value>,
     ) -> Result<Option<Vec<String>>, ConnectorError> {
-        // A missing claim would result in the name of another group.
-        let groups = self.claimed_groups(claims)?.filter(|_| !self.modifications.adds_groups());
+        let groups = self.claimed_groups(claims)?;
+        if self.modifications.adds_groups() {
+            // A missing claim would result in the name of another group.
+            return Ok(None);
+        }
         Ok(groups.map(|groups| self.modifications.apply(&groups, claims)))
     }
 

@@ -278,8 +278,10 @@ fn connector_data(
     old_token: Option<&str>,
     requirements: LoginRequirements,
 ) -> Option<String> {
-    let token =
-        account.refresh_token.as_deref().or(old_token).filter(|_| requirements.offline_access);
+    if !requirements.offline_access {
+        return None;
+    }
+    let token = account.refresh_token.as_deref().or(old_token);
     token.map(|token| format!("{}\n{token}", account.subject))
 }
 

@@ -224,8 +224,10 @@ impl<'a> Attributes<'a> {
         if setting.is_empty() {
             return Ok(None);
         }
-        let value = self.values(|name| name == setting).first().copied();
-        let value = value.or(self.permanent_name_id.filter(|_| setting == NAME_ID));
+        let mut value = self.values(|name| name == setting).first().copied();
+        if value.is_none() && setting == NAME_ID {
+            value = self.permanent_name_id;
+        }
         value.map(Some).ok_or_else(|| self.missing(setting))
     }
 

@@ -47,7 +47,7 @@ impl Ciphertext {
     pub(super) fn read(encrypted: Node<'_>) -> Result<Ciphertext, ConnectorError> {
         let data = encrypted.child(ENC, "EncryptedData").ok_or(INCOMPLETE)?;
         let method = algorithm_of(data.child(ENC, "EncryptionMethod").ok_or(INCOMPLETE)?);
-        let cipher = cipher::from_uri(method).ok().filter(|_| CIPHERS.contains(&method));
+        let cipher = if CIPHERS.contains(&method) { cipher::from_uri(method).ok() } else { None };
         let cipher =
             cipher.ok_or_else(|| mismatch("cipher", "AES-GCM or AES-CBC", short_name(method)))?;
         // The key is inside the data or beside it. References to it are never followed.

@@ -32,7 +32,7 @@ impl SigningKey {
             Ok(PublicKey::EC(_)) => true,
             _ => false,
         };
-        let key = loader::load_spki_der(public.raw).ok().filter(|_| is_strong);
+        let key = if is_strong { loader::load_spki_der(public.raw).ok() } else { None };
         let key = key.ok_or("a key must be RSA with at least 2048 bits, P-256, P-384 or P-521")?;
         let expires_at = u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or(0);
         Ok(SigningKey { key, expires_at: Some(expires_at) })

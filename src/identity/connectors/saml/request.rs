@@ -54,7 +54,7 @@ pub(super) fn browser_request(
     now: u64,
 ) -> Result<BrowserRequest, ConnectorError> {
     let (binding, url) = endpoint(settings, provider)?;
-    let key = settings.own_key.as_ref().filter(|_| settings.signs_requests);
+    let key = if settings.signs_requests { settings.own_key.as_ref() } else { None };
     let is_enveloped = key.is_some() && binding == Binding::Post;
     let xml = authn_request(settings, login, &url, is_enveloped, now);
     let request = match binding {

@@ -162,7 +162,11 @@ impl<'a> Node<'a> {
 
 /// The item, if there is exactly one.
 pub(super) fn only<T>(mut items: impl Iterator<Item = T>) -> Option<T> {
-    items.next().filter(|_| items.next().is_none())
+    let first = items.next()?;
+    if items.next().is_some() {
+        return None;
+    }
+    Some(first)
 }
 
 /// Standard base64, which may have line breaks.

@@ -103,7 +103,7 @@ impl Fleet {
         } else {
             Severity::None
         };
-        let suppressed = suppression.filter(|_| is_problem && !evaluation.alerted);
+        let suppressed = if is_problem && !evaluation.alerted { suppression } else { None };
         self.monitoring.record_event(FleetEvent {
             previous: old.status.name().to_owned(),
             current: evaluation.status.name().to_owned(),

@@ -21,10 +21,12 @@ impl State {
         let notices = license_notices(self);
         let number = u32::try_from(notices.len()).unwrap_or(0);
         let last = std::mem::replace(&mut self.fleet.monitoring.license_notices, number);
-        let license = notices.into_iter().next_back().filter(|_| number > last);
+        let license = if number > last { notices.into_iter().next_back() } else { None };
         let quota = quota_event(self, self.fleet.monitoring.quota_near);
         let was_near = std::mem::replace(&mut self.fleet.monitoring.quota_near, quota.is_some());
-        for event in license.into_iter().chain(quota.filter(|_| !was_near)) {
+        let quota = if was_near { None } else { quota };
+
+        for event in license.into_iter().chain(quota) {
             self.fleet.monitoring.record_event(event);
         }
     }

@@ -115,7 +115,7 @@ impl Connector {
                 rejection = Some(error);
             } else {
                 // If both modes are rejected, the reason of the preferred one helps more.
-                let source = rejection.filter(|_| is_rejected).unwrap_or(error);
+                let source = if is_rejected { rejection.unwrap_or(error) } else { error };
                 return Err(PostgresError::Connect { database: database.to_owned(), source });
             }
         }

@@ -104,7 +104,7 @@ pub(in crate::console) async fn page(visit: &Visit) -> Outcome {
         types: choices(all_kinds().map(kind_name), visit.get("type")),
         list: EventList::new(visit, &events),
         first_url: (!visit.get("before").is_empty()).then(|| page_url("")),
-        next_url: events.last().filter(|_| has_more).map(|event| page_url(&event.id)),
+        next_url: if has_more { events.last().map(|event| page_url(&event.id)) } else { None },
         export_url: visit.url_with("/console/events.csv", &[("before", "")]),
     }))
 }

@@ -167,7 +167,11 @@ async fn sessions(visit: &Visit) -> Result<Section, Status> {
         first_step: "",
         summary: count_of(&listed.sessions, "session"),
         first_url: (!after.is_empty()).then(|| page_url("")),
-        next_url: listed.sessions.last().filter(|_| has_more).map(|session| page_url(&session.id)),
+        next_url: if has_more {
+            listed.sessions.last().map(|session| page_url(&session.id))
+        } else {
+            None
+        },
     })
 }
 

@@ -97,7 +97,10 @@ fn detail(incident: &FleetIncident, message: &str) -> String {
 
 /// None if it is resolved.
 pub(super) fn next_step(incident: &FleetIncident) -> Option<&str> {
-    incident.next_step.split(" Details: ").next().filter(|_| incident.resolved_at.is_none())
+    if incident.resolved_at.is_some() {
+        return None;
+    }
+    incident.next_step.split(" Details: ").next()
 }
 
 pub(super) fn critical(list: &ListIncidentsResponse) -> u64 {

@@ -80,9 +80,8 @@ impl Row {
             let url = url(&format!("{PATH}/{}", text.to_lowercase()), &[("name", &receiver.name)]);
             visit.may(&format!("/muster.v1.Notification/{text}")).then_some(Link { text, url })
         };
-        let actions = [link("Test"), link("Retry").filter(|_| !error.is_empty()), link("Remove")]
-            .into_iter()
-            .flatten();
+        let retry = if error.is_empty() { None } else { link("Retry") };
+        let actions = [link("Test"), retry, link("Remove")].into_iter().flatten();
         let last = status
             .attempts
             .iter()

@@ -103,7 +103,7 @@ impl Row {
         let lag = leader.zip(member.and_then(|member| member.matched_index));
         let lag = lag.map(|(leader, matched)| number(leader.last_index.saturating_sub(matched)));
         let is_learner = !report.voter && !report.observer_only;
-        let waits = member.map(|member| &member.waits).filter(|_| is_learner);
+        let waits = if is_learner { member.map(|member| &member.waits) } else { None };
         let reason =
             status.map_or(Some(&report.silence), |status| status.problems.first().or(waits));
         let is_follower =
@@ -113,12 +113,17 @@ impl Row {
             let url = url(&format!("{PATH}/{action}"), &[("id", &report.id)]);
             (visit.has_quorum && visit.may(rpc)).then_some(Link { text, url })
         };
-        let actions = [
-            link("Make leader", "transfer", "/muster.v1.Replica/TransferLeader")
-                .filter(|_| is_follower),
-            link("Promote", "promote", "/muster.v1.Membership/Promote").filter(|_| is_learner),
-            link("Remove", "remove", "/muster.v1.Membership/Remove").filter(|_| is_removable),
-        ];
+        let mut actions = Vec::new();
+        if is_follower {
+            actions.push(link("Make leader", "transfer", "/muster.v1.Replica/TransferLeader"));
+        }
+        if is_learner {
+            actions.push(link("Promote", "promote", "/muster.v1.Membership/Promote"));
+        }
+        if is_removable {
+            actions.push(link("Remove", "remove", "/muster.v1.Membership/Remove"));
+        }
+
         let place = [report.region.as_str(), report.zone.as_str()];
         let place: Vec<&str> = place.into_iter().filter(|part| !part.is_empty()).collect();
         Row {

@@ -60,10 +60,12 @@ impl Verdict {
                 Some(0) => "none may fail".to_owned(),
                 Some(number) => format!("{number} may fail"),
             };
-            let problem = health.problems.first().filter(|_| health.available == health.voters);
-            let problem = problem
-                .map(|problem| format!("Problem: {}.", wording::plain(problem, "")))
-                .unwrap_or_default();
+            let problem = match health.problems.first() {
+                Some(problem) if health.available == health.voters => {
+                    format!("Problem: {}.", wording::plain(problem, ""))
+                }
+                _ => String::new(),
+            };
             format!(
                 "{} of {} voters available; {tolerance}. {problem}",
                 health.available, health.voters
