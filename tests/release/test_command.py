@@ -25,12 +25,12 @@ def replace_programs(folder, **scripts):
 
 
 def toolchain(folder, build, targets):
-    """A PATH in which Rust has these targets, and `cargo build` runs a script."""
+    """A PATH in which Rust has these targets, and `cargo rustc` runs a script."""
     for name in targets:
         (folder / f"{MACHINES[name]}-unknown-linux-gnu").mkdir()
     return replace_programs(
         folder / "bin",
-        cargo=f'[ "$1" = build ] || PATH="{os.environ["PATH"]}" exec cargo "$@"\n{build}',
+        cargo=f'[ "$1" = rustc ] || PATH="{os.environ["PATH"]}" exec cargo "$@"\n{build}',
         rustc=f'echo "{folder}/$4"',
     )
 
