@@ -80,19 +80,22 @@ pub fn resume(
 ) -> Result<Option<BootstrappedReplica>, BootstrapError> {
     let Some(identity) = folder.identity().cloned() else { return Ok(None) };
     folder.check_identity(identity.group, replica_id(identity.group, me), me)?;
-    let Some(promise) = folder.bootstrap_record() else { return Ok(None) };
-    let had_token = !promise.has_token(TokenDigest::of(""));
-    if had_token && token.is_some_and(|token| !promise.has_token(token)) {
+
+    let Some(record) = folder.bootstrap_record() else { return Ok(None) };
+    let had_token = !record.has_token(TokenDigest::of(""));
+    if had_token && token.is_some_and(|token| !record.has_token(token)) {
         return Err(SettingsMismatch::Token.into());
     }
-    let is_given = listed.keys().any(|name| name != me);
-    if let Err(misfit) = promise.check_names(listed)
-        && is_given
+
+    let lists_peers = listed.keys().any(|name| name != me);
+    if let Err(mismatch) = record.check_names(listed)
+        && lists_peers
     {
-        tracing::warn!(reason = %misfit, "ignoring --initial-cluster: the data folder takes precedence");
+        tracing::warn!(reason = %mismatch, "ignoring --initial-cluster: the data folder takes precedence");
     }
-    let founders = promise.initial_voters(identity.group, listed);
-    Ok(Some(BootstrappedReplica { identity, members: founders.clone(), initial_voters: founders }))
+
+    let initial_voters = record.initial_voters(identity.group, listed);
+    Ok(Some(BootstrappedReplica { identity, members: initial_voters.clone(), initial_voters }))
 }
 
 /// Returns immediately if the folder has an identity or there is no other initial member; else
@@ -102,20 +105,22 @@ pub async fn run(options: BootstrapOptions<'_>) -> Result<BootstrappedReplica, B
     if let Some(started) = resume(folder, &plan.me, &plan.members, Some(plan.token))? {
         return Ok(started);
     }
-    if let Some(promise) = folder.bootstrap_record() {
-        promise.check(&plan)?;
+    if let Some(record) = folder.bootstrap_record() {
+        record.check(&plan)?;
     }
+
     let disk = match folder.disk_id() {
         Some(disk) => disk,
         None => folder.set_disk_id(DiskId(rand::random()))?,
     };
     let mut candidate = BootstrapState::new(plan, disk, folder.bootstrap_record().cloned());
-    let (answer, answers) = watch::channel(candidate.peer_state());
-    let promise = tokio::select! {
-        promise = query_until_started(&mut candidate, folder, tls.clone(), &answer) => promise?,
-        never = serve_peers(listener, tls, &answers) => never,
+    let (state_sender, local_state) = watch::channel(candidate.peer_state());
+    let record = tokio::select! {
+        record = query_until_started(&mut candidate, folder, tls.clone(), &state_sender) => record?,
+        never = serve_peers(listener, tls, &local_state) => never,
     };
-    let group = promise.group();
+
+    let group = record.group();
     let plan = candidate.plan();
     let identity = Identity {
         group,
@@ -127,85 +132,91 @@ pub async fn run(options: BootstrapOptions<'_>) -> Result<BootstrappedReplica, B
     folder.set_identity(identity.clone())?;
     tracing::info!(%group, replica = %identity.replica, name = identity.name, "bootstrapped the group");
     metrics::gauge!("muster_bootstrap_missing_peers").set(0.0);
-    let founders = plan.members_of(group);
-    Ok(BootstrappedReplica { identity, members: founders.clone(), initial_voters: founders })
+
+    let initial_voters = plan.members_of(group);
+    Ok(BootstrappedReplica { identity, members: initial_voters.clone(), initial_voters })
 }
 
 /// Initializes a new folder for a replica that has joined with [`crate::group::Group::join`]. Does
 /// nothing if the folder has the same identity; fails if it has another one.
 pub fn join(
     folder: &mut DataFolder,
-    admission: &JoinInfo,
+    join_info: &JoinInfo,
     lineage: Lineage,
     now: Timestamp,
 ) -> Result<BootstrappedReplica, FolderError> {
     let identity = Identity {
-        group: admission.group,
-        replica: admission.replica,
-        name: admission.name.clone(),
+        group: join_info.group,
+        replica: join_info.replica,
+        name: join_info.name.clone(),
         created: now,
         lineage,
     };
-    folder.set_joined_identity(identity, admission)?;
+    folder.set_joined_identity(identity, join_info)?;
     tracing::info!(
-        group = %admission.group,
-        replica = %admission.replica,
-        name = admission.name,
+        group = %join_info.group,
+        replica = %join_info.replica,
+        name = join_info.name,
         "joining the group"
     );
-    joined(folder).ok_or_else(|| folder.other_identity(admission))
+    joined(folder).ok_or_else(|| folder.other_identity(join_info))
 }
 
 /// The result of [`join`], for later starts; `None` for a new folder and for an initial member.
 pub fn joined(folder: &DataFolder) -> Option<BootstrappedReplica> {
     let identity = folder.identity()?.clone();
-    let JoinInfo { initial_voters: founders, members, .. } = folder.join_info()?.clone();
-    Some(BootstrappedReplica { identity, initial_voters: founders, members })
+    let JoinInfo { initial_voters, members, .. } = folder.join_info()?.clone();
+    Some(BootstrappedReplica { identity, initial_voters, members })
 }
 
 async fn query_until_started(
     candidate: &mut BootstrapState,
     folder: &mut DataFolder,
     tls: Option<PeerTls>,
-    answer: &watch::Sender<PeerState>,
+    state_sender: &watch::Sender<PeerState>,
 ) -> Result<BootstrapRecord, BootstrapError> {
     let resolver = CachingResolver::default();
     let mut logged = BTreeSet::new();
     loop {
         match candidate.next_action()? {
-            BootstrapAction::Start(promise) => return Ok(promise),
-            BootstrapAction::StoreRecord(promise) => {
-                folder.store_bootstrap_record(candidate.disk(), promise.clone())?;
-                candidate.record_stored(promise);
-                answer.send_replace(candidate.peer_state());
+            BootstrapAction::Start(record) => return Ok(record),
+            BootstrapAction::StoreRecord(record) => {
+                folder.store_bootstrap_record(candidate.disk(), record.clone())?;
+                candidate.record_stored(record);
+                state_sender.send_replace(candidate.peer_state());
                 continue;
             }
             BootstrapAction::Wait => {}
         }
+
         for (name, response) in query_peers(candidate.plan(), tls.as_ref(), &resolver).await {
             match response {
                 Ok(response) => candidate.handle_response(&name, response),
                 Err(reason) => candidate.handle_failure(&name, reason),
             }
         }
-        let obstacles: Vec<_> = candidate.missing_conditions().collect();
-        #[expect(clippy::cast_precision_loss, reason = "a handful")]
-        metrics::gauge!("muster_bootstrap_missing_peers").set(obstacles.len() as f64);
-        let is_new = obstacles.iter().any(|obstacle| !logged.contains(obstacle));
-        if is_new && logged.len() < LOGGED_REASONS_MAX {
-            tracing::warn!(
-                reason = obstacles.join("; "),
-                "cannot bootstrap the group yet, retrying"
-            );
-            logged.extend(obstacles);
-        }
+        report_missing_conditions(candidate, &mut logged);
+
         if matches!(candidate.next_action()?, BootstrapAction::Wait) {
             tokio::time::sleep(ROUND_INTERVAL).await;
         }
     }
 }
 
-/// Queries all peers once; the results by expected name.
+/// Counts what prevents the bootstrap, and logs it if one of the reasons is not in `logged` yet.
+fn report_missing_conditions(candidate: &BootstrapState, logged: &mut BTreeSet<String>) {
+    let obstacles: Vec<_> = candidate.missing_conditions().collect();
+    #[expect(clippy::cast_precision_loss, reason = "a handful")]
+    metrics::gauge!("muster_bootstrap_missing_peers").set(obstacles.len() as f64);
+
+    let is_new = obstacles.iter().any(|obstacle| !logged.contains(obstacle));
+    if is_new && logged.len() < LOGGED_REASONS_MAX {
+        tracing::warn!(reason = obstacles.join("; "), "cannot bootstrap the group yet, retrying");
+        logged.extend(obstacles);
+    }
+}
+
+/// Queries all peers once. Returns the results by the name that each peer should have.
 async fn query_peers(
     plan: &BootstrapSettings,
     tls: Option<&PeerTls>,
@@ -220,13 +231,19 @@ async fn query_peers(
         let request =
             hello::InfoRequest { requester: plan.me.clone(), report: false, member: None };
         requests.spawn(async move {
-            let target = (address.as_str(), &resolver);
-            let response =
-                connection::request_info(target, &name, tls.as_ref(), &request, REQUEST_TIMEOUT)
-                    .await;
+            let response = connection::request_info(
+                &address,
+                &resolver,
+                &name,
+                tls.as_ref(),
+                &request,
+                REQUEST_TIMEOUT,
+            )
+            .await;
             (name, response)
         });
     }
+
     let mut responses = BTreeMap::new();
     while let Some(finished) = requests.join_next().await {
         let Ok((name, response)) = finished else { continue };
@@ -241,7 +258,7 @@ async fn query_peers(
 async fn serve_peers(
     listener: &TcpListener,
     tls: Option<PeerTls>,
-    answers: &watch::Receiver<PeerState>,
+    local_state: &watch::Receiver<PeerState>,
 ) -> ! {
     let tls = Arc::new(tls);
     let mut connections = JoinSet::new();
@@ -257,12 +274,13 @@ async fn serve_peers(
                 tracing::warn!(%error, "connection to the peer port failed");
             }
         }
+
         match accepted {
             Ok((stream, _)) if connections.len() < CONNECTIONS_MAX => {
                 let tls = Arc::clone(&tls);
-                let answers = answers.clone();
+                let local_state = local_state.clone();
                 connections.spawn(async move {
-                    let responded = serve_peer(stream, tls.as_ref().as_ref(), &answers);
+                    let responded = serve_peer(stream, tls.as_ref().as_ref(), &local_state);
                     let responded = tokio::time::timeout(REQUEST_TIMEOUT, responded).await;
                     responded.unwrap_or(Err(ConnectionError::TimedOut))
                 });
@@ -279,14 +297,14 @@ async fn serve_peers(
 async fn serve_peer(
     stream: TcpStream,
     tls: Option<&PeerTls>,
-    answers: &watch::Receiver<PeerState>,
+    local_state: &watch::Receiver<PeerState>,
 ) -> Result<(), ConnectionError> {
     let (mut channel, _) = connection::accept(stream, tls).await?;
     if connection::receive(&mut channel).await?.kind != FrameKind::InfoRequest {
-        // A hello of a running member; it will retry.
-        let refusal = hello::HelloRejection { reason: hello::Reason::NotBootstrapped as i32 };
-        return connection::send(&mut channel, FrameKind::Rejection, &refusal).await;
+        // A running member has sent a hello, and will retry after the rejection.
+        let rejection = hello::HelloRejection { reason: hello::Reason::NotBootstrapped as i32 };
+        return connection::send(&mut channel, FrameKind::Rejection, &rejection).await;
     }
-    let response: hello::InfoResponse = answers.borrow().clone().into();
+    let response: hello::InfoResponse = local_state.borrow().clone().into();
     connection::send(&mut channel, FrameKind::InfoResponse, &response).await
 }

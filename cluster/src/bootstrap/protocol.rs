@@ -92,31 +92,31 @@ impl BootstrapState {
     }
 
     pub(crate) fn peer_state(&self) -> PeerState {
-        let stage = BootstrapPhase::Waiting {
+        let phase = BootstrapPhase::Waiting {
             disk: self.disk,
             token: self.plan.token,
             list: self.plan.list_digest(),
             reserved_group: self.record.as_ref().map(BootstrapRecord::group),
         };
-        PeerState { name: self.plan.me.clone(), phase: stage }
+        PeerState { name: self.plan.me.clone(), phase }
     }
 
-    pub(crate) fn handle_response(&mut self, name: &str, answer: PeerState) {
-        self.responses.insert(name.to_owned(), answer);
+    pub(crate) fn handle_response(&mut self, name: &str, state: PeerState) {
+        self.responses.insert(name.to_owned(), state);
     }
 
     pub(crate) fn handle_failure(&mut self, name: &str, reason: String) {
         self.failures.insert(name.to_owned(), reason);
     }
 
-    pub(crate) fn record_stored(&mut self, promise: BootstrapRecord) {
-        self.record = Some(promise);
+    pub(crate) fn record_stored(&mut self, record: BootstrapRecord) {
+        self.record = Some(record);
     }
 
     pub(crate) fn next_action(&self) -> Result<BootstrapAction, BootstrapRejection> {
-        for (peer, answer) in &self.responses {
-            if let BootstrapPhase::Running(group) = answer.phase
-                && answer.name == *peer
+        for (peer, state) in &self.responses {
+            if let BootstrapPhase::Running(group) = state.phase
+                && state.name == *peer
             {
                 return self.join_running_group(peer, group);
             }
@@ -124,24 +124,26 @@ impl BootstrapState {
         if self.missing_conditions().next().is_some() {
             return Ok(BootstrapAction::Wait);
         }
-        let promise = self.record.clone().unwrap_or_else(|| self.new_record());
+
+        let record = self.record.clone().unwrap_or_else(|| self.new_record());
         let mut all_stored = self.record.is_some();
-        for (peer, answer) in &self.responses {
-            match answer.phase {
+        for (peer, state) in &self.responses {
+            match state.phase {
                 BootstrapPhase::Waiting { reserved_group: Some(group), .. }
-                    if group != promise.group() =>
+                    if group != record.group() =>
                 {
                     return Err(BootstrapRejection::OtherDisks { peer: peer.clone() });
                 }
-                BootstrapPhase::Waiting { reserved_group: promised, .. } => {
-                    all_stored &= promised.is_some();
+                BootstrapPhase::Waiting { reserved_group, .. } => {
+                    all_stored &= reserved_group.is_some();
                 }
                 BootstrapPhase::Running(_) => {}
             }
         }
+
         Ok(match self.record {
-            None => BootstrapAction::StoreRecord(promise),
-            Some(_) if all_stored => BootstrapAction::Start(promise),
+            None => BootstrapAction::StoreRecord(record),
+            Some(_) if all_stored => BootstrapAction::Start(record),
             Some(_) => BootstrapAction::Wait,
         })
     }
@@ -155,27 +157,25 @@ impl BootstrapState {
         let peer = peer.to_owned();
         match &self.record {
             None => Err(BootstrapRejection::DiskLost { me, peer, group: theirs }),
-            Some(promise) if promise.group() == theirs => {
-                Ok(BootstrapAction::Start(promise.clone()))
-            }
-            Some(promise) => {
-                Err(BootstrapRejection::OtherGroup { peer, theirs, ours: promise.group() })
+            Some(record) if record.group() == theirs => Ok(BootstrapAction::Start(record.clone())),
+            Some(record) => {
+                Err(BootstrapRejection::OtherGroup { peer, theirs, ours: record.group() })
             }
         }
     }
 
     pub(crate) fn missing_conditions(&self) -> impl Iterator<Item = String> {
         self.plan.others().filter_map(|(name, address)| {
-            let Some(answer) = self.responses.get(name) else {
+            let Some(state) = self.responses.get(name) else {
                 let reason = self.failures.get(name).map(|reason| format!(": {reason}"));
                 let reason = reason.unwrap_or_default();
                 return Some(format!("{name} at {address} has not responded{reason}"));
             };
-            if answer.name != name {
-                let other = &answer.name;
+            if state.name != name {
+                let other = &state.name;
                 return Some(format!("{other} responds at {address}, the address of {name}"));
             }
-            match answer.phase {
+            match state.phase {
                 BootstrapPhase::Waiting { token, .. } if token != self.plan.token => {
                     Some(format!("{name} has another bootstrap token"))
                 }
@@ -189,8 +189,8 @@ impl BootstrapState {
 
     fn new_record(&self) -> BootstrapRecord {
         let mut disks = BTreeMap::from([(self.plan.me.clone(), self.disk)]);
-        for (name, answer) in &self.responses {
-            if let BootstrapPhase::Waiting { disk, .. } = answer.phase {
+        for (name, state) in &self.responses {
+            if let BootstrapPhase::Waiting { disk, .. } = state.phase {
                 disks.insert(name.clone(), disk);
             }
         }
@@ -199,19 +199,21 @@ impl BootstrapState {
 }
 
 impl From<PeerState> for hello::InfoResponse {
-    fn from(answer: PeerState) -> hello::InfoResponse {
+    fn from(state: PeerState) -> hello::InfoResponse {
         let id = |id: u128| id.to_be_bytes().to_vec();
-        let mut sent = hello::InfoResponse { name: answer.name, ..hello::InfoResponse::default() };
-        match answer.phase {
-            BootstrapPhase::Running(group) => sent.group = id(group.0),
-            BootstrapPhase::Waiting { disk, token, list, reserved_group: promised } => {
-                sent.disk = id(disk.0);
-                sent.token = token.0.to_vec();
-                sent.list = list.to_vec();
-                sent.reserved_group = promised.map(|group| id(group.0)).unwrap_or_default();
+        let mut response =
+            hello::InfoResponse { name: state.name, ..hello::InfoResponse::default() };
+        match state.phase {
+            BootstrapPhase::Running(group) => response.group = id(group.0),
+            BootstrapPhase::Waiting { disk, token, list, reserved_group } => {
+                response.disk = id(disk.0);
+                response.token = token.0.to_vec();
+                response.list = list.to_vec();
+                response.reserved_group =
+                    reserved_group.map(|group| id(group.0)).unwrap_or_default();
             }
         }
-        sent
+        response
     }
 }
 
@@ -222,21 +224,26 @@ pub(crate) struct InvalidPeerState;
 impl TryFrom<hello::InfoResponse> for PeerState {
     type Error = InvalidPeerState;
 
-    fn try_from(sent: hello::InfoResponse) -> Result<PeerState, InvalidPeerState> {
+    fn try_from(response: hello::InfoResponse) -> Result<PeerState, InvalidPeerState> {
         let id =
             |bytes: &[u8]| bytes.try_into().map(u128::from_be_bytes).map_err(|_| InvalidPeerState);
         let hash = |bytes: Vec<u8>| bytes.try_into().map_err(|_| InvalidPeerState);
-        let stage = if sent.group.is_empty() {
-            let promised = Some(&sent.reserved_group).filter(|promised| !promised.is_empty());
+
+        let phase = if response.group.is_empty() {
+            let reserved_group = if response.reserved_group.is_empty() {
+                None
+            } else {
+                Some(GroupId(id(&response.reserved_group)?))
+            };
             BootstrapPhase::Waiting {
-                disk: DiskId(id(&sent.disk)?),
-                token: TokenDigest(hash(sent.token)?),
-                list: hash(sent.list)?,
-                reserved_group: promised.map(|group| id(group).map(GroupId)).transpose()?,
+                disk: DiskId(id(&response.disk)?),
+                token: TokenDigest(hash(response.token)?),
+                list: hash(response.list)?,
+                reserved_group,
             }
         } else {
-            BootstrapPhase::Running(GroupId(id(&sent.group)?))
+            BootstrapPhase::Running(GroupId(id(&response.group)?))
         };
-        Ok(PeerState { name: sent.name, phase: stage })
+        Ok(PeerState { name: response.name, phase })
     }
 }

@@ -46,10 +46,10 @@ impl Envelope {
 
     pub fn with_membership_request(
         request: RequestId,
-        lowest_open: u64,
+        lowest_pending: u64,
         membership_request: Bytes,
     ) -> Self {
-        Self { membership_request, ..Self::new(request, lowest_open, Bytes::new()) }
+        Self { membership_request, ..Self::new(request, lowest_pending, Bytes::new()) }
     }
 
     pub fn is_membership_request(&self) -> bool {
@@ -99,7 +99,7 @@ pub fn context_timestamp(context: &[u8]) -> Option<Timestamp> {
     stamp.try_into().ok().map(u64::from_be_bytes).map(Timestamp)
 }
 
-/// Log time at the entry with this `context`; `before` is that of the previous entry.
+/// Log time at the entry with this `context`; `before` is the log time of the previous entry.
 pub fn next_log_time(before: Timestamp, context: &[u8]) -> Timestamp {
     let stamp = context_timestamp(context).unwrap_or_default();
     let earliest = if mutant!(StampFromClock) { 0 } else { before.0.saturating_add(1) };

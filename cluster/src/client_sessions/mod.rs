@@ -32,6 +32,7 @@ const MAX_RESPONSE_BYTES: usize = 16 << 20;
 const MAX_STORED_RESPONSE_BYTES: usize = 256 << 10;
 /// The incarnation of removed replicas: no process ever reaches it.
 const CLOSED_INCARNATION: u64 = u64::MAX;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppliedResponse {
     pub index: u64,
@@ -80,9 +81,9 @@ struct ClientSession {
 }
 
 impl ClientSession {
-    fn store_response(&mut self, sequence: u64, answer: AppliedResponse) {
-        let length = answer.response.len();
-        let stored = (length <= MAX_STORED_RESPONSE_BYTES).then_some(answer);
+    fn store_response(&mut self, sequence: u64, applied: AppliedResponse) {
+        let length = applied.response.len();
+        let stored = (length <= MAX_STORED_RESPONSE_BYTES).then_some(applied);
         self.bytes += stored.as_ref().map_or(0, |_| length);
         self.responses.insert(sequence, stored);
         while self.responses.len() > MAX_RESPONSES || self.bytes > MAX_RESPONSE_BYTES {
@@ -97,7 +98,7 @@ impl ClientSession {
             if *first.key() >= self.lowest_pending {
                 break;
             }
-            self.bytes -= first.remove().map_or(0, |answer| answer.response.len());
+            self.bytes -= first.remove().map_or(0, |applied| applied.response.len());
         }
     }
 }
@@ -163,16 +164,14 @@ impl<M: StateMachine> ReplicatedState<M> {
         if entry.index != self.index + 1 {
             return Err(EntryError::Gap { index: entry.index, after: self.index });
         }
+
         self.index = entry.index;
         self.term = entry.term;
-        for replica in self.removals.remove(&entry.index).into_iter().flatten() {
-            let session =
-                ClientSession { incarnation: CLOSED_INCARNATION, ..ClientSession::default() };
-            self.sessions.insert(replica.0, session);
-        }
+        self.close_sessions_removed_at(entry.index);
         if entry.data.is_empty() && entry.context.is_empty() {
             return Ok(None);
         }
+
         self.time = next_log_time(self.time, &entry.context);
         if entry.kind == MEMBERSHIP_REQUEST {
             self.upgrade_format(entry)?;
@@ -180,10 +179,19 @@ impl<M: StateMachine> ReplicatedState<M> {
         if entry.kind != 0 || entry.data.is_empty() {
             return Ok(None);
         }
+
         let envelope = Envelope::read(entry.data.clone())
             .map_err(|source| EntryError::Invalid { index: entry.index, source })?;
         let request = envelope.request();
         Ok(Some(RequestOutcome { request, response: self.apply_once(entry, &envelope) }))
+    }
+
+    fn close_sessions_removed_at(&mut self, index: u64) {
+        for replica in self.removals.remove(&index).into_iter().flatten() {
+            let session =
+                ClientSession { incarnation: CLOSED_INCARNATION, ..ClientSession::default() };
+            self.sessions.insert(replica.0, session);
+        }
     }
 
     fn upgrade_format(&mut self, entry: &LogEntry) -> Result<(), EntryError> {
@@ -201,6 +209,8 @@ impl<M: StateMachine> ReplicatedState<M> {
         Ok(())
     }
 
+    /// Applies the command, or returns its stored response if it was applied before. Returns `None`
+    /// if the response is not stored, or if the process that proposed the command was replaced.
     fn apply_once(&mut self, entry: &LogEntry, envelope: &Envelope) -> Option<AppliedResponse> {
         let session = self.sessions.entry(envelope.origin).or_default();
         if envelope.incarnation < session.incarnation {
@@ -213,16 +223,18 @@ impl<M: StateMachine> ReplicatedState<M> {
             }
             session.incarnation = envelope.incarnation;
         }
+
         let oldest = if mutant!(ForgetEarly) { u64::MAX } else { envelope.lowest_pending };
         session.delete_below(oldest.min(envelope.sequence));
         if envelope.sequence < session.lowest_pending {
             return None;
         }
-        if let Some(answer) = session.responses.get(&envelope.sequence)
+        if let Some(stored) = session.responses.get(&envelope.sequence)
             && !mutant!(ApplyTwice)
         {
-            return answer.clone();
+            return stored.clone();
         }
+
         let time = self.time;
         let committed = CommittedCommand { index: entry.index, time, command: &envelope.command };
         let reply = self.machine.apply(committed);
@@ -244,6 +256,6 @@ impl<M: StateMachine> ReplicatedState<M> {
             .filter(|session| session.incarnation == incarnation)
             .into_iter()
             .flat_map(|session| &session.responses)
-            .map(|(sequence, answer)| (*sequence, answer.as_ref()))
+            .map(|(sequence, applied)| (*sequence, applied.as_ref()))
     }
 }

@@ -31,52 +31,37 @@ impl<M: StateMachine> ReplicatedState<M> {
             if mutant!(ForgetTable) {
                 continue;
             }
-            let mut record = session.record(origin);
-            let mut bytes = 0;
-            for (&sequence, answer) in &session.responses {
-                if bytes > MAX_RECORD_BYTES {
-                    records.push(record.encode_to_vec().into());
-                    record = session.record(origin);
-                    bytes = 0;
-                }
-                bytes += 48 + answer.as_ref().map_or(0, |answer| answer.response.len());
-                record.responses.push(ResponseRecord::new(sequence, answer.as_ref()));
-            }
-            records.push(record.encode_to_vec().into());
+            session.append_records(origin, &mut records);
         }
-        let head = HeaderRecord {
+
+        let header = HeaderRecord {
             index: self.index,
             term: self.term,
             time: self.time.0,
             sessions: records.len() as u64,
         };
-        records.insert(0, head.encode_to_vec().into());
+        records.insert(0, header.encode_to_vec().into());
         records
     }
 
     pub fn load(records: &mut dyn Iterator<Item = Bytes>) -> Result<Self, LoadError> {
-        let head = records.next().ok_or_else(|| LoadError("it has no records".into()))?;
-        let head = HeaderRecord::decode(head).map_err(|error| invalid_sessions(&error))?;
+        let header = records.next().ok_or_else(|| LoadError("it has no records".into()))?;
+        let header = HeaderRecord::decode(header).map_err(|error| invalid_sessions(&error))?;
+
         let mut sessions = BTreeMap::<u64, ClientSession>::new();
-        for _ in 0..head.sessions {
+        for _ in 0..header.sessions {
             let record =
                 records.next().ok_or_else(|| LoadError("a session record is missing".into()))?;
             let record = SessionRecord::decode(record).map_err(|error| invalid_sessions(&error))?;
-            let session = sessions.entry(record.origin).or_default();
-            session.incarnation = record.incarnation;
-            session.lowest_pending = record.lowest;
-            for answer in record.responses {
-                let (sequence, answer) = answer.read();
-                session.bytes += answer.as_ref().map_or(0, |answer| answer.response.len());
-                session.responses.insert(sequence, answer);
-            }
+            sessions.entry(record.origin).or_default().load_record(record);
         }
+
         Ok(Self {
             machine: M::load(records)?,
             sessions,
-            index: head.index,
-            term: head.term,
-            time: Timestamp(head.time),
+            index: header.index,
+            term: header.term,
+            time: Timestamp(header.time),
             removals: BTreeMap::new(),
         })
     }
@@ -98,8 +83,8 @@ impl<M: StateMachine> StateSnapshot<M> {
     /// The initial state of a group. It contains no client sessions, as no process of a previous
     /// group can repeat its requests.
     pub fn initial(index: u64, term: u64, time: Timestamp, view: M::View) -> Self {
-        let head = HeaderRecord { index, term, time: time.0, sessions: 0 };
-        Self { index, term, time, session_records: vec![head.encode_to_vec().into()], view }
+        let header = HeaderRecord { index, term, time: time.0, sessions: 0 };
+        Self { index, term, time, session_records: vec![header.encode_to_vec().into()], view }
     }
 
     /// The whole state as records of at most 1 MiB.
@@ -152,7 +137,33 @@ struct ResponseRecord {
 }
 
 impl ClientSession {
-    fn record(&self, origin: u64) -> SessionRecord {
+    /// Encodes the session as one record, or as several if it is large.
+    fn append_records(&self, origin: u64, records: &mut Vec<Bytes>) {
+        let mut record = self.empty_record(origin);
+        let mut bytes = 0;
+        for (&sequence, applied) in &self.responses {
+            if bytes > MAX_RECORD_BYTES {
+                records.push(record.encode_to_vec().into());
+                record = self.empty_record(origin);
+                bytes = 0;
+            }
+            bytes += 48 + applied.as_ref().map_or(0, |applied| applied.response.len());
+            record.responses.push(ResponseRecord::new(sequence, applied.as_ref()));
+        }
+        records.push(record.encode_to_vec().into());
+    }
+
+    fn load_record(&mut self, record: SessionRecord) {
+        self.incarnation = record.incarnation;
+        self.lowest_pending = record.lowest;
+        for response in record.responses {
+            let (sequence, applied) = response.read();
+            self.bytes += applied.as_ref().map_or(0, |applied| applied.response.len());
+            self.responses.insert(sequence, applied);
+        }
+    }
+
+    fn empty_record(&self, origin: u64) -> SessionRecord {
         SessionRecord {
             origin,
             incarnation: self.incarnation,
@@ -163,13 +174,13 @@ impl ClientSession {
 }
 
 impl ResponseRecord {
-    fn new(sequence: u64, answer: Option<&AppliedResponse>) -> Self {
-        let mut record = Self { sequence, is_stored: answer.is_some(), ..Self::default() };
-        if let Some(answer) = answer {
-            record.index = answer.index;
-            record.term = answer.term;
-            record.time = answer.time.0;
-            record.reply = answer.response.clone();
+    fn new(sequence: u64, applied: Option<&AppliedResponse>) -> Self {
+        let mut record = Self { sequence, is_stored: applied.is_some(), ..Self::default() };
+        if let Some(applied) = applied {
+            record.index = applied.index;
+            record.term = applied.term;
+            record.time = applied.time.0;
+            record.reply = applied.response.clone();
         }
         record
     }

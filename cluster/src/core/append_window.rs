@@ -53,10 +53,11 @@ impl AppendWindows {
             return true;
         };
         if message.index >= peer.next_idx {
-            // It follows an append that was held back.
+            // This append follows an append that was held back.
             return false;
         }
         let Some(last) = message.entries.last().map(|entry| entry.index) else { return true };
+
         let Window { appends, emptied_at } = self.windows.entry(message.to).or_default();
         appends.retain(|(index, _)| (peer.matched + 1..=message.index).contains(index));
         let bytes: usize = appends.iter().map(|(_, bytes)| bytes).sum();
@@ -64,11 +65,13 @@ impl AppendWindows {
             appends.push_back((last, protobuf::Message::compute_size(message) as usize));
             return true;
         }
+
         peer.next_idx = message.index + 1;
         // A full window pauses raft.
         peer.ins.reset();
         let sent = appends.iter().map(|(index, _)| *index).chain(std::iter::repeat(message.index));
         sent.take(MESSAGES_MAX).for_each(|index| peer.ins.add(index));
+
         // The response to an empty append reveals a lost append, and replaces a lost acknowledgement.
         message.entries.clear();
         emptied_at.replace(tick) != Some(tick)

@@ -80,7 +80,7 @@ impl GroupClock {
         self.peer_clocks.insert(member, PeerClock { wall: wall.0, received_at: now.monotonic });
     }
 
-    /// The member's process may have changed.
+    /// Deletes the reported clock of a member whose process may have changed.
     pub(super) fn remove_peer_clock(&mut self, member: ReplicaId) {
         self.peer_clocks.remove(&member);
     }
@@ -99,46 +99,56 @@ impl GroupClock {
         self.unaccepted.map(Timestamp)
     }
 
-    pub(super) fn leader_time(&mut self, facts: ClockContext<'_>, now: ClockReading) -> Timestamp {
+    pub(super) fn leader_time(
+        &mut self,
+        context: ClockContext<'_>,
+        now: ClockReading,
+    ) -> Timestamp {
         if mutant!(ClockUnbounded) || mutant!(StampFromClock) {
             self.set_time(now.wall, now);
             return now.wall;
         }
-        let median = self.median(facts, now);
-        let Some(time) = self.time else { return self.initialize(median, facts, now) };
+
+        let median = self.median(context, now);
+        let Some(time) = self.time else { return self.initialize(median, context, now) };
         let clock = median.unwrap_or(now.wall.0);
-        let passed = now.monotonic.saturating_sub(self.at);
-        let monotonic = time.saturating_add(passed).max(facts.newest_timestamp.0);
-        self.slew_budget = self.slew_budget.saturating_add(passed / SLEW_DIVISOR);
+
+        let elapsed = now.monotonic.saturating_sub(self.at);
+        let monotonic = time.saturating_add(elapsed).max(context.newest_timestamp.0);
+        self.slew_budget = self.slew_budget.saturating_add(elapsed / SLEW_DIVISOR);
         let latest = monotonic.saturating_add(self.slew_budget);
         let next = if monotonic.abs_diff(clock) > MAX_SLEW_OFFSET {
             monotonic
         } else {
             // If log time is ahead of the clocks, it runs at half speed instead of stopping.
-            clock.clamp(monotonic - (passed / 2).min(monotonic - facts.newest_timestamp.0), latest)
+            let earliest = monotonic - (elapsed / 2).min(monotonic - context.newest_timestamp.0);
+            clock.clamp(earliest, latest)
         };
+
         self.slew_budget =
             self.slew_budget.saturating_sub(next.saturating_sub(monotonic)).min(SLEW_BURST);
         self.time = Some(next);
         self.at = now.monotonic;
-        self.step_if_ahead(clock, latest, facts, now);
+        self.step_if_ahead(clock, latest, context, now);
         Timestamp(self.time.unwrap_or(next))
     }
 
     fn initialize(
         &mut self,
         median: Option<u64>,
-        facts: ClockContext<'_>,
+        context: ClockContext<'_>,
         now: ClockReading,
     ) -> Timestamp {
-        let Some(clock) = median.or_else(|| facts.had_time_to_report.then_some(now.wall.0)) else {
-            return facts.newest_timestamp;
+        let Some(clock) = median.or_else(|| context.had_time_to_report.then_some(now.wall.0))
+        else {
+            return context.newest_timestamp;
         };
-        let is_accepted = may_step(clock, facts);
+
+        let is_accepted = may_step(clock, context);
         let time = if is_accepted {
-            clock.max(facts.newest_timestamp.0)
+            clock.max(context.newest_timestamp.0)
         } else {
-            facts.newest_timestamp.0
+            context.newest_timestamp.0
         };
         self.set_time(Timestamp(time), now);
         self.unaccepted = (!is_accepted).then_some(clock);
@@ -149,7 +159,7 @@ impl GroupClock {
         &mut self,
         clock: u64,
         latest: u64,
-        facts: ClockContext<'_>,
+        context: ClockContext<'_>,
         now: ClockReading,
     ) {
         if clock <= latest.saturating_add(MAX_CLOCK_OFFSET) {
@@ -157,25 +167,29 @@ impl GroupClock {
             self.unaccepted = None;
             return;
         }
+
         let since = *self.ahead_since.get_or_insert(now.monotonic);
-        let is_accepted = may_step(clock, facts);
+        let is_accepted = may_step(clock, context);
         self.unaccepted = (!is_accepted).then_some(clock);
+
         let is_lasting =
-            now.monotonic.saturating_sub(since) >= STEP_DELAY || clock <= facts.accepted_until.0;
+            now.monotonic.saturating_sub(since) >= STEP_DELAY || clock <= context.accepted_until.0;
         if is_accepted && is_lasting {
             self.set_time(Timestamp(clock), now);
         }
     }
 
     /// The median of the voters' clocks, if a majority is known; of two, the earlier one.
-    fn median(&self, facts: ClockContext<'_>, now: ClockReading) -> Option<u64> {
+    fn median(&self, context: ClockContext<'_>, now: ClockReading) -> Option<u64> {
         let clock = |id: &ReplicaId| {
-            let own = (*id == facts.me).then_some(now.wall.0);
-            own.or_else(|| self.peer_clocks.get(id).map(|reading| reading.now(now.monotonic)))
+            if *id == context.me {
+                return Some(now.wall.0);
+            }
+            self.peer_clocks.get(id).map(|reading| reading.now(now.monotonic))
         };
-        let mut clocks: Vec<u64> = facts.voters.iter().filter_map(clock).collect();
+        let mut clocks: Vec<u64> = context.voters.iter().filter_map(clock).collect();
         clocks.sort_unstable();
-        let is_majority = clocks.len() > facts.voters.len() / 2;
+        let is_majority = clocks.len() > context.voters.len() / 2;
         if !is_majority {
             return None;
         }
@@ -184,10 +198,10 @@ impl GroupClock {
 }
 
 /// Whether log time may step to `clock`. An empty log may step to any time.
-fn may_step(clock: u64, facts: ClockContext<'_>) -> bool {
-    facts.newest_timestamp.0 < MAX_UNSET_CLOCK
-        || clock <= facts.newest_timestamp.0.saturating_add(MAX_STEP)
-        || clock <= facts.accepted_until.0
+fn may_step(clock: u64, context: ClockContext<'_>) -> bool {
+    context.newest_timestamp.0 < MAX_UNSET_CLOCK
+        || clock <= context.newest_timestamp.0.saturating_add(MAX_STEP)
+        || clock <= context.accepted_until.0
 }
 
 #[cfg(test)]

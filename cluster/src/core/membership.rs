@@ -54,18 +54,8 @@ impl MembershipState {
             let ids = |conf: &Conf| conf.voters.iter().map(|id| id.0).collect();
             return Err(CoreError::VoterMismatch { stored: ids(&conf), given: ids(&given) });
         }
-        let group = record.unwrap_or_else(|| {
-            let is_to_join = |member: &GroupMember| {
-                given.voters.contains(&member.id) && !conf.voters.contains(&member.id)
-            };
-            let belonging = |members: &[GroupMember]| -> Vec<GroupMember> {
-                members.iter().filter(|member| !is_to_join(member)).cloned().collect()
-            };
-            GroupRecord::from_settings(
-                belonging(&config.initial_voters),
-                &belonging(&config.members),
-            )
-        });
+
+        let group = record.unwrap_or_else(|| record_from_settings(config, &given, &conf));
         let time = snapshot.map_or(Timestamp(0), |meta| meta.time);
         let is_voter = conf.voters.contains(&config.me);
         let persisted_removals =
@@ -84,6 +74,17 @@ impl MembershipState {
     }
 }
 
+/// The group record according to the settings, without the voters that are still to join.
+fn record_from_settings(config: &CoreConfig, given: &Conf, stored: &Conf) -> GroupRecord {
+    let is_to_join = |member: &GroupMember| {
+        given.voters.contains(&member.id) && !stored.voters.contains(&member.id)
+    };
+    let joined = |members: &[GroupMember]| -> Vec<GroupMember> {
+        members.iter().filter(|member| !is_to_join(member)).cloned().collect()
+    };
+    GroupRecord::from_settings(joined(&config.initial_voters), &joined(&config.members))
+}
+
 fn stored_conf(
     log: &LoadedLog,
     snapshot: Option<&SnapshotMeta>,
@@ -100,6 +101,7 @@ pub fn last_conf(
     let Some(StoredConf { mut conf, record }) = stored_conf(log, snapshot)? else {
         return Ok(None);
     };
+
     let mut group = record.unwrap_or_default();
     let applied = snapshot.map_or(0, |meta| meta.index);
     for entry in log.entries.iter().filter(|entry| entry.index > applied) {
@@ -163,6 +165,7 @@ impl Core {
             if entry.data.is_empty() && entry.context.is_empty() {
                 continue;
             }
+
             self.membership.time =
                 client_sessions::next_log_time(self.membership.time, &entry.context);
             match entry.get_entry_type() {
@@ -194,15 +197,17 @@ impl Core {
         if let MembershipCommand::RaiseFormats { formats } = &request.command {
             self.check_formats(*formats)?;
         }
+
         let id = envelope.request();
         let position = LogPosition { index: entry.index, time: self.membership.time };
         // Requests of the leader itself have sequence number 0 and get no response.
         let request_id = (id.sequence > 0).then_some(id);
-        let before = self.tombstone_count();
+        let tombstones_before = self.tombstone_count();
         let group = Arc::make_mut(&mut self.membership.record);
         let outcome = group.apply(position, request_id, request, &self.membership.conf);
+
         // Publish the record before the result, so that the caller sees the change.
-        self.publish_membership(entry.index, before, out);
+        self.publish_membership(entry.index, tombstones_before, out);
         let me = (self.config.me, self.config.incarnation);
         if request_id.is_some() && (id.replica, id.incarnation) == me {
             self.proposals.remove_applied(&[id.sequence]);
@@ -218,43 +223,47 @@ impl Core {
         if !raft_conf::is_conf_change(&entry.data, &step) {
             return Ok(());
         }
+
         let position = LogPosition { index: entry.index, time: self.membership.time };
-        let before = self.tombstone_count();
-        let member = self.membership.conf.contains(self.config.me);
+        let tombstones_before = self.tombstone_count();
+        let was_member = self.membership.conf.contains(self.config.me);
         let mut group = self.membership.record.as_ref().clone();
         let Some(after) = group.apply_conf_change(position, &step, &self.membership.conf) else {
             return Ok(());
         };
-        if member && !after.contains(self.config.me) {
+
+        if was_member && !after.contains(self.config.me) {
             // raft-rs panics if a leader removes itself.
             if self.node.raft.state == StateRole::Leader {
                 let index = entry.index;
-                let voters = after.voters;
-                self.membership.own_removal = Some(OwnRemoval { index, remaining_voters: voters });
+                let remaining_voters = after.voters;
+                self.membership.own_removal = Some(OwnRemoval { index, remaining_voters });
             } else {
                 self.mark_removed(out);
             }
             return Ok(());
         }
+
         self.membership.record = Arc::new(group);
         self.membership.conf = after;
         if mutant!(StepTwice) {
             self.node.apply_conf_change(&raft_conf::to_conf_change(&step))?;
         }
-        let now = self.node.apply_conf_change(&raft_conf::to_conf_change(&step))?;
-        debug_assert_eq!(raft_conf::from_raft(&now), self.membership.conf);
-        self.publish_membership(entry.index, before, out);
+        let raft_state = self.node.apply_conf_change(&raft_conf::to_conf_change(&step))?;
+        debug_assert_eq!(raft_conf::from_raft(&raft_state), self.membership.conf);
+        self.publish_membership(entry.index, tombstones_before, out);
         Ok(())
     }
 
     pub(super) fn install_membership(&mut self, meta: &SnapshotMeta, out: &mut Vec<Output>) {
-        // It was validated when the snapshot was offered.
+        // The configuration was validated when the snapshot was offered.
         let Ok(StoredConf { conf, record }) = StoredConf::decode(&meta.conf) else { return };
         self.membership.conf = conf;
         self.membership.time = meta.time;
         let Some(record) = record else { return };
         self.membership.record = Arc::new(record);
         out.push(self.membership.to_output());
+
         let me = (self.config.me, self.config.incarnation);
         for (request, outcome) in &self.membership.record.outcomes {
             if (request.replica, request.incarnation) == me {
@@ -308,11 +317,12 @@ impl Core {
     fn may_remove_self(&self, entry: &Entry) -> bool {
         let Some(step) = conf_change_in(entry) else { return false };
         let me = self.config.me.0;
-        let names_me = |change: &raft::eraftpb::ConfChangeSingle| {
+        let removes_me = |change: &raft::eraftpb::ConfChangeSingle| {
             change.node_id == me && change.get_change_type() == ConfChangeType::RemoveNode
         };
-        step.changes.is_empty() && !self.membership.conf.voters.contains(&self.config.me)
-            || step.changes.iter().any(names_me)
+        let leaves_joint = step.changes.is_empty();
+        let stays_voter = self.membership.conf.voters.contains(&self.config.me);
+        (leaves_joint && !stays_voter) || step.changes.iter().any(removes_me)
     }
 
     pub(super) fn mark_removed(&mut self, out: &mut Vec<Output>) {
@@ -326,9 +336,9 @@ impl Core {
         self.membership.record.tombstones.len()
     }
 
-    fn publish_membership(&mut self, index: u64, before: usize, out: &mut Vec<Output>) {
+    fn publish_membership(&mut self, index: u64, tombstones_before: usize, out: &mut Vec<Output>) {
         let group = &self.membership.record;
-        if group.tombstones.len() > before {
+        if group.tombstones.len() > tombstones_before {
             let fresh = group.tombstones.iter().filter(|(_, tombstone)| tombstone.index == index);
             let replicas: Vec<ReplicaId> = fresh.map(|(id, _)| *id).collect();
             if replicas.contains(&self.config.me) {
@@ -343,7 +353,8 @@ impl Core {
 }
 
 pub(super) fn conf_change_in(entry: &Entry) -> Option<ConfChangeV2> {
-    (entry.get_entry_type() == EntryType::EntryConfChangeV2)
-        .then(|| ConfChangeV2::parse_from_bytes(&entry.data).ok())
-        .flatten()
+    if entry.get_entry_type() != EntryType::EntryConfChangeV2 {
+        return None;
+    }
+    ConfChangeV2::parse_from_bytes(&entry.data).ok()
 }

@@ -34,12 +34,12 @@ const TIMESTAMP_INTERVAL_US: u64 = 24 * 3600 * 1_000_000;
 #[derive(Default)]
 pub(super) struct MembershipController {
     /// The term in which this replica leads, and since when.
-    leading: Option<(u64, u64)>,
+    leading: Option<LeaderTerm>,
     ready_since: BTreeMap<ReplicaId, u64>,
     not_ready: BTreeMap<ReplicaId, NotReady>,
     health_reports: BTreeMap<ReplicaId, MemberHealthReport>,
     /// The current change, and since when this leader has handled it.
-    current_change: Option<(u64, u64)>,
+    current_change: Option<HandledChange>,
     next_proposal_tick: u64,
     /// The last upgrade may still be pending before this tick.
     next_upgrade_tick: u64,
@@ -49,6 +49,18 @@ pub(super) struct MembershipController {
     pub(super) placement: PlacementController,
 }
 
+#[derive(Clone, Copy)]
+struct LeaderTerm {
+    term: u64,
+    since: u64,
+}
+
+#[derive(Clone, Copy)]
+struct HandledChange {
+    id: u64,
+    since: u64,
+}
+
 impl MembershipController {
     pub(super) fn reconnected_at(&mut self, peer: ReplicaId, tick: u64) {
         self.reconnected_at.insert(peer, tick);
@@ -56,8 +68,8 @@ impl MembershipController {
         self.health_reports.remove(&peer);
     }
 
-    pub(super) fn record_health_report(&mut self, peer: ReplicaId, condition: MemberHealthReport) {
-        self.health_reports.insert(peer, condition);
+    pub(super) fn record_health_report(&mut self, peer: ReplicaId, report: MemberHealthReport) {
+        self.health_reports.insert(peer, report);
     }
 
     pub(super) fn health_report(&self, id: ReplicaId) -> Option<MemberHealthReport> {
@@ -68,7 +80,7 @@ impl MembershipController {
         self.not_ready.get(&id).copied()
     }
 
-    pub(super) fn fit_for(&self, id: ReplicaId, now: u64) -> Option<u64> {
+    pub(super) fn ticks_ready(&self, id: ReplicaId, now: u64) -> Option<u64> {
         self.ready_since.get(&id).map(|since| now - since)
     }
 }
@@ -81,34 +93,32 @@ impl Core {
             return;
         }
         let term = raft.term;
-        let tick = self.ticks;
-        if self.controller.leading.is_none_or(|(led, _)| led != term) {
+        if self.controller.leading.is_none_or(|leading| leading.term != term) {
             self.controller = MembershipController {
-                leading: Some((term, tick)),
+                leading: Some(LeaderTerm { term, since: self.ticks }),
                 ..MembershipController::default()
             };
         }
+
         self.update_observers(now);
         self.observe_voters(now);
         if self.step_down_if_stuck() || self.yield_to_healthier_voter() || !self.clock.is_known() {
             return;
         }
-        let raft = &self.node.raft;
-        // A configuration change may be pending that is not applied yet or was appended by a
-        // previous leader.
-        let unsettled = raft.has_pending_conf() || !raft.commit_to_current_term();
-        if unsettled || raft.lead_transferee.is_some() || self.is_overloaded() {
+        if self.must_postpone_proposals() {
             return;
         }
+
         if let Some(command) = self.format_upgrade() {
-            // Until it is applied no observer may be promoted whose release does not support the
-            // new formats.
+            // Until the upgrade is applied, no observer may be promoted whose release does not
+            // support the new formats.
             if self.ticks >= self.controller.next_upgrade_tick {
                 self.controller.next_upgrade_tick = self.ticks + self.election_ticks();
                 self.propose_command(command, now);
             }
             return;
         }
+
         if now.0 >= self.proposals.newest_timestamp().0.saturating_add(TIMESTAMP_INTERVAL_US) {
             self.propose_timestamp(now);
         }
@@ -121,8 +131,16 @@ impl Core {
         }
     }
 
+    fn must_postpone_proposals(&self) -> bool {
+        let raft = &self.node.raft;
+        // A configuration change may be pending that is not applied yet or was appended by a
+        // previous leader.
+        let may_have_pending_conf = raft.has_pending_conf() || !raft.commit_to_current_term();
+        may_have_pending_conf || raft.lead_transferee.is_some() || self.is_overloaded()
+    }
+
     pub(super) fn ticks_as_leader(&self) -> u64 {
-        self.controller.leading.map_or(0, |(_, since)| self.ticks - since)
+        self.controller.leading.map_or(0, |leading| self.ticks - leading.since)
     }
 
     /// Ticks since the last message of a member; `None` if there was none since this replica leads.
@@ -143,13 +161,13 @@ impl Core {
 
     fn cleanup_delay(&self) -> u64 {
         let policy = self.config.membership_policy;
-        let returned = self
+        let reconnect_grace_end = self
             .controller
             .reconnected_at
             .values()
             .max()
             .map_or(0, |at| at + policy.reconnect_grace_ticks);
-        self.new_leader_grace().max(returned.saturating_sub(self.ticks))
+        self.new_leader_grace().max(reconnect_grace_end.saturating_sub(self.ticks))
     }
 
     /// Ticks until a silent member may be replaced by the new member of the same name. A restart
@@ -178,10 +196,11 @@ impl Core {
         self.controller.not_ready.retain(|id, _| observers.contains(id));
         let conf = &self.membership.conf;
         self.controller.health_reports.retain(|id, _| conf.contains(*id));
+
         for id in observers {
-            if let Some(unfit) = self.readiness_problem(id, now) {
+            if let Some(problem) = self.readiness_problem(id, now) {
                 self.controller.ready_since.remove(&id);
-                self.controller.not_ready.insert(id, unfit);
+                self.controller.not_ready.insert(id, problem);
             } else {
                 self.controller.ready_since.entry(id).or_insert(self.ticks);
                 self.controller.not_ready.remove(&id);
@@ -193,16 +212,18 @@ impl Core {
         let after = step.apply_to(&self.membership.conf);
         let change = self.membership.record.change.as_ref();
         let (id, force) = change.map_or((0, false), |change| (change.id, change.force));
-        if self.controller.current_change.is_none_or(|(looked, _)| looked != id) {
-            self.controller.current_change = Some((id, self.ticks));
+        if self.controller.current_change.is_none_or(|handled| handled.id != id) {
+            self.controller.current_change = Some(HandledChange { id, since: self.ticks });
         }
-        let waited = self.controller.current_change.map_or(0, |(_, since)| self.ticks - since);
+        let waited_ticks =
+            self.controller.current_change.map_or(0, |handled| self.ticks - handled.since);
+
         if !after.voters.contains(&self.config.me) {
             // The leader itself is removed: it transfers leadership first, and its successor
             // continues.
             match self.successor(|other| after.voters.contains(&other)) {
                 Some(to) => self.node.transfer_leader(to.0),
-                None if waited < self.config.membership_policy.stabilization_ticks => {}
+                None if waited_ticks < self.config.membership_policy.stabilization_ticks => {}
                 None => self.propose_cancellation(
                     id,
                     MembershipRejection::NoSuccessor(self.config.me),
@@ -211,6 +232,7 @@ impl Core {
             }
             return;
         }
+
         if let Some(rejection) = self.below_quorum(&after)
             && !force
         {
@@ -220,22 +242,32 @@ impl Core {
             }
             return;
         }
-        let rejection = step.promoted().iter().find_map(|new| {
-            if let Err(rejection) = self.membership.record.check_may_vote(*new) {
-                return Some(rejection);
-            }
-            let unfit = self.readiness_problem(*new, now)?;
-            Some(unfit.rejection(*new))
-        });
-        if let Some(rejection) = rejection
+
+        if let Some(rejection) = self.promotion_rejection(step, now)
             && !mutant!(PromoteUncaught)
         {
-            if waited > self.config.membership_policy.stabilization_ticks {
+            if waited_ticks > self.config.membership_policy.stabilization_ticks {
                 self.propose_cancellation(id, rejection, now);
             }
             return;
         }
+
         self.propose_conf_change(step, now);
+    }
+
+    /// Why one of the observers that the step promotes cannot become a voter now.
+    fn promotion_rejection(
+        &self,
+        step: &ConfChange,
+        now: Timestamp,
+    ) -> Option<MembershipRejection> {
+        step.promoted().iter().find_map(|new| {
+            if let Err(rejection) = self.membership.record.check_may_vote(*new) {
+                return Some(rejection);
+            }
+            let problem = self.readiness_problem(*new, now)?;
+            Some(problem.rejection(*new))
+        })
     }
 
     fn below_quorum(&self, after: &Conf) -> Option<MembershipRejection> {
@@ -266,39 +298,47 @@ impl Core {
 
     fn ready_observers(&self) -> impl Iterator<Item = ReplicaId> {
         let stabilization_ticks = self.config.membership_policy.stabilization_ticks;
-        let fit = self.controller.ready_since.iter();
-        fit.filter(move |(_, since)| self.ticks - **since >= stabilization_ticks).map(|(id, _)| *id)
+        let ready = self.controller.ready_since.iter();
+        ready
+            .filter(move |(_, since)| self.ticks - **since >= stabilization_ticks)
+            .map(|(id, _)| *id)
     }
 
     fn replacement(&self) -> Option<MembershipCommand> {
         let members = &self.membership.record.members;
-        members.values().find_map(|record| {
-            let new = record.member.id;
-            let is_gone = |old: &ReplicaId| {
-                self.ticks_until_replaceable(*old) == 0 && !self.is_in_contact(*old)
-            };
-            let old = record.replaces.filter(is_gone)?;
-            if record.role == MemberRole::Voter {
-                // The replacement was cancelled after the promotion.
-                let is_even = self.membership.conf.voters.len().is_multiple_of(2);
-                return (is_even && self.is_in_contact(new))
-                    .then(|| MembershipCommand::Remove { ids: vec![old], force: false });
-            }
-            let role = members.get(&old)?.role;
-            if !self.ready_observers().any(|fit| fit == new) {
-                return None;
-            }
-            match role {
-                MemberRole::Observer => {
-                    Some(MembershipCommand::Remove { ids: vec![old], force: false })
-                }
-                MemberRole::Voter if record.placement.is_observer_only => None,
-                MemberRole::Voter => Some(MembershipCommand::Replace { old, new, force: false }),
-            }
-        })
+        members.values().find_map(|record| self.replacement_by(record))
     }
 
-    /// Always to an odd number of voters: an even number tolerates no more failures than one less.
+    /// The command by which a new member replaces the silent member of the same name, once it may.
+    fn replacement_by(&self, record: &MemberRecord) -> Option<MembershipCommand> {
+        let new = record.member.id;
+        let old = record.replaces?;
+        if self.ticks_until_replaceable(old) > 0 || self.is_in_contact(old) {
+            return None;
+        }
+
+        if record.role == MemberRole::Voter {
+            // The replacement was cancelled after the promotion.
+            let is_even = self.membership.conf.voters.len().is_multiple_of(2);
+            return (is_even && self.is_in_contact(new))
+                .then(|| MembershipCommand::Remove { ids: vec![old], force: false });
+        }
+
+        let role = self.membership.record.members.get(&old)?.role;
+        if !self.ready_observers().any(|ready| ready == new) {
+            return None;
+        }
+        match role {
+            MemberRole::Observer => {
+                Some(MembershipCommand::Remove { ids: vec![old], force: false })
+            }
+            MemberRole::Voter if record.placement.is_observer_only => None,
+            MemberRole::Voter => Some(MembershipCommand::Replace { old, new, force: false }),
+        }
+    }
+
+    /// Promotes only to an odd number of voters, because an even number tolerates no more failures
+    /// than one voter less.
     fn promotion(&self) -> Option<MembershipCommand> {
         let voters = self.membership.conf.voters.len();
         let more = if voters.is_multiple_of(2) { 1 } else { 2 };
@@ -324,24 +364,26 @@ impl Core {
         let policy = self.config.membership_policy;
         let dead_after = group.dead_after_us?;
         let voters = &self.membership.conf.voters;
-        let calm = self.cleanup_delay() == 0
+        let is_cleanup_allowed = self.cleanup_delay() == 0
             && now.0 >= group.last_cleanup.0.saturating_add(policy.cleanup_interval_us);
         let wanted = voters.len().max(group.target_voters as usize);
         let healthy = voters.iter().filter(|id| self.is_in_contact(**id)).count();
-        if !calm || voters.len() < MIN_CLEANUP_VOTERS || healthy <= wanted / 2 {
+        if !is_cleanup_allowed || voters.len() < MIN_CLEANUP_VOTERS || healthy <= wanted / 2 {
             return None;
         }
-        let silent =
+
+        let is_dead =
             |id: &&ReplicaId| self.silent_ticks(**id).saturating_mul(policy.tick_us) > dead_after;
-        let dead = voters.iter().find(silent).copied()?;
-        // One that has the name of another voter would be rejected.
+        let dead = voters.iter().find(is_dead).copied()?;
+
+        // An observer that has the name of another voter would be rejected.
         let is_free = |it: &MemberRecord| {
             it.is_promotable()
                 && it.replaces.is_none_or(|old| old == dead || !voters.contains(&old))
         };
-        let may = |id: &ReplicaId| group.members.get(id).is_some_and(is_free);
+        let may_replace = |id: &ReplicaId| group.members.get(id).is_some_and(is_free);
         let closeness = |id| (group.region(id) == group.region(dead), group.is_same_zone(id, dead));
-        let with = self.ready_observers().filter(may).max_by_key(|id| closeness(*id))?;
+        let with = self.ready_observers().filter(may_replace).max_by_key(|id| closeness(*id))?;
         Some(MembershipCommand::ReplaceDeadVoter { dead, with })
     }
 
@@ -361,13 +403,14 @@ impl Core {
     /// Returns whether the command was appended.
     pub(super) fn propose_command(&mut self, command: MembershipCommand, now: Timestamp) -> bool {
         let group = &self.membership.record;
-        let founders = if group.revision == 0 { group.initial_voters.clone() } else { Vec::new() };
+        let initial_voters =
+            if group.revision == 0 { group.initial_voters.clone() } else { Vec::new() };
         let request = RequestId {
             replica: self.config.me,
             incarnation: self.config.incarnation,
             sequence: 0,
         };
-        let request_bytes = MembershipRequest { initial_voters: founders, command }.encode();
+        let request_bytes = MembershipRequest { initial_voters, command }.encode();
         let data = Envelope::with_membership_request(request, 0, request_bytes).write();
         let context =
             client_sessions::encode_membership_context(self.proposals.next_timestamp(now));

@@ -106,7 +106,7 @@ pub struct Forward {
 /// Whether the receiver of a [`Forward`] appended the proposals.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ForwardResponse {
-    /// The term in which they were appended.
+    /// The term in which the proposals were appended.
     #[prost(uint64, tag = "1")]
     pub term: u64,
     /// `false`: none of them was appended.
@@ -116,8 +116,8 @@ pub struct ForwardResponse {
     pub sequences: Vec<u64>,
     #[prost(uint64, tag = "4")]
     pub incarnation: u64,
-    /// They were rejected because they let the state grow and free disk space is low. Set only for
-    /// proposals with [`Forward::growing`]; other proposals get a response of their own.
+    /// The proposals were rejected because they let the state grow and free disk space is low. Set
+    /// only for proposals with [`Forward::growing`]; others get a response of their own.
     #[prost(bool, tag = "5")]
     pub disk_low: bool,
 }
@@ -145,7 +145,7 @@ pub struct SnapshotOffer {
     /// The raft-rs message, passed to raft-rs when the content is persisted.
     #[prost(bytes = "bytes", tag = "8")]
     pub raft: Bytes,
-    /// It is the response of a follower to [`Kind::SnapshotRequest`].
+    /// The offer is the response of a follower to [`Kind::SnapshotRequest`].
     #[prost(bool, tag = "9")]
     pub is_requested: bool,
 }

@@ -71,7 +71,7 @@ use ready::PendingWrites;
 pub use recover::reconcile;
 use round_trips::RoundTrips;
 use snapshot_sources::SnapshotSources;
-use snapshot_transfers::SnapshotTransfers;
+use snapshot_transfers::{SnapshotTransfers, TransferOutcome};
 use snapshots::SnapshotState;
 pub use status::{CoreStatus, MemberStatus};
 use timers::RAFT_ELECTION_UNITS;
@@ -176,28 +176,22 @@ impl Core {
         log: LoadedLog,
         snapshot: Option<SnapshotMeta>,
     ) -> Result<Self, CoreError> {
-        let record = MembershipState::new(&config, &log, snapshot.as_ref())?;
-        if record.record.tombstones.contains_key(&config.me) {
+        let membership = MembershipState::new(&config, &log, snapshot.as_ref())?;
+        if membership.record.tombstones.contains_key(&config.me) {
             return Err(CoreError::Removed(config.me));
         }
-        let stored = StoredConf { conf: record.conf.clone(), record: None };
-        let unwritten = log.conf.is_none().then(|| stored.encode());
+
+        let stored = StoredConf { conf: membership.conf.clone(), record: None };
+        let unpersisted_conf = log.conf.is_none().then(|| stored.encode());
         let applied = snapshot.as_ref().map_or(0, |meta| meta.index);
-        let mut proposals = ProposalQueue::default();
-        if let Some(meta) = &snapshot {
-            proposals.observe_timestamp(meta.time);
-        }
-        for entry in &log.entries {
-            if let Some(stamp) = client_sessions::context_timestamp(&entry.context) {
-                proposals.observe_timestamp(stamp);
-            }
-        }
-        let tail = RaftStorage::new(log, &record.conf, snapshot);
-        let node = RawNode::new(&raft_config(&config, applied), tail, &logger::logger())?;
+        let proposals = initial_proposal_queue(&log, snapshot.as_ref());
+        let storage = RaftStorage::new(log, &membership.conf, snapshot);
+        let node = RawNode::new(&raft_config(&config, applied), storage, &logger::logger())?;
+
         let core = Self {
-            membership: record,
+            membership,
             controller: MembershipController::default(),
-            unpersisted_conf: unwritten,
+            unpersisted_conf,
             ticks: 0,
             campaigns: 0,
             campaigns_at_last_leader: 0,
@@ -248,11 +242,13 @@ impl Core {
             ticked |= matches!(input, Input::Tick);
             self.handle_input(input, out)?;
         }
+
         let now = self.log_time();
         if ticked {
             self.send_log_time(now, out);
             self.run_membership_controller(now);
         }
+
         loop {
             self.flush(now, out);
             if self.membership.is_removed || !self.node.has_ready() {
@@ -260,6 +256,7 @@ impl Core {
             }
             self.handle_ready(out)?;
         }
+
         self.complete_own_removal(out);
         if !self.membership.is_removed {
             self.update_persisted_removals(out);
@@ -277,22 +274,8 @@ impl Core {
             Input::Disk(health) => self.disk = health,
             Input::Impairment(impairment) => self.impairment = impairment,
             Input::Received { from, payload } => self.handle_payload(from, payload, out)?,
-            Input::PeerUp(peer) => {
-                self.controller.reconnected_at(peer, self.ticks);
-                self.clock.remove_peer_clock(peer);
-                self.ping(peer, out);
-                if self.node.raft.leader_id == peer.0 {
-                    self.proposals.tick(self.ticks, 0);
-                }
-            }
-            Input::PeerDown(peer) => {
-                self.node.report_unreachable(peer.0);
-                self.round_trips.remove(peer);
-                self.suspect_leader(peer);
-                if self.transfers.abort_sending(peer) && !mutant!(ReportForgotten) {
-                    self.node.report_snapshot(peer.0, SnapshotStatus::Failure);
-                }
-            }
+            Input::PeerUp(peer) => self.handle_peer_up(peer, out),
+            Input::PeerDown(peer) => self.handle_peer_down(peer),
             Input::Propose(batch) => self.proposals.add(batch),
             Input::ProposeConditional { after, proposal } => {
                 self.proposals.add_conditional(after, proposal);
@@ -317,7 +300,7 @@ impl Core {
                 self.transfers.request_next_chunk(from, transfer, self.ticks, out);
             }
             Input::SnapshotReceived { from, transfer, ok } => {
-                self.snapshot_received(from, transfer, ok, out)?;
+                self.snapshot_received(from, transfer, TransferOutcome::from_ok(ok), out)?;
             }
             Input::TransferLeadership { to } => self.transfer_leadership(to, out),
             Input::RemovalReported => self.mark_removed(out),
@@ -325,24 +308,39 @@ impl Core {
         Ok(())
     }
 
+    fn handle_peer_up(&mut self, peer: ReplicaId, out: &mut Vec<Output>) {
+        self.controller.reconnected_at(peer, self.ticks);
+        self.clock.remove_peer_clock(peer);
+        self.ping(peer, out);
+        if self.node.raft.leader_id == peer.0 {
+            self.proposals.tick(self.ticks, 0);
+        }
+    }
+
+    fn handle_peer_down(&mut self, peer: ReplicaId) {
+        self.node.report_unreachable(peer.0);
+        self.round_trips.remove(peer);
+        self.suspect_leader(peer);
+        if self.transfers.abort_sending(peer) && !mutant!(ReportForgotten) {
+            self.node.report_snapshot(peer.0, SnapshotStatus::Failure);
+        }
+    }
+
     fn flush(&mut self, now: Timestamp, out: &mut Vec<Output>) {
         let leads = self.node.raft.state == StateRole::Leader;
         let lacks_log_time = leads && !self.clock.is_known();
-        let overloaded =
+        let is_overloaded =
             self.is_overloaded() || self.membership.own_removal.is_some() || lacks_log_time;
-        let incarnation = self.config.incarnation;
-        let tick = self.ticks;
-        let node = &mut self.node;
-        let low = self.disk.is_low();
         let mut input = proposals::FlushInput {
-            node,
+            node: &mut self.node,
             now,
-            tick,
-            is_overloaded: overloaded,
-            is_disk_low: low,
-            incarnation,
+            tick: self.ticks,
+            is_overloaded,
+            is_disk_low: self.disk.is_low(),
+            incarnation: self.config.incarnation,
         };
         self.proposals.flush(&mut input, out);
+
         if mutant!(ReadUnconfirmed) && self.node.raft.state == StateRole::Leader {
             self.reads.serve_unconfirmed(self.node.raft.raft_log.committed, out);
         }
@@ -379,10 +377,14 @@ impl Core {
         !conf.is_joint() && conf.voters.len() == 1 && conf.voters.contains(&self.config.me)
     }
 
-    /// A single voter wins in the same call, for which raft-rs requires an empty write queue. A
-    /// replica that installs a snapshot cannot lead. And before it campaigns, raft-rs reads every
-    /// entry after its applied index, which fails while the log starts behind a snapshot that is
-    /// not applied yet.
+    /// A replica must not campaign in these cases:
+    ///
+    /// 1. It installs a snapshot, and so cannot lead.
+    /// 2. It has just stepped down as the leader.
+    /// 3. Its log starts behind a snapshot that is not applied yet. Before a campaign, raft-rs
+    ///    reads every entry after the applied index, which would fail.
+    /// 4. It is the only voter and has pending writes. A single voter wins in the same call, for
+    ///    which raft-rs requires an empty write queue.
     fn cannot_campaign(&self) -> bool {
         self.snapshots.installing()
             || self.ticks < self.abstains_until
@@ -400,6 +402,7 @@ impl Core {
             self.dropped_messages += 1;
             return Ok(());
         }
+
         let kind = PeerMessage::from_payload(payload).ok().and_then(|message| message.kind);
         // A replica whose timers are stopped still responds to pings.
         if !matches!(kind, Some(Kind::Ping(_) | Kind::Pong(_))) {
@@ -410,6 +413,7 @@ impl Core {
             self.dropped_messages += 1;
             return Ok(());
         };
+
         // An unknown sender may be a new leader that sends entries. Requests are accepted from
         // members only.
         let is_request = matches!(
@@ -424,6 +428,16 @@ impl Core {
             self.dropped_messages += 1;
             return Ok(());
         }
+
+        self.handle_message(from, kind, out)
+    }
+
+    fn handle_message(
+        &mut self,
+        from: ReplicaId,
+        kind: Kind,
+        out: &mut Vec<Output>,
+    ) -> Result<(), CoreError> {
         match kind {
             Kind::Raft(bytes) => match Message::parse_from_carllerche_bytes(&bytes) {
                 Ok(message) if message.get_msg_type() != MessageType::MsgSnapshot => {
@@ -432,23 +446,27 @@ impl Core {
                 _ => self.dropped_messages += 1,
             },
             Kind::Forward(forward) => self.proposals.add_forwarded(from, forward),
-            Kind::ForwardResponse(answer) => {
+            Kind::ForwardResponse(response) => {
                 // Each process numbers its requests from 1, so a response to a previous one must be
                 // ignored.
-                if answer.incarnation == self.config.incarnation {
-                    self.proposals.handle_response(&answer, out);
+                if response.incarnation == self.config.incarnation {
+                    self.proposals.handle_response(&response, out);
                 }
             }
-            Kind::SnapshotOffer(head) => self.handle_snapshot_offer(from, &head, out)?,
-            Kind::ChunkRequest(want) => self.transfers.send_chunks(from, want, self.ticks, out),
+            Kind::SnapshotOffer(offer) => self.handle_snapshot_offer(from, &offer, out)?,
+            Kind::ChunkRequest(request) => {
+                self.transfers.send_chunks(from, request, self.ticks, out);
+            }
             Kind::SnapshotChunk(chunk) => self.transfers.store_chunk(from, chunk, self.ticks, out),
-            Kind::SnapshotResult(result) => self.finish_sending(from, result.transfer, result.ok),
+            Kind::SnapshotResult(result) => {
+                self.finish_sending(from, result.transfer, TransferOutcome::from_ok(result.ok));
+            }
             Kind::TransferLeader(request) => {
                 if self.node.raft.state == StateRole::Leader {
                     self.transfer_leadership(request.target(), out);
                 }
             }
-            Kind::HealthReport(condition) => self.handle_health_report(from, condition),
+            Kind::HealthReport(report) => self.handle_health_report(from, report),
             Kind::LogTime(time) => self.handle_log_time(from, time),
             Kind::Ping(sent_us) => self.handle_ping(from, sent_us, out),
             Kind::Pong(pong) => self.handle_pong(from, pong),
@@ -459,12 +477,12 @@ impl Core {
     }
 
     fn step_raft(&mut self, from: ReplicaId, message: Message) -> Result<(), CoreError> {
-        let facts = FilterContext {
+        let context = FilterContext {
             is_writing: self.writes.has_data(),
             cannot_campaign: self.cannot_campaign() || self.is_only_voter(),
             is_overloaded: self.is_overloaded(),
         };
-        match message_filter::filter(&self.node.raft, from, &message, facts) {
+        match message_filter::filter(&self.node.raft, from, &message, context) {
             // An error only means that raft ignored the message.
             FilterResult::Accept => drop(self.node.step(message)),
             FilterResult::Drop => self.dropped_messages += 1,
@@ -472,6 +490,20 @@ impl Core {
         }
         Ok(())
     }
+}
+
+/// An empty queue whose timestamps continue after the newest stored one.
+fn initial_proposal_queue(log: &LoadedLog, snapshot: Option<&SnapshotMeta>) -> ProposalQueue {
+    let mut proposals = ProposalQueue::default();
+    if let Some(meta) = snapshot {
+        proposals.observe_timestamp(meta.time);
+    }
+    for entry in &log.entries {
+        if let Some(stamp) = client_sessions::context_timestamp(&entry.context) {
+            proposals.observe_timestamp(stamp);
+        }
+    }
+    proposals
 }
 
 fn raft_config(config: &CoreConfig, applied: u64) -> raft::Config {

@@ -17,8 +17,10 @@ use crate::types::{ReplicaId, Timestamp};
 pub(super) struct PlacementController {
     /// Settings of members that the record does not have yet.
     reported: BTreeMap<ReplicaId, Placement>,
-    /// The voters that are in contact, and since when there are no others.
-    in_contact: (BTreeSet<ReplicaId>, u64),
+    /// The voters that are in contact.
+    in_contact: BTreeSet<ReplicaId>,
+    /// When `in_contact` last changed.
+    contacts_changed_at: u64,
     /// Since when each voter has been able to take over.
     eligible_since: BTreeMap<ReplicaId, u64>,
     /// The index of the entry that records the next transfer, until it is applied.
@@ -30,7 +32,8 @@ impl Core {
     /// The settings of this replica, if the record has other ones.
     fn unrecorded_placement(&self) -> Option<Placement> {
         let recorded = &self.membership.record.members.get(&self.config.me)?.placement;
-        Some(self.config.placement.or(recorded)).filter(|own| own != recorded)
+        let configured = self.config.placement.or(recorded);
+        if configured == *recorded { None } else { Some(configured) }
     }
 
     pub(super) fn report_placement(&mut self, out: &mut Vec<Output>) {
@@ -64,9 +67,11 @@ impl Core {
         let in_contact: BTreeSet<_> = voters.iter().copied().filter(responds).collect();
         let eligible: Vec<_> =
             voters.iter().copied().filter(|id| self.can_lead(*id, now)).collect();
+
         let state = &mut self.controller.placement;
-        if in_contact != state.in_contact.0 {
-            state.in_contact = (in_contact, self.ticks);
+        if in_contact != state.in_contact {
+            state.in_contact = in_contact;
+            state.contacts_changed_at = self.ticks;
         }
         state.eligible_since.retain(|id, _| eligible.contains(id));
         for id in eligible {
@@ -84,12 +89,12 @@ impl Core {
     }
 
     /// The voter in the best region, if it has been able to take over for long enough, and no voter
-    /// was lost or has returned in that time.
+    /// has become unreachable or has returned in that time.
     fn preferred_leader(&self) -> Option<ReplicaId> {
         let state = &self.controller.placement;
         let period = self.config.membership_policy.reconnect_grace_ticks;
         let is_stable = |since: u64| self.ticks - since >= period || mutant!(MoveWhileDisturbed);
-        if !is_stable(state.in_contact.1) || self.membership.record.change.is_some() {
+        if !is_stable(state.contacts_changed_at) || self.membership.record.change.is_some() {
             return None;
         }
         // A worse region would delay the transfer to a better one by the whole interval.
@@ -99,26 +104,32 @@ impl Core {
         best.filter(|(_, since)| is_stable(**since)).map(|(id, _)| *id)
     }
 
-    /// Proposes changes of regions and timeouts, and transfers leadership. Returns whether a
-    /// transfer has started.
-    pub(super) fn run_placement_controller(&mut self, now: Timestamp) -> bool {
-        if self.membership.record.formats.group < 2 {
-            return false;
-        }
+    fn propose_reported_placements(&mut self, now: Timestamp) {
         for (id, placement) in std::mem::take(&mut self.controller.placement.reported) {
             let member = self.membership.record.members.get(&id);
             if member.is_some_and(|member| member.placement != placement) {
                 self.propose_command(MembershipCommand::SetPlacement { id, placement }, now);
             }
         }
+    }
+
+    /// Proposes changes of regions and timeouts, and transfers leadership. Returns whether a
+    /// transfer has started.
+    pub(super) fn run_placement_controller(&mut self, now: Timestamp) -> bool {
+        if self.membership.record.formats.group < 2 {
+            return false;
+        }
+        self.propose_reported_placements(now);
+
         let revision = self.membership.record.revision;
         let proposed = &mut self.controller.placement.proposed_move;
         let is_recorded = proposed.take_if(|index| *index <= revision).is_some();
         let preferred = self.preferred_leader();
-        if is_recorded && let Some(to) = preferred {
-            self.node.transfer_leader(to.0);
+        if is_recorded && let Some(successor) = preferred {
+            self.node.transfer_leader(successor.0);
             return true;
         }
+
         if self.ticks < self.controller.placement.next_proposal_tick {
             return false;
         }

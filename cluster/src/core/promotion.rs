@@ -13,13 +13,14 @@ use crate::disk::DiskHealth;
 use crate::members::{Formats, MAX_VOTERS, MemberRecord, MemberRole, MembershipRejection};
 use crate::types::{ReplicaId, Timestamp};
 
+/// Why a member is not ready to vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotReady {
-    /// The leader received nothing from it for two heartbeat intervals.
+    /// The leader received nothing from the member for two heartbeat intervals.
     NoContact,
     ReceivingSnapshot,
     MissingEntries(u64),
-    /// It is behind by this many microseconds of log time; `None` if its next entry is compacted.
+    /// The lag in microseconds of log time; `None` if the member's next entry is compacted.
     TimeLag(Option<u64>),
     NoHealthReport,
     UnsupportedFormats {
@@ -28,7 +29,7 @@ pub enum NotReady {
         ours: Formats,
     },
     Disk(DiskHealth),
-    /// It must stay an observer, which the group record does not say yet.
+    /// The member must stay an observer, which the group record does not say yet.
     UnrecordedRole,
 }
 
@@ -75,7 +76,7 @@ pub enum PromotionBlocker {
     },
     Standby,
     ObserverOnly,
-    /// It replaces a member of the same name that may still reconnect.
+    /// The observer replaces a member of the same name that may still reconnect.
     ReplacesMember {
         old: ReplicaId,
         role: MemberRole,
@@ -85,19 +86,19 @@ pub enum PromotionBlocker {
     },
     TargetReached,
     EvenVoters,
-    /// Nothing: it is promoted next, or another change is in progress.
+    /// Nothing blocks the observer: it is promoted next, or another change is in progress.
     InProgress,
 }
 
 impl fmt::Display for PromotionBlocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotReady(unfit) => unfit.fmt(f),
+            Self::NotReady(problem) => problem.fmt(f),
             Self::Stabilizing { .. } => f.write_str("it has not been ready for long enough"),
             Self::ObserverOnly => f.write_str("it runs with --role observer"),
             Self::Standby => f.write_str("it is a standby: promote it manually"),
-            Self::ReplacesMember { old, role, new, remaining_us: silence_us } => {
-                let seconds = silence_us.div_ceil(1_000_000);
+            Self::ReplacesMember { old, role, new, remaining_us } => {
+                let seconds = remaining_us.div_ceil(1_000_000);
                 write!(
                     f,
                     "it replaces replica {old} of the same name if that one stays silent for \
@@ -136,31 +137,33 @@ impl Core {
         out.push(Output::control(to, Kind::HealthReport(report)));
     }
 
-    pub(super) fn handle_health_report(&mut self, from: ReplicaId, condition: MemberHealthReport) {
+    pub(super) fn handle_health_report(&mut self, from: ReplicaId, report: MemberHealthReport) {
         if self.node.raft.state == StateRole::Leader && self.membership.conf.contains(from) {
-            self.controller.record_health_report(from, condition);
-            if let Some(clock) = condition.clock {
+            self.controller.record_health_report(from, report);
+            if let Some(clock) = report.clock {
                 self.clock.set_peer_clock(from, Timestamp(clock), self.now);
             }
         }
     }
 
     pub(super) fn readiness_problem(&self, id: ReplicaId, now: Timestamp) -> Option<NotReady> {
-        self.replication_problem(id, now).or_else(|| {
-            let Some(condition) = self.controller.health_report(id) else {
-                return Some(NotReady::NoHealthReport);
-            };
-            let its = condition.formats();
-            let ours = self.membership.record.formats;
-            if !its.supports(ours) {
-                return Some(NotReady::UnsupportedFormats { its, ours });
-            }
-            if condition.is_observer_only && self.membership.record.check_may_vote(id).is_ok() {
-                return Some(NotReady::UnrecordedRole);
-            }
-            let disk = condition.disk();
-            (disk != DiskHealth::Healthy).then_some(NotReady::Disk(disk))
-        })
+        self.replication_problem(id, now).or_else(|| self.health_problem(id))
+    }
+
+    fn health_problem(&self, id: ReplicaId) -> Option<NotReady> {
+        let Some(report) = self.controller.health_report(id) else {
+            return Some(NotReady::NoHealthReport);
+        };
+        let its = report.formats();
+        let ours = self.membership.record.formats;
+        if !its.supports(ours) {
+            return Some(NotReady::UnsupportedFormats { its, ours });
+        }
+        if report.is_observer_only && self.membership.record.check_may_vote(id).is_ok() {
+            return Some(NotReady::UnrecordedRole);
+        }
+        let disk = report.disk();
+        (disk != DiskHealth::Healthy).then_some(NotReady::Disk(disk))
     }
 
     pub(super) fn replication_problem(&self, id: ReplicaId, now: Timestamp) -> Option<NotReady> {
@@ -173,10 +176,12 @@ impl Core {
         if peer.state == ProgressState::Snapshot {
             return Some(NotReady::ReceivingSnapshot);
         }
+
         let lag = raft.raft_log.last_index().saturating_sub(peer.matched);
         if lag >= policy.max_lag_entries {
             return Some(NotReady::MissingEntries(lag));
         }
+
         // The oldest missing entry determines the time lag.
         if lag == 0 {
             return None;
@@ -194,41 +199,40 @@ impl Core {
         if self.node.raft.state != StateRole::Leader || self.membership.conf.votes(id) {
             return None;
         }
+
         if record.placement.is_observer_only {
             return Some(PromotionBlocker::ObserverOnly);
         }
-        if let Some(unfit) = self.controller.not_ready(id) {
-            return Some(PromotionBlocker::NotReady(unfit));
+        if let Some(problem) = self.controller.not_ready(id) {
+            return Some(PromotionBlocker::NotReady(problem));
         }
         let stabilization_ticks = self.config.membership_policy.stabilization_ticks;
-        let kept_up = self.controller.fit_for(id, self.ticks).unwrap_or(0);
-        if kept_up < stabilization_ticks {
-            return Some(PromotionBlocker::Stabilizing { ticks: stabilization_ticks - kept_up });
+        let ready_ticks = self.controller.ticks_ready(id, self.ticks).unwrap_or(0);
+        if ready_ticks < stabilization_ticks {
+            return Some(PromotionBlocker::Stabilizing {
+                ticks: stabilization_ticks - ready_ticks,
+            });
         }
         if record.is_standby {
             return Some(PromotionBlocker::Standby);
         }
+
         let namesake = record.replaces.and_then(|old| self.membership.record.members.get(&old));
-        Some(
-            namesake.map_or_else(
-                || self.voter_count_blocker(),
-                |old| self.replacement_blocker(old, id),
-            ),
-        )
+        match namesake {
+            Some(old) => Some(self.replacement_blocker(old, id)),
+            None => Some(self.voter_count_blocker()),
+        }
     }
 
     fn replacement_blocker(&self, old: &MemberRecord, new: ReplicaId) -> PromotionBlocker {
         let role = old.role;
         let old = old.member.id;
-        match self
-            .ticks_until_replaceable(old)
-            .saturating_mul(self.config.membership_policy.tick_us)
-        {
-            0 => PromotionBlocker::InProgress,
-            silence_us => {
-                PromotionBlocker::ReplacesMember { old, role, new, remaining_us: silence_us }
-            }
+        let tick_us = self.config.membership_policy.tick_us;
+        let remaining_us = self.ticks_until_replaceable(old).saturating_mul(tick_us);
+        if remaining_us == 0 {
+            return PromotionBlocker::InProgress;
         }
+        PromotionBlocker::ReplacesMember { old, role, new, remaining_us }
     }
 
     fn voter_count_blocker(&self) -> PromotionBlocker {

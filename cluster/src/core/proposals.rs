@@ -29,28 +29,33 @@ struct PendingProposal {
     sent_at: u64,
     is_membership_request: bool,
     grows_state: bool,
-    /// It is appended at one index of the log or not at all.
+    /// The proposal is appended at one index of the log or not at all.
     is_conditional: bool,
 }
 
 impl PendingProposal {
-    fn new(data: Bytes, grows_state: bool, is_conditional: bool) -> Self {
+    fn new(data: Bytes, grows_state: bool) -> Self {
         let is_membership_request =
             Envelope::read(data.clone()).is_ok_and(|envelope| envelope.is_membership_request());
-        let appended = false;
-        let pending_forwards = 0;
-        let accepted_term = 0;
-        let sent_at = 0;
         Self {
             data,
-            appended,
-            pending_forwards,
-            accepted_term,
-            sent_at,
+            appended: false,
+            pending_forwards: 0,
+            accepted_term: 0,
+            sent_at: 0,
             is_membership_request,
             grows_state,
-            is_conditional,
+            is_conditional: false,
         }
+    }
+
+    fn conditional(data: Bytes, grows_state: bool) -> Self {
+        Self { is_conditional: true, ..Self::new(data, grows_state) }
+    }
+
+    /// Whether the proposal must be sent again to the leader of this term.
+    fn needs_resend_in(&self, term: u64) -> bool {
+        !self.is_conditional && self.accepted_term != term
     }
 
     fn may_be_appended(&self) -> bool {
@@ -77,8 +82,19 @@ struct ForwardedProposal {
     is_rejected_when_low: bool,
 }
 
+/// What a replica did with a batch that was forwarded to it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ForwardOutcome {
+    Appended,
+    NotAppended,
+    /// The proposals let the state grow, and the leader has little free disk space.
+    DiskLow,
+}
+
 impl ForwardedBatch {
-    fn response(&self, term: u64, accepted: bool, disk_low: bool) -> Output {
+    fn response(&self, term: u64, outcome: ForwardOutcome) -> Output {
+        let accepted = outcome == ForwardOutcome::Appended;
+        let disk_low = outcome == ForwardOutcome::DiskLow;
         let sequences = self.proposals.iter().map(|proposal| proposal.sequence).collect();
         let incarnation = self.incarnation;
         let response = ForwardResponse { term, accepted, sequences, incarnation, disk_low };
@@ -87,9 +103,9 @@ impl ForwardedBatch {
 
     fn split_by_growth(self) -> [Self; 2] {
         let Self { from, incarnation, proposals } = self;
-        let (growth, rest): (Vec<_>, Vec<_>) =
+        let (growing, others): (Vec<_>, Vec<_>) =
             proposals.into_iter().partition(|proposal| proposal.is_rejected_when_low);
-        [growth, rest].map(|proposals| Self { from, incarnation, proposals })
+        [growing, others].map(|proposals| Self { from, incarnation, proposals })
     }
 }
 
@@ -100,9 +116,11 @@ pub(super) struct ProposalQueue {
     /// Conditional proposals for the next flush, with the index that must be the last one of the
     /// log.
     conditional: Vec<(u64, Proposal)>,
-    add_forwarded: Vec<ForwardedBatch>,
-    /// Term and leader of the last flush.
-    epoch: (u64, u64),
+    forwarded: Vec<ForwardedBatch>,
+    /// The term of the last flush that had a leader.
+    term: u64,
+    /// The leader in `term`.
+    leader: u64,
     /// Raft rejected a proposal; the next tick tries again.
     is_raft_full: bool,
     newest_timestamp: u64,
@@ -119,8 +137,8 @@ pub(super) struct FlushInput<'a> {
 
 impl ProposalQueue {
     pub(super) fn add(&mut self, batch: Vec<Proposal>) {
-        for Proposal { sequence, data, grows_state: grows } in batch {
-            self.pending.insert(sequence, PendingProposal::new(data, grows, false));
+        for Proposal { sequence, data, grows_state } in batch {
+            self.pending.insert(sequence, PendingProposal::new(data, grows_state));
             self.queue.push(sequence);
         }
     }
@@ -133,7 +151,7 @@ impl ProposalQueue {
     /// rest. `last` is the last log index; `None` if nothing can be appended now.
     fn queue_conditional(&mut self, last: Option<u64>, out: &mut Vec<Output>) {
         let mut taken = false;
-        for (after, Proposal { sequence, data, grows_state: grows }) in
+        for (after, Proposal { sequence, data, grows_state }) in
             std::mem::take(&mut self.conditional)
         {
             if taken || last != Some(after) {
@@ -141,7 +159,7 @@ impl ProposalQueue {
                 continue;
             }
             taken = true;
-            self.pending.insert(sequence, PendingProposal::new(data, grows, true));
+            self.pending.insert(sequence, PendingProposal::conditional(data, grows_state));
             self.queue.insert(0, sequence);
         }
     }
@@ -162,7 +180,7 @@ impl ProposalQueue {
 
     /// Returns whether the proposal may still be committed.
     pub(super) fn cancel(&mut self, sequence: u64) -> bool {
-        let sent = self.pending.remove(&sequence).is_none_or(|open| open.may_be_appended());
+        let sent = self.pending.remove(&sequence).is_none_or(|proposal| proposal.may_be_appended());
         sent && !mutant!(DenyAbandoned)
     }
 
@@ -171,20 +189,21 @@ impl ProposalQueue {
         if sequences.len() != envelopes.len() {
             return;
         }
+
         let growing = growing.into_iter().chain(iter::repeat(false));
         let all = sequences.into_iter().zip(envelopes).zip(growing);
-        let proposals = all.map(|((sequence, data), growth)| {
+        let proposals = all.map(|((sequence, data), is_rejected_when_low)| {
             let envelope = Envelope::read(data.clone()).ok()?;
             let is_membership_request = envelope.is_membership_request();
             (envelope.origin == from.0).then_some(ForwardedProposal {
                 sequence,
                 data,
                 is_membership_request,
-                is_rejected_when_low: growth,
+                is_rejected_when_low,
             })
         });
         if let Some(proposals) = proposals.collect() {
-            self.add_forwarded.push(ForwardedBatch { from, incarnation, proposals });
+            self.forwarded.push(ForwardedBatch { from, incarnation, proposals });
         }
     }
 
@@ -196,12 +215,12 @@ impl ProposalQueue {
 
     pub(super) fn handle_response(&mut self, response: &ForwardResponse, out: &mut Vec<Output>) {
         for &sequence in &response.sequences {
-            let Some(open) = self.pending.get_mut(&sequence) else { continue };
-            open.pending_forwards = open.pending_forwards.saturating_sub(1);
+            let Some(proposal) = self.pending.get_mut(&sequence) else { continue };
+            proposal.pending_forwards = proposal.pending_forwards.saturating_sub(1);
             if response.accepted {
-                open.appended = true;
-                open.accepted_term = open.accepted_term.max(response.term);
-            } else if response.disk_low && open.is_rejected_when_low() {
+                proposal.appended = true;
+                proposal.accepted_term = proposal.accepted_term.max(response.term);
+            } else if response.disk_low && proposal.is_rejected_when_low() {
                 self.pending.remove(&sequence);
                 out.push(Output::ProposalRejected { sequence });
             }
@@ -214,72 +233,79 @@ impl ProposalQueue {
         if !self.queue.is_empty() {
             return;
         }
-        let term = self.epoch.0;
-        self.queue.extend(
-            self.pending
-                .iter()
-                .filter(|(_, open)| {
-                    !open.is_conditional
-                        && open.accepted_term != term
-                        && tick >= open.sent_at + timeout
-                })
-                .map(|(sequence, _)| *sequence),
-        );
+
+        for (sequence, proposal) in &self.pending {
+            if proposal.needs_resend_in(self.term) && tick >= proposal.sent_at + timeout {
+                self.queue.push(*sequence);
+            }
+        }
     }
 
+    /// Appends the queued proposals if this replica leads, and otherwise forwards them.
     pub(super) fn flush(&mut self, input: &mut FlushInput<'_>, out: &mut Vec<Output>) {
         let raft = &input.node.raft;
-        let epoch = (raft.term, raft.leader_id);
+        let term = raft.term;
+        let leader = raft.leader_id;
         let leads = raft.state == StateRole::Leader;
-        if epoch.1 != 0 && epoch != self.epoch {
-            self.epoch = epoch;
-            // Raft rejects proposals during a transfer of the leadership, which has ended now.
-            self.is_raft_full = false;
-            self.queue = self
-                .pending
-                .iter()
-                .filter(|(_, open)| !open.is_conditional && open.accepted_term != epoch.0)
-                .map(|(sequence, _)| *sequence)
-                .collect();
+        if leader != 0 && (term != self.term || leader != self.leader) {
+            self.requeue_for_new_leader(term, leader);
         }
-        let held = self.is_raft_full || (leads && input.is_overloaded);
-        let can_append = leads && !held;
+
+        let is_held_back = self.is_raft_full || (leads && input.is_overloaded);
+        let can_append = leads && !is_held_back;
         self.queue_conditional(can_append.then(|| raft.raft_log.last_index()), out);
-        if !leads || held {
-            let forwarded = std::mem::take(&mut self.add_forwarded);
-            out.extend(forwarded.iter().map(|it| it.response(epoch.0, false, false)));
+        if !can_append {
+            self.respond_to_forwarded(term, ForwardOutcome::NotAppended, out);
         }
-        if held || epoch.1 == 0 {
+        if is_held_back || leader == 0 {
             return;
         }
+
         if leads {
             if input.is_disk_low {
-                self.reject_growing(epoch.0, out);
+                self.reject_growing(term, out);
             }
             self.append(input, out);
         } else {
-            self.forward(ReplicaId(epoch.1), input, out);
+            self.forward(ReplicaId(leader), input, out);
         }
+    }
+
+    fn requeue_for_new_leader(&mut self, term: u64, leader: u64) {
+        self.term = term;
+        self.leader = leader;
+        // Raft rejects proposals during a transfer of the leadership, which has ended now.
+        self.is_raft_full = false;
+
+        let unaccepted = self.pending.iter().filter(|(_, proposal)| proposal.needs_resend_in(term));
+        self.queue = unaccepted.map(|(sequence, _)| *sequence).collect();
+    }
+
+    fn respond_to_forwarded(&mut self, term: u64, outcome: ForwardOutcome, out: &mut Vec<Output>) {
+        let batches = std::mem::take(&mut self.forwarded);
+        out.extend(batches.iter().map(|batch| batch.response(term, outcome)));
     }
 
     /// The leader decides for the whole group: if its disk is low, no replica's state may grow.
     fn reject_growing(&mut self, term: u64, out: &mut Vec<Output>) {
-        let open = &mut self.pending;
+        let pending = &mut self.pending;
         self.queue.retain(|&sequence| {
-            let refused = open.get(&sequence).is_some_and(PendingProposal::is_rejected_when_low);
-            if refused {
-                open.remove(&sequence);
+            let is_rejected =
+                pending.get(&sequence).is_some_and(PendingProposal::is_rejected_when_low);
+            if is_rejected {
+                pending.remove(&sequence);
                 out.push(Output::ProposalRejected { sequence });
             }
-            !refused
+            !is_rejected
         });
-        for forwarded in std::mem::take(&mut self.add_forwarded) {
-            let [growth, rest] = forwarded.split_by_growth();
-            if !growth.proposals.is_empty() {
-                out.push(growth.response(term, false, true));
+
+        for forwarded in std::mem::take(&mut self.forwarded) {
+            let [growing, others] = forwarded.split_by_growth();
+            if !growing.proposals.is_empty() {
+                out.push(growing.response(term, ForwardOutcome::DiskLow));
             }
-            if !rest.proposals.is_empty() {
-                self.add_forwarded.push(rest);
+            if !others.proposals.is_empty() {
+                self.forwarded.push(others);
             }
         }
     }
@@ -287,64 +313,67 @@ impl ProposalQueue {
     /// Appends everything with a single message to raft, so that it causes one write and one
     /// message per peer.
     fn append(&mut self, input: &mut FlushInput<'_>, out: &mut Vec<Output>) {
-        if self.queue.is_empty() && self.add_forwarded.is_empty() {
+        if self.queue.is_empty() && self.forwarded.is_empty() {
             return;
         }
-        let own = self.queue.iter().filter_map(|sequence| self.pending.get(sequence));
-        let others = self.add_forwarded.iter().flat_map(|forwarded| &forwarded.proposals);
-        let others = others.map(|proposal| (&proposal.data, proposal.is_membership_request));
-        let mut stamp = input.now.0;
+
+        let mut first_stamp = input.now.0;
         if !mutant!(StampFromClock) {
-            stamp = stamp.max(self.newest_timestamp + 1);
+            first_stamp = first_stamp.max(self.newest_timestamp + 1);
         }
+        let entries = self.stamped_entries(first_stamp);
+        let next_stamp = first_stamp + entries.len() as u64;
+
+        let term = input.node.raft.term;
+        let is_accepted = entries.is_empty() || propose_entries(input.node, entries);
+        if !is_accepted {
+            self.respond_to_forwarded(term, ForwardOutcome::NotAppended, out);
+            self.is_raft_full = true;
+            self.drop_conditional(out);
+            return;
+        }
+
+        self.respond_to_forwarded(term, ForwardOutcome::Appended, out);
+        self.newest_timestamp = next_stamp - 1;
+        for sequence in std::mem::take(&mut self.queue) {
+            if let Some(proposal) = self.pending.get_mut(&sequence) {
+                proposal.appended = true;
+                proposal.accepted_term = term;
+                proposal.sent_at = input.tick;
+            }
+        }
+    }
+
+    /// The queued and then the forwarded proposals as entries with consecutive timestamps.
+    fn stamped_entries(&self, first_stamp: u64) -> Vec<Entry> {
+        let local = self.queue.iter().filter_map(|sequence| self.pending.get(sequence));
+        let local = local.map(|proposal| (&proposal.data, proposal.is_membership_request));
+        let forwarded = self.forwarded.iter().flat_map(|batch| &batch.proposals);
+        let forwarded = forwarded.map(|proposal| (&proposal.data, proposal.is_membership_request));
+
         let mut entries = Vec::new();
-        for (data, is_membership_request) in
-            own.map(|open| (&open.data, open.is_membership_request)).chain(others)
-        {
-            let time = Timestamp(stamp);
+        for (data, is_membership_request) in local.chain(forwarded) {
+            let time = Timestamp(first_stamp + entries.len() as u64);
             let context = if is_membership_request {
                 client_sessions::encode_membership_context(time)
             } else {
                 client_sessions::encode_context(time)
             };
             entries.push(Entry { data: data.clone(), context, ..Entry::default() });
-            stamp += 1;
         }
-        let term = input.node.raft.term;
-        let mut accepted = true;
-        if !entries.is_empty() {
-            let mut message = Message::default();
-            message.set_msg_type(MessageType::MsgPropose);
-            message.from = input.node.raft.id;
-            message.set_entries(entries.into());
-            accepted = input.node.step(message).is_ok();
-        }
-        let forwarded = std::mem::take(&mut self.add_forwarded);
-        out.extend(forwarded.iter().map(|it| it.response(term, accepted, false)));
-        if !accepted {
-            self.is_raft_full = true;
-            self.drop_conditional(out);
-            return;
-        }
-        self.newest_timestamp = stamp - 1;
-        for sequence in std::mem::take(&mut self.queue) {
-            if let Some(open) = self.pending.get_mut(&sequence) {
-                open.appended = true;
-                open.accepted_term = term;
-                open.sent_at = input.tick;
-            }
-        }
+        entries
     }
 
     fn drop_conditional(&mut self, out: &mut Vec<Output>) {
-        let open = &mut self.pending;
+        let pending = &mut self.pending;
         self.queue.retain(|sequence| {
-            let fixed = open.get(sequence).is_some_and(|open| open.is_conditional);
-            if fixed {
-                open.remove(sequence);
+            let is_conditional =
+                pending.get(sequence).is_some_and(|proposal| proposal.is_conditional);
+            if is_conditional {
+                pending.remove(sequence);
                 out.push(Output::ProposalDropped { sequence: *sequence, sent: false });
             }
-            !fixed
+            !is_conditional
         });
     }
 
@@ -353,28 +382,38 @@ impl ProposalQueue {
         let mut forward = empty.clone();
         let mut bytes = 0;
         for sequence in std::mem::take(&mut self.queue) {
-            let Some(open) = self.pending.get_mut(&sequence) else { continue };
-            let growth = open.is_rejected_when_low();
-            open.pending_forwards += 1;
-            open.sent_at = input.tick;
-            if !forward.sequences.is_empty()
-                && (bytes + open.data.len() > MAX_FORWARD_BYTES
+            let Some(proposal) = self.pending.get_mut(&sequence) else { continue };
+            let is_rejected_when_low = proposal.is_rejected_when_low();
+            proposal.pending_forwards += 1;
+            proposal.sent_at = input.tick;
+
+            let is_full = !forward.sequences.is_empty()
+                && (bytes + proposal.data.len() > MAX_FORWARD_BYTES
                     || buggify!(SingleProposal)
-                    || forward.sequences.len() >= MAX_FORWARD_COUNT)
-            {
-                out.push(Output::control(
-                    leader,
-                    Kind::Forward(std::mem::replace(&mut forward, empty.clone())),
-                ));
+                    || forward.sequences.len() >= MAX_FORWARD_COUNT);
+            if is_full {
+                let full = std::mem::replace(&mut forward, empty.clone());
+                out.push(Output::control(leader, Kind::Forward(full)));
                 bytes = 0;
             }
-            bytes += open.data.len();
+
+            bytes += proposal.data.len();
             forward.sequences.push(sequence);
-            forward.envelopes.push(open.data.clone());
-            forward.growing.push(growth);
+            forward.envelopes.push(proposal.data.clone());
+            forward.growing.push(is_rejected_when_low);
         }
+
         if !forward.sequences.is_empty() {
             out.push(Output::control(leader, Kind::Forward(forward)));
         }
     }
+}
+
+/// Returns whether raft has appended the entries.
+fn propose_entries(node: &mut RawNode<RaftStorage>, entries: Vec<Entry>) -> bool {
+    let mut message = Message::default();
+    message.set_msg_type(MessageType::MsgPropose);
+    message.from = node.raft.id;
+    message.set_entries(entries.into());
+    node.step(message).is_ok()
 }

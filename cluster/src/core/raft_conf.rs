@@ -1,4 +1,4 @@
-//! Conversions between the crate's configuration types and those of raft-rs.
+//! Conversions between the configuration types of this crate and of raft-rs.
 
 use protobuf::Message as _;
 use raft::eraftpb::{

@@ -106,17 +106,17 @@ impl RaftStorage {
     /// entries and `bytes` bytes are kept.
     pub(super) fn compactable(&self, covered: u64, entries: u64, bytes: u64) -> Option<EntryId> {
         let mut through = None;
-        let mut kept = self
+        let mut kept_bytes = self
             .entries
             .iter()
             .take_while(|entry| entry.index <= covered)
             .map(entry_size)
             .sum::<u64>();
         for entry in self.entries.iter().take_while(|entry| entry.index <= covered) {
-            if kept <= bytes && covered - entry.index < entries {
+            if kept_bytes <= bytes && covered - entry.index < entries {
                 break;
             }
-            kept -= entry_size(entry);
+            kept_bytes -= entry_size(entry);
             through = Some(EntryId { index: entry.index, term: entry.term });
         }
         through
@@ -190,18 +190,19 @@ impl Storage for RaftStorage {
         if high > self.last() + 1 {
             return Err(raft::Error::Store(StorageError::Unavailable));
         }
+
         let limit = max_size.into().unwrap_or(u64::MAX);
-        let mut taken = Vec::new();
+        let mut entries = Vec::new();
         let mut size = 0_u64;
         for index in low..high {
             let Some(entry) = self.get(index) else { break };
             size = size.saturating_add(entry_size(entry));
-            if size > limit && !taken.is_empty() {
+            if size > limit && !entries.is_empty() {
                 break;
             }
-            taken.push(entry.clone());
+            entries.push(entry.clone());
         }
-        Ok(taken)
+        Ok(entries)
     }
 
     fn term(&self, index: u64) -> raft::Result<u64> {
@@ -226,14 +227,15 @@ impl Storage for RaftStorage {
     /// is compacted only up to a snapshot, so there is one whenever a peer needs it. Its
     /// configuration must contain the peer, otherwise raft-rs panics there.
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        let fits = |newest: &&NewestSnapshot| newest.meta.index >= request_index;
-        let knows = |newest: &&NewestSnapshot| newest.conf.contains(ReplicaId(to));
+        let is_recent = |newest: &&NewestSnapshot| newest.meta.index >= request_index;
+        let contains_peer = |newest: &&NewestSnapshot| newest.conf.contains(ReplicaId(to));
         let Some(NewestSnapshot { meta, conf }) =
-            self.newest_snapshot.as_ref().filter(fits).filter(knows)
+            self.newest_snapshot.as_ref().filter(is_recent).filter(contains_peer)
         else {
             self.needs_newer_snapshot.set(true);
             return Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         };
+
         let mut snapshot = Snapshot::default();
         let metadata = snapshot.mut_metadata();
         metadata.index = meta.index;

@@ -14,12 +14,19 @@ use crate::types::ReplicaId;
 /// The timeout doubles with each pending round. Beyond this number, the oldest one is given up.
 const ROUNDS_MAX: usize = 6;
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct TermLeader {
+    term: u64,
+    /// 0 if the leader is unknown.
+    id: u64,
+}
+
 struct ReadRound {
     context: Vec<u8>,
     ticket: u64,
     sent_at: u64,
     /// Term and leader at the start of the round.
-    epoch: (u64, u64),
+    term_leader: TermLeader,
 }
 
 pub(super) struct ReadQueue {
@@ -43,15 +50,17 @@ impl ReadQueue {
 
     /// Starts a round, unless one is pending that has neither timed out nor another leader.
     pub(super) fn flush(&mut self, node: &mut RawNode<RaftStorage>, tick: u64, timeout: u64) {
-        let epoch = (node.raft.term, node.raft.leader_id);
+        let term_leader = TermLeader { term: node.raft.term, id: node.raft.leader_id };
         let leads = node.raft.state == StateRole::Leader;
         // In both cases raft-rs drops the request silently.
-        if epoch.1 == 0 || (leads && !node.raft.commit_to_current_term()) {
+        if term_leader.id == 0 || (leads && !node.raft.commit_to_current_term()) {
             return;
         }
+
         let newest = self.pending.back();
         let is_due = newest.map_or(self.waiting.is_some(), |round| {
-            epoch != round.epoch || tick >= round.sent_at + (timeout << (self.pending.len() - 1))
+            term_leader != round.term_leader
+                || tick >= round.sent_at + (timeout << (self.pending.len() - 1))
         });
         if !is_due {
             return;
@@ -59,16 +68,23 @@ impl ReadQueue {
         let Some(ticket) = self.waiting.take().max(newest.map(|round| round.ticket)) else {
             return;
         };
+
         // A response may only be late: from a distant leader, it takes longer than the first timeout.
-        self.pending.retain(|round| round.epoch == epoch);
+        self.pending.retain(|round| round.term_leader == term_leader);
         if self.pending.len() == ROUNDS_MAX {
             self.pending.pop_front();
         }
+
         self.rounds += 1;
         let round = if mutant!(ReadNameReused) { 0 } else { self.rounds };
-        let name = [self.me.0, self.incarnation, round].map(u64::to_be_bytes).concat();
-        self.pending.push_back(ReadRound { context: name.clone(), ticket, sent_at: tick, epoch });
-        node.read_index(name);
+        let context = [self.me.0, self.incarnation, round].map(u64::to_be_bytes).concat();
+        self.pending.push_back(ReadRound {
+            context: context.clone(),
+            ticket,
+            sent_at: tick,
+            term_leader,
+        });
+        node.read_index(context);
     }
 
     /// Serves the waiting reads without confirmation: a mutant.
@@ -78,8 +94,8 @@ impl ReadQueue {
         }
     }
 
-    pub(super) fn complete_round(&mut self, name: &[u8], index: u64, out: &mut Vec<Output>) {
-        let round = self.pending.iter().find(|round| round.context == name);
+    pub(super) fn complete_round(&mut self, context: &[u8], index: u64, out: &mut Vec<Output>) {
+        let round = self.pending.iter().find(|round| round.context == context);
         let Some(ticket) = round.map(|round| round.ticket) else { return };
         self.pending.retain(|round| round.ticket > ticket);
         out.push(Output::ReadAt { ticket, index: index - u64::from(mutant!(ReadBehind)) });

@@ -13,15 +13,16 @@ use super::{Core, CoreError, append_probes, membership, raft_conf, raft_storage}
 use crate::client_sessions;
 use crate::log::{EntryId, HardState, LogBatch, LogEntry};
 use crate::net::Lane;
+use crate::snapshot::SnapshotMeta;
 use crate::types::ReplicaId;
 
 struct PendingWrite {
     number: u64,
-    /// It contains a term or vote that is not persisted yet.
+    /// The write contains a term or vote that is not persisted yet. Also set with `commits_conf`.
     has_vote: bool,
-    /// It contains entries or a snapshot.
+    /// The write contains entries or a snapshot.
     has_data: bool,
-    /// It contains the commit index of a configuration change.
+    /// The write contains the commit index of a configuration change.
     commits_conf: bool,
 }
 
@@ -59,12 +60,15 @@ impl PendingWrites {
         self.pending.iter().any(|write| write.commits_conf)
     }
 
-    /// The write that a message must wait for: the last one, or the last one with a vote.
-    fn last(&self, votes: bool) -> Option<u64> {
-        let last = self.pending.iter().rev().find(|write| write.has_vote || !votes);
-        last.map(|write| write.number)
+    fn last(&self) -> Option<u64> {
+        self.pending.back().map(|write| write.number)
     }
 
+    fn last_with_vote(&self) -> Option<u64> {
+        self.pending.iter().rfind(|write| write.has_vote).map(|write| write.number)
+    }
+
+    /// Completes the writes up to `number`, and returns the messages that waited for them.
     fn finish(&mut self, number: u64) -> Vec<Message> {
         self.pending.retain(|write| write.number > number);
         let held = std::mem::take(&mut self.held_messages);
@@ -81,8 +85,9 @@ impl Core {
         self.update_leadership(&ready, out);
         let appended = ready.entries().clone();
         let installed = self.persist_ready(&mut ready, number, out);
-        let early = ready.take_messages();
-        let late = ready.take_persisted_messages();
+
+        let leader_messages = ready.take_messages();
+        let follower_messages = ready.take_persisted_messages();
         let committed = ready.take_committed_entries();
         let committed = if mutant!(ApplyUncommitted) { appended } else { committed };
         let read_states = ready.take_read_states();
@@ -90,24 +95,10 @@ impl Core {
         if self.writes.is_empty() {
             self.node.on_persist_ready(number);
         }
-        for mut message in early {
-            append_probes::shorten(&self.node.raft, &mut message);
-            if !self.append_windows.admit(&mut self.node.raft, &mut message, self.ticks) {
-                continue;
-            }
-            // After a crash, another leader could replace appends of a term that was not persisted.
-            let wait = self.writes.last(true);
-            self.send_after_write(message, wait, out);
-        }
-        for message in late {
-            let is_prompt = message.get_msg_type() == MessageType::MsgHeartbeatResponse
-                || message.get_msg_type() == MessageType::MsgReadIndex;
-            let mut wait = self.writes.last(is_prompt);
-            if wait.is_some() && mutant!(SendBeforePersist) {
-                wait = None;
-            }
-            self.send_after_write(message, wait, out);
-        }
+
+        self.send_leader_messages(leader_messages, out);
+        self.send_follower_messages(follower_messages, out);
+
         if let Some(meta) = installed {
             self.snapshots.install(meta.index);
             self.install_membership(&meta, out);
@@ -128,6 +119,33 @@ impl Core {
         Ok(())
     }
 
+    /// Sends the messages of a leader, which do not wait until its entries are persisted.
+    fn send_leader_messages(&mut self, messages: Vec<Message>, out: &mut Vec<Output>) {
+        for mut message in messages {
+            append_probes::shorten(&self.node.raft, &mut message);
+            if !self.append_windows.admit(&mut self.node.raft, &mut message, self.ticks) {
+                continue;
+            }
+            // After a crash, another leader could replace appends of a term that was not persisted.
+            let awaited_write = self.writes.last_with_vote();
+            self.send_after_write(message, awaited_write, out);
+        }
+    }
+
+    /// Sends the messages of a follower or candidate after the writes that they depend on.
+    fn send_follower_messages(&mut self, messages: Vec<Message>, out: &mut Vec<Output>) {
+        for message in messages {
+            let needs_only_vote = message.get_msg_type() == MessageType::MsgHeartbeatResponse
+                || message.get_msg_type() == MessageType::MsgReadIndex;
+            let mut awaited_write =
+                if needs_only_vote { self.writes.last_with_vote() } else { self.writes.last() };
+            if awaited_write.is_some() && mutant!(SendBeforePersist) {
+                awaited_write = None;
+            }
+            self.send_after_write(message, awaited_write, out);
+        }
+    }
+
     fn send_to_applier(&mut self, committed: Vec<Entry>, out: &mut Vec<Output>) {
         if committed.is_empty() {
             return;
@@ -138,25 +156,30 @@ impl Core {
         out.push(Output::Apply { entries });
     }
 
+    /// Updates the in-memory log, and requests a write if one is needed. Returns the snapshot that
+    /// raft installs, if any.
     fn persist_ready(
         &mut self,
         ready: &mut Ready,
         number: u64,
         out: &mut Vec<Output>,
-    ) -> Option<crate::snapshot::SnapshotMeta> {
+    ) -> Option<SnapshotMeta> {
         let mut batch = LogBatch { sync: true, ..LogBatch::default() };
         let vote = (self.node.raft.term, self.node.raft.vote);
-        let votes = vote != self.writes.vote;
+        let has_new_vote = vote != self.writes.vote;
         self.writes.vote = vote;
-        let snapshot = ready.snapshot().get_metadata().index;
-        let installed = self.snapshots.take_received(snapshot);
+
+        let snapshot_index = ready.snapshot().get_metadata().index;
+        let installed = self.snapshots.take_received(snapshot_index);
         if let Some(meta) = &installed {
             let conf = raft_conf::from_raft(ready.snapshot().get_metadata().get_conf_state());
             self.node.mut_store().reset_to_snapshot(meta.clone(), conf);
             self.proposals.observe_timestamp(meta.time);
-            batch.reset = (!mutant!(KeepLogAtInstall))
-                .then_some(EntryId { index: meta.index, term: meta.term });
+            if !mutant!(KeepLogAtInstall) {
+                batch.reset = Some(EntryId { index: meta.index, term: meta.term });
+            }
         }
+
         let entries = ready.take_entries();
         self.node.mut_store().append(&entries);
         for entry in &entries {
@@ -167,24 +190,24 @@ impl Core {
         if let Some(hard_state) = ready.hs() {
             self.node.mut_store().set_hard_state(hard_state.clone());
         }
-        let data = !entries.is_empty() || installed.is_some();
+
+        let has_data = !entries.is_empty() || installed.is_some();
         let commit = self.durable_commit(ready.committed_entries()).max(self.writes.commit);
         // A commit index alone causes no write: the next write contains it. Configuration changes
         // are the exception: a removed replica may stop after them, and the remaining ones could
         // not receive the commit index from any replica after a crash.
-        let steps = ready
+        let commits_conf = ready
             .committed_entries()
             .iter()
             .any(|entry| membership::conf_change_in(entry).is_some());
-        let votes = votes || steps;
-        if data || steps || (votes && !mutant!(ForgetVote)) {
+        let has_vote = has_new_vote || commits_conf;
+        if has_data || commits_conf || (has_vote && !mutant!(ForgetVote)) {
             let raft = &self.node.raft;
             self.writes.commit = commit;
             batch.entries = entries.into_iter().map(raft_storage::to_log_entry).collect();
             batch.hard_state = Some(HardState { term: raft.term, vote: raft.vote, commit });
             batch.conf = self.unpersisted_conf.take();
-            let write =
-                PendingWrite { number, has_vote: votes, has_data: data, commits_conf: steps };
+            let write = PendingWrite { number, has_vote, has_data, commits_conf };
             self.writes.pending.push_back(write);
             out.push(Output::Persist { number, batch });
         }
@@ -209,8 +232,13 @@ impl Core {
         }
     }
 
-    fn send_after_write(&mut self, message: Message, wait: Option<u64>, out: &mut Vec<Output>) {
-        match wait {
+    fn send_after_write(
+        &mut self,
+        message: Message,
+        awaited_write: Option<u64>,
+        out: &mut Vec<Output>,
+    ) {
+        match awaited_write {
             Some(number) => self.writes.held_messages.push((number, message)),
             None => self.send(&message, out),
         }
@@ -221,14 +249,15 @@ impl Core {
         // Appends have a lane of their own: they stay in order and never delay a heartbeat.
         let is_bulk = message.get_msg_type() == MessageType::MsgAppend;
         let lane = if is_bulk { Lane::Bulk } else { Lane::Control };
-        let snapshot = (message.get_msg_type() == MessageType::MsgSnapshot)
+        let snapshot_index = (message.get_msg_type() == MessageType::MsgSnapshot)
             .then(|| message.get_snapshot().get_metadata().index);
         let Ok(bytes) = message.write_to_bytes() else {
             // Cannot happen: raft sets all required fields. Lost messages are sent again.
             self.dropped_messages += 1;
             return;
         };
-        if let Some(index) = snapshot {
+
+        if let Some(index) = snapshot_index {
             self.offer_snapshot(to, index, bytes.into(), out);
             return;
         }
@@ -250,6 +279,7 @@ impl Core {
         if ready.ss().is_none() && leadership == self.leadership {
             return;
         }
+
         if leadership.role != RaftRole::Leader {
             self.transfers.abort_all_sending();
         }

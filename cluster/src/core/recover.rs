@@ -1,3 +1,5 @@
+//! Makes the stored log consistent with the newest snapshot before the core starts.
+
 use muster_hooks::mutant;
 
 use super::CoreError;
@@ -22,13 +24,13 @@ pub fn reconcile(
             log.compacted.index, covered.index
         )));
     }
+
     let repair = if term_at(&log, covered.index) == Some(covered.term) || mutant!(SnapshotIgnored) {
         None
     } else {
-        let hard_state = HardState { commit: covered.index, ..log.hard_state };
-        let hard_state = HardState { term: hard_state.term.max(covered.term), ..hard_state };
-        let vote = if hard_state.term == log.hard_state.term { log.hard_state.vote } else { 0 };
-        let hard_state = HardState { vote, ..hard_state };
+        let term = log.hard_state.term.max(covered.term);
+        let vote = if term == log.hard_state.term { log.hard_state.vote } else { 0 };
+        let hard_state = HardState { term, vote, commit: covered.index };
         log = LoadedLog { compacted: covered, entries: Vec::new(), hard_state, conf: log.conf };
         Some(LogBatch {
             reset: Some(covered),
@@ -38,6 +40,7 @@ pub fn reconcile(
             ..LogBatch::default()
         })
     };
+
     // The commit index is not persisted immediately, but a snapshot contains only committed
     // entries.
     log.hard_state.commit = log.hard_state.commit.max(covered.index);

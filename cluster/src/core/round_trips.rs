@@ -13,7 +13,7 @@ use crate::types::ReplicaId;
 const SAMPLES: usize = 8;
 /// A peer that has not responded for this many probes has no round-trip time.
 const MISSED_PROBES_MAX: u64 = 4;
-/// Shorter round trips are those of a local network, in microseconds.
+/// A round trip of fewer microseconds counts as local.
 pub(super) const LOCAL_ROUND_TRIP_US: u64 = 10_000;
 
 #[derive(Default)]
@@ -80,7 +80,7 @@ impl Core {
     }
 
     pub(super) fn handle_pong(&mut self, from: ReplicaId, pong: Pong) {
-        // A later time is that of a previous process.
+        // A ping with a time in the future was sent by a previous process.
         let Some(sample) = self.now.monotonic.checked_sub(pong.sent_us) else { return };
         let peer = self.round_trips.peers.entry(from).or_default();
         // After a pause, a peer responds to several pings at once: that is one sample.
@@ -112,7 +112,7 @@ impl Core {
     }
 
     /// Records the longest round-trip time between voters if it changed by more than a quarter. It
-    /// decreases only if all voters report theirs, so that a lost region changes nothing.
+    /// decreases only if all voters report theirs, so that an unreachable region changes nothing.
     pub(super) fn round_trip_update(&self) -> Option<MembershipCommand> {
         let others = self.membership.conf.voters.iter().filter(|id| **id != self.config.me);
         let reported = |id: &ReplicaId| {
@@ -121,6 +121,7 @@ impl Core {
         };
         let reported: Vec<Option<u64>> = others.map(reported).collect();
         let longest = reported.iter().flatten().copied().max().unwrap_or(0);
+
         let recorded = self.membership.record.round_trip_us;
         let has_increased =
             longest >= LOCAL_ROUND_TRIP_US && longest > recorded.saturating_add(recorded / 4);

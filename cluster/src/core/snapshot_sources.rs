@@ -18,7 +18,8 @@ use raft::{StateRole, Storage as _};
 use super::message::Kind;
 use super::round_trips::LOCAL_ROUND_TRIP_US;
 use super::snapshot_transfers::{
-    ABORT_TIMEOUTS, Offer, RETRY_TIMEOUTS, chunk_request, result_message,
+    ABORT_TIMEOUTS, Offer, OfferCause, RETRY_TIMEOUTS, TransferOutcome, chunk_request,
+    result_message,
 };
 use super::{Core, Output};
 use crate::types::ReplicaId;
@@ -29,11 +30,17 @@ const FALLBACK_TIMEOUTS: u64 = 15;
 
 #[derive(Default)]
 pub(super) struct SnapshotSources {
-    /// Requests that this replica has not served yet: the least index, and the tick of the request.
-    requests: BTreeMap<ReplicaId, (u64, u64)>,
+    /// Requests that this replica has not served yet.
+    requests: BTreeMap<ReplicaId, PendingRequest>,
     fetch: Option<NearbyFetch>,
     /// A follower has failed as the source: the leader sends the next snapshot.
     has_failed: bool,
+}
+
+struct PendingRequest {
+    /// The least index that is requested.
+    index: u64,
+    tick: u64,
 }
 
 struct NearbyFetch {
@@ -83,18 +90,30 @@ impl Core {
                 && fetch.index <= offer.meta.index
         });
         let Some(fetch) = fetch else {
-            return out.push(result_message(offer.from, offer.transfer, false));
+            return out.push(result_message(offer.from, offer.transfer, TransferOutcome::Failed));
         };
         offer.message.from = fetch.leader.from.0;
         self.transfers.receive(offer, self.ticks, out);
     }
 
     /// A transfer has ended: tells the leader, or fetches the snapshot from it after a failure.
-    pub(super) fn finish_fetch(&mut self, from: ReplicaId, ok: bool, out: &mut Vec<Output>) {
-        self.sources.has_failed &= !ok;
+    pub(super) fn finish_fetch(
+        &mut self,
+        from: ReplicaId,
+        outcome: TransferOutcome,
+        out: &mut Vec<Output>,
+    ) {
+        if outcome == TransferOutcome::Done {
+            self.sources.has_failed = false;
+        }
+
         let Some(fetch) = self.sources.fetch.take_if(|fetch| fetch.source == from) else { return };
-        if ok {
-            out.push(result_message(fetch.leader.from, fetch.leader.transfer, true));
+        if outcome == TransferOutcome::Done {
+            out.push(result_message(
+                fetch.leader.from,
+                fetch.leader.transfer,
+                TransferOutcome::Done,
+            ));
         } else {
             self.sources.has_failed = true;
             self.transfers.receive(fetch.leader, self.ticks, out);
@@ -103,15 +122,17 @@ impl Core {
 
     pub(super) fn tick_snapshot_sources(&mut self, out: &mut Vec<Output>) {
         self.serve_snapshot_requests(out);
+
         let tick = self.ticks;
         let election = self.election_ticks();
         let term = self.node.raft.term;
         self.sources.fetch.take_if(|fetch| fetch.leader.message.term < term);
         let Some(fetch) = &self.sources.fetch else { return };
+
         let progress = self.transfers.last_progress(fetch.source, tick).unwrap_or(0);
         let idle = tick - progress.max(fetch.started_tick);
         if idle >= election * FALLBACK_TIMEOUTS {
-            return self.finish_fetch(fetch.source, false, out);
+            return self.finish_fetch(fetch.source, TransferOutcome::Failed, out);
         }
         // The follower drops its transfer when the connection breaks.
         if idle > 0 && idle.is_multiple_of(2 * election * RETRY_TIMEOUTS) {
@@ -128,19 +149,19 @@ impl Core {
         index: u64,
         out: &mut Vec<Output>,
     ) {
-        self.sources.requests.insert(from, (index, self.ticks));
+        self.sources.requests.insert(from, PendingRequest { index, tick: self.ticks });
         self.serve_snapshot_requests(out);
     }
 
     fn serve_snapshot_requests(&mut self, out: &mut Vec<Output>) {
         let oldest = self.ticks.saturating_sub(self.election_ticks() * FALLBACK_TIMEOUTS);
-        for (to, (index, tick)) in std::mem::take(&mut self.sources.requests) {
+        for (to, PendingRequest { index, tick }) in std::mem::take(&mut self.sources.requests) {
             // A leader offers snapshots when raft requires it.
             if tick < oldest || self.node.raft.state == StateRole::Leader {
                 continue;
             }
             if self.snapshots.applied_index() < index || !self.offer_on_request(to, index, out) {
-                self.sources.requests.insert(to, (index, tick));
+                self.sources.requests.insert(to, PendingRequest { index, tick });
             }
         }
     }
@@ -151,15 +172,17 @@ impl Core {
             return false;
         }
         let Ok(snapshot) = self.node.store().snapshot(index, to.0) else { return false };
+
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgSnapshot);
         message.from = self.config.me.0;
         message.to = to.0;
         message.term = self.node.raft.term;
         message.set_snapshot(snapshot);
+
         let meta = self.node.store().newest_snapshot();
         let Some((meta, raft)) = meta.zip(message.write_to_bytes().ok()) else { return false };
-        self.transfers.offer(to, (meta, raft.into()), true, self.ticks, out);
+        self.transfers.offer(to, meta, raft.into(), OfferCause::PeerRequest, self.ticks, out);
         true
     }
 }

@@ -32,6 +32,29 @@ pub(super) struct Offer {
     pub(super) message: Message,
 }
 
+/// Why this replica offers a snapshot.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum OfferCause {
+    /// This replica leads, and raft has found that the peer needs a snapshot.
+    Raft,
+    /// The peer has sent [`Kind::SnapshotRequest`] to this follower.
+    PeerRequest,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TransferOutcome {
+    /// The receiver has persisted the snapshot, or no longer needs it.
+    Done,
+    Failed,
+}
+
+impl TransferOutcome {
+    /// Converts the field `ok` of a message or an input.
+    pub(super) fn from_ok(ok: bool) -> Self {
+        if ok { Self::Done } else { Self::Failed }
+    }
+}
+
 struct Sending {
     transfer: u64,
     index: u64,
@@ -75,18 +98,20 @@ impl SnapshotTransfers {
         Self { started: incarnation << 24, ..Self::default() }
     }
 
-    /// `is_requested`: see [`SnapshotOffer::is_requested`].
     pub(super) fn offer(
         &mut self,
         to: ReplicaId,
-        (meta, raft): (&SnapshotMeta, bytes::Bytes),
-        is_requested: bool,
+        meta: &SnapshotMeta,
+        raft: bytes::Bytes,
+        cause: OfferCause,
         tick: u64,
         out: &mut Vec<Output>,
     ) {
         self.started += 1;
         let sending = Sending { transfer: self.started, index: meta.index, last_active_tick: tick };
         self.sending.insert(to, sending);
+
+        let is_requested = cause == OfferCause::PeerRequest;
         let offer = SnapshotOffer { is_requested, ..SnapshotOffer::new(self.started, meta, raft) };
         let payload = PeerMessage::payload(Kind::SnapshotOffer(offer));
         out.push(Output::Send { to, lane: Lane::Bulk, payload });
@@ -95,25 +120,25 @@ impl SnapshotTransfers {
     pub(super) fn send_chunks(
         &mut self,
         from: ReplicaId,
-        want: ChunkRequest,
+        request: ChunkRequest,
         tick: u64,
         out: &mut Vec<Output>,
     ) {
         let Some(sending) = self.sending.get_mut(&from) else { return };
-        if sending.transfer != want.transfer {
+        if sending.transfer != request.transfer {
             return;
         }
         sending.last_active_tick = tick;
-        if want.count == 0 {
+        if request.count == 0 {
             // Only reports that the receiver is still writing.
             return;
         }
         out.push(Output::SendChunks {
             to: from,
-            transfer: want.transfer,
+            transfer: request.transfer,
             index: sending.index,
-            first: want.first,
-            count: want.count.min(WINDOW),
+            first: request.first,
+            count: request.count.min(WINDOW),
         });
     }
 
@@ -124,11 +149,11 @@ impl SnapshotTransfers {
 
     /// Ends a transfer; returns whether it was the current one.
     pub(super) fn finish_sending(&mut self, from: ReplicaId, transfer: u64) -> bool {
-        let ours = self.sending_index(from, transfer).is_some();
-        if ours {
+        let is_current = self.sending_index(from, transfer).is_some();
+        if is_current {
             self.sending.remove(&from);
         }
-        ours
+        is_current
     }
 
     /// Aborts the transfer to this peer; returns whether there was one.
@@ -161,6 +186,7 @@ impl SnapshotTransfers {
                 out.push(receiving.request_missing());
             }
         }
+
         let timed_out: Vec<ReplicaId> = self
             .sending
             .iter()
@@ -214,14 +240,15 @@ impl SnapshotTransfers {
         out: &mut Vec<Output>,
     ) {
         let Some(receiving) = &mut self.receiving else { return };
-        let next = receiving.offer.from == from
+        let is_expected = receiving.offer.from == from
             && receiving.offer.transfer == chunk.transfer
             && receiving.next == chunk.number
             && receiving.next < receiving.requested
             && !receiving.is_syncing;
-        if !next {
+        if !is_expected {
             return;
         }
+
         receiving.next += 1;
         receiving.last_active_tick = tick;
         receiving.is_syncing = chunk.last;
@@ -249,16 +276,17 @@ impl SnapshotTransfers {
         &mut self,
         from: ReplicaId,
         transfer: u64,
-        ok: bool,
+        outcome: TransferOutcome,
         out: &mut Vec<Output>,
     ) -> Option<Offer> {
         let offer = self.receiving.take_if(|receiving| receiving.file == (from, transfer))?.offer;
-        out.push(result_message(offer.from, offer.transfer, ok));
+        out.push(result_message(offer.from, offer.transfer, outcome));
         Some(offer)
     }
 }
 
-pub(super) fn result_message(to: ReplicaId, transfer: u64, ok: bool) -> Output {
+pub(super) fn result_message(to: ReplicaId, transfer: u64, outcome: TransferOutcome) -> Output {
+    let ok = outcome == TransferOutcome::Done;
     Output::control(to, Kind::SnapshotResult(SnapshotResult { transfer, ok }))
 }
 

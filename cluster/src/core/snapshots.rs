@@ -11,7 +11,7 @@ use raft::{SnapshotStatus, StateRole};
 
 use super::io::Output;
 use super::message::SnapshotOffer;
-use super::snapshot_transfers::{self, Offer};
+use super::snapshot_transfers::{Offer, OfferCause, TransferOutcome, result_message};
 use super::{Core, CoreError, raft_conf, raft_storage};
 use crate::members::StoredConf;
 use crate::snapshot::SnapshotMeta;
@@ -129,22 +129,24 @@ impl Core {
     /// Starts a snapshot if the policy or a request requires one and none is in progress.
     pub(super) fn start_due_snapshot(&mut self, out: &mut Vec<Output>) {
         let policy = self.config.snapshot;
-        let stale = self.node.store().take_needs_newer_snapshot();
+        let peer_needs_newer = self.node.store().take_needs_newer_snapshot();
         let state = &mut self.snapshots;
-        if stale && state.requested_ticket.is_none() {
+        if peer_needs_newer && state.requested_ticket.is_none() {
             state.requested_ticket = Some(0);
         }
+
         let entries = state.applied.saturating_sub(state.saved_index);
         // So a snapshot costs at most about twice as much as the entries that it replaces.
         let cost = state.bytes_since_snapshot + entries * ENTRY_OVERHEAD_BYTES;
         let is_worth_it = cost >= state.size.saturating_sub(SMALL_SNAPSHOT_BYTES) / 2;
-        let grown = (entries >= policy.every_entries && is_worth_it)
+        let has_grown = (entries >= policy.every_entries && is_worth_it)
             || state.bytes_since_snapshot >= policy.every_bytes;
-        let early = self.ticks < state.next_attempt_tick;
-        let due = grown || state.requested_ticket.is_some() || buggify!(SnapshotDue);
-        if early || state.is_saving || state.installing() || !due {
+        let awaits_retry = self.ticks < state.next_attempt_tick;
+        let is_due = has_grown || state.requested_ticket.is_some() || buggify!(SnapshotDue);
+        if awaits_retry || state.is_saving || state.installing() || !is_due {
             return;
         }
+
         state.is_saving = true;
         state.bytes_since_snapshot = 0;
         let ticket = state.requested_ticket.take().unwrap_or(0);
@@ -159,20 +161,28 @@ impl Core {
         if meta.index < newest {
             return;
         }
+
         self.snapshots.saved_index = self.snapshots.saved_index.max(meta.index);
         let mut covered = meta.index.min(self.node.raft.raft_log.applied());
         if mutant!(CompactUnsaved) {
             covered = self.node.raft.raft_log.applied();
         }
-        // Either encoded here or validated when the snapshot was offered.
+        // The configuration was either encoded here, or validated when the snapshot was offered.
         let Ok(stored) = StoredConf::decode(&meta.conf) else { return };
         self.node.mut_store().set_newest_snapshot(meta, stored.conf);
+        self.compact_log(covered, out);
+    }
+
+    /// Compacts the log at most up to `covered`. A leader keeps the entries that active followers
+    /// lack, unless its log is too large.
+    fn compact_log(&mut self, mut covered: u64, out: &mut Vec<Output>) {
         let raft = &self.node.raft;
         if raft.state == StateRole::Leader && self.node.store().bytes() < MAX_LAG_BYTES {
             for (_, peer) in raft.prs().iter().filter(|(id, _)| self.is_active(ReplicaId(**id))) {
                 covered = covered.min(peer.matched);
             }
         }
+
         let policy = self.config.snapshot;
         let surplus =
             self.node.store().compactable(covered, policy.keep_entries, policy.keep_bytes);
@@ -182,7 +192,7 @@ impl Core {
         }
     }
 
-    /// Offers a snapshot to a peer. `index` was that of the newest snapshot when raft requested it.
+    /// Offers a peer the snapshot at `index`, which was the newest one when raft requested it.
     pub(super) fn offer_snapshot(
         &mut self,
         to: ReplicaId,
@@ -191,16 +201,25 @@ impl Core {
         out: &mut Vec<Output>,
     ) {
         match self.node.store().newest_snapshot().filter(|meta| meta.index == index).cloned() {
-            Some(meta) => self.transfers.offer(to, (&meta, raft), false, self.ticks, out),
+            Some(meta) => self.transfers.offer(to, &meta, raft, OfferCause::Raft, self.ticks, out),
             // A newer snapshot was saved in the meantime: raft will request that one.
             None => self.node.report_snapshot(to.0, SnapshotStatus::Failure),
         }
     }
 
     /// Ends the transfer to a peer. After a failure, raft requests the newest snapshot for it.
-    pub(super) fn finish_sending(&mut self, to: ReplicaId, transfer: u64, ok: bool) {
+    pub(super) fn finish_sending(
+        &mut self,
+        to: ReplicaId,
+        transfer: u64,
+        outcome: TransferOutcome,
+    ) {
         if self.transfers.finish_sending(to, transfer) {
-            let status = if ok { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
+            let status = if outcome == TransferOutcome::Done {
+                SnapshotStatus::Finish
+            } else {
+                SnapshotStatus::Failure
+            };
             self.node.report_snapshot(to.0, status);
         }
     }
@@ -210,7 +229,7 @@ impl Core {
     pub(super) fn snapshot_unreadable(&mut self, to: ReplicaId, transfer: u64) {
         let Some(index) = self.transfers.sending_index(to, transfer) else { return };
         if self.node.store().newest_snapshot().is_some_and(|newest| newest.index > index) {
-            self.finish_sending(to, transfer, false);
+            self.finish_sending(to, transfer, TransferOutcome::Failed);
         } else {
             self.snapshots.requested_ticket(0);
         }
@@ -220,43 +239,32 @@ impl Core {
     pub(super) fn handle_snapshot_offer(
         &mut self,
         from: ReplicaId,
-        head: &SnapshotOffer,
+        received: &SnapshotOffer,
         out: &mut Vec<Output>,
     ) -> Result<(), CoreError> {
-        let message = Message::parse_from_carllerche_bytes(&head.raft).ok();
-        let fitting = message.zip(head.meta()).filter(|(message, meta)| {
-            let metadata = message.get_snapshot().get_metadata();
-            message.get_msg_type() == MessageType::MsgSnapshot
-                && message.from == from.0
-                && (metadata.index, metadata.term) == (meta.index, meta.term)
-                && meta.group == self.config.group
-                && StoredConf::decode(&meta.conf).is_ok_and(|stored| {
-                    stored.conf == raft_conf::from_raft(metadata.get_conf_state())
-                })
-        });
-        let Some((message, meta)) = fitting else {
+        let Some(offer) = self.decode_offer(from, received) else {
             self.dropped_messages += 1;
             return Ok(());
         };
-        if let Ok(StoredConf { record: Some(record), .. }) = StoredConf::decode(&meta.conf) {
+        if let Ok(StoredConf { record: Some(record), .. }) = StoredConf::decode(&offer.meta.conf) {
             self.check_formats(record.formats)?;
         }
-        if message.term < self.node.raft.term || self.snapshots.installing() {
+        if offer.message.term < self.node.raft.term || self.snapshots.installing() {
             self.dropped_messages += 1;
-            out.push(snapshot_transfers::result_message(from, head.transfer, false));
+            out.push(result_message(from, received.transfer, TransferOutcome::Failed));
             return Ok(());
         }
-        let offer = Offer { from, transfer: head.transfer, meta, message };
+
         let log = &self.node.raft.raft_log;
         let is_known =
             offer.meta.index < log.committed || log.match_term(offer.meta.index, offer.meta.term);
-        if head.is_requested && is_known {
-            out.push(snapshot_transfers::result_message(from, head.transfer, true));
-            self.finish_fetch(from, true, out);
-        } else if head.is_requested {
+        if received.is_requested && is_known {
+            out.push(result_message(from, received.transfer, TransferOutcome::Done));
+            self.finish_fetch(from, TransferOutcome::Done, out);
+        } else if received.is_requested {
             self.handle_requested_offer(offer, out);
         } else if is_known {
-            out.push(snapshot_transfers::result_message(from, head.transfer, true));
+            out.push(result_message(from, received.transfer, TransferOutcome::Done));
             return self.step_raft(from, offer.message);
         } else {
             self.fetch_snapshot(offer, out);
@@ -264,18 +272,33 @@ impl Core {
         Ok(())
     }
 
+    /// Returns `None` unless the offer is for this group and agrees with the raft message in it.
+    fn decode_offer(&self, from: ReplicaId, received: &SnapshotOffer) -> Option<Offer> {
+        let message = Message::parse_from_carllerche_bytes(&received.raft).ok()?;
+        let meta = received.meta()?;
+
+        let metadata = message.get_snapshot().get_metadata();
+        let is_valid = message.get_msg_type() == MessageType::MsgSnapshot
+            && message.from == from.0
+            && (metadata.index, metadata.term) == (meta.index, meta.term)
+            && meta.group == self.config.group
+            && StoredConf::decode(&meta.conf)
+                .is_ok_and(|stored| stored.conf == raft_conf::from_raft(metadata.get_conf_state()));
+        is_valid.then_some(Offer { from, transfer: received.transfer, meta, message })
+    }
+
     pub(super) fn snapshot_received(
         &mut self,
         from: ReplicaId,
         transfer: u64,
-        ok: bool,
+        outcome: TransferOutcome,
         out: &mut Vec<Output>,
     ) -> Result<(), CoreError> {
-        let Some(offer) = self.transfers.finish_receiving(from, transfer, ok, out) else {
+        let Some(offer) = self.transfers.finish_receiving(from, transfer, outcome, out) else {
             return Ok(());
         };
-        self.finish_fetch(offer.from, ok, out);
-        if ok {
+        self.finish_fetch(offer.from, outcome, out);
+        if outcome == TransferOutcome::Done {
             let Offer { meta, message, .. } = offer;
             self.snapshots.received = Some(meta);
             self.step_raft(ReplicaId(message.from), message)?;

@@ -64,12 +64,6 @@ impl Core {
     pub fn status(&self) -> CoreStatus {
         let raft = &self.node.raft;
         let leads = raft.state == StateRole::Leader;
-        let last_contact = |id: ReplicaId| {
-            if id == self.config.me {
-                return Some(0);
-            }
-            self.last_contacts.get(&id).map(|heard| self.ticks - heard)
-        };
         let conf = &self.membership.conf;
         let members = self
             .membership
@@ -80,11 +74,12 @@ impl Core {
                 id,
                 is_voter: conf.votes(id),
                 matched: leads.then(|| raft.prs().get(id.0).map_or(0, |peer| peer.matched)),
-                last_contact: last_contact(id),
+                last_contact: self.ticks_since_contact(id),
                 promotion_blocker: self.promotion_blocker(member),
                 round_trip_us: self.round_trips.to(id),
             })
             .collect();
+
         CoreStatus {
             leadership: self.leadership,
             commit: raft.raft_log.committed,
@@ -94,7 +89,10 @@ impl Core {
             log_bytes: self.node.store().bytes(),
             ticks: self.ticks,
             disk: self.disk,
-            ticks_since_leader_contact: self.leadership.leader.and_then(last_contact),
+            ticks_since_leader_contact: self
+                .leadership
+                .leader
+                .and_then(|id| self.ticks_since_contact(id)),
             members,
             is_joint: conf.is_joint(),
             is_partly_applied: self.membership.record.is_partly_applied(conf),

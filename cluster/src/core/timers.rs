@@ -66,6 +66,7 @@ impl Core {
         if self.node.raft.leader_id != 0 {
             self.campaigns_at_last_leader = self.campaigns;
         }
+
         let units = self.units_per_tick();
         if self.node.raft.state != StateRole::Leader {
             if self.cannot_campaign() {
@@ -85,14 +86,9 @@ impl Core {
                 let _won = self.node.campaign();
                 return;
             }
-            // The random timeouts of raft-rs cannot be seeded.
-            let timeout = (self.election_timeout() - 1) * units + 1;
-            let timeout = timeout.clamp(RAFT_ELECTION_UNITS, 2 * RAFT_ELECTION_UNITS - 1);
-            self.node.raft.set_randomized_election_timeout(timeout);
-            if self.node.raft.election_elapsed + units >= timeout {
-                self.campaigns += 1;
-            }
+            self.set_election_timeout(units);
         }
+
         // An observer has no timeout that would reset the counter.
         let elapsed = &mut self.node.raft.election_elapsed;
         *elapsed = (*elapsed + units - 1).min(2 * RAFT_ELECTION_UNITS);
@@ -101,6 +97,18 @@ impl Core {
         let ticks = self.node.raft.heartbeat_elapsed();
         if was_leader && ticks.is_multiple_of(self.timeouts().heartbeat as usize) {
             self.node.ping();
+        }
+    }
+
+    /// Passes the election timeout to raft-rs, and counts a campaign if this tick reaches it.
+    /// `units` is what one tick adds to the timer.
+    fn set_election_timeout(&mut self, units: usize) {
+        // The random timeouts of raft-rs cannot be seeded.
+        let timeout = (self.election_timeout() - 1) * units + 1;
+        let timeout = timeout.clamp(RAFT_ELECTION_UNITS, 2 * RAFT_ELECTION_UNITS - 1);
+        self.node.raft.set_randomized_election_timeout(timeout);
+        if self.node.raft.election_elapsed + units >= timeout {
+            self.campaigns += 1;
         }
     }
 
@@ -130,6 +138,7 @@ impl Core {
             let slot = (self.to_ticks(round_trip_us.saturating_mul(2)) as usize + 1).max(2);
             return (election + 1 + slot * self.campaign_rank(leader)).min(2 * election - 1);
         }
+
         let role = self.node.raft.state as u64;
         let seeds = [self.config.seed, self.config.me.0, self.node.raft.term, role, self.campaigns];
         let mixed = seeds.into_iter().fold(0, |mixed, seed| splitmix(mixed ^ seed));
@@ -137,13 +146,13 @@ impl Core {
     }
 
     /// The number of voters that campaign before this one. If the leader is silent without a broken
-    /// connection, its whole region may be lost, so that region is last.
+    /// connection, its whole region may be down, so that region is last.
     fn campaign_rank(&self, leader: ReplicaId) -> usize {
         let record = &self.membership.record;
         let is_silent = self.suspected_leader != Some(leader);
         let order = |id: ReplicaId| {
-            let may_be_lost = is_silent && record.region(id) == record.region(leader);
-            (may_be_lost, record.preference_rank(id), id)
+            let may_be_down = is_silent && record.region(id) == record.region(leader);
+            (may_be_down, record.preference_rank(id), id)
         };
         let voters = self.membership.conf.voters.iter();
         voters.filter(|id| **id != leader && order(**id) < order(self.config.me)).count()

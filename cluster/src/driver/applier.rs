@@ -38,6 +38,15 @@ impl ApplyJob {
     }
 }
 
+/// The thread that executes apply jobs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum JobThread {
+    /// The dedicated apply thread, which executes all jobs.
+    Apply,
+    /// A thread with other work, which executes only quick jobs.
+    Other,
+}
+
 /// The queued jobs. Bounded by the core, which accepts no entries while too many are queued.
 #[derive(Default)]
 pub(crate) struct ApplyJobs {
@@ -83,8 +92,8 @@ impl ApplyJobs {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        let waiting = self.lock();
-        waiting.closed || waiting.jobs.is_empty()
+        let queue = self.lock();
+        queue.closed || queue.jobs.is_empty()
     }
 
     /// Whether any thread may execute the queued jobs.
@@ -99,28 +108,30 @@ impl ApplyJobs {
 
     /// Waits until the apply thread is woken up; `false` if the replica stops.
     pub(crate) fn wait(&self) -> bool {
-        let mut waiting = self.lock();
-        while !waiting.is_woken && !waiting.closed {
-            waiting = self.woken_up.wait(waiting).unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.lock();
+        while !queue.is_woken && !queue.closed {
+            queue = self.woken_up.wait(queue).unwrap_or_else(PoisonError::into_inner);
         }
-        waiting.is_woken = false;
-        !waiting.closed
+        queue.is_woken = false;
+        !queue.closed
     }
 
     /// Takes the next jobs; threads other than the apply thread get only quick ones. Returns none
     /// after a failure, as no job may follow a failed one.
-    fn take(&self, for_own: bool) -> Vec<ApplyJob> {
-        let mut waiting = self.lock();
-        if waiting.closed || !(for_own || waiting.is_quick()) {
+    fn take(&self, thread: JobThread) -> Vec<ApplyJob> {
+        let mut queue = self.lock();
+        let may_execute = thread == JobThread::Apply || queue.is_quick();
+        if queue.closed || !may_execute {
             return Vec::new();
         }
-        let count = waiting.jobs.len().min(JOBS_PER_BATCH_MAX);
-        let rest = waiting.jobs.split_off(count);
-        let jobs = mem::take(&mut waiting.jobs);
-        waiting.bytes = 0;
-        waiting.has_slow_job = false;
-        for job in rest {
-            waiting.put(job);
+
+        let count = queue.jobs.len().min(JOBS_PER_BATCH_MAX);
+        let later_jobs = queue.jobs.split_off(count);
+        let jobs = mem::take(&mut queue.jobs);
+        queue.bytes = 0;
+        queue.has_slow_job = false;
+        for job in later_jobs {
+            queue.put(job);
         }
         jobs
     }
@@ -137,20 +148,20 @@ pub(crate) struct Applier<M: StateMachine> {
 type ProposalResults = Vec<(u64, Result<Applied, ProposeError>)>;
 
 impl<M: StateMachine> Applier<M> {
-    /// Executes the queued jobs; `own` on the apply thread. Inputs for the core are added to the
-    /// inbox.
-    pub(crate) fn run_jobs(&mut self, own: bool) -> Result<(), StartError> {
-        let jobs = self.shared.apply_jobs.take(own);
+    /// Executes the queued jobs. Inputs for the core are added to the inbox.
+    pub(crate) fn run_jobs(&mut self, thread: JobThread) -> Result<(), StartError> {
+        let jobs = self.shared.apply_jobs.take(thread);
         if jobs.is_empty() {
             return Ok(());
         }
+
         let start = Instant::now();
-        let mut answers = ProposalResults::new();
+        let mut results = ProposalResults::new();
         for job in jobs {
             match job {
-                ApplyJob::Apply(entries) => self.apply(&entries, &mut answers)?,
+                ApplyJob::Apply(entries) => self.apply(&entries, &mut results)?,
                 ApplyJob::Install(meta) => {
-                    self.install(meta.index, &mut answers)?;
+                    self.install(meta.index, &mut results)?;
                     tracing::info!(index = meta.index, "installed snapshot from the leader");
                 }
                 ApplyJob::Retire { at, replicas } => self.state.close_sessions(at, replicas),
@@ -164,17 +175,18 @@ impl<M: StateMachine> Applier<M> {
                 }
             }
         }
-        self.publish(answers);
+
+        self.publish(results);
         self.duration.record(start.elapsed().as_secs_f64());
         Ok(())
     }
 
-    fn install(&mut self, index: u64, answers: &mut ProposalResults) -> Result<(), StartError> {
+    fn install(&mut self, index: u64, results: &mut ProposalResults) -> Result<(), StartError> {
         self.state = load_state(self.store.as_ref(), index)?;
         let me = self.shared.me;
         let incarnation = self.shared.incarnation;
-        for (sequence, answer) in self.state.stored_responses(me, incarnation) {
-            answers.push((sequence, proposal_result(answer.cloned())));
+        for (sequence, response) in self.state.stored_responses(me, incarnation) {
+            results.push((sequence, proposal_result(response.cloned())));
         }
         Ok(())
     }
@@ -182,20 +194,20 @@ impl<M: StateMachine> Applier<M> {
     fn apply(
         &mut self,
         entries: &[LogEntry],
-        answers: &mut ProposalResults,
+        results: &mut ProposalResults,
     ) -> Result<(), StartError> {
         for entry in entries {
             let Some(outcome) = self.state.apply(entry)? else { continue };
             let request = outcome.request;
             if request.replica == self.shared.me && request.incarnation == self.shared.incarnation {
-                answers.push((request.sequence, proposal_result(outcome.response)));
+                results.push((request.sequence, proposal_result(outcome.response)));
             }
         }
         Ok(())
     }
 
     /// Publishes the view before the responses, so that clients see their own writes.
-    fn publish(&self, answers: ProposalResults) {
+    fn publish(&self, results: ProposalResults) {
         let index = self.state.index();
         self.shared.published.store(Arc::new(PublishedState {
             view: self.state.machine().view(),
@@ -203,15 +215,15 @@ impl<M: StateMachine> Applier<M> {
             term: self.state.term(),
             time: self.state.time(),
         }));
-        let sequences = answers.iter().map(|(sequence, _)| *sequence).collect();
-        self.shared.proposals.complete(answers);
+        let sequences = results.iter().map(|(sequence, _)| *sequence).collect();
+        self.shared.proposals.complete(results);
         self.shared.reads.notify_index(index, || self.shared.published());
         self.shared.inbox.put([Input::ProposalsApplied { sequences }, Input::Applied { index }]);
     }
 }
 
-fn proposal_result(answer: Option<AppliedResponse>) -> Result<Applied, ProposeError> {
-    answer.map(Applied::from).ok_or(ProposeError::MayBeDone(MayBeDone::ResponseExpired))
+fn proposal_result(response: Option<AppliedResponse>) -> Result<Applied, ProposeError> {
+    response.map(Applied::from).ok_or(ProposeError::MayBeDone(MayBeDone::ResponseExpired))
 }
 
 #[cfg(test)]
@@ -225,8 +237,8 @@ mod tests {
         assert!(jobs.is_quick());
         jobs.put(ApplyJob::Snapshot { conf: Bytes::new(), ticket: 1 });
         assert!(!jobs.is_quick());
-        assert!(jobs.take(false).is_empty());
-        assert_eq!(jobs.take(true).len(), 2);
+        assert!(jobs.take(JobThread::Other).is_empty());
+        assert_eq!(jobs.take(JobThread::Apply).len(), 2);
         assert!(jobs.is_quick());
     }
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::shared::ReplicaShared;
 use crate::core::Input;
-use crate::disk::{DiskSpaceMonitor, DiskSpaceState, DiskThresholds};
+use crate::disk::{DiskSpace, DiskSpaceMonitor, DiskSpaceState, DiskThresholds};
 use crate::folder::DataFolder;
 use crate::group::StartError;
 use crate::log::{EntryId, LogBatch, LogStore};
@@ -48,53 +48,65 @@ impl<M: StateMachine> LogWriter<M> {
         Self { shared, jobs, log, disk, logged_state: DiskSpaceState::Sufficient, folder }
     }
 
-    /// Writes until all senders are dropped. All queued batches become one write and one sync.
+    /// Writes until all senders are dropped.
     pub(crate) fn run(mut self) -> Result<(), StartError> {
-        let mut checked: Option<Instant> = None;
+        let mut last_disk_check: Option<Instant> = None;
         let mut speed = WriteSpeed::default();
         loop {
-            if checked.is_none_or(|at| at.elapsed() >= DISK_CHECK_INTERVAL) {
+            if last_disk_check.is_none_or(|at| at.elapsed() >= DISK_CHECK_INTERVAL) {
                 self.check_disk().map_err(StartError::DiskSpace)?;
-                checked = Some(Instant::now());
+                last_disk_check = Some(Instant::now());
             }
             let first = match self.jobs.recv_timeout(DISK_CHECK_INTERVAL) {
                 Ok(first) => first,
                 Err(RecvTimeoutError::Timeout) => continue,
                 Err(RecvTimeoutError::Disconnected) => break,
             };
-            let mut batches = Vec::new();
-            let mut newest = None;
-            let mut compact = None;
-            for job in std::iter::once(first).chain(self.jobs.try_iter()) {
-                match job {
-                    WriteJob::Write { number, batch } => {
-                        batches.push(batch);
-                        newest = Some(number);
-                    }
-                    WriteJob::Compact { through } => compact = Some(through),
-                    WriteJob::RaiseFormat(format) => {
-                        // An older release then stops at the first entry that it does not know.
-                        if let Err(error) = self.folder.raise_format(format) {
-                            tracing::warn!(%error, "cannot record the format of the data folder");
-                        }
+            self.run_queued_jobs(first, &mut speed)?;
+        }
+
+        drop(self.log);
+        drop(self.folder);
+        Ok(())
+    }
+
+    /// Executes `first` and all jobs that are queued. Their batches become one write and one sync.
+    fn run_queued_jobs(
+        &mut self,
+        first: WriteJob,
+        speed: &mut WriteSpeed,
+    ) -> Result<(), StartError> {
+        let mut batches = Vec::new();
+        let mut newest = None;
+        let mut compact = None;
+        for job in std::iter::once(first).chain(self.jobs.try_iter()) {
+            match job {
+                WriteJob::Write { number, batch } => {
+                    batches.push(batch);
+                    newest = Some(number);
+                }
+                WriteJob::Compact { through } => compact = Some(through),
+                WriteJob::RaiseFormat(format) => {
+                    // An older release then stops at the first entry that it does not know.
+                    if let Err(error) = self.folder.raise_format(format) {
+                        tracing::warn!(%error, "cannot record the format of the data folder");
                     }
                 }
             }
-            if let Some(number) = newest {
-                let start = Instant::now();
-                self.log.write(&batches)?;
-                metrics::histogram!("muster_raft_fsync_duration_seconds")
-                    .record(start.elapsed().as_secs_f64());
-                let is_slow = speed.is_slow_after(start.elapsed());
-                self.shared.disk_slow.store(is_slow, Ordering::Relaxed);
-                self.shared.submit([Input::Persisted { number }]);
-            }
-            if let Some(through) = compact {
-                self.log.compact(through)?;
-            }
         }
-        drop(self.log);
-        drop(self.folder);
+
+        if let Some(number) = newest {
+            let start = Instant::now();
+            self.log.write(&batches)?;
+            metrics::histogram!("muster_raft_fsync_duration_seconds")
+                .record(start.elapsed().as_secs_f64());
+            let is_slow = speed.is_slow_after(start.elapsed());
+            self.shared.disk_slow.store(is_slow, Ordering::Relaxed);
+            self.shared.submit([Input::Persisted { number }]);
+        }
+        if let Some(through) = compact {
+            self.log.compact(through)?;
+        }
         Ok(())
     }
 
@@ -104,24 +116,12 @@ impl<M: StateMachine> LogWriter<M> {
         self.shared.disk_free.store(free, Ordering::Relaxed);
         set_gauge("muster_disk_free_bytes", free);
         set_gauge("muster_disk_total_bytes", space.total);
+
         if state != self.logged_state {
-            match state {
-                DiskSpaceState::Sufficient => {
-                    tracing::info!(free, "free disk space is above the threshold again");
-                }
-                DiskSpaceState::Warning => tracing::warn!(
-                    free,
-                    total = space.total,
-                    "low disk space: free some space before commands are rejected"
-                ),
-                DiskSpaceState::Low => tracing::error!(
-                    free,
-                    total = space.total,
-                    "very low disk space: commands that add data are rejected while this replica leads; free some space"
-                ),
-            }
+            log_disk_state(state, space);
             self.logged_state = state;
         }
+
         let low = state == DiskSpaceState::Low;
         self.shared.disk_low.store(low, Ordering::Relaxed);
         let full = self.disk.is_full();
@@ -129,6 +129,25 @@ impl<M: StateMachine> LogWriter<M> {
             tracing::warn!(free, full, "disk full state changed");
         }
         Ok(())
+    }
+}
+
+fn log_disk_state(state: DiskSpaceState, space: DiskSpace) {
+    let free = space.available;
+    match state {
+        DiskSpaceState::Sufficient => {
+            tracing::info!(free, "free disk space is above the threshold again");
+        }
+        DiskSpaceState::Warning => tracing::warn!(
+            free,
+            total = space.total,
+            "low disk space: free some space before commands are rejected"
+        ),
+        DiskSpaceState::Low => tracing::error!(
+            free,
+            total = space.total,
+            "very low disk space: commands that add data are rejected while this replica leads; free some space"
+        ),
     }
 }
 

@@ -25,14 +25,20 @@ pub(crate) struct Gauges {
     observers_alive: Gauge,
     observers_unreachable: Gauge,
     me: ReplicaId,
-    peers: BTreeMap<ReplicaId, [Gauge; 3]>,
+    peers: BTreeMap<ReplicaId, PeerGauges>,
     leaderless: Counter,
     leaderless_for: Duration,
 }
 
+struct PeerGauges {
+    lag: Gauge,
+    contact: Gauge,
+    round_trip: Gauge,
+}
+
 impl Gauges {
     pub(crate) fn new(me: ReplicaId, record: &GroupRecord) -> Self {
-        let mut gauges = Self::of(me);
+        let mut gauges = Self::without_peers(me);
         gauges.set_members(record);
         gauges
     }
@@ -40,7 +46,7 @@ impl Gauges {
     /// The gauges of a removed member are set to NaN, so that they do not keep their last value.
     pub(crate) fn set_members(&mut self, record: &GroupRecord) {
         for (_, gauges) in self.peers.extract_if(.., |id, _| !record.members.contains_key(id)) {
-            for gauge in gauges {
+            for gauge in [gauges.lag, gauges.contact, gauges.round_trip] {
                 gauge.set(f64::NAN);
             }
         }
@@ -48,17 +54,16 @@ impl Gauges {
             if member.id == self.me {
                 continue;
             }
-            self.peers.entry(member.id).or_insert_with(|| {
-                [
-                    gauge!("muster_raft_peer_lag_entries", "peer" => member.name.clone()),
-                    gauge!("muster_raft_peer_last_contact_seconds", "peer" => member.name.clone()),
-                    gauge!("muster_peer_round_trip_seconds", "peer" => member.name.clone()),
-                ]
+            let name = &member.name;
+            self.peers.entry(member.id).or_insert_with(|| PeerGauges {
+                lag: gauge!("muster_raft_peer_lag_entries", "peer" => name.clone()),
+                contact: gauge!("muster_raft_peer_last_contact_seconds", "peer" => name.clone()),
+                round_trip: gauge!("muster_peer_round_trip_seconds", "peer" => name.clone()),
             });
         }
     }
 
-    fn of(me: ReplicaId) -> Self {
+    fn without_peers(me: ReplicaId) -> Self {
         let members = |role, state| gauge!("muster_raft_members", "role" => role, "state" => state);
         Self {
             is_leader: gauge!("muster_raft_is_leader"),
@@ -97,15 +102,16 @@ impl Gauges {
         self.last.set(core.last_index as f64);
         self.log_bytes.set(core.log_bytes as f64);
         self.election_timeout.set(tick * core.timeouts.election);
-        let heard =
+
+        let is_alive =
             |member: &&MemberStatus| member.last_contact.is_some_and(|ticks| ticks <= ALIVE_TICKS);
         let (voters, observers): (Vec<&MemberStatus>, Vec<&MemberStatus>) =
             core.members.iter().partition(|member| member.is_voter);
-        let alive = voters.iter().copied().filter(heard).count();
+        let alive = voters.iter().copied().filter(is_alive).count();
         let quorum = voters.len() / 2 + 1;
         self.alive.set(alive as f64);
         self.unreachable.set((voters.len() - alive) as f64);
-        let alive_observers = observers.iter().copied().filter(heard).count();
+        let alive_observers = observers.iter().copied().filter(is_alive).count();
         self.observers_alive.set(alive_observers as f64);
         self.observers_unreachable.set((observers.len() - alive_observers) as f64);
         // Only the leader is in contact with all members.
@@ -114,8 +120,11 @@ impl Gauges {
         } else {
             f64::NAN
         });
+
         for member in &core.members {
-            let Some([lag, contact, round_trip]) = self.peers.get(&member.id) else { continue };
+            let Some(PeerGauges { lag, contact, round_trip }) = self.peers.get(&member.id) else {
+                continue;
+            };
             round_trip.set(member.round_trip_us.map_or(f64::NAN, |micros| micros as f64 / 1e6));
             let behind = member.matched.map(|matched| core.last_index.saturating_sub(matched));
             lag.set(behind.map_or(f64::NAN, |entries| entries as f64));

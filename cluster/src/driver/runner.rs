@@ -25,6 +25,13 @@ use crate::types::{ClockReading, ReplicaId};
 /// Election timeouts without a leader after which client requests are rejected immediately.
 const LEADERLESS_TIMEOUTS: u64 = 3;
 
+/// Whether a step of the core includes a tick.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Tick {
+    Due,
+    NotDue,
+}
+
 pub(super) struct Runner<M: StateMachine> {
     pub(crate) shared: Arc<ReplicaShared<M>>,
     pub(crate) core: Core,
@@ -52,60 +59,58 @@ pub(super) struct Runner<M: StateMachine> {
 }
 
 impl<M: StateMachine> Runner<M> {
-    /// Passes the inputs to the core, plus a tick if `ticks` is set, and executes its outputs.
-    pub(crate) fn step(&mut self, mut inputs: Vec<Input>, ticks: bool) -> Result<(), StartError> {
+    /// Passes the inputs to the core, plus a tick if one is due, and executes its outputs.
+    pub(super) fn step(&mut self, mut inputs: Vec<Input>, tick: Tick) -> Result<(), StartError> {
         let now = Instant::now();
         for input in &inputs {
             if let Input::Persisted { number } = input {
                 while self.writes.pop_front_if(|(write, _)| *write <= *number).is_some() {}
             }
         }
-        if ticks {
+        if tick == Tick::Due {
             inputs.extend(self.tick_inputs(now)?);
         }
+
         let mut out = mem::take(&mut self.outputs);
         let monotonic = u64::try_from((now - self.start).as_micros()).unwrap_or(u64::MAX);
         self.core.step(ClockReading { wall: (self.clock)(), monotonic }, inputs, &mut out)?;
+
         let mut leadership_changed = false;
         for output in out.drain(..) {
             leadership_changed |= matches!(output, Output::LeadershipChanged(_));
             if self.execute(output).is_none() {
-                // The remaining outputs are lost, so the core must not be executed again. Its lock
-                // is still held.
+                // The remaining outputs are dropped, so the core must not be executed again. Its
+                // lock is still held.
                 self.shared.inbox.close();
                 return Ok(());
             }
         }
         self.outputs = out;
-        if ticks {
+
+        if tick == Tick::Due {
             self.count_leaderless();
-        }
-        if ticks {
             self.last_tick = now;
         }
-        if ticks || leadership_changed {
+        if tick == Tick::Due || leadership_changed {
             self.publish();
         }
         Ok(())
     }
 
     /// Executes an output; `None` if the responsible thread has exited, as the replica is stopping
-    /// then.
+    /// then. Apply jobs are only queued here, and are executed after this step.
     fn execute(&mut self, output: Output) -> Option<()> {
         match output {
             Output::Persist { number, batch } => {
                 self.writes.push_back((number, Instant::now()));
-                self.writer.send(WriteJob::Write { number, batch }).ok()
+                self.writer.send(WriteJob::Write { number, batch }).ok()?;
             }
-            Output::Compact { through } => self.writer.send(WriteJob::Compact { through }).ok(),
-            Output::Send { to, lane, payload } => {
-                self.send(to, lane, payload);
-                Some(())
-            }
-            Output::Apply { entries } => self.queue_apply_job(ApplyJob::Apply(entries)),
-            Output::Install { meta } => self.queue_apply_job(ApplyJob::Install(meta)),
+            Output::Compact { through } => self.writer.send(WriteJob::Compact { through }).ok()?,
+            Output::Send { to, lane, payload } => self.send(to, lane, payload),
+            Output::Apply { entries } => self.shared.apply_jobs.put(ApplyJob::Apply(entries)),
+            Output::Install { meta } => self.shared.apply_jobs.put(ApplyJob::Install(meta)),
             Output::BuildSnapshot { conf, ticket } => {
-                self.queue_apply_job(ApplyJob::Snapshot { conf, ticket })
+                self.shared.apply_jobs.put(ApplyJob::Snapshot { conf, ticket });
             }
             Output::ReadAt { ticket, index } => {
                 let shared = &self.shared;
@@ -113,7 +118,6 @@ impl<M: StateMachine> Runner<M> {
                     let published = shared.published();
                     (published.index, published)
                 });
-                Some(())
             }
             Output::ProposalDropped { sequence, sent } => {
                 let error = if sent {
@@ -122,68 +126,58 @@ impl<M: StateMachine> Runner<M> {
                     ProposeError::NotDone(NotDone::NoLeader)
                 };
                 self.shared.proposals.complete([(sequence, Err(error))]);
-                Some(())
             }
             Output::ProposalRejected { sequence } => {
                 let error = ProposeError::NotDone(NotDone::DiskFull);
                 self.shared.proposals.complete([(sequence, Err(error))]);
-                Some(())
             }
-            Output::SendChunks { to, transfer, index, first, count } => self
-                .snapshot_worker
-                .send(SnapshotJob::Send { to, transfer, index, first, count })
-                .ok(),
+            Output::SendChunks { to, transfer, index, first, count } => {
+                let job = SnapshotJob::Send { to, transfer, index, first, count };
+                self.snapshot_worker.send(job).ok()?;
+            }
             Output::ReceiveSnapshot { from, transfer, meta } => {
-                self.snapshot_worker.send(SnapshotJob::Receive { from, transfer, meta }).ok()
+                self.snapshot_worker.send(SnapshotJob::Receive { from, transfer, meta }).ok()?;
             }
             Output::StoreChunk { from, transfer, last, data } => {
-                self.snapshot_worker.send(SnapshotJob::Store { from, transfer, last, data }).ok()
+                self.snapshot_worker
+                    .send(SnapshotJob::Store { from, transfer, last, data })
+                    .ok()?;
             }
-            Output::LeadershipChanged(leadership) => {
-                self.set_leadership(leadership);
-                Some(())
-            }
+            Output::LeadershipChanged(leadership) => self.set_leadership(leadership),
             Output::MembershipApplied { sequence, outcome } => {
                 self.complete_membership_request(sequence, &outcome);
-                Some(())
             }
-            Output::MembershipChanged { record, .. } => {
-                if record.formats != Formats::default() {
-                    let format = record.formats.group.max(record.formats.state);
-                    self.writer.send(WriteJob::RaiseFormat(format)).ok()?;
-                }
-                // Flush first: removed members must still receive the reason for their
-                // disconnection.
-                self.peers.flush(mem::take(&mut self.unflushed_lanes));
-                self.set_peers(&record);
-                self.gauges.set_members(&record);
-                self.shared.record.send_replace(record);
-                Some(())
-            }
+            Output::MembershipChanged { record, .. } => self.publish_record(record)?,
             Output::CloseSessions { at, replicas } => {
-                self.queue_apply_job(ApplyJob::Retire { at, replicas })
+                self.shared.apply_jobs.put(ApplyJob::Retire { at, replicas });
             }
-            Output::RemovalsPersisted => {
-                self.set_peers(self.core.record());
-                Some(())
-            }
+            Output::RemovalsPersisted => self.set_peers(self.core.record()),
             Output::Removed => {
                 let reason = StartError::Removed.to_string();
                 self.shared.stop(ReplicaExit { exit_code: EXIT_REMOVED, reason });
-                None
+                return None;
             }
         }
+        Some(())
+    }
+
+    /// Passes a changed group record on. Returns `None` if the log writer has exited.
+    fn publish_record(&mut self, record: Arc<GroupRecord>) -> Option<()> {
+        if record.formats != Formats::default() {
+            let format = record.formats.group.max(record.formats.state);
+            self.writer.send(WriteJob::RaiseFormat(format)).ok()?;
+        }
+
+        // Flush first: removed members must still receive the reason for their disconnection.
+        self.peers.flush(mem::take(&mut self.unflushed_lanes));
+        self.set_peers(&record);
+        self.gauges.set_members(&record);
+        self.shared.record.send_replace(record);
+        Some(())
     }
 
     fn set_peers(&self, record: &GroupRecord) {
         self.peers.set_members(self.shared.member_list(record, self.core.persisted_removals()));
-    }
-
-    /// The thread that executes the core executes the job after this step.
-    #[expect(clippy::unnecessary_wraps, reason = "same signature as for outputs that can fail")]
-    fn queue_apply_job(&self, job: ApplyJob) -> Option<()> {
-        self.shared.apply_jobs.put(job);
-        Some(())
     }
 
     fn complete_membership_request(&self, sequence: u64, outcome: &MembershipOutcome) {
@@ -207,6 +201,7 @@ impl<M: StateMachine> Runner<M> {
         if advice == StallAction::Exit {
             return Err(StartError::DiskHangs(stalled));
         }
+
         let low = self.shared.disk_low.load(Ordering::Relaxed);
         let full = self.shared.disk_full.load(Ordering::Relaxed);
         Ok(advice.inputs(DiskHealth::new(stalled, low, full)))
@@ -269,13 +264,12 @@ impl<M: StateMachine> Runner<M> {
             let heartbeat = self.tick * heartbeat;
             tracing::info!(?election, ?heartbeat, "raft timeouts changed");
         }
+
         self.gauges.set(&core, self.shared.published.load().index, self.tick);
-        let ticked = self.last_tick;
-        let leader_heard = self.last_leader_contact;
         self.shared.status.store(Arc::new(TimedCoreStatus {
             core,
-            last_tick: ticked,
-            last_leader_contact: leader_heard,
+            last_tick: self.last_tick,
+            last_leader_contact: self.last_leader_contact,
         }));
     }
 }

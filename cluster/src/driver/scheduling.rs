@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::applier::Applier;
+use super::applier::{Applier, JobThread};
 use super::exit::run_thread;
-use super::runner::Runner;
+use super::runner::{Runner, Tick};
 use super::shared::ReplicaShared;
 use crate::core::Input;
 use crate::state_machine::StateMachine;
@@ -74,10 +74,10 @@ impl<M: StateMachine> ReplicaShared<M> {
     /// Executes the core and applies the results on this thread until nothing is queued.
     pub(crate) fn run_pending(&self) {
         for _ in 0..ROUNDS_MAX {
-            let turned = !self.inbox.is_empty()
-                && self.core.try_lock().is_some_and(|core| self.step_core(core, false));
+            let stepped = !self.inbox.is_empty()
+                && self.core.try_lock().is_some_and(|core| self.step_core(core, Tick::NotDue));
             let applied = !self.apply_jobs.is_empty() && self.try_apply();
-            if !turned && !applied {
+            if !stepped && !applied {
                 return;
             }
         }
@@ -86,40 +86,45 @@ impl<M: StateMachine> ReplicaShared<M> {
     }
 
     /// Returns `false` if the replica stops.
-    fn step_core(&self, mut core: MutexGuard<'_, Option<Runner<M>>>, ticks: bool) -> bool {
+    fn step_core(&self, mut core: MutexGuard<'_, Option<Runner<M>>>, tick: Tick) -> bool {
         let Some(runner) = core.as_mut() else { return false };
         let Some(inputs) = self.inbox.take() else { return false };
-        if let Some(ended) = run_thread("core", || runner.step(inputs, ticks)) {
-            self.stop(ended);
+        if let Some(exit) = run_thread("core", || runner.step(inputs, tick)) {
+            self.stop(exit);
             return false;
         }
-        let mail = mem::take(&mut runner.unflushed_lanes);
-        if mail.is_empty() {
+
+        let lanes = mem::take(&mut runner.unflushed_lanes);
+        if lanes.is_empty() {
             return true;
         }
         let peers = runner.peers.clone();
         // Unlock before the messages are written to the sockets.
         drop(core);
-        peers.flush(mail);
+        peers.flush(lanes);
         true
     }
 
-    /// Returns `false` if another thread does it.
+    /// Returns `false` if the jobs are left to another thread.
     fn try_apply(&self) -> bool {
         if !self.apply_jobs.is_quick() {
             self.apply_jobs.wake();
             return false;
         }
-        self.applier.try_lock().is_some_and(|state| self.run_apply_jobs(state, false))
+        self.applier.try_lock().is_some_and(|state| self.run_apply_jobs(state, JobThread::Other))
     }
 
-    fn run_apply_jobs(&self, mut state: MutexGuard<'_, Option<Applier<M>>>, own: bool) -> bool {
+    fn run_apply_jobs(
+        &self,
+        mut state: MutexGuard<'_, Option<Applier<M>>>,
+        thread: JobThread,
+    ) -> bool {
         let Some(applier) = state.as_mut() else { return false };
-        match run_thread("apply", || applier.run_jobs(own)) {
+        match run_thread("apply", || applier.run_jobs(thread)) {
             None => true,
-            Some(ended) => {
+            Some(exit) => {
                 // The lock is still held: no entry may be applied after a failure.
-                self.stop(ended);
+                self.stop(exit);
                 false
             }
         }
@@ -127,15 +132,15 @@ impl<M: StateMachine> ReplicaShared<M> {
 }
 
 /// The core thread: ticks, and executes the core when it is woken up, until the replica stops.
-pub(crate) fn run_core_thread<M: StateMachine>(shared: &ReplicaShared<M>, tick: Duration) {
+pub(crate) fn run_core_thread<M: StateMachine>(shared: &ReplicaShared<M>, interval: Duration) {
     let mut due = Instant::now();
     while shared.inbox.wait(due) {
         let now = Instant::now();
-        let ticks = now >= due;
-        if ticks {
-            due = next_tick(due, now, tick);
+        let tick = if now >= due { Tick::Due } else { Tick::NotDue };
+        if tick == Tick::Due {
+            due = next_tick(due, now, interval);
         }
-        shared.step_core(shared.core.lock_with_priority(), ticks);
+        shared.step_core(shared.core.lock_with_priority(), tick);
         shared.run_pending();
     }
     shared.core.clear();
@@ -150,7 +155,7 @@ fn next_tick(due: Instant, now: Instant, tick: Duration) -> Instant {
 /// The apply thread: applies entries when it is woken up, until the replica stops.
 pub(crate) fn run_apply_thread<M: StateMachine>(shared: &ReplicaShared<M>) {
     while shared.apply_jobs.wait() {
-        shared.run_apply_jobs(shared.applier.lock_with_priority(), true);
+        shared.run_apply_jobs(shared.applier.lock_with_priority(), JobThread::Apply);
         shared.run_pending();
     }
     shared.applier.clear();

@@ -35,6 +35,12 @@ struct OutgoingSnapshot {
     chunks: Peekable<SnapshotReader>,
 }
 
+struct IncomingSnapshot {
+    from: ReplicaId,
+    transfer: u64,
+    receiver: SnapshotReceiver,
+}
+
 pub(crate) struct SnapshotWorker<M: StateMachine> {
     shared: Arc<ReplicaShared<M>>,
     jobs: Receiver<SnapshotJob<M>>,
@@ -43,7 +49,7 @@ pub(crate) struct SnapshotWorker<M: StateMachine> {
     group: GroupId,
     newest: Option<SnapshotMeta>,
     outgoing: BTreeMap<ReplicaId, OutgoingSnapshot>,
-    incoming: Option<(ReplicaId, u64, SnapshotReceiver)>,
+    incoming: Option<IncomingSnapshot>,
 }
 
 impl<M: StateMachine> SnapshotWorker<M> {
@@ -64,8 +70,8 @@ impl<M: StateMachine> SnapshotWorker<M> {
         self.report_size();
         while let Ok(job) = self.jobs.recv() {
             match job {
-                SnapshotJob::Save { state: picture, conf, ticket } => {
-                    self.save(&picture, conf, ticket)?;
+                SnapshotJob::Save { state, conf, ticket } => {
+                    self.save(&state, conf, ticket)?;
                 }
                 SnapshotJob::Send { to, transfer, index, first, count } => {
                     if let Err(error) = self.send(to, transfer, index, first, count) {
@@ -75,15 +81,7 @@ impl<M: StateMachine> SnapshotWorker<M> {
                     }
                 }
                 SnapshotJob::Receive { from, transfer, meta } => {
-                    self.incoming = None;
-                    match self.store.receive(meta) {
-                        Ok(receiver) => self.incoming = Some((from, transfer, receiver)),
-                        Err(SnapshotError::Io { source, .. }) => {
-                            tracing::warn!(peer = %from, error = %source, "cannot store snapshot from peer");
-                            self.transfer_finished(from, transfer, false);
-                        }
-                        Err(error) => return Err(error.into()),
-                    }
+                    self.start_receiving(from, transfer, meta)?;
                 }
                 SnapshotJob::Store { from, transfer, last, data } => {
                     self.store_chunk(from, transfer, last, &data)?;
@@ -95,17 +93,18 @@ impl<M: StateMachine> SnapshotWorker<M> {
 
     fn save(
         &mut self,
-        picture: &StateSnapshot<M>,
+        state: &StateSnapshot<M>,
         conf: Bytes,
         ticket: u64,
     ) -> Result<(), StartError> {
-        if picture.index == 0 {
+        if state.index == 0 {
             self.save_failed(ticket, SaveError::NoData);
             return Ok(());
         }
+
         let start = Instant::now();
-        let newest = self.newest.take_if(|newest| newest.index >= picture.index);
-        let meta = match newest.map_or_else(|| self.write(picture, conf), Ok) {
+        let newest = self.newest.take_if(|newest| newest.index >= state.index);
+        let meta = match newest.map_or_else(|| self.write(state, conf), Ok) {
             Ok(meta) => meta,
             // The log is compacted only after a snapshot was saved, so no data is lost.
             Err(SnapshotError::Io { source, .. }) => {
@@ -115,6 +114,7 @@ impl<M: StateMachine> SnapshotWorker<M> {
             }
             Err(error) => return Err(error.into()),
         };
+
         count_snapshot("save", "ok");
         metrics::histogram!("muster_raft_snapshot_duration_seconds", "direction" => "save")
             .record(start.elapsed().as_secs_f64());
@@ -126,20 +126,16 @@ impl<M: StateMachine> SnapshotWorker<M> {
         Ok(())
     }
 
-    fn write(
-        &self,
-        picture: &StateSnapshot<M>,
-        conf: Bytes,
-    ) -> Result<SnapshotMeta, SnapshotError> {
+    fn write(&self, state: &StateSnapshot<M>, conf: Bytes) -> Result<SnapshotMeta, SnapshotError> {
         let meta = SnapshotMeta {
             group: self.group,
-            index: picture.index,
-            term: picture.term,
+            index: state.index,
+            term: state.term,
             conf,
-            time: picture.time,
+            time: state.time,
             digest: 0,
         };
-        self.store.write(meta, &mut picture.records())
+        self.store.write(meta, &mut state.records())
     }
 
     #[expect(clippy::cast_precision_loss, reason = "a gauge may lose the last digits")]
@@ -150,11 +146,11 @@ impl<M: StateMachine> SnapshotWorker<M> {
         self.shared.inbox.push(Input::SnapshotSize(file.len()));
     }
 
-    fn save_failed(&self, ticket: u64, why: SaveError) {
-        tracing::warn!(reason = %why, "snapshot not saved");
+    fn save_failed(&self, ticket: u64, reason: SaveError) {
+        tracing::warn!(%reason, "snapshot not saved");
         count_snapshot("save", "failed");
         self.shared.inbox.push(Input::SnapshotFailed);
-        self.shared.snapshot_requests.complete(ticket, &Err(why));
+        self.shared.snapshot_requests.complete(ticket, &Err(reason));
     }
 
     fn send(
@@ -169,9 +165,10 @@ impl<M: StateMachine> SnapshotWorker<M> {
         if self.outgoing.get(&to).is_some_and(|sent| sent.transfer == transfer && is_done(sent)) {
             return Ok(());
         }
-        let fits =
+
+        let continues =
             |outgoing: &OutgoingSnapshot| outgoing.transfer == transfer && outgoing.next == first;
-        let mut outgoing = if let Some(outgoing) = self.outgoing.remove(&to).filter(fits) {
+        let mut outgoing = if let Some(outgoing) = self.outgoing.remove(&to).filter(continues) {
             outgoing
         } else {
             tracing::info!(peer = %to, index, first_chunk = first, "sending snapshot to peer");
@@ -181,6 +178,7 @@ impl<M: StateMachine> SnapshotWorker<M> {
             }
             OutgoingSnapshot { transfer, next: first, done: false, chunks }
         };
+
         for _ in 0..count {
             let Some(data) = outgoing.chunks.next().transpose()? else { return Ok(()) };
             let last = outgoing.chunks.peek().is_none();
@@ -200,6 +198,24 @@ impl<M: StateMachine> SnapshotWorker<M> {
         Ok(())
     }
 
+    fn start_receiving(
+        &mut self,
+        from: ReplicaId,
+        transfer: u64,
+        meta: SnapshotMeta,
+    ) -> Result<(), StartError> {
+        self.incoming = None;
+        match self.store.receive(meta) {
+            Ok(receiver) => self.incoming = Some(IncomingSnapshot { from, transfer, receiver }),
+            Err(SnapshotError::Io { source, .. }) => {
+                tracing::warn!(peer = %from, error = %source, "cannot store snapshot from peer");
+                self.transfer_finished(from, transfer, false);
+            }
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
     fn store_chunk(
         &mut self,
         from: ReplicaId,
@@ -207,9 +223,13 @@ impl<M: StateMachine> SnapshotWorker<M> {
         last: bool,
         data: &Bytes,
     ) -> Result<(), StartError> {
-        let is_current =
-            |(peer, current, _): &mut (ReplicaId, u64, _)| *peer == from && *current == transfer;
-        let Some((_, _, mut receiver)) = self.incoming.take_if(is_current) else { return Ok(()) };
+        let is_current = |incoming: &mut IncomingSnapshot| {
+            incoming.from == from && incoming.transfer == transfer
+        };
+        let Some(IncomingSnapshot { mut receiver, .. }) = self.incoming.take_if(is_current) else {
+            return Ok(());
+        };
+
         let stored = match receiver.push(data) {
             Ok(()) if last => receiver.finish().map(|meta| {
                 tracing::info!(peer = %from, index = meta.index, "received snapshot from peer");
@@ -217,12 +237,13 @@ impl<M: StateMachine> SnapshotWorker<M> {
                 self.report_size();
             }),
             Ok(()) => {
-                self.incoming = Some((from, transfer, receiver));
+                self.incoming = Some(IncomingSnapshot { from, transfer, receiver });
                 self.shared.inbox.push(Input::ChunkStored { from, transfer });
                 return Ok(());
             }
             Err(error) => Err(error),
         };
+
         let ok = match stored {
             Ok(()) => true,
             Err(SnapshotError::Rejected { what }) => {
@@ -264,12 +285,12 @@ pub(crate) fn load_state<M: StateMachine>(
     index: u64,
 ) -> Result<ReplicatedState<M>, StartError> {
     let mut chunks = store.open(index)?;
-    let mut broken = None;
+    let mut read_error = None;
     let loaded = ReplicatedState::load(&mut std::iter::from_fn(|| {
         let chunk = chunks.next()?;
-        chunk.map_err(|error| broken = Some(error)).ok()
+        chunk.map_err(|error| read_error = Some(error)).ok()
     }));
-    match broken {
+    match read_error {
         Some(error) => Err(error.into()),
         None => Ok(loaded?),
     }

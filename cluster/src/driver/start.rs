@@ -23,7 +23,7 @@ use crate::client_sessions::ReplicatedState;
 use crate::core::{APPEND_WINDOW_BYTES, Core, CoreConfig, Input, Leadership, reconcile};
 use crate::folder::DataFolder;
 use crate::group::health::Bulletins;
-use crate::group::{GroupExit, GroupInner, GroupOptions, PublishedState, StartError};
+use crate::group::{GroupExit, GroupInner, GroupOptions, PublishedState, StartError, Timers};
 use crate::log::{FileLog, LogStore};
 use crate::members::GroupRecord;
 use crate::net::{PeerOptions, Peers};
@@ -53,15 +53,15 @@ pub(crate) async fn start<M: StateMachine>(
 ) -> Result<(GroupInner<M>, GroupExit), StartError> {
     let GroupOptions {
         data,
-        initial_voters: founders,
+        initial_voters,
         members,
-        addresses: places,
+        addresses: peer_addresses,
         listener,
         tls,
         timers,
         placement,
         snapshot,
-        membership_timers: changes,
+        membership_timers,
         seed,
         clock,
     } = options;
@@ -72,11 +72,12 @@ pub(crate) async fn start<M: StateMachine>(
     if members.iter().all(|member| member.id != me) {
         return Err(StartError::NotAMember(me));
     }
+
     let config = CoreConfig {
         group,
         me,
         incarnation,
-        initial_voters: founders,
+        initial_voters,
         members: members.clone(),
         state_format: M::FORMAT,
         seed,
@@ -86,13 +87,14 @@ pub(crate) async fn start<M: StateMachine>(
         append_window_bytes: APPEND_WINDOW_BYTES,
         placement,
         snapshot,
-        membership_policy: changes.in_ticks(timers.tick),
+        membership_policy: membership_timers.in_ticks(timers.tick),
     };
     let opened = tokio::task::spawn_blocking(move || open::<M>(data, config))
         .await
         .map_err(|error| StartError::Panicked(error.to_string()))??;
-    let places = addresses::member_addresses(places, &opened.latest_record, me)?;
-    let (ending, ended) = ExitNotifier::new();
+    let peer_addresses = addresses::member_addresses(peer_addresses, &opened.latest_record, me)?;
+
+    let (exit, exit_receiver) = ExitNotifier::new();
     let shared = Arc::new(ReplicaShared {
         me,
         incarnation,
@@ -117,7 +119,7 @@ pub(crate) async fn start<M: StateMachine>(
         suspended: AtomicBool::new(false),
         bulletins: Bulletins::default(),
         disk_free: AtomicU64::new(u64::MAX),
-        exit: ending,
+        exit,
         status_report: OnceLock::new(),
         rejected_by: Mutex::default(),
         leaving_until: Mutex::default(),
@@ -125,7 +127,8 @@ pub(crate) async fn start<M: StateMachine>(
         record: watch::Sender::new(Arc::clone(opened.core.record())),
         configured_members: members,
     });
-    let roster = shared.member_list(opened.core.record(), opened.core.persisted_removals());
+
+    let member_list = shared.member_list(opened.core.record(), opened.core.persisted_removals());
     let peers = Peers::start(
         PeerOptions {
             group,
@@ -134,20 +137,25 @@ pub(crate) async fn start<M: StateMachine>(
             incarnation,
             listener,
             tls,
-            members: roster.members.clone(),
-            addresses: places,
+            members: member_list.members.clone(),
+            addresses: peer_addresses,
             election_timeout: timers.tick * timers.election_ticks,
         },
         Arc::new(PeerEventHandler(Arc::clone(&shared))),
     );
-    peers.set_members(roster);
-    // If the whole group has restarted, no leader will call. Otherwise one calls within a heartbeat
-    // interval, or the others reject the early election in its PreVote.
-    let head_start = timers.election_ticks.saturating_sub(timers.heartbeat_ticks + 1);
-    shared.inbox.put((0..head_start.min(HEAD_START_TICKS_MAX)).map(|_| Input::Tick));
+    peers.set_members(member_list);
+    shorten_first_election_timeout(&shared.inbox, timers);
+
     let inner = GroupInner { shared, peers, timers, threads: Mutex::default() };
     spawn_threads(&inner, opened, group, clock)?;
-    Ok((inner, GroupExit(ended)))
+    Ok((inner, GroupExit(exit_receiver)))
+}
+
+/// After a restart of the whole group, there is no leader to wait for. If there is a leader, it
+/// sends a message within a heartbeat interval, or the peers reject the early pre-vote.
+fn shorten_first_election_timeout(inbox: &Inbox, timers: Timers) {
+    let head_start = timers.election_ticks.saturating_sub(timers.heartbeat_ticks + 1);
+    inbox.put((0..head_start.min(HEAD_START_TICKS_MAX)).map(|_| Input::Tick));
 }
 
 fn open<M: StateMachine>(
@@ -161,14 +169,15 @@ fn open<M: StateMachine>(
     if let Some(batch) = repair {
         log.write(&[batch])?;
     }
+
     let state = match &newest {
         Some(meta) => load_state(store.as_ref(), meta.index)?,
         None => ReplicatedState::empty(),
     };
     let requests = addresses::membership_requests(&loaded.entries);
     let core = Core::new(config, loaded, newest.clone())?;
-    let written = addresses::latest_record(&core, requests);
-    Ok(OpenedReplica { log, store, newest, state, core, latest_record: written, data })
+    let latest_record = addresses::latest_record(&core, requests);
+    Ok(OpenedReplica { log, store, newest, state, core, latest_record, data })
 }
 
 fn spawn_threads<M: StateMachine>(
@@ -181,25 +190,26 @@ fn spawn_threads<M: StateMachine>(
     let opened_record = Arc::clone(core.record());
     let GroupInner { shared, peers, timers, .. } = inner;
     // Unbounded, as the core never blocks; it limits the queued writes itself.
-    let (to_writer, for_writer) = channel();
-    let (to_keeper, for_keeper) = sync_channel(JOB_QUEUE_CAPACITY);
-    let writer = LogWriter::new(Arc::clone(shared), for_writer, log, data);
+    let (write_sender, write_jobs) = channel();
+    let (snapshot_sender, snapshot_jobs) = sync_channel(JOB_QUEUE_CAPACITY);
+
+    let writer = LogWriter::new(Arc::clone(shared), write_jobs, log, data);
     let applier = Applier {
         shared: Arc::clone(shared),
         state,
         store: Arc::clone(&store),
-        snapshot_worker: to_keeper.clone(),
+        snapshot_worker: snapshot_sender.clone(),
         duration: metrics::histogram!("muster_raft_apply_duration_seconds"),
     };
     let snapshot_worker =
-        SnapshotWorker::new(Arc::clone(shared), for_keeper, store, peers.clone(), group, newest);
+        SnapshotWorker::new(Arc::clone(shared), snapshot_jobs, store, peers.clone(), group, newest);
     let runner = Runner {
         core,
         clock,
         tick: timers.tick,
         peers: peers.clone(),
-        writer: to_writer,
-        snapshot_worker: to_keeper,
+        writer: write_sender,
+        snapshot_worker: snapshot_sender,
         gauges: Gauges::new(shared.me, opened_record.as_ref()),
         blocked_lanes: BTreeSet::new(),
         last_tick: Instant::now(),
@@ -215,6 +225,7 @@ fn spawn_threads<M: StateMachine>(
     };
     shared.applier.set(applier);
     shared.core.set(runner);
+
     let applying = Arc::clone(shared);
     let ticking = Arc::clone(shared);
     let tick = timers.tick;

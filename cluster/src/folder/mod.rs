@@ -166,12 +166,12 @@ impl DataFolder {
     /// Opens the folder of a stopped replica: locks and verifies it, without changing the
     /// incarnation.
     pub(crate) fn open_stopped(path: &Path) -> Result<DataFolder, FolderError> {
-        let fresh = || FolderError::NoIdentity { path: path.to_owned() };
+        let no_identity = || FolderError::NoIdentity { path: path.to_owned() };
         if !path.join(IDENTITY).try_exists().map_err(io_error(path, "be accessed"))? {
-            return Err(fresh());
+            return Err(no_identity());
         }
         let folder = DataFolder::lock_and_read(path)?;
-        if folder.identity.is_some() { Ok(folder) } else { Err(fresh()) }
+        if folder.identity.is_some() { Ok(folder) } else { Err(no_identity()) }
     }
 
     fn lock_and_read(path: &Path) -> Result<DataFolder, FolderError> {
@@ -179,29 +179,31 @@ impl DataFolder {
         if path.join(RECOVERY_SUBFOLDER).try_exists().map_err(io_error(path, "be accessed"))? {
             return Err(FolderError::RecoveryInterrupted { path: path.to_owned() });
         }
+
         let identity = read::<IdentityRecord>(&path.join(IDENTITY), path)?
             .map(Identity::try_from)
             .transpose()
             .map_err(|what| corrupt(&path.join(IDENTITY), what))?;
         let record = read::<BootstrapFile>(&path.join(BOOTSTRAP), path)?;
-        let (disk_mark, promise) = match record {
+        let (disk_id, bootstrap_record) = match record {
             Some(record) => {
-                let mark = parse_disk_id(&record.disk);
-                (Some(mark.map_err(|what| corrupt(&path.join(BOOTSTRAP), what))?), record.promise)
+                let parsed = parse_disk_id(&record.disk);
+                (Some(parsed.map_err(|what| corrupt(&path.join(BOOTSTRAP), what))?), record.promise)
             }
             None => (None, None),
         };
-        let admission = read::<JoinInfoRecord>(&path.join(JOIN_INFO), path)?
+        let join_info = read::<JoinInfoRecord>(&path.join(JOIN_INFO), path)?
             .map(JoinInfo::try_from)
             .transpose()
             .map_err(|what| corrupt(&path.join(JOIN_INFO), what))?;
+
         let folder = DataFolder {
             path: path.to_owned(),
             _lock: lock,
             identity,
-            disk_id: disk_mark,
-            bootstrap_record: promise,
-            join_info: admission,
+            disk_id,
+            bootstrap_record,
+            join_info,
             incarnation: 0,
             format: RECORD_FORMAT,
         };
@@ -255,19 +257,19 @@ impl DataFolder {
     pub fn set_joined_identity(
         &mut self,
         identity: Identity,
-        admission: &JoinInfo,
+        join_info: &JoinInfo,
     ) -> Result<(), FolderError> {
         if self.identity.is_none() {
-            if let Some(promise) = &self.bootstrap_record {
+            if let Some(bootstrap_record) = &self.bootstrap_record {
                 return Err(FolderError::ReservedForOtherGroup {
                     path: self.path.clone(),
-                    held: promise.group(),
+                    held: bootstrap_record.group(),
                     wanted: identity.group,
                 });
             }
             // The join info is written first: a folder with an identity needs it to start.
-            write(&self.path.join(JOIN_INFO), &JoinInfoRecord::from(admission))?;
-            self.join_info = Some(admission.clone());
+            write(&self.path.join(JOIN_INFO), &JoinInfoRecord::from(join_info))?;
+            self.join_info = Some(join_info.clone());
         }
         self.set_identity(identity)
     }
@@ -277,11 +279,11 @@ impl DataFolder {
         self.join_info.as_ref()
     }
 
-    pub(crate) fn other_identity(&self, admission: &JoinInfo) -> FolderError {
+    pub(crate) fn other_identity(&self, join_info: &JoinInfo) -> FolderError {
         let held = self.identity.as_ref().map_or_else(String::new, |identity| {
             describe(identity.group, identity.replica, &identity.name)
         });
-        let wanted = describe(admission.group, admission.replica, &admission.name);
+        let wanted = describe(join_info.group, join_info.replica, &join_info.name);
         FolderError::OtherIdentity { path: self.path.clone(), held, wanted }
     }
 
@@ -307,33 +309,33 @@ impl DataFolder {
     }
 
     /// Stores the disk ID in a new folder, unless it has one. Returns its disk ID.
-    pub fn set_disk_id(&mut self, mark: DiskId) -> Result<DiskId, FolderError> {
-        if let Some(mark) = self.disk_id {
-            return Ok(mark);
+    pub fn set_disk_id(&mut self, disk_id: DiskId) -> Result<DiskId, FolderError> {
+        if let Some(stored) = self.disk_id {
+            return Ok(stored);
         }
-        self.write_bootstrap_file(mark, None)?;
-        self.disk_id = Some(mark);
-        Ok(mark)
+        self.write_bootstrap_file(disk_id, None)?;
+        self.disk_id = Some(disk_id);
+        Ok(disk_id)
     }
 
     /// Stores the bootstrap record and the disk ID durably. Fails if there is a record of another
     /// group, which may have been started because of it.
     pub fn store_bootstrap_record(
         &mut self,
-        mark: DiskId,
-        promise: BootstrapRecord,
+        disk_id: DiskId,
+        bootstrap_record: BootstrapRecord,
     ) -> Result<(), FolderError> {
         match &self.bootstrap_record {
-            Some(held) if *held == promise => Ok(()),
+            Some(held) if *held == bootstrap_record => Ok(()),
             Some(held) => Err(FolderError::ReservedForOtherGroup {
                 path: self.path.clone(),
                 held: held.group(),
-                wanted: promise.group(),
+                wanted: bootstrap_record.group(),
             }),
             None => {
-                let mark = self.set_disk_id(mark)?;
-                self.write_bootstrap_file(mark, Some(promise.clone()))?;
-                self.bootstrap_record = Some(promise);
+                let disk_id = self.set_disk_id(disk_id)?;
+                self.write_bootstrap_file(disk_id, Some(bootstrap_record.clone()))?;
+                self.bootstrap_record = Some(bootstrap_record);
                 Ok(())
             }
         }
@@ -341,11 +343,14 @@ impl DataFolder {
 
     fn write_bootstrap_file(
         &self,
-        mark: DiskId,
-        promise: Option<BootstrapRecord>,
+        disk_id: DiskId,
+        bootstrap_record: Option<BootstrapRecord>,
     ) -> Result<(), FolderError> {
-        let record =
-            BootstrapFile { format: RECORD_FORMAT, disk: format!("{:032x}", mark.0), promise };
+        let record = BootstrapFile {
+            format: RECORD_FORMAT,
+            disk: format!("{:032x}", disk_id.0),
+            promise: bootstrap_record,
+        };
         write(&self.path.join(BOOTSTRAP), &record)
     }
 
@@ -451,10 +456,10 @@ struct JoinInfoRecord {
 }
 
 impl From<&JoinInfo> for JoinInfoRecord {
-    fn from(admission: &JoinInfo) -> JoinInfoRecord {
+    fn from(join_info: &JoinInfo) -> JoinInfoRecord {
         use std::fmt::Write as _;
         let mut text = String::new();
-        for byte in admission.encode() {
+        for byte in join_info.encode() {
             let _written = write!(text, "{byte:02x}");
         }
         JoinInfoRecord { format: RECORD_FORMAT, admission: text }

@@ -103,7 +103,7 @@ pub enum MembershipError {
 
 impl<M: StateMachine> Group<M> {
     /// Creates a token for one replica to join, valid for `ttl` of log time; returns its expiry.
-    /// `digest` is that of a secret from the caller, which the group does not receive.
+    /// The caller chooses the secret, and the group receives only its `digest`.
     pub async fn create_join_token(
         &self,
         digest: JoinDigest,
@@ -205,17 +205,13 @@ impl<M: StateMachine> Group<M> {
         if self.status().is_joint {
             return Err(MembershipRejection::JointConfiguration(change).into());
         }
-        let why = MembershipRejection::Cancelled;
-        let only_whole = !force;
-        self.request_completed(
-            MembershipCommand::CancelChange {
-                change,
-                reason: why,
-                only_if_not_applied: only_whole,
-            },
-            deadline,
-        )
-        .await
+
+        let command = MembershipCommand::CancelChange {
+            change,
+            reason: MembershipRejection::Cancelled,
+            only_if_not_applied: !force,
+        };
+        self.request_completed(command, deadline).await
     }
 
     /// Sets the number of voters up to which observers are promoted automatically; 0 for the
@@ -312,13 +308,13 @@ impl<M: StateMachine> Group<M> {
     ) -> Result<MembershipOutcome, MembershipError> {
         let record = self.record();
         // The first request also writes the initial voters from the settings to the log.
-        let founders =
+        let initial_voters =
             if record.revision == 0 { record.initial_voters.clone() } else { Vec::new() };
-        let request = MembershipRequest { initial_voters: founders, command }.encode();
+        let request = MembershipRequest { initial_voters, command }.encode();
         let applied = self.propose_membership_request(request, deadline).await?;
         let outcome = MembershipOutcome::decode(&applied.reply);
-        if let MembershipOutcome::Rejected(refusal) = outcome {
-            Err(refusal.into())
+        if let MembershipOutcome::Rejected(rejection) = outcome {
+            Err(rejection.into())
         } else {
             Ok(outcome)
         }
@@ -352,6 +348,7 @@ impl<M: StateMachine> Group<M> {
     ) -> Result<(), MembershipError> {
         let outcome = self.request(command, deadline).await?;
         let MembershipOutcome::Started { change } = outcome else { return Err(UNEXPECTED_RESULT) };
+
         let mut record = self.watch_record();
         let is_running = |record: &Arc<GroupRecord>| {
             record.change.as_ref().is_some_and(|current| current.id == change)
@@ -363,7 +360,7 @@ impl<M: StateMachine> Group<M> {
             Err(_) => return Err(MembershipError::UnderWay(change)),
         };
         match result {
-            Some(finished) => finished.rejection.map_or(Ok(()), |refusal| Err(refusal.into())),
+            Some(finished) => finished.rejection.map_or(Ok(()), |rejection| Err(rejection.into())),
             None => Err(MembershipError::ResultExpired(change)),
         }
     }

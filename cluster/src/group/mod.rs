@@ -68,8 +68,8 @@ pub struct GroupOptions {
     /// The members according to the settings, including this replica. The log takes precedence if
     /// it contains members.
     pub members: Vec<GroupMember>,
-    /// The configured addresses by member name, used if the recorded address does not respond. That
-    /// of this replica is announced to peers, as it may have changed.
+    /// The configured addresses by member name, used if the recorded address does not respond. The
+    /// address of this replica is announced to peers, as it may have changed.
     pub addresses: BTreeMap<String, String>,
     pub listener: TcpListener,
     /// `None`: plain TCP, only for replicas on one machine.
@@ -185,6 +185,13 @@ impl Future for GroupExit {
     }
 }
 
+/// Whether a proposal adds data to the state. A leader with little free disk space rejects it then.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Growth {
+    AddsData,
+    None,
+}
+
 /// A running replica; a cheap clone. It stops when the last clone is dropped.
 pub struct Group<M: StateMachine> {
     inner: Arc<GroupInner<M>>,
@@ -222,7 +229,7 @@ impl<M: StateMachine> Group<M> {
         command: Bytes,
         deadline: Instant,
     ) -> Result<Applied, ProposeError> {
-        self.propose_with_metrics(command, true, deadline).await
+        self.propose_with_metrics(command, Growth::AddsData, deadline).await
     }
 
     /// Commits and applies `command` exactly once. Returns the response of the state machine.
@@ -231,7 +238,7 @@ impl<M: StateMachine> Group<M> {
         command: Bytes,
         deadline: Instant,
     ) -> Result<Applied, ProposeError> {
-        self.propose_with_metrics(command, false, deadline).await
+        self.propose_with_metrics(command, Growth::None, deadline).await
     }
 
     /// Like [`Group::propose`], but only if this replica leads and the log has no entry after
@@ -245,7 +252,7 @@ impl<M: StateMachine> Group<M> {
     ) -> Result<Applied, ProposeError> {
         let start = Instant::now();
         let input = |proposal| Input::ProposeConditional { after, proposal };
-        let result = self.submit(command, Envelope::new, input, true, deadline).await;
+        let result = self.submit(command, Envelope::new, input, Growth::AddsData, deadline).await;
         count_proposal("command", start, &result);
         result
     }
@@ -253,11 +260,11 @@ impl<M: StateMachine> Group<M> {
     async fn propose_with_metrics(
         &self,
         command: Bytes,
-        grows: bool,
+        growth: Growth,
         deadline: Instant,
     ) -> Result<Applied, ProposeError> {
         let start = Instant::now();
-        let result = self.propose_inner(command, grows, deadline).await;
+        let result = self.propose_inner(command, growth, deadline).await;
         count_proposal("command", start, &result);
         result
     }
@@ -265,7 +272,7 @@ impl<M: StateMachine> Group<M> {
     async fn propose_inner(
         &self,
         command: Bytes,
-        grows: bool,
+        growth: Growth,
         deadline: Instant,
     ) -> Result<Applied, ProposeError> {
         let shared = &self.inner.shared;
@@ -280,7 +287,7 @@ impl<M: StateMachine> Group<M> {
         if leads && shared.disk_full.load(Ordering::Relaxed) {
             return Err(ProposeError::NotDone(NotDone::DiskFull));
         }
-        self.submit(command, Envelope::new, propose, grows, deadline).await
+        self.submit(command, Envelope::new, propose, growth, deadline).await
     }
 
     /// Membership requests are accepted even if the disk is full, as they may solve the problem.
@@ -293,7 +300,8 @@ impl<M: StateMachine> Group<M> {
         let result = if self.inner.shared.leaderless.load(Ordering::Relaxed) {
             Err(ProposeError::NotDone(NotDone::NoLeader))
         } else {
-            self.submit(request, Envelope::with_membership_request, propose, false, deadline).await
+            self.submit(request, Envelope::with_membership_request, propose, Growth::None, deadline)
+                .await
         };
         count_proposal("wish", start, &result);
         result
@@ -304,7 +312,7 @@ impl<M: StateMachine> Group<M> {
         payload: Bytes,
         envelope: impl FnOnce(RequestId, u64, Bytes) -> Envelope,
         input: impl FnOnce(Proposal) -> Input,
-        grows: bool,
+        growth: Growth,
         deadline: Instant,
     ) -> Result<Applied, ProposeError> {
         let shared = &self.inner.shared;
@@ -312,17 +320,20 @@ impl<M: StateMachine> Group<M> {
         let sequence = admitted.sequence;
         let request = RequestId { replica: shared.me, incarnation: shared.incarnation, sequence };
         let data = envelope(request, admitted.lowest_pending, payload).write();
+        let grows_state = growth == Growth::AddsData;
         let mut guard = ProposalGuard { shared, sequence, is_pending: true };
-        shared.submit([input(Proposal { sequence, data, grows_state: grows })]);
-        let mut answer = admitted.result;
-        if let Ok(answer) = timeout_at(deadline, &mut answer).await {
+        shared.submit([input(Proposal { sequence, data, grows_state })]);
+
+        let mut receiver = admitted.result;
+        if let Ok(result) = timeout_at(deadline, &mut receiver).await {
             guard.is_pending = false;
-            return answer.unwrap_or(Err(ProposeError::MayBeDone(MayBeDone::Stopped)));
+            return result.unwrap_or(Err(ProposeError::MayBeDone(MayBeDone::Stopped)));
         }
+
         // Dropping the guard makes the core report whether the command was sent.
         drop(guard);
-        match timeout(Duration::from_secs(1), answer).await {
-            Ok(Ok(answer)) => answer,
+        match timeout(Duration::from_secs(1), receiver).await {
+            Ok(Ok(result)) => result,
             _ => Err(ProposeError::MayBeDone(MayBeDone::Timeout)),
         }
     }
@@ -338,6 +349,7 @@ impl<M: StateMachine> Group<M> {
         if self.is_suspended() {
             return Err(ReadError::Suspended);
         }
+
         let (ticket, response) = shared.reads.add().map_err(|error| match error {
             AddRequestError::TooMany => ReadError::Overloaded,
             AddRequestError::Closed => ReadError::Stopping,
@@ -366,61 +378,60 @@ impl<M: StateMachine> Group<M> {
 
     pub fn status(&self) -> GroupStatus {
         let shared = &self.inner.shared;
-        let record = shared.status.load();
+        let status = shared.status.load();
         let leadership = *shared.leadership.borrow();
         let applied = shared.published.load().index;
-        let tick_age = record.last_tick.elapsed();
+        let tick_age = status.last_tick.elapsed();
         let age = |ticks: u64| {
             self.inner.timers.tick * u32::try_from(ticks).unwrap_or(u32::MAX) + tick_age
         };
+
         let group = self.record();
-        let seen = |id| record.core.members.iter().find(|seen| seen.id == id);
-        let members = group
-            .members
-            .values()
-            .map(|known| GroupMemberStatus {
-                member: known.member.clone(),
-                placement: known.placement.clone(),
-                round_trip: seen(known.member.id)
-                    .and_then(|seen| seen.round_trip_us)
-                    .map(Duration::from_micros),
-                is_voter: known.role == MemberRole::Voter,
-                matched: seen(known.member.id).and_then(|seen| seen.matched),
-                contact_age: seen(known.member.id).and_then(|seen| seen.last_contact).map(age),
-                promotion_blocker: seen(known.member.id).and_then(|seen| seen.promotion_blocker),
-            })
-            .collect();
+        let mut members = Vec::with_capacity(group.members.len());
+        for record in group.members.values() {
+            let seen = status.core.members.iter().find(|seen| seen.id == record.member.id);
+            members.push(GroupMemberStatus {
+                member: record.member.clone(),
+                placement: record.placement.clone(),
+                round_trip: seen.and_then(|seen| seen.round_trip_us).map(Duration::from_micros),
+                is_voter: record.role == MemberRole::Voter,
+                matched: seen.and_then(|seen| seen.matched),
+                contact_age: seen.and_then(|seen| seen.last_contact).map(age),
+                promotion_blocker: seen.and_then(|seen| seen.promotion_blocker),
+            });
+        }
+
         GroupStatus {
             me: shared.me,
             role: leadership.role,
             leader: leadership.leader,
             term: leadership.term,
-            commit: record.core.commit.max(applied),
+            commit: status.core.commit.max(applied),
             applied,
-            last_index: record.core.last_index.max(applied),
-            log_bytes: record.core.log_bytes,
+            last_index: status.core.last_index.max(applied),
+            log_bytes: status.core.log_bytes,
             disk_free: shared.disk_free.load(Ordering::Relaxed),
-            disk: record.core.disk,
+            disk: status.core.disk,
             is_disk_slow: shared.disk_slow.load(Ordering::Relaxed),
             tick_age,
-            leader_age: record.last_leader_contact.map(|heard| heard.elapsed()),
+            leader_age: status.last_leader_contact.map(|heard| heard.elapsed()),
             members,
             change: group.change.as_ref().map(|change| change.id),
-            is_joint: record.core.is_joint,
-            is_partly_applied: record.core.is_partly_applied,
-            time: record.log_time(),
-            unaccepted_clock: record.core.unaccepted_clock,
+            is_joint: status.core.is_joint,
+            is_partly_applied: status.core.is_partly_applied,
+            time: status.log_time(),
+            unaccepted_clock: status.core.unaccepted_clock,
             time_since_leader_contact: self.inner.timers.tick
-                * u32::try_from(record.core.ticks_without_leader_contact).unwrap_or(u32::MAX),
-            missing_entries: record.core.missing_entries,
+                * u32::try_from(status.core.ticks_without_leader_contact).unwrap_or(u32::MAX),
+            missing_entries: status.core.missing_entries,
             superseded: !shared
                 .rejected_by
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
                 .is_empty(),
-            formats: record.core.formats,
-            election_timeout: self.inner.timers.tick * record.core.timeouts.election,
-            heartbeat_interval: self.inner.timers.tick * record.core.timeouts.heartbeat,
+            formats: status.core.formats,
+            election_timeout: self.inner.timers.tick * status.core.timeouts.election,
+            heartbeat_interval: self.inner.timers.tick * status.core.timeouts.heartbeat,
         }
     }
 
@@ -432,8 +443,10 @@ impl<M: StateMachine> Group<M> {
     /// Whether this replica has the role observer, and is one.
     pub fn is_observer_only(&self) -> bool {
         let record = self.inner.shared.record.borrow();
-        let own = record.members.get(&self.inner.shared.me);
-        own.is_some_and(|own| own.placement.is_observer_only && own.role == MemberRole::Observer)
+        let member = record.members.get(&self.inner.shared.me);
+        member.is_some_and(|member| {
+            member.placement.is_observer_only && member.role == MemberRole::Observer
+        })
     }
 
     /// The current log time, from the leader's reports and the monotonic clock; independent of the
@@ -451,12 +464,15 @@ impl<M: StateMachine> Group<M> {
     ) -> Result<(), TransferError> {
         let shared = &self.inner.shared;
         let record = self.record();
-        match to.map(|to| record.members.get(&to).map(|member| member.role).ok_or(to)) {
-            Some(Err(to)) => return Err(TransferError::Unknown(to)),
-            Some(Ok(MemberRole::Observer)) => return Err(TransferError::Observer),
-            None if record.voters().count() < 2 => return Err(TransferError::SingleVoter),
-            Some(Ok(MemberRole::Voter)) | None => {}
+        if let Some(id) = to {
+            let successor = record.members.get(&id).ok_or(TransferError::Unknown(id))?;
+            if successor.role == MemberRole::Observer {
+                return Err(TransferError::Observer);
+            }
+        } else if record.voters().count() < 2 {
+            return Err(TransferError::SingleVoter);
         }
+
         let mut leadership = shared.leadership.subscribe();
         let previous = leadership.borrow().leader;
         let is_transferred = |leader: Option<ReplicaId>| match to {
@@ -504,6 +520,7 @@ impl<M: StateMachine> Group<M> {
             // timeout.
             let _unchanged = self.transfer_leader(None, Instant::now() + timeout).await;
         }
+
         shared.stop(ReplicaExit::requested());
         let threads =
             std::mem::take(&mut *self.inner.threads.lock().unwrap_or_else(PoisonError::into_inner));

@@ -44,19 +44,21 @@ impl LogFileHeader {
         if take(&mut crc).map(u32::from_le_bytes) != Some(crc32c::crc32c(content)) {
             return Err(invalid());
         }
-        let mut rest = content;
-        let magic = take(&mut rest).ok_or_else(invalid)?;
-        let format = take(&mut rest).map(u32::from_le_bytes).ok_or_else(invalid)?;
+
+        let mut fields = content;
+        let magic = take(&mut fields).ok_or_else(invalid)?;
+        let format = take(&mut fields).map(u32::from_le_bytes).ok_or_else(invalid)?;
         if magic != MAGIC || format != FORMAT {
             return Err(corrupt(format!("its format is {format}, this release supports {FORMAT}")));
         }
-        let extent = take(&mut rest).map(u64::from_le_bytes).ok_or_else(invalid)?;
-        let name = take(&mut rest).map(u64::from_le_bytes).ok_or_else(invalid)?;
+
+        let extent = take(&mut fields).map(u64::from_le_bytes).ok_or_else(invalid)?;
+        let log_id = take(&mut fields).map(u64::from_le_bytes).ok_or_else(invalid)?;
         let extent = usize::try_from(extent).map_err(|_| invalid())?;
         if extent < 2 * SECTOR || !extent.is_multiple_of(SECTOR) {
             return Err(invalid());
         }
-        Ok(LogFileHeader { log_id: name, extent_bytes: extent })
+        Ok(LogFileHeader { log_id, extent_bytes: extent })
     }
 }
 
@@ -112,36 +114,37 @@ pub(super) fn encode(header: &BlockHeader, records: &[u8], out: &mut Vec<u8>) ->
 }
 
 /// Decodes the block at the start of `bytes`; `None` if it is invalid or of another log.
-pub(super) fn decode(name: u64, bytes: &[u8]) -> Option<LogBlock<'_>> {
+pub(super) fn decode(log_id: u64, bytes: &[u8]) -> Option<LogBlock<'_>> {
     let (content, body) = bytes.split_at_checked(BLOCK_HEADER_BYTES)?;
-    let mut rest = content;
-    if take(&mut rest).map(u64::from_le_bytes) != Some(name) {
+    let mut fields = content;
+    if take(&mut fields).map(u64::from_le_bytes) != Some(log_id) {
         return None;
     }
-    let mut long = || take(&mut rest).map(u64::from_le_bytes);
-    let sequence = long()?;
-    let extent = long()?;
-    let needed = long()?;
-    let mut short = || take(&mut rest).map(u32::from_le_bytes);
-    let length = short()?;
-    let flags = short()?;
-    let previous = short()?;
-    let crc = short()?;
+
+    let mut next_u64 = || take(&mut fields).map(u64::from_le_bytes);
+    let sequence = next_u64()?;
+    let extent = next_u64()?;
+    let oldest_needed = next_u64()?;
+    let mut next_u32 = || take(&mut fields).map(u32::from_le_bytes);
+    let length = next_u32()?;
+    let flags = next_u32()?;
+    let previous_crc = next_u32()?;
+    let crc = next_u32()?;
+
     let records = body.get(..usize::try_from(length).ok()?)?;
     let (covered, _) = content.split_last_chunk::<4>()?;
     if crc32c::crc32c_append(crc32c::crc32c(covered), records) != crc {
         return None;
     }
-    let begins = flags & STARTS_COMMIT != 0;
-    let continues = flags & COMMIT_CONTINUES != 0;
+
     let header = BlockHeader {
-        log_id: name,
+        log_id,
         sequence,
         extent,
-        oldest_needed: needed,
-        previous_crc: previous,
-        starts_commit: begins,
-        commit_continues: continues,
+        oldest_needed,
+        previous_crc,
+        starts_commit: flags & STARTS_COMMIT != 0,
+        commit_continues: flags & COMMIT_CONTINUES != 0,
     };
     Some(LogBlock { header, records, crc })
 }

@@ -9,7 +9,7 @@ use super::{EntryId, HardState, LogBatch, LogEntry, LogError};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LogMetadata {
     pub(super) compacted: EntryId,
-    /// Index of the last entry; that of `compacted` if there is none.
+    /// Index of the last entry, or `compacted.index` if there is none.
     pub(super) last: u64,
     pub(super) hard_state: HardState,
     pub(super) conf: Option<Bytes>,
@@ -52,36 +52,37 @@ impl EntryTable {
 
     /// The extent in which the commit of the first entry starts; `None` if that is not written yet.
     pub(super) fn first_extent(&self) -> Option<u64> {
-        self.entries.front().and_then(|held| held.extent)
+        self.entries.front().and_then(|info| info.extent)
     }
 
     /// Assigns the unwritten entries to a commit that starts in `extent`.
     pub(super) fn assign_extent(&mut self, extent: u64) {
-        for held in self.entries.iter_mut().rev().take_while(|held| held.extent.is_none()) {
-            held.extent = Some(extent);
+        for info in self.entries.iter_mut().rev().take_while(|info| info.extent.is_none()) {
+            info.extent = Some(extent);
         }
     }
 
-    pub(super) fn reset(&mut self, mark: EntryId) {
+    pub(super) fn reset(&mut self, compacted: EntryId) {
         self.entries.clear();
         self.bytes = 0;
-        self.metadata.compacted = mark;
-        self.metadata.last = mark.index;
+        self.metadata.compacted = compacted;
+        self.metadata.last = compacted.index;
     }
 
     /// Appends the entry after deleting all from its index; `false` if it would leave a gap.
     #[must_use]
     pub(super) fn append(&mut self, entry: &LogEntry) -> bool {
-        let base = &mut self.metadata;
-        if entry.index <= base.compacted.index || entry.index > base.last.saturating_add(1) {
+        let metadata = &mut self.metadata;
+        if entry.index <= metadata.compacted.index || entry.index > metadata.last.saturating_add(1)
+        {
             return false;
         }
-        while base.last >= entry.index {
+        while metadata.last >= entry.index {
             let Some(dropped) = self.entries.pop_back() else { break };
             self.bytes -= dropped.size;
-            base.last -= 1;
+            metadata.last -= 1;
         }
-        base.last = entry.index;
+        metadata.last = entry.index;
         let size = entry.data.len() + entry.context.len() + size_of::<EntryId>();
         self.entries.push_back(EntryInfo { term: entry.term, size, extent: None });
         self.bytes += size;
@@ -107,10 +108,10 @@ impl EntryTable {
         if let Some(mark) = batch.reset {
             self.reset(mark);
         }
-        for (place, entry) in batch.entries.iter().enumerate() {
+        for (position, entry) in batch.entries.iter().enumerate() {
             let mark = self.metadata.compacted.index;
             let last = self.metadata.last;
-            let follows = place == 0 || Some(entry.index) == last.checked_add(1);
+            let follows = position == 0 || Some(entry.index) == last.checked_add(1);
             if !follows || !self.append(entry) {
                 return invalid_operation(format!(
                     "entry {} does not continue the entries after {mark} up to {last}",
@@ -130,11 +131,11 @@ impl EntryTable {
     /// Deletes the entries up to and including `through`, which must exist.
     pub(super) fn compact(&mut self, through: EntryId) -> Result<(), LogError> {
         let EntryId { index, term } = through;
-        let place = index.checked_sub(self.metadata.compacted.index + 1);
-        let held = place
-            .and_then(|place| usize::try_from(place).ok())
-            .and_then(|place| self.entries.get(place));
-        if held.is_some_and(|held| held.term == term) && self.truncate_front(through) {
+        let position = index.checked_sub(self.metadata.compacted.index + 1);
+        let info = position
+            .and_then(|position| usize::try_from(position).ok())
+            .and_then(|position| self.entries.get(position));
+        if info.is_some_and(|info| info.term == term) && self.truncate_front(through) {
             return Ok(());
         }
         invalid_operation(format!(

@@ -28,6 +28,17 @@ const PENDING_BYTES_MAX: usize = 256 << 10;
 const WRITTEN: &str = "be written";
 const OPENED: &str = "be opened";
 
+/// The part of a commit that a block contains.
+#[derive(Clone, Copy)]
+struct CommitPart {
+    is_first: bool,
+    is_last: bool,
+}
+
+impl CommitPart {
+    const WHOLE: CommitPart = CommitPart { is_first: true, is_last: true };
+}
+
 pub struct FileLog {
     disk: Box<dyn LogDisk>,
     watermark: Option<AckWatermark>,
@@ -55,31 +66,36 @@ impl FileLog {
         Self::open_with_extent_size(path, EXTENT)
     }
 
-    pub(super) fn open_with_extent_size(path: &Path, extent: usize) -> Result<FileLog, LogError> {
-        let opening = io_error(OPENED);
+    pub(super) fn open_with_extent_size(
+        path: &Path,
+        extent_bytes: usize,
+    ) -> Result<FileLog, LogError> {
+        let open_error = io_error(OPENED);
         let file = durable::private_options()
             .read(true)
             .write(true)
             .create(true)
             .truncate(false)
             .open(path)
-            .map_err(&opening)?;
+            .map_err(&open_error)?;
         file.try_lock().map_err(|error| {
-            opening(match error {
+            open_error(match error {
                 TryLockError::WouldBlock => {
                     io::Error::new(io::ErrorKind::WouldBlock, "another process uses it")
                 }
                 TryLockError::Error(error) => error,
             })
         })?;
-        let fence = AckWatermark::open(&path.with_extension("fence")).map_err(&opening)?;
+
+        let watermark = AckWatermark::open(&path.with_extension("fence")).map_err(&open_error)?;
         if let Some(folder) = path.parent().filter(|folder| !folder.as_os_str().is_empty()) {
-            durable::sync_folder(folder).map_err(&opening)?;
+            durable::sync_folder(folder).map_err(&open_error)?;
         }
+
         Self::recover_or_create(
             Box::new(file),
-            Some(fence),
-            LogFileHeader { log_id: rand::random(), extent_bytes: extent },
+            Some(watermark),
+            LogFileHeader { log_id: rand::random(), extent_bytes },
         )
     }
 
@@ -87,71 +103,62 @@ impl FileLog {
     /// empty. Without a watermark file, damage to the last commit looks like a torn write.
     pub fn with_disk(
         disk: impl LogDisk + 'static,
-        extent: usize,
-        name: u64,
+        extent_bytes: usize,
+        log_id: u64,
     ) -> Result<FileLog, LogError> {
-        Self::recover_or_create(
-            Box::new(disk),
-            None,
-            LogFileHeader { log_id: name, extent_bytes: extent },
-        )
+        Self::recover_or_create(Box::new(disk), None, LogFileHeader { log_id, extent_bytes })
     }
 
     /// Like [`FileLog::with_disk`], with a watermark file.
     pub fn with_disk_and_watermark(
         disk: impl LogDisk + 'static,
-        fence: impl LogDisk + 'static,
-        extent: usize,
-        name: u64,
+        watermark: impl LogDisk + 'static,
+        extent_bytes: usize,
+        log_id: u64,
     ) -> Result<FileLog, LogError> {
-        let fence = AckWatermark::on(Box::new(fence)).map_err(io_error(OPENED))?;
+        let watermark = AckWatermark::on(Box::new(watermark)).map_err(io_error(OPENED))?;
         Self::recover_or_create(
             Box::new(disk),
-            Some(fence),
-            LogFileHeader { log_id: name, extent_bytes: extent },
+            Some(watermark),
+            LogFileHeader { log_id, extent_bytes },
         )
     }
 
     fn recover_or_create(
         mut disk: Box<dyn LogDisk>,
-        fence: Option<AckWatermark>,
-        shape: LogFileHeader,
+        watermark: Option<AckWatermark>,
+        header: LogFileHeader,
     ) -> Result<FileLog, LogError> {
-        let found = recover(disk.as_ref())?;
-        let sequence = found.as_ref().map_or(0, |found| found.last_block.sequence);
-        if let Some(fence) = &fence
-            && sequence < fence.acknowledged()
+        let recovered = recover(disk.as_ref())?;
+        let sequence = recovered.as_ref().map_or(0, |recovered| recovered.last_block.sequence);
+        if let Some(watermark) = &watermark
+            && sequence < watermark.acknowledged()
         {
             return Err(corrupt(format!(
                 "{} blocks were acknowledged, but only {sequence} exist",
-                fence.acknowledged()
+                watermark.acknowledged()
             )));
         }
-        let RecoveredLog {
-            header: shape,
-            slots,
-            extents: live,
-            last_block: tail,
-            entries: holdings,
-            loaded,
-        } = match found {
-            Some(found) => found,
-            None => create(disk.as_mut(), shape).map_err(io_error("be created"))?,
+
+        let RecoveredLog { header, slots, extents, last_block, entries, loaded } = match recovered {
+            Some(recovered) => recovered,
+            None => create(disk.as_mut(), header).map_err(io_error("be created"))?,
         };
         let mut log = FileLog {
             disk,
-            watermark: fence,
-            header: shape,
+            watermark,
+            header,
             slots,
-            extents: live,
-            last_block: tail,
-            committed: holdings.metadata.clone(),
-            entries: holdings,
+            extents,
+            last_block,
+            committed: entries.metadata.clone(),
+            entries,
             pending: Vec::new(),
             block: Vec::new(),
             loaded: Some(loaded),
             stopped: false,
         };
+
         if !mutant!(TailBelieved) {
             log.sync_last_block().map_err(io_error(OPENED))?;
         }
@@ -170,7 +177,9 @@ impl FileLog {
         }
         self.disk.sync()?;
         match &mut self.watermark {
-            Some(fence) => fence.store(self.last_block.sequence).and_then(|()| fence.sync()),
+            Some(watermark) => {
+                watermark.store(self.last_block.sequence).and_then(|()| watermark.sync())
+            }
             None => Ok(()),
         }
     }
@@ -197,16 +206,17 @@ impl FileLog {
             self.commit_in_extent(&records)?;
             records.clear();
         } else {
-            let mut opening = Vec::with_capacity(records.len() + BLOCK_HEADER_BYTES);
-            record::put_checkpoint(&self.committed, &mut opening)?;
-            opening.append(&mut records);
-            if block_bytes(opening.len()) <= self.header.extent_bytes {
-                self.start_extent(false)?;
-                self.commit_in_extent(&opening)?;
+            let mut with_checkpoint = Vec::with_capacity(records.len() + BLOCK_HEADER_BYTES);
+            record::put_checkpoint(&self.committed, &mut with_checkpoint)?;
+            with_checkpoint.append(&mut records);
+            if block_bytes(with_checkpoint.len()) <= self.header.extent_bytes {
+                self.start_extent(CommitPart::WHOLE)?;
+                self.commit_in_extent(&with_checkpoint)?;
             } else {
-                self.commit_large(&opening)?;
+                self.commit_large(&with_checkpoint)?;
             }
         }
+
         self.pending = records;
         self.committed = self.entries.metadata.clone();
         Ok(())
@@ -215,9 +225,9 @@ impl FileLog {
     /// Writes a commit into the current extent, then releases extents that are no longer needed.
     fn commit_in_extent(&mut self, records: &[u8]) -> Result<(), LogError> {
         self.entries.assign_extent(self.current_extent());
-        let needed = self.oldest_needed_extent();
-        self.append_block(records, needed, true, false)?;
-        while self.extents.front().is_some_and(|oldest| oldest.number < needed) {
+        let oldest_needed = self.oldest_needed_extent();
+        self.append_block(records, oldest_needed, CommitPart::WHOLE)?;
+        while self.extents.front().is_some_and(|oldest| oldest.number < oldest_needed) {
             self.extents.pop_front();
         }
         Ok(())
@@ -227,17 +237,18 @@ impl FileLog {
     /// is complete, so no extent is released. Recovery requires that each block is synced before
     /// the next.
     fn commit_large(&mut self, records: &[u8]) -> Result<(), LogError> {
-        let mut needed = self.extents.front().map(|oldest| oldest.number);
+        let mut oldest_needed = self.extents.front().map(|oldest| oldest.number);
         let mut chunks = records.chunks(self.header.extent_bytes - BLOCK_HEADER_BYTES).peekable();
-        let mut begins = true;
+        let mut is_first = true;
         while let Some(chunk) = chunks.next() {
-            self.start_extent(!begins)?;
-            if begins {
+            let part = CommitPart { is_first, is_last: chunks.peek().is_none() };
+            self.start_extent(part)?;
+            if is_first {
                 self.entries.assign_extent(self.current_extent());
             }
-            let needed = *needed.get_or_insert(self.current_extent());
-            self.append_block(chunk, needed, begins, chunks.peek().is_some())?;
-            begins = false;
+            let oldest_needed = *oldest_needed.get_or_insert(self.current_extent());
+            self.append_block(chunk, oldest_needed, part)?;
+            is_first = false;
         }
         Ok(())
     }
@@ -259,7 +270,7 @@ impl FileLog {
     }
 
     /// Continues in an unused extent, or in a new one.
-    fn start_extent(&mut self, continues: bool) -> Result<(), LogError> {
+    fn start_extent(&mut self, first_block: CommitPart) -> Result<(), LogError> {
         let mut free = 0..self.slots;
         let slot = free.find(|slot| self.extents.iter().all(|extent| extent.slot != *slot));
         let slot = match slot {
@@ -269,7 +280,7 @@ impl FileLog {
         self.extents.push_back(Extent {
             number: self.current_extent() + 1,
             slot,
-            starts_within_commit: continues,
+            starts_within_commit: !first_block.is_first,
         });
         self.last_block.end = 0;
         Ok(())
@@ -286,37 +297,38 @@ impl FileLog {
     fn append_block(
         &mut self,
         records: &[u8],
-        needed: u64,
-        begins: bool,
-        continues: bool,
+        oldest_needed: u64,
+        part: CommitPart,
     ) -> Result<(), LogError> {
-        let writing = io_error(WRITTEN);
+        let write_error = io_error(WRITTEN);
         let slot = self.extents.back().map_or(0, |newest| newest.slot);
         let header = BlockHeader {
             log_id: self.header.log_id,
             sequence: self.last_block.sequence + 1,
             extent: self.current_extent(),
-            oldest_needed: needed,
+            oldest_needed,
             previous_crc: self.last_block.crc,
-            starts_commit: begins,
-            commit_continues: continues,
+            starts_commit: part.is_first,
+            commit_continues: !part.is_last,
         };
         let crc = block::encode(&header, records, &mut self.block).ok_or_else(|| {
             LogError::InvalidOperation { what: "a block larger than 4 GiB".to_owned() }
         })?;
+
         let start = self.last_block.end;
-        self.disk.write_at(offset(self.header, slot, start), &self.block).map_err(&writing)?;
+        self.disk.write_at(offset(self.header, slot, start), &self.block).map_err(&write_error)?;
         if !mutant!(LogUnsynced) {
             let mut synced = self.disk.sync();
             if mutant!(SyncRetried) && synced.is_err() {
                 synced = self.disk.sync();
             }
-            synced.map_err(&writing)?;
+            synced.map_err(&write_error)?;
         }
+
         let end = start + self.block.len();
         self.last_block = LastBlock { sequence: header.sequence, crc, start, end };
         match &mut self.watermark {
-            Some(fence) => fence.store(header.sequence).map_err(writing),
+            Some(watermark) => watermark.store(header.sequence).map_err(write_error),
             None => Ok(()),
         }
     }
@@ -334,7 +346,7 @@ impl LogStore for FileLog {
             self.run_or_stop(FileLog::commit)?;
         }
         match recover(self.disk.as_ref())? {
-            Some(found) => Ok(found.loaded),
+            Some(recovered) => Ok(recovered.loaded),
             None => Err(corrupt("the file is empty now")),
         }
     }
@@ -390,31 +402,32 @@ impl fmt::Debug for FileLog {
 }
 
 /// Creates an empty log. The file header is written last, after the rest is synced.
-fn create(disk: &mut dyn LogDisk, shape: LogFileHeader) -> io::Result<RecoveredLog> {
-    if shape.extent_bytes < 2 * block::SECTOR || !shape.extent_bytes.is_multiple_of(block::SECTOR) {
+fn create(disk: &mut dyn LogDisk, header: LogFileHeader) -> io::Result<RecoveredLog> {
+    if header.extent_bytes < 2 * block::SECTOR || !header.extent_bytes.is_multiple_of(block::SECTOR)
+    {
         return Err(io::Error::new(
             io::ErrorKind::InvalidInput,
             "the extent size must be a multiple of the sector size",
         ));
     }
-    let file_bytes = usize::try_from(EXTENTS_OFFSET).unwrap_or(0) + shape.extent_bytes;
+    let file_bytes = usize::try_from(EXTENTS_OFFSET).unwrap_or(0) + header.extent_bytes;
     disk.write_at(0, &vec![0; file_bytes])?;
     disk.sync()?;
-    disk.write_at(0, &shape.encode())?;
+    disk.write_at(0, &header.encode())?;
     disk.sync()?;
     Ok(RecoveredLog {
-        header: shape,
+        header,
         slots: 1,
         extents: VecDeque::new(),
-        last_block: LastBlock { end: shape.extent_bytes, ..LastBlock::default() },
+        last_block: LastBlock { end: header.extent_bytes, ..LastBlock::default() },
         entries: EntryTable::default(),
         loaded: LoadedLog::default(),
     })
 }
 
 /// File offset of byte `at` of the extent in `slot`.
-fn offset(shape: LogFileHeader, slot: u64, at: usize) -> u64 {
-    EXTENTS_OFFSET + slot * shape.extent_bytes as u64 + at as u64
+fn offset(header: LogFileHeader, slot: u64, at: usize) -> u64 {
+    EXTENTS_OFFSET + slot * header.extent_bytes as u64 + at as u64
 }
 
 fn io_error(doing: &'static str) -> impl Fn(io::Error) -> LogError {

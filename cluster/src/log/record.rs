@@ -26,12 +26,12 @@ pub(super) enum WalRecord {
     Compact(EntryId),
 }
 
-pub(super) fn put_checkpoint(base: &LogMetadata, out: &mut Vec<u8>) -> Result<(), LogError> {
+pub(super) fn put_checkpoint(metadata: &LogMetadata, out: &mut Vec<u8>) -> Result<(), LogError> {
     out.push(CHECKPOINT);
-    put_entry_id(base.compacted, out);
-    put_number(base.last, out);
-    put_hard_state(base.hard_state, out);
-    match &base.conf {
+    put_entry_id(metadata.compacted, out);
+    put_number(metadata.last, out);
+    put_hard_state(metadata.hard_state, out);
+    match &metadata.conf {
         None => out.push(0),
         Some(conf) => {
             out.push(1);
@@ -42,9 +42,9 @@ pub(super) fn put_checkpoint(base: &LogMetadata, out: &mut Vec<u8>) -> Result<()
 }
 
 pub(super) fn put_batch(batch: &LogBatch, out: &mut Vec<u8>) -> Result<(), LogError> {
-    if let Some(mark) = batch.reset {
+    if let Some(id) = batch.reset {
         out.push(RESET);
-        put_entry_id(mark, out);
+        put_entry_id(id, out);
     }
     for entry in &batch.entries {
         out.push(ENTRY);
@@ -70,30 +70,30 @@ pub(super) fn put_compact(through: EntryId, out: &mut Vec<u8>) {
 }
 
 /// Decodes the next record; `None` if it is invalid.
-pub(super) fn decode(rest: &mut &[u8]) -> Option<WalRecord> {
-    let [tag] = take(rest)?;
+pub(super) fn decode(input: &mut &[u8]) -> Option<WalRecord> {
+    let [tag] = take(input)?;
     Some(match tag {
         CHECKPOINT => WalRecord::Checkpoint(LogMetadata {
-            compacted: entry_id(rest)?,
-            last: number(rest)?,
-            hard_state: hard_state(rest)?,
-            conf: match take(rest)? {
+            compacted: entry_id(input)?,
+            last: number(input)?,
+            hard_state: hard_state(input)?,
+            conf: match take(input)? {
                 [0] => None,
-                [1] => Some(Bytes::copy_from_slice(length_prefixed(rest)?)),
+                [1] => Some(Bytes::copy_from_slice(length_prefixed(input)?)),
                 _ => return None,
             },
         }),
-        RESET => WalRecord::Reset(entry_id(rest)?),
+        RESET => WalRecord::Reset(entry_id(input)?),
         ENTRY => {
-            let EntryId { index, term } = entry_id(rest)?;
-            let [kind] = take(rest)?;
-            let context = Bytes::copy_from_slice(length_prefixed(rest)?);
-            let data = Bytes::copy_from_slice(length_prefixed(rest)?);
+            let EntryId { index, term } = entry_id(input)?;
+            let [kind] = take(input)?;
+            let context = Bytes::copy_from_slice(length_prefixed(input)?);
+            let data = Bytes::copy_from_slice(length_prefixed(input)?);
             WalRecord::Entry(LogEntry { index, term, kind, data, context })
         }
-        HARD_STATE => WalRecord::HardState(hard_state(rest)?),
-        CONF => WalRecord::Conf(Bytes::copy_from_slice(length_prefixed(rest)?)),
-        COMPACT => WalRecord::Compact(entry_id(rest)?),
+        HARD_STATE => WalRecord::HardState(hard_state(input)?),
+        CONF => WalRecord::Conf(Bytes::copy_from_slice(length_prefixed(input)?)),
+        COMPACT => WalRecord::Compact(entry_id(input)?),
         _ => return None,
     })
 }
@@ -102,9 +102,9 @@ fn put_number(number: u64, out: &mut Vec<u8>) {
     out.extend_from_slice(&number.to_le_bytes());
 }
 
-fn put_entry_id(mark: EntryId, out: &mut Vec<u8>) {
-    put_number(mark.index, out);
-    put_number(mark.term, out);
+fn put_entry_id(id: EntryId, out: &mut Vec<u8>) {
+    put_number(id.index, out);
+    put_number(id.term, out);
 }
 
 fn put_hard_state(hard_state: HardState, out: &mut Vec<u8>) {
@@ -122,12 +122,12 @@ fn put_blob(blob: &[u8], out: &mut Vec<u8>) -> Result<(), LogError> {
     Ok(())
 }
 
-fn entry_id(rest: &mut &[u8]) -> Option<EntryId> {
-    Some(EntryId { index: number(rest)?, term: number(rest)? })
+fn entry_id(input: &mut &[u8]) -> Option<EntryId> {
+    Some(EntryId { index: number(input)?, term: number(input)? })
 }
 
-fn hard_state(rest: &mut &[u8]) -> Option<HardState> {
-    Some(HardState { term: number(rest)?, vote: number(rest)?, commit: number(rest)? })
+fn hard_state(input: &mut &[u8]) -> Option<HardState> {
+    Some(HardState { term: number(input)?, vote: number(input)?, commit: number(input)? })
 }
 
 #[cfg(test)]

@@ -48,43 +48,39 @@ pub(super) struct RecoveredLog {
 /// crash during the creation of the log.
 pub(super) fn recover(disk: &dyn LogDisk) -> Result<Option<RecoveredLog>, LogError> {
     let size = disk.size().map_err(read_error)?;
-    let mut head = vec![0; usize::try_from(size.min(SECTOR as u64)).unwrap_or(SECTOR)];
-    disk.read_at(0, &mut head).map_err(read_error)?;
-    if is_zero(&head) && is_zero_from(disk, 0, size)? {
+    let mut first_sector = vec![0; usize::try_from(size.min(SECTOR as u64)).unwrap_or(SECTOR)];
+    disk.read_at(0, &mut first_sector).map_err(read_error)?;
+    if is_zero(&first_sector) && is_zero_from(disk, 0, size)? {
         return Ok(None);
     }
-    let shape = LogFileHeader::decode(&head)?;
-    let extent = shape.extent_bytes as u64;
-    let slots = size.saturating_sub(EXTENTS_OFFSET) / extent;
-    if slots == 0 || !is_zero_from(disk, EXTENTS_OFFSET + slots * extent, size)? {
+
+    let header = LogFileHeader::decode(&first_sector)?;
+    let extent_bytes = header.extent_bytes as u64;
+    let slots = size.saturating_sub(EXTENTS_OFFSET) / extent_bytes;
+    if slots == 0 || !is_zero_from(disk, EXTENTS_OFFSET + slots * extent_bytes, size)? {
         return Err(corrupt("the file is truncated"));
     }
-    let reader = LogReader { disk, header: shape };
-    let survey = reader.scan(slots)?;
-    let (live, tail, replay) = match survey.newest {
-        Some(newest) => reader.replay(&survey, newest)?,
+
+    let reader = LogReader { disk, header };
+    let scan = reader.scan(slots)?;
+    let (extents, last_block, replay) = match scan.newest {
+        Some(newest) => reader.replay(&scan, newest)?,
         None => (
             VecDeque::new(),
-            LastBlock { end: shape.extent_bytes, ..LastBlock::default() },
+            LastBlock { end: header.extent_bytes, ..LastBlock::default() },
             LogReplay::default(),
         ),
     };
-    if survey.last_sequence > tail.sequence {
+    if scan.last_sequence > last_block.sequence {
         return Err(corrupt(format!(
             "block {} has a wrong checksum, but the later block {} is valid",
-            tail.sequence + 1,
-            survey.last_sequence
+            last_block.sequence + 1,
+            scan.last_sequence
         )));
     }
-    let (holdings, loaded) = replay.finish()?;
-    Ok(Some(RecoveredLog {
-        header: shape,
-        slots,
-        extents: live,
-        last_block: tail,
-        entries: holdings,
-        loaded,
-    }))
+
+    let (entries, loaded) = replay.finish()?;
+    Ok(Some(RecoveredLog { header, slots, extents, last_block, entries, loaded }))
 }
 
 struct LogReader<'a> {
@@ -109,13 +105,13 @@ impl LogReader<'_> {
 
     /// Looks for blocks in every sector of every extent.
     fn scan(&self, slots: u64) -> Result<ExtentScan, LogError> {
-        let mut survey = ExtentScan::default();
+        let mut scan = ExtentScan::default();
         let mut content = Vec::new();
         for slot in 0..slots {
             self.read(slot, &mut content)?;
             let mut at = 0;
-            while let Some(rest) = content.get(at..).filter(|rest| !rest.is_empty()) {
-                let Some(block) = decode(self.header.log_id, rest) else {
+            while let Some(unread) = content.get(at..).filter(|unread| !unread.is_empty()) {
+                let Some(block) = decode(self.header.log_id, unread) else {
                     at += SECTOR;
                     continue;
                 };
@@ -123,86 +119,94 @@ impl LogReader<'_> {
                     let number = block.header.extent;
                     let extent =
                         Extent { number, slot, starts_within_commit: !block.header.starts_commit };
-                    survey.extents.insert(number, extent);
+                    scan.extents.insert(number, extent);
                 }
-                survey.last_sequence = survey.last_sequence.max(block.header.sequence);
+                scan.last_sequence = scan.last_sequence.max(block.header.sequence);
                 at += block_bytes(block.records.len());
             }
         }
-        survey.newest = survey.extents.values().next_back().copied();
-        Ok(survey)
+        scan.newest = scan.extents.values().next_back().copied();
+        Ok(scan)
     }
 
     /// Replays the extents from the oldest that the last block needs to `newest`.
     fn replay(
         &self,
-        survey: &ExtentScan,
+        scan: &ExtentScan,
         newest: Extent,
     ) -> Result<(VecDeque<Extent>, LastBlock, LogReplay), LogError> {
         let mut content = Vec::new();
         self.read(newest.slot, &mut content)?;
         let oldest = self.oldest_needed_extent(newest, &content)?;
-        let mut live = VecDeque::new();
+
+        let mut extents = VecDeque::new();
         let mut replay = LogReplay::default();
-        let mut tail = LastBlock::default();
+        let mut last_block = LastBlock::default();
         for number in oldest..=newest.number {
-            let extent = survey.extents.get(&number).ok_or_else(|| {
+            let extent = scan.extents.get(&number).ok_or_else(|| {
                 corrupt(format!("extent {number} of {oldest} to {} is missing", newest.number))
             })?;
             self.read(extent.slot, &mut content)?;
-            self.replay_extent(number, &content, &mut tail, &mut replay)?;
-            live.push_back(*extent);
+            self.replay_extent(number, &content, &mut last_block, &mut replay)?;
+            extents.push_back(*extent);
         }
-        Ok((live, tail, replay))
+        Ok((extents, last_block, replay))
     }
 
     /// The oldest extent that the last block of `newest` needs.
     fn oldest_needed_extent(&self, newest: Extent, content: &[u8]) -> Result<u64, LogError> {
         let mut needed = None;
         let mut previous: Option<(u64, u32)> = None;
-        let mut rest = content;
-        while let Some(block) = decode(self.header.log_id, rest) {
+        let mut unread = content;
+        while let Some(block) = decode(self.header.log_id, unread) {
             let header = block.header;
-            if header.extent != newest.number
-                || previous.is_some_and(|(sequence, crc)| {
-                    header.sequence != sequence + 1 || header.previous_crc != crc
-                })
-            {
+            let breaks_chain = previous.is_some_and(|(sequence, crc)| {
+                header.sequence != sequence + 1 || header.previous_crc != crc
+            });
+            if header.extent != newest.number || breaks_chain {
                 break;
             }
             needed = Some(header.oldest_needed);
             previous = Some((header.sequence, block.crc));
-            rest = rest.get(block_bytes(block.records.len())..).unwrap_or_default();
+            unread = unread.get(block_bytes(block.records.len())..).unwrap_or_default();
         }
         needed
             .filter(|needed| *needed <= newest.number)
             .ok_or_else(|| corrupt("the newest extent refers to no extent"))
     }
 
-    /// Replays the blocks of one extent that continue the chain, and advances `tail`.
+    /// Replays the blocks of one extent that continue the chain, and advances `last_block`.
     fn replay_extent(
         &self,
         number: u64,
         content: &[u8],
-        tail: &mut LastBlock,
+        last_block: &mut LastBlock,
         replay: &mut LogReplay,
     ) -> Result<(), LogError> {
         let mut at = 0;
-        while let Some(block) = content.get(at..).and_then(|rest| decode(self.header.log_id, rest))
+        while let Some(block) =
+            content.get(at..).and_then(|unread| decode(self.header.log_id, unread))
         {
             let header = block.header;
-            let follows = header.sequence == tail.sequence + 1 && header.previous_crc == tail.crc;
+            let follows =
+                header.sequence == last_block.sequence + 1 && header.previous_crc == last_block.crc;
             if header.extent != number || !(follows || replay.is_new()) {
                 break;
             }
+
             if header.starts_commit {
                 replay.start_commit(number);
             }
-            replay.add_records(block.records, header.commit_continues)?;
+            replay.add_records(block.records)?;
+            if !header.commit_continues {
+                replay.finish_commit()?;
+            }
+
             let end = at + block_bytes(block.records.len());
-            *tail = LastBlock { sequence: header.sequence, crc: block.crc, start: at, end };
+            *last_block = LastBlock { sequence: header.sequence, crc: block.crc, start: at, end };
             at = end;
         }
+
         if at == 0 {
             return Err(corrupt(format!("extent {number} does not continue the previous one")));
         }
@@ -233,56 +237,59 @@ impl LogReplay {
         self.started = true;
     }
 
-    fn add_records(&mut self, records: &[u8], continues: bool) -> Result<(), LogError> {
+    fn add_records(&mut self, records: &[u8]) -> Result<(), LogError> {
         if !self.started {
             return Err(corrupt("the oldest extent starts within a commit"));
         }
         self.records.extend_from_slice(records);
-        if continues {
-            return Ok(());
-        }
+        Ok(())
+    }
+
+    /// Applies the records of a commit after its last block.
+    fn finish_commit(&mut self) -> Result<(), LogError> {
         let commit = std::mem::take(&mut self.records);
-        let mut rest = commit.as_slice();
-        while !rest.is_empty() {
-            let record = record::decode(&mut rest)
+        let mut unread = commit.as_slice();
+        while !unread.is_empty() {
+            let record = record::decode(&mut unread)
                 .ok_or_else(|| corrupt("a block contains an invalid record"))?;
             self.apply(record)?;
         }
-        if let Some(holdings) = &mut self.table {
-            holdings.assign_extent(self.extent);
+        if let Some(table) = &mut self.table {
+            table.assign_extent(self.extent);
         }
         Ok(())
     }
 
     fn apply(&mut self, record: WalRecord) -> Result<(), LogError> {
-        let Some(holdings) = &mut self.table else {
-            let WalRecord::Checkpoint(base) = record else {
+        let Some(table) = &mut self.table else {
+            let WalRecord::Checkpoint(metadata) = record else {
                 return Err(corrupt("the oldest extent does not start with a checkpoint"));
             };
-            self.table = Some(EntryTable::with_metadata(base));
+            self.table = Some(EntryTable::with_metadata(metadata));
             return Ok(());
         };
+
         match record {
-            WalRecord::Checkpoint(base) if base == holdings.metadata => {}
+            WalRecord::Checkpoint(metadata) if metadata == table.metadata => {}
             WalRecord::Checkpoint(_) => {
                 return Err(corrupt(
                     "the checkpoint of an extent does not match the entries before it",
                 ));
             }
-            WalRecord::Reset(mark) => holdings.reset(mark),
+            WalRecord::Reset(compacted) => table.reset(compacted),
             WalRecord::Entry(entry) => {
                 let index = entry.index;
-                let last = holdings.metadata.last;
-                if !holdings.append(&entry) {
+                let last = table.metadata.last;
+                if !table.append(&entry) {
                     return Err(corrupt(format!("entry {index} follows entry {last}")));
                 }
-                self.entries.truncate(holdings.count() - 1);
+                self.entries.truncate(table.count() - 1);
                 self.entries.push_back(entry);
             }
-            WalRecord::HardState(hard_state) => holdings.metadata.hard_state = hard_state,
-            WalRecord::Conf(conf) => holdings.metadata.conf = Some(conf),
+            WalRecord::HardState(hard_state) => table.metadata.hard_state = hard_state,
+            WalRecord::Conf(conf) => table.metadata.conf = Some(conf),
             WalRecord::Compact(through) => {
-                if !holdings.truncate_front(through) {
+                if !table.truncate_front(through) {
                     let EntryId { index, .. } = through;
                     return Err(corrupt(format!(
                         "it was compacted to entry {index}, which is missing"
@@ -290,28 +297,29 @@ impl LogReplay {
                 }
             }
         }
-        let surplus = self.entries.len() - holdings.count();
+
+        let surplus = self.entries.len() - table.count();
         self.entries.drain(..surplus);
         Ok(())
     }
 
     fn finish(self) -> Result<(EntryTable, LoadedLog), LogError> {
-        let holdings = self.table.unwrap_or_default();
-        if !holdings.is_complete() {
+        let table = self.table.unwrap_or_default();
+        if !table.is_complete() {
             return Err(corrupt(format!(
                 "of the entries {} to {} only the last {} exist",
-                holdings.metadata.compacted.index + 1,
-                holdings.metadata.last,
-                holdings.count()
+                table.metadata.compacted.index + 1,
+                table.metadata.last,
+                table.count()
             )));
         }
         let loaded = LoadedLog {
-            compacted: holdings.metadata.compacted,
+            compacted: table.metadata.compacted,
             entries: self.entries.into(),
-            hard_state: holdings.metadata.hard_state,
-            conf: holdings.metadata.conf.clone(),
+            hard_state: table.metadata.hard_state,
+            conf: table.metadata.conf.clone(),
         };
-        Ok((holdings, loaded))
+        Ok((table, loaded))
     }
 }
 

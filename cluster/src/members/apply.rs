@@ -4,10 +4,11 @@
 use muster_hooks::mutant;
 
 use super::{
-    Conf, ConfChange, FinishedChange, GroupRecord, JoinDigest, JoinToken, MAX_MEMBERS,
-    MAX_STORED_RESULTS, MAX_TEXT, MAX_TOKENS, MAX_TOMBSTONES, MAX_VOTERS, MemberRecord, MemberRole,
-    MembershipChange, MembershipChangeKind, MembershipCommand, MembershipOutcome,
-    MembershipRejection, MembershipRequest, Placement, Tombstone, generate_id, regions,
+    Conf, ConfChange, FinishedChange, GroupRecord, JoinDigest, JoinToken, LeaderPreference,
+    MAX_MEMBERS, MAX_STORED_RESULTS, MAX_TEXT, MAX_TOKENS, MAX_TOMBSTONES, MAX_VOTERS,
+    MemberRecord, MemberRole, MembershipChange, MembershipChangeKind, MembershipCommand,
+    MembershipOutcome, MembershipRejection, MembershipRequest, Placement, Tombstone, generate_id,
+    regions,
 };
 use crate::types::{GroupMember, ReplicaId, RequestId, Timestamp, is_valid_replica_name};
 
@@ -32,6 +33,7 @@ impl GroupRecord {
         if let Some(result) = request_id.and_then(|request_id| self.outcome(request_id)) {
             return result.clone();
         }
+
         self.initialize(&request.initial_voters);
         let result = if self.initial_voters.is_empty() {
             Err(MembershipRejection::NotInitialized)
@@ -39,6 +41,7 @@ impl GroupRecord {
             self.execute(position, request.command, conf)
         };
         let outcome = result.unwrap_or_else(MembershipOutcome::Rejected);
+
         self.revision = position.index;
         if let Some(request_id) = request_id {
             self.outcomes.push_back((request_id, outcome.clone()));
@@ -71,9 +74,9 @@ impl GroupRecord {
     }
 
     /// The first command replicates the initial voters, which were only in the settings before.
-    fn initialize(&mut self, founders: &[GroupMember]) {
-        if self.revision == 0 && !founders.is_empty() {
-            *self = Self::from_settings(founders.to_vec(), founders);
+    fn initialize(&mut self, initial_voters: &[GroupMember]) {
+        if self.revision == 0 && !initial_voters.is_empty() {
+            *self = Self::from_settings(initial_voters.to_vec(), initial_voters);
         }
     }
 
@@ -102,17 +105,15 @@ impl GroupRecord {
             MembershipCommand::Replace { old, new, force } => {
                 self.replace(position, old, new, force, conf)
             }
-            MembershipCommand::CancelChange {
-                change,
-                reason: why,
-                only_if_not_applied: only_whole,
-            } => self.cancel_change(position, (change, why), only_whole, conf),
+            MembershipCommand::CancelChange { change, reason, only_if_not_applied } => {
+                self.cancel_change(position, change, reason, only_if_not_applied, conf)
+            }
             MembershipCommand::SetTargetVoters { voters } => {
                 self.target_voters = voters;
                 Ok(MembershipOutcome::Done)
             }
-            MembershipCommand::SetDeadAfter { dead_after_us: silence_us } => {
-                self.dead_after_us = silence_us;
+            MembershipCommand::SetDeadAfter { dead_after_us } => {
+                self.dead_after_us = dead_after_us;
                 Ok(MembershipOutcome::Done)
             }
             MembershipCommand::SetAddress { id, address } => self.set_address(id, address),
@@ -125,24 +126,13 @@ impl GroupRecord {
                 Ok(MembershipOutcome::Done)
             }
             MembershipCommand::ReplaceDeadVoter { dead, with } => {
-                let begun = self.replace(position, dead, with, false, conf)?;
+                let outcome = self.replace(position, dead, with, false, conf)?;
                 self.last_cleanup = position.time;
-                Ok(begun)
+                Ok(outcome)
             }
-            MembershipCommand::SetPlacement { id, placement } => {
-                placement.check()?;
-                let unknown = MembershipRejection::UnknownReplica(id);
-                self.members.get_mut(&id).ok_or(unknown)?.placement = placement;
-                Ok(MembershipOutcome::Done)
-            }
+            MembershipCommand::SetPlacement { id, placement } => self.set_placement(id, placement),
             MembershipCommand::SetLeaderPreference(preference) => {
-                preference.check()?;
-                // The interval limits automatic transfers, not those that an operator asks for.
-                if preference.regions != self.leader_preference.regions {
-                    self.last_leader_move = Timestamp(0);
-                }
-                self.leader_preference = preference;
-                Ok(MembershipOutcome::Done)
+                self.set_leader_preference(preference)
             }
             MembershipCommand::MoveLeader => {
                 self.last_leader_move = position.time;
@@ -185,11 +175,11 @@ impl GroupRecord {
     ) -> CommandResult {
         let token = *self.tokens.get(&digest).ok_or(MembershipRejection::TokenUnknown)?;
         if let Some(replica) = token.used_by {
-            // A retry after a lost response.
-            let same = self.members.get(&replica).is_some_and(|record| {
+            // The same replica may repeat its request if it got no response.
+            let is_retry = self.members.get(&replica).is_some_and(|record| {
                 record.member.name == name && record.member.address == address
             });
-            return if same {
+            return if is_retry {
                 Ok(MembershipOutcome::Added { replica })
             } else {
                 Err(MembershipRejection::TokenUsed)
@@ -198,14 +188,15 @@ impl GroupRecord {
         if token.expires < position.time {
             return Err(MembershipRejection::TokenExpired);
         }
+
         let member = GroupMember { id: ReplicaId(0), name, address };
-        let admitted = self.add(position, None, member, zone, false)?;
-        if let (MembershipOutcome::Added { replica }, Some(token)) =
-            (&admitted, self.tokens.get_mut(&digest))
+        let outcome = self.add(position, None, member, zone, false)?;
+        if let MembershipOutcome::Added { replica } = &outcome
+            && let Some(token) = self.tokens.get_mut(&digest)
         {
             token.used_by = Some(*replica);
         }
-        Ok(admitted)
+        Ok(outcome)
     }
 
     fn add(
@@ -222,6 +213,7 @@ impl GroupRecord {
         }
         check_address(&address)?;
         regions::check_text(&zone)?;
+
         let mut namesakes = self.members.values().filter(|record| record.member.name == name);
         let replaces = namesakes.next().map(|record| record.member.id);
         if namesakes.next().is_some() {
@@ -231,6 +223,7 @@ impl GroupRecord {
         if others.any(|record| record.member.address == address) {
             return Err(MembershipRejection::AddressTaken(address));
         }
+
         if self.members.len() >= MAX_MEMBERS {
             return Err(too_many("members", MAX_MEMBERS));
         }
@@ -241,6 +234,7 @@ impl GroupRecord {
         if self.members.contains_key(&replica) || self.tombstones.contains_key(&replica) {
             return Err(MembershipRejection::IdTaken(replica));
         }
+
         let record = MemberRecord {
             member: GroupMember { id: replica, name, address },
             placement: Placement { zone, ..Placement::default() },
@@ -284,13 +278,13 @@ impl GroupRecord {
         conf: &Conf,
     ) -> CommandResult {
         self.check_ids(&ids)?;
-        let gone = ids.iter().filter(|id| conf.voters.contains(id)).count();
-        let left = conf.voters.len().saturating_sub(gone);
-        if gone > 0 {
-            if left == 0 {
+        let removed_voters = ids.iter().filter(|id| conf.voters.contains(id)).count();
+        let remaining_voters = conf.voters.len().saturating_sub(removed_voters);
+        if removed_voters > 0 {
+            if remaining_voters == 0 {
                 return Err(MembershipRejection::LastVoter);
             }
-            check_odd(left, force)?;
+            check_odd(remaining_voters, force)?;
         }
         self.start_change(position, MembershipChangeKind::Remove(ids), force, conf)
     }
@@ -320,25 +314,27 @@ impl GroupRecord {
     fn cancel_change(
         &mut self,
         position: LogPosition,
-        (change, reason): (u64, MembershipRejection),
-        only_whole: bool,
+        change: u64,
+        reason: MembershipRejection,
+        only_if_not_applied: bool,
         conf: &Conf,
     ) -> CommandResult {
-        if self.change.as_ref().is_none_or(|under_way| under_way.id != change) {
+        if self.change.as_ref().is_none_or(|current| current.id != change) {
             return Err(MembershipRejection::NoSuchChange(change));
         }
         if conf.is_joint() {
             return Err(MembershipRejection::JointConfiguration(change));
         }
-        if only_whole && self.is_partly_applied(conf) {
+        if only_if_not_applied && self.is_partly_applied(conf) {
             return Err(MembershipRejection::PartlyApplied(change));
         }
+
         if let Some(MembershipChange { kind: MembershipChangeKind::Remove(ids), .. }) =
             self.change.take()
         {
             // Members that are already removed from the configuration stay removed.
-            let gone = ids.into_iter().filter(|id| !conf.contains(*id));
-            gone.for_each(|id| self.remove_member(position, id));
+            let removed = ids.into_iter().filter(|id| !conf.contains(*id));
+            removed.for_each(|id| self.remove_member(position, id));
         }
         self.store_finished(FinishedChange { id: change, rejection: Some(reason) });
         Ok(MembershipOutcome::Done)
@@ -355,6 +351,23 @@ impl GroupRecord {
         Ok(MembershipOutcome::Done)
     }
 
+    fn set_placement(&mut self, id: ReplicaId, placement: Placement) -> CommandResult {
+        placement.check()?;
+        let unknown = MembershipRejection::UnknownReplica(id);
+        self.members.get_mut(&id).ok_or(unknown)?.placement = placement;
+        Ok(MembershipOutcome::Done)
+    }
+
+    fn set_leader_preference(&mut self, preference: LeaderPreference) -> CommandResult {
+        preference.check()?;
+        // The interval limits automatic transfers, not those that an operator asks for.
+        if preference.regions != self.leader_preference.regions {
+            self.last_leader_move = Timestamp(0);
+        }
+        self.leader_preference = preference;
+        Ok(MembershipOutcome::Done)
+    }
+
     fn start_change(
         &mut self,
         position: LogPosition,
@@ -365,8 +378,8 @@ impl GroupRecord {
         if let Some(change) = &self.change {
             return Err(MembershipRejection::ChangeInProgress(change.id));
         }
-        let LogPosition { index: id, time: since } = position;
-        self.change = Some(MembershipChange { id, kind, force, started: since });
+        let LogPosition { index: id, time: started } = position;
+        self.change = Some(MembershipChange { id, kind, force, started });
         self.finish_if_completed(position, conf);
         Ok(MembershipOutcome::Started { change: id })
     }
@@ -390,13 +403,13 @@ impl GroupRecord {
     }
 
     fn remove_member(&mut self, position: LogPosition, id: ReplicaId) {
-        let Some(gone) = self.members.remove(&id) else { return };
+        let Some(removed) = self.members.remove(&id) else { return };
         for member in self.members.values_mut() {
             member.replaces = member.replaces.filter(|old| *old != id);
         }
         let LogPosition { index, time } = position;
         if !mutant!(TombstoneForgotten) {
-            self.tombstones.insert(id, Tombstone { name: gone.member.name, index, time });
+            self.tombstones.insert(id, Tombstone { name: removed.member.name, index, time });
         }
     }
 
@@ -408,15 +421,15 @@ impl GroupRecord {
     }
 
     /// A new member with the name of a voter may only replace that voter. Otherwise that voter,
-    /// which is probably lost, would remain one.
+    /// which is probably down for good, would remain a voter.
     fn check_replaced_voter(
         &self,
         new: ReplicaId,
-        gives_way: Option<ReplicaId>,
+        replaced: Option<ReplicaId>,
         conf: &Conf,
     ) -> Result<(), MembershipRejection> {
         let namesake = self.members.get(&new).and_then(|record| record.replaces);
-        match namesake.filter(|old| Some(*old) != gives_way && conf.voters.contains(old)) {
+        match namesake.filter(|old| Some(*old) != replaced && conf.voters.contains(old)) {
             Some(old) => Err(MembershipRejection::ReplacesVoter { new, old }),
             None => Ok(()),
         }
@@ -448,12 +461,12 @@ fn check_odd(voters: usize, force: bool) -> Result<(), MembershipRejection> {
 }
 
 fn check_address(address: &str) -> Result<(), MembershipRejection> {
-    let fine = address.len() <= MAX_TEXT
+    let is_valid = address.len() <= MAX_TEXT
         && !address.chars().any(|letter| letter.is_control() || letter.is_whitespace())
         && address.rsplit_once(':').is_some_and(|(host, port)| {
             !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0)
         });
-    if fine { Ok(()) } else { Err(MembershipRejection::InvalidText(address.to_owned())) }
+    if is_valid { Ok(()) } else { Err(MembershipRejection::InvalidText(address.to_owned())) }
 }
 
 fn too_many(what: &str, limit: usize) -> MembershipRejection {

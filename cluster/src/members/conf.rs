@@ -11,7 +11,7 @@ use crate::types::ReplicaId;
 /// A Raft configuration (`ConfState`).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Conf {
-    /// The voters; in a joint configuration, those of the new one.
+    /// The voters. In a joint configuration, these are the new voters.
     pub voters: BTreeSet<ReplicaId>,
     /// Members without a vote.
     pub learners: BTreeSet<ReplicaId>,

@@ -83,7 +83,7 @@ pub struct MemberRecord {
     pub member: GroupMember,
     pub placement: Placement,
     pub role: MemberRole,
-    /// It is not promoted automatically.
+    /// The member is not promoted automatically.
     pub is_standby: bool,
     /// The member of the same name that it replaces once it has caught up.
     pub replaces: Option<ReplicaId>,
@@ -214,7 +214,7 @@ impl GroupRecord {
         Self { initial_voters, members, ..Self::default() }
     }
 
-    /// The voters; in a joint configuration, those of both.
+    /// The voters. In a joint configuration, these are both the old and the new voters.
     pub fn voters(&self) -> impl Iterator<Item = &MemberRecord> {
         self.members.values().filter(|member| member.role == MemberRole::Voter)
     }
@@ -225,9 +225,9 @@ impl GroupRecord {
 
     pub fn join_info(&self, group: GroupId, replica: ReplicaId) -> Option<JoinInfo> {
         let name = self.members.get(&replica)?.member.name.clone();
-        let founders = self.initial_voters.clone();
+        let initial_voters = self.initial_voters.clone();
         let members = self.member_addresses();
-        Some(JoinInfo { group, replica, name, initial_voters: founders, members })
+        Some(JoinInfo { group, replica, name, initial_voters, members })
     }
 
     pub fn outcome(&self, request: RequestId) -> Option<&MembershipOutcome> {

@@ -35,24 +35,33 @@ impl PeerConnections {
                 addresses.map(move |address| (address, member.name.clone()))
             })
             .map(|(address, name)| async move {
-                let target = (address.as_str(), &self.local.resolver);
-                connection::request_info(target, &name, tls, request, CONFIRMATION_TIMEOUT).await
+                let resolver = &self.local.resolver;
+                connection::request_info(
+                    &address,
+                    resolver,
+                    &name,
+                    tls,
+                    request,
+                    CONFIRMATION_TIMEOUT,
+                )
+                .await
             })
             .collect();
+
         let deadline = Instant::now() + CONFIRMATION_TIMEOUT;
         // Older releases do not respond to this request. They are ignored, unless no other release
         // responds.
-        let mut older = false;
-        let mut denied = false;
+        let mut has_older_release = false;
+        let mut is_denied = false;
         while let Ok(Some(response)) = timeout_at(deadline, responses.next()).await {
             match response.ok().filter(|response| self.is_of_this_group(response)) {
                 Some(InfoResponse { is_member: Some(true), .. }) => return true,
-                Some(InfoResponse { is_member: Some(false), .. }) => denied = true,
-                Some(InfoResponse { is_member: None, .. }) => older = true,
+                Some(InfoResponse { is_member: Some(false), .. }) => is_denied = true,
+                Some(InfoResponse { is_member: None, .. }) => has_older_release = true,
                 None => {}
             }
         }
-        older && !denied
+        has_older_release && !is_denied
     }
 
     fn is_of_this_group(&self, response: &InfoResponse) -> bool {

@@ -139,7 +139,8 @@ pub(crate) async fn request<A: Message + Default>(
 /// Sends an information request to the replica `name` at `address`. `limit` does not include the
 /// DNS lookup.
 pub(crate) async fn request_info(
-    (address, resolver): (&str, &CachingResolver),
+    address: &str,
+    resolver: &CachingResolver,
     name: &str,
     tls: Option<&PeerTls>,
     query: &InfoRequest,
@@ -153,7 +154,7 @@ pub(crate) async fn request_info(
     tokio::time::timeout(limit, exchange).await.unwrap_or(Err(ConnectionError::TimedOut))
 }
 
-/// Disables Nagle's algorithm, and detects a lost peer within seconds.
+/// Disables Nagle's algorithm, and detects an unreachable peer within seconds.
 fn set_tcp_options(stream: &TcpStream) -> std::io::Result<()> {
     const SILENCE: Duration = Duration::from_secs(5);
     stream.set_nodelay(true)?;

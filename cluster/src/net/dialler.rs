@@ -48,6 +48,7 @@ impl Dialler {
         let least_timeout = self.connections.local.dial_timeout;
         let mut timeout = least_timeout;
         let sent = metrics::counter!("muster_peer_sent_bytes_total", "lane" => self.lane.label());
+
         for attempt in 0_usize.. {
             let address = self.addresses.for_attempt(attempt);
             let started = Instant::now();
@@ -58,22 +59,14 @@ impl Dialler {
             if matches!(opened, Ok(_) | Err(ConnectionError::TimedOut)) {
                 timeout = (started.elapsed() * 2).min(DIAL_TIMEOUT_MAX).max(least_timeout);
             }
+
             let end = match opened {
                 Ok((channel, welcome)) => {
                     pause = RETRY_DELAY_MIN;
                     logged.clear();
                     let (from_peer, to_peer) = tokio::io::split(channel.into_inner());
-                    self.connected(ConnectionWriter::new(
-                        to_peer,
-                        sent.clone(),
-                        welcome.decompresses,
-                    ));
-                    let end = tokio::select! {
-                        end = self.write_until_closed(from_peer) => end,
-                        () = self.flush_timeout() => Ok(()),
-                    };
-                    self.disconnected();
-                    end
+                    let writer = ConnectionWriter::new(to_peer, sent.clone(), welcome.decompresses);
+                    self.use_connection(from_peer, writer).await
                 }
                 Err(error) => Err(error),
             };
@@ -83,6 +76,7 @@ impl Dialler {
                 }
                 _ => return,
             }
+
             tokio::select! {
                 () = self.stop.cancelled() => return,
                 () = self.wake.notified() => pause = RETRY_DELAY_MIN,
@@ -124,6 +118,21 @@ impl Dialler {
         Ok((channel, welcome))
     }
 
+    /// Sends the queued messages over a new connection until it breaks or the replica shuts down.
+    async fn use_connection(
+        &self,
+        from_peer: ReadHalf<Box<dyn ByteStream>>,
+        writer: ConnectionWriter,
+    ) -> Result<(), ConnectionError> {
+        self.connected(writer);
+        let end = tokio::select! {
+            end = self.write_until_closed(from_peer) => end,
+            () = self.flush_timeout() => Ok(()),
+        };
+        self.disconnected();
+        end
+    }
+
     /// Writes the messages that senders could not write. Returns an error when the connection
     /// breaks, and `Ok` when the replica shuts down and the queue is empty.
     async fn write_until_closed(
@@ -132,14 +141,15 @@ impl Dialler {
     ) -> Result<(), ConnectionError> {
         let failed = |error: std::io::Error| ConnectionError::Frame(error.into());
         let mut byte = [0; 1];
+
         loop {
             tokio::select! {
                 biased;
                 () = self.queue.blocked() => self.queue.write_blocked().await.map_err(failed)?,
                 () = self.stop.cancelled() => {
-                    let line = self.queue.close();
-                    return match line {
-                        Some(line) => line.into_stream().shutdown().await.map_err(failed),
+                    let writer = self.queue.close();
+                    return match writer {
+                        Some(writer) => writer.into_stream().shutdown().await.map_err(failed),
                         None => Ok(()),
                     };
                 }
@@ -161,8 +171,8 @@ impl Dialler {
         tokio::time::sleep(FLUSH_TIMEOUT).await;
     }
 
-    fn connected(&self, line: ConnectionWriter) {
-        self.queue.open(line);
+    fn connected(&self, writer: ConnectionWriter) {
+        self.queue.open(writer);
         tracing::info!(peer = self.peer.name, lane = self.lane.label(), "connected to peer");
         if self.lane == Lane::Control {
             self.connections.local.events.up(self.peer.id);
@@ -196,6 +206,7 @@ impl Dialler {
         if matches!(error, ConnectionError::Rejected(Reason::Removed)) {
             self.connections.local.events.removed_from_group(self.peer.id);
         }
+
         if matches!(error, ConnectionError::Rejected(Reason::NotBootstrapped)) {
             tracing::debug!(peer = self.peer.name, "peer is not bootstrapped yet");
             return;
@@ -205,6 +216,7 @@ impl Dialler {
             tracing::debug!(peer = self.peer.name, "address of the peer is unknown");
             return;
         }
+
         let message = error.to_string();
         if logged.len() < LOGGED_ERRORS_MAX && logged.insert((address.to_owned(), message.clone()))
         {

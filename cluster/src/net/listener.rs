@@ -138,14 +138,15 @@ impl PeerListener {
     async fn serve(&self, stream: TcpStream, replaced: CancellationToken) {
         let _open = OpenConnection::new();
         let address = stream.peer_addr().map_or_else(|_| String::new(), |a| a.to_string());
-        let greeted = tokio::select! {
+        let handshake = tokio::select! {
             () = replaced.cancelled() => Err(ConnectionError::TimedOut),
-            greeted = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.handshake(stream)) => {
-                greeted.unwrap_or(Err(ConnectionError::TimedOut))
+            handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, self.handshake(stream)) => {
+                handshake.unwrap_or(Err(ConnectionError::TimedOut))
             }
         };
         self.unauthenticated.remove(&replaced);
-        let end = match greeted {
+
+        let end = match handshake {
             Ok(Some((caller, channel))) => {
                 let end = tokio::select! {
                     () = caller.replaced.cancelled() => ConnectionError::Closed,
@@ -167,6 +168,7 @@ impl PeerListener {
                 error
             }
         };
+
         if let ConnectionError::Rejected(reason) = end {
             metrics::counter!("muster_peer_refusals_total", "side" => "listener", "reason" => reason.label())
                 .increment(1);
@@ -183,21 +185,12 @@ impl PeerListener {
         let source = stream.peer_addr().ok().map(|address| address.ip());
         let (mut channel, certificate) =
             connection::accept(stream, self.connections.local.tls.as_ref()).await?;
+
         let first = connection::receive(&mut channel).await?;
         let authorized = match first.kind {
             FrameKind::InfoRequest => {
                 let request = InfoRequest::decode(first.payload)?;
-                let response = InfoResponse {
-                    name: self.connections.local.name.clone(),
-                    group: self.connections.local.group.0.to_be_bytes().to_vec(),
-                    report: if request.report {
-                        self.connections.local.events.report()
-                    } else {
-                        Bytes::new()
-                    },
-                    is_member: request.member.map(|id| self.connections.is_member(ReplicaId(id))),
-                    ..InfoResponse::default()
-                };
+                let response = self.info_response(&request);
                 connection::send(&mut channel, FrameKind::InfoResponse, &response).await?;
                 return Ok(None);
             }
@@ -213,6 +206,7 @@ impl PeerListener {
                 return Err(ConnectionError::UnexpectedFrame);
             }
         };
+
         match authorized {
             Ok(caller) => {
                 let welcome = Welcome {
@@ -225,14 +219,21 @@ impl PeerListener {
                 Ok(Some((caller, channel)))
             }
             Err(reason) => {
-                connection::send(
-                    &mut channel,
-                    FrameKind::Rejection,
-                    &HelloRejection { reason: reason as i32 },
-                )
-                .await?;
+                let rejection = HelloRejection { reason: reason as i32 };
+                connection::send(&mut channel, FrameKind::Rejection, &rejection).await?;
                 Err(ConnectionError::Rejected(reason))
             }
+        }
+    }
+
+    fn info_response(&self, request: &InfoRequest) -> InfoResponse {
+        let local = &self.connections.local;
+        InfoResponse {
+            name: local.name.clone(),
+            group: local.group.0.to_be_bytes().to_vec(),
+            report: if request.report { local.events.report() } else { Bytes::new() },
+            is_member: request.member.map(|id| self.connections.is_member(ReplicaId(id))),
+            ..InfoResponse::default()
         }
     }
 
@@ -253,6 +254,7 @@ impl PeerListener {
         if hello.expects != self.connections.local.me.0 {
             return Err(Reason::WrongReplica);
         }
+
         let id = ReplicaId(hello.replica);
         let name = self.connections.expected_name(hello)?;
         if self.connections.local.tls.is_some()
@@ -264,6 +266,7 @@ impl PeerListener {
         if !self.connections.is_member(id) && !self.connections.is_confirmed(hello).await {
             return Err(Reason::NotAMember);
         }
+
         let replaced =
             self.inbound.register(id, lane, hello.incarnation).ok_or(Reason::OldIncarnation)?;
         self.connections.hello_accepted(hello, source);

@@ -172,35 +172,39 @@ impl Peers {
             resolver: CachingResolver::default(),
             events,
         });
+
         let tasks = TaskTracker::new();
         let stop = CancellationToken::new();
-        let book = PeerConnections::new(local, me, options.addresses, tasks.clone(), stop.clone());
-        book.set_members(MemberList { members: options.members, ..MemberList::default() });
-        let callers = Arc::new(InboundConnections::default());
+        let connections =
+            PeerConnections::new(local, me, options.addresses, tasks.clone(), stop.clone());
+        connections.set_members(MemberList { members: options.members, ..MemberList::default() });
+
+        let inbound = Arc::new(InboundConnections::default());
         let listener = PeerListener {
-            connections: Arc::clone(&book),
+            connections: Arc::clone(&connections),
             tasks: tasks.clone(),
             stop: stop.clone(),
             unauthenticated: UnauthenticatedConnections::default(),
-            inbound: Arc::clone(&callers),
+            inbound: Arc::clone(&inbound),
             log_throttle: LogThrottle::default(),
         };
-        book.spawn("peer-listener", Arc::new(listener).listen_with_peers(options.listener));
-        let cut = stop.clone().drop_guard();
+        connections.spawn("peer-listener", Arc::new(listener).listen_with_peers(options.listener));
+
+        let stop_guard = stop.clone().drop_guard();
         Peers {
             shared: Arc::new(PeersInner {
-                connections: book,
-                inbound: callers,
+                connections,
+                inbound,
                 tasks,
                 stop,
-                _stop_guard: cut,
+                _stop_guard: stop_guard,
             }),
         }
     }
 
     /// Connects to new and moved members, and disconnects replicas that are not members.
-    pub fn set_members(&self, roster: MemberList) {
-        for removed in self.shared.connections.set_members(roster) {
+    pub fn set_members(&self, member_list: MemberList) {
+        for removed in self.shared.connections.set_members(member_list) {
             self.shared.inbound.disconnect(removed);
         }
     }
@@ -250,15 +254,22 @@ impl Peers {
         let exchange = async {
             let mut response = Err(ConnectionError::NoAddress);
             for address in self.shared.connections.addresses(member) {
-                let target = (address.as_str(), resolver);
-                response =
-                    connection::request_info(target, &member.name, tls, &request, limit).await;
+                response = connection::request_info(
+                    &address,
+                    resolver,
+                    &member.name,
+                    tls,
+                    &request,
+                    limit,
+                )
+                .await;
                 if response.is_ok() {
                     break;
                 }
             }
             response
         };
+
         match tokio::time::timeout(limit, exchange).await.unwrap_or(Err(ConnectionError::TimedOut))
         {
             Ok(response) if response.group != local.group.0.to_be_bytes() => {

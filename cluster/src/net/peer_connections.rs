@@ -56,31 +56,61 @@ struct Peer {
     /// Set for a member that is not in the local member list yet: the revision that it reported.
     unlisted_revision: Option<u64>,
     addresses: Arc<PeerAddresses>,
-    lanes: BTreeMap<Lane, (Arc<SendQueue>, Arc<Notify>)>,
+    lanes: BTreeMap<Lane, PeerLane>,
     stop: CancellationToken,
+}
+
+#[derive(Clone)]
+struct PeerLane {
+    queue: Arc<SendQueue>,
+    /// Makes the dialler start its next attempt immediately.
+    wake: Arc<Notify>,
+}
+
+impl PeerTable {
+    /// Stops the diallers of changed and removed members. Returns the IDs of the removed ones.
+    fn stop_outdated_peers(&mut self, wanted: &BTreeMap<ReplicaId, GroupMember>) -> Vec<ReplicaId> {
+        let mut disconnected = Vec::new();
+        let PeerTable { peers, removed, revision, .. } = self;
+        peers.retain(|id, peer| {
+            let is_newer = peer.unlisted_revision.is_some_and(|reported| reported > *revision);
+            let is_kept = match wanted.get(id) {
+                Some(member) => *member == peer.member,
+                None => is_newer && !removed.contains(id),
+            };
+            if !is_kept {
+                peer.stop.cancel();
+                if !wanted.contains_key(id) {
+                    disconnected.push(*id);
+                }
+            }
+            is_kept
+        });
+        disconnected
+    }
 }
 
 impl PeerConnections {
     pub(super) fn new(
         local: Arc<LocalReplica>,
         me: GroupMember,
-        elsewhere: BTreeMap<String, Vec<String>>,
+        configured_addresses: BTreeMap<String, Vec<String>>,
         tasks: TaskTracker,
         stop: CancellationToken,
     ) -> Arc<PeerConnections> {
         let removed = BTreeSet::new();
         let peers = BTreeMap::new();
-        let pages = RwLock::new(PeerTable { revision: 0, me, removed, peers });
+        let table = RwLock::new(PeerTable { revision: 0, me, removed, peers });
         let runtime = Handle::current();
-        let joined = Notify::new();
+        let peers_added = Notify::new();
         Arc::new(PeerConnections {
             local,
-            peers: pages,
+            peers: table,
             tasks,
             runtime,
             stop,
-            configured_addresses: elsewhere,
-            peers_added: joined,
+            configured_addresses,
+            peers_added,
         })
     }
 
@@ -106,39 +136,29 @@ impl PeerConnections {
     }
 
     pub(super) fn queue(&self, to: ReplicaId, lane: Lane) -> Option<Arc<SendQueue>> {
-        let pages = self.read();
-        let (queue, _) = pages.peers.get(&to)?.lanes.get(&lane)?;
+        let table = self.read();
+        let PeerLane { queue, .. } = table.peers.get(&to)?.lanes.get(&lane)?;
         Some(Arc::clone(queue))
     }
 
     /// Connects to new and moved members; disconnects removed ones and returns their IDs.
-    pub(super) fn set_members(self: &Arc<PeerConnections>, roster: MemberList) -> Vec<ReplicaId> {
-        let mut pages = self.write();
+    pub(super) fn set_members(
+        self: &Arc<PeerConnections>,
+        member_list: MemberList,
+    ) -> Vec<ReplicaId> {
+        let mut table = self.write();
         let me = self.local.me;
-        let mut disconnected = Vec::new();
         let wanted: BTreeMap<_, _> =
-            roster.members.into_iter().map(|member| (member.id, member)).collect();
-        pages.revision = roster.revision;
-        pages.removed = roster.removed;
+            member_list.members.into_iter().map(|member| (member.id, member)).collect();
+        table.revision = member_list.revision;
+        table.removed = member_list.removed;
         if let Some(member) = wanted.get(&me) {
-            pages.me = member.clone();
+            table.me = member.clone();
         }
-        let PeerTable { peers, removed, revision, .. } = &mut *pages;
-        peers.retain(|id, peer| {
-            let is_newer = peer.unlisted_revision.is_some_and(|reported| reported > *revision);
-            let is_kept = match wanted.get(id) {
-                Some(member) => *member == peer.member,
-                None => is_newer && !removed.contains(id),
-            };
-            if !is_kept {
-                peer.stop.cancel();
-                if !wanted.contains_key(id) {
-                    disconnected.push(*id);
-                }
-            }
-            is_kept
-        });
-        let region = |id| roster.regions.get(&id).map_or("", String::as_str);
+        let disconnected = table.stop_outdated_peers(&wanted);
+
+        let peers = &mut table.peers;
+        let region = |id| member_list.regions.get(&id).map_or("", String::as_str);
         for (id, member) in wanted {
             if id == me {
                 continue;
@@ -146,7 +166,7 @@ impl PeerConnections {
             let peer = peers.entry(id).or_insert_with(|| self.connect(member, None));
             peer.unlisted_revision = None;
             let is_remote = region(id) != region(me);
-            for (queue, _) in peer.lanes.values() {
+            for PeerLane { queue, .. } in peer.lanes.values() {
                 queue.set_route(Route::new(&peer.member.name, region(id), is_remote));
             }
         }
@@ -167,8 +187,8 @@ impl PeerConnections {
     }
 
     pub(super) fn listed_members(&self) -> Vec<GroupMember> {
-        let pages = self.read();
-        let known = pages.peers.values().filter(|peer| peer.unlisted_revision.is_none());
+        let table = self.read();
+        let known = table.peers.values().filter(|peer| peer.unlisted_revision.is_none());
         known.map(|peer| peer.member.clone()).collect()
     }
 
@@ -177,34 +197,46 @@ impl PeerConnections {
         id == self.local.me || self.read().peers.get(&id).is_some_and(is_known)
     }
 
-    fn connect(self: &Arc<PeerConnections>, member: GroupMember, unheard: Option<u64>) -> Peer {
+    fn connect(
+        self: &Arc<PeerConnections>,
+        member: GroupMember,
+        unlisted_revision: Option<u64>,
+    ) -> Peer {
         let stop = self.stop.child_token();
         let mut lanes = BTreeMap::new();
-        let elsewhere = self.configured_addresses.get(&member.name).map_or(&[][..], Vec::as_slice);
-        let places = Arc::new(PeerAddresses::new(&member.address, elsewhere));
+        let configured = self.configured_addresses.get(&member.name).map_or(&[][..], Vec::as_slice);
+        let addresses = Arc::new(PeerAddresses::new(&member.address, configured));
+
         for lane in [Lane::Control, Lane::Bulk] {
             let queue = Arc::new(SendQueue::default());
             let wake = Arc::new(Notify::new());
-            lanes.insert(lane, (Arc::clone(&queue), Arc::clone(&wake)));
-            let book = Arc::clone(self);
-            let peer = member.clone();
-            let stop = stop.clone();
-            let places = Arc::clone(&places);
-            let dialler =
-                Dialler { connections: book, peer, addresses: places, lane, queue, wake, stop };
+            lanes.insert(lane, PeerLane { queue: Arc::clone(&queue), wake: Arc::clone(&wake) });
+            let dialler = Dialler {
+                connections: Arc::clone(self),
+                peer: member.clone(),
+                addresses: Arc::clone(&addresses),
+                lane,
+                queue,
+                wake,
+                stop: stop.clone(),
+            };
             self.spawn("peer-dialler", dialler.run());
         }
-        Peer { member, unlisted_revision: unheard, addresses: places, lanes, stop }
+
+        Peer { member, unlisted_revision, addresses, lanes, stop }
     }
 
     pub(super) fn addresses(&self, member: &GroupMember) -> Vec<String> {
         let known = self.read().peers.get(&member.id).map(|peer| Arc::clone(&peer.addresses));
-        known.map_or_else(|| vec![member.address.clone()], |places| places.all())
+        known.map_or_else(|| vec![member.address.clone()], |addresses| addresses.all())
     }
 
     pub(super) fn hello(&self, peer: ReplicaId, lane: Lane) -> Hello {
-        let pages = self.read();
-        let own = self.configured_addresses.get(&self.local.name).and_then(|own| own.first());
+        let table = self.read();
+        let configured = self
+            .configured_addresses
+            .get(&self.local.name)
+            .and_then(|configured| configured.first());
         Hello {
             protocol_min: *PROTOCOL.start(),
             protocol_max: *PROTOCOL.end(),
@@ -213,9 +245,9 @@ impl PeerConnections {
             incarnation: self.local.incarnation,
             expects: peer.0,
             lane: lane.number(),
-            name: pages.me.name.clone(),
-            address: own.unwrap_or(&pages.me.address).clone(),
-            revision: pages.revision,
+            name: table.me.name.clone(),
+            address: configured.unwrap_or(&table.me.address).clone(),
+            revision: table.revision,
         }
     }
 
@@ -227,21 +259,23 @@ impl PeerConnections {
     /// sender (`is_confirmed`), until its own list has reached that revision.
     pub(super) fn expected_name(&self, hello: &Hello) -> Result<String, Reason> {
         let id = ReplicaId(hello.replica);
-        let pages = self.read();
-        if pages.removed.contains(&id) {
+        let table = self.read();
+        if table.removed.contains(&id) {
             return Err(Reason::Removed);
         }
         if id == self.local.me {
             return Err(Reason::NotAMember);
         }
-        if let Some(peer) = pages.peers.get(&id) {
+        if let Some(peer) = table.peers.get(&id) {
             return Ok(peer.member.name.clone());
         }
-        let unheard = pages.peers.values().filter(|peer| peer.unlisted_revision.is_some()).count();
-        let is_plausible = hello.revision > pages.revision
+
+        let unlisted_count =
+            table.peers.values().filter(|peer| peer.unlisted_revision.is_some()).count();
+        let is_plausible = hello.revision > table.revision
             && !hello.name.is_empty()
             && !hello.address.is_empty()
-            && unheard < UNLISTED_PEERS_MAX;
+            && unlisted_count < UNLISTED_PEERS_MAX;
         if is_plausible { Ok(hello.name.clone()) } else { Err(Reason::NotAMember) }
     }
 
@@ -258,11 +292,12 @@ impl PeerConnections {
             peer.lanes.clone()
         });
         if let Some(lanes) = known {
-            for (_, wake) in lanes.values() {
+            for PeerLane { wake, .. } in lanes.values() {
                 wake.notify_one();
             }
             return;
         }
+
         let name = hello.name.clone();
         let address = hello.address.clone();
         tracing::info!(name, address, "accepted a member that is not in the local member list yet");

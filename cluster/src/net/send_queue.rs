@@ -44,7 +44,7 @@ pub(super) struct SendQueue {
 
 /// Where the messages of a queue go.
 pub(super) struct Route {
-    /// To another region.
+    /// The peer is in another region.
     is_remote: bool,
     uncompressed: Counter,
     sent: Counter,
@@ -113,8 +113,8 @@ impl ConnectionWriter {
 }
 
 impl SendQueue {
-    pub(super) fn open(&self, line: ConnectionWriter) {
-        *self.writer() = Some(line);
+    pub(super) fn open(&self, writer: ConnectionWriter) {
+        *self.writer() = Some(writer);
         self.lock().open = true;
     }
 
@@ -129,17 +129,17 @@ impl SendQueue {
     }
 
     pub(super) fn push(&self, payload: Bytes) -> std::result::Result<(), PushError> {
-        let mut waiting = self.lock();
-        if !waiting.open {
+        let mut messages = self.lock();
+        if !messages.open {
             return Err(PushError::Closed);
         }
-        if waiting.payloads.len() >= QUEUED_MESSAGES_MAX
-            || waiting.bytes + payload.len() > QUEUED_BYTES_MAX
+        if messages.payloads.len() >= QUEUED_MESSAGES_MAX
+            || messages.bytes + payload.len() > QUEUED_BYTES_MAX
         {
             return Err(PushError::Full);
         }
-        waiting.bytes += payload.len();
-        waiting.payloads.push_back(payload);
+        messages.bytes += payload.len();
+        messages.payloads.push_back(payload);
         Ok(())
     }
 
@@ -147,11 +147,11 @@ impl SendQueue {
     /// thread also writes the new messages.
     pub(super) fn flush(&self) {
         while !self.lock().payloads.is_empty() {
-            let Ok(mut line) = self.writer.try_lock() else { return };
-            let Some(line) = line.as_mut().filter(|line| !line.is_blocked) else { return };
+            let Ok(mut writer) = self.writer.try_lock() else { return };
+            let Some(writer) = writer.as_mut().filter(|writer| !writer.is_blocked) else { return };
             let mut context = Context::from_waker(Waker::noop());
-            if !matches!(line.poll_write(self, &mut context), Poll::Ready(Ok(()))) {
-                line.is_blocked = true;
+            if !matches!(writer.poll_write(self, &mut context), Poll::Ready(Ok(()))) {
+                writer.is_blocked = true;
                 self.blocked.notify_one();
                 return;
             }
@@ -167,15 +167,15 @@ impl SendQueue {
     }
 
     fn is_blocked(&self) -> bool {
-        self.writer().as_ref().is_some_and(|line| line.is_blocked)
+        self.writer().as_ref().is_some_and(|writer| writer.is_blocked)
     }
 
     pub(super) async fn write_blocked(&self) -> Result<()> {
         std::future::poll_fn(|context| {
-            let mut line = self.writer();
-            let Some(line) = line.as_mut() else { return Poll::Ready(Ok(())) };
-            let written = ready!(line.poll_write(self, context));
-            line.is_blocked = false;
+            let mut writer = self.writer();
+            let Some(writer) = writer.as_mut() else { return Poll::Ready(Ok(())) };
+            let written = ready!(writer.poll_write(self, context));
+            writer.is_blocked = false;
             Poll::Ready(written)
         })
         .await?;
@@ -191,12 +191,13 @@ impl SendQueue {
         while batch.len() < BATCH_BYTES {
             // The lock is taken per message, so that senders do not wait for copies and checksums.
             let payload = {
-                let mut waiting = self.lock();
-                let Some(payload) = waiting.payloads.pop_front() else { return };
-                waiting.bytes -= payload.len();
+                let mut messages = self.lock();
+                let Some(payload) = messages.payloads.pop_front() else { return };
+                messages.bytes -= payload.len();
                 payload
             };
-            let compressed = compresses.then(|| compression::compress(&payload)).flatten();
+
+            let compressed = if compresses { compression::compress(&payload) } else { None };
             let (kind, content) = match &compressed {
                 Some(compressed) => (FrameKind::CompressedMessage, compressed.as_slice()),
                 None => (FrameKind::Message, payload.as_ref()),

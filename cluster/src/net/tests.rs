@@ -532,9 +532,12 @@ async fn members_report_their_group_to_bootstrapping_replicas() {
     .await;
     let question = InfoRequest { requester: "c".into(), report: false, member: None };
     let tls = authority.tls("c");
-    let place = (members[1].address.as_str(), &CachingResolver::default());
+    let address = &members[1].address;
+    let resolver = CachingResolver::default();
     let response =
-        connection::request_info(place, "b", Some(&tls), &question, DEADLINE).await.unwrap();
+        connection::request_info(address, &resolver, "b", Some(&tls), &question, DEADLINE)
+            .await
+            .unwrap();
     let expected = InfoResponse {
         name: "b".into(),
         group: GROUP.0.to_be_bytes().to_vec(),

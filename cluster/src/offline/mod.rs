@@ -113,11 +113,11 @@ fn load_snapshot<M: StateMachine>(
 fn load<M: StateMachine>(
     chunks: &mut dyn Iterator<Item = Result<Bytes, SnapshotError>>,
 ) -> Result<ReplicatedState<M>, OfflineError> {
-    let mut broken = None;
+    let mut read_error = None;
     let loaded = ReplicatedState::load(&mut std::iter::from_fn(|| {
-        chunks.next()?.map_err(|error| broken = Some(error)).ok()
+        chunks.next()?.map_err(|error| read_error = Some(error)).ok()
     }));
-    match broken {
+    match read_error {
         Some(error) => Err(error.into()),
         None => Ok(loaded?),
     }
@@ -164,6 +164,7 @@ pub fn open_stopped<M: StateMachine>(path: &Path) -> Result<StoppedReplica<M>, O
     let store = FileSnapshots::open(&folder.snapshots_path())?;
     let newest = store.latest()?;
     let (log, _unwritten) = reconcile(log, newest.as_ref())?;
+
     let mut state = match &newest {
         Some(meta) => load::<M>(&mut store.open(meta.index)?)?,
         None => ReplicatedState::empty(),
@@ -173,11 +174,12 @@ pub fn open_stopped<M: StateMachine>(path: &Path) -> Result<StoppedReplica<M>, O
             state.apply(entry)?;
         }
     }
+
     let others = match last_conf(&log, newest.as_ref())? {
         None => BTreeMap::new(),
         Some(conf) => other_members(&folder, &identity, &conf),
     };
-    let survey = ReplicaSummary {
+    let summary = ReplicaSummary {
         path: path.to_owned(),
         identity,
         term: log.hard_state.term,
@@ -185,7 +187,7 @@ pub fn open_stopped<M: StateMachine>(path: &Path) -> Result<StoppedReplica<M>, O
         commit: log.hard_state.commit,
         other_members: others,
     };
-    Ok(StoppedReplica { folder, summary: survey, machine: state.into_machine() })
+    Ok(StoppedReplica { folder, summary, machine: state.into_machine() })
 }
 
 /// The other members according to the configuration, the group record and the bootstrap record.
@@ -225,7 +227,7 @@ pub struct NewGroup {
 /// what a replica leaves that has waited for its group.
 pub fn create_group<M: StateMachine>(
     path: &Path,
-    beginning: &NewGroup,
+    new_group: &NewGroup,
     view: M::View,
 ) -> Result<Identity, OfflineError> {
     discard_unfinished(path)?;
@@ -237,63 +239,66 @@ pub fn create_group<M: StateMachine>(
     if fs::read_dir(path).is_ok_and(|mut files| !files.all(is_leftover)) {
         return Err(FolderError::NotEmpty { path: path.to_owned() }.into());
     }
-    create_group_in::<M>(&mut DataFolder::open(path)?, beginning, view)
+    create_group_in::<M>(&mut DataFolder::open(path)?, new_group, view)
 }
 
 /// Like [`create_group`], in an open folder. The identity is written last, so that an incomplete
 /// folder cannot be started; [`discard_unfinished`] makes it usable again.
 pub fn create_group_in<M: StateMachine>(
     folder: &mut DataFolder,
-    beginning: &NewGroup,
+    new_group: &NewGroup,
     view: M::View,
 ) -> Result<Identity, OfflineError> {
     if folder.identity().is_some() || folder.bootstrap_record().is_some() {
         return Err(FolderError::NotEmpty { path: folder.path().to_owned() }.into());
     }
     unfinished::mark(folder.path())?;
+
     let identity = Identity {
-        group: beginning.group,
-        replica: replica_id(beginning.group, &beginning.name),
-        name: beginning.name.clone(),
-        created: beginning.created,
-        lineage: beginning.lineage.clone(),
+        group: new_group.group,
+        replica: replica_id(new_group.group, &new_group.name),
+        name: new_group.name.clone(),
+        created: new_group.created,
+        lineage: new_group.lineage.clone(),
     };
-    // Its address is in the settings and announced at each start.
+    // The replica's address is in the settings and announced at each start.
     let me =
         GroupMember { id: identity.replica, name: identity.name.clone(), address: String::new() };
-    let admission = JoinInfo {
+    let join_info = JoinInfo {
         group: identity.group,
         replica: identity.replica,
         name: identity.name.clone(),
         initial_voters: vec![me.clone()],
         members: vec![me],
     };
+
     let conf = StoredConf { conf: Conf::from_voters([identity.replica]), record: None };
     let meta = SnapshotMeta {
-        group: beginning.group,
-        index: beginning.index,
-        term: beginning.term,
+        group: new_group.group,
+        index: new_group.index,
+        term: new_group.term,
         conf: conf.encode(),
-        time: beginning.time,
+        time: new_group.time,
         digest: 0,
     };
     let snapshot = StateSnapshot::<M>::initial(meta.index, meta.term, meta.time, view);
     FileSnapshots::open(&folder.snapshots_path())?.write(meta, &mut snapshot.records())?;
-    folder.set_joined_identity(identity.clone(), &admission)?;
+
+    folder.set_joined_identity(identity.clone(), &join_info)?;
     unfinished::unmark(folder.path())?;
     Ok(identity)
 }
 
-/// Replaces the data of the stopped replica by that of the first replica of a new group. The
+/// Replaces the data of the stopped replica, which becomes the first replica of a new group. The
 /// previous data is kept in the subfolder `before-epoch-N`. After an interruption the replica
 /// cannot start until this function was called again.
 pub fn replace_group<M: StateMachine>(
     survivor: StoppedReplica<M>,
-    beginning: &NewGroup,
+    new_group: &NewGroup,
     view: M::View,
 ) -> Result<Identity, OfflineError> {
     let path = survivor.summary.path;
-    let identity = create_group::<M>(&path.join(RECOVERY_SUBFOLDER), beginning, view)?;
+    let identity = create_group::<M>(&path.join(RECOVERY_SUBFOLDER), new_group, view)?;
     drop(survivor.folder);
     swap::finish(&path)?;
     Ok(identity)

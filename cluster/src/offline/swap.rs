@@ -22,37 +22,44 @@ pub(super) fn finish(path: &Path) -> Result<(), OfflineError> {
     if !exists(&next)? {
         return Ok(());
     }
-    let _held = folder::lock(path)?;
+
+    let _lock = folder::lock(path)?;
     if exists(&next.join(IDENTITY))? {
-        let before =
-            path.join(format!("before-epoch-{}", folder::read_identity(&next)?.lineage.epoch));
-        let made = durable::create_private_folder(&before);
-        made.map_err(|source| io_error(&before, "be created", source))?;
-        move_to_backup(path, &before, IDENTITY)?;
-        for name in OLD_ONLY {
-            move_to_backup(path, &before, name)?;
-        }
-        for name in REPLACED {
-            // Files that are missing in `next` were moved before an interruption.
-            if exists(&next.join(name))? {
-                move_to_backup(path, &before, name)?;
-                move_if_exists(&next.join(name), &path.join(name))?;
-            }
-        }
-        sync(&before)?;
-        sync(path)?;
-        move_if_exists(&next.join(IDENTITY), &path.join(IDENTITY))?;
-        sync(path)?;
+        move_into_place(path, &next)?;
     }
     fs::remove_dir_all(&next).map_err(|source| io_error(&next, "be removed", source))?;
     sync(path)
 }
 
-fn move_to_backup(path: &Path, before: &Path, name: &str) -> Result<(), OfflineError> {
-    if exists(&before.join(name))? {
+/// Moves the old content of `path` to a backup folder, and the content of `next` to `path`.
+fn move_into_place(path: &Path, next: &Path) -> Result<(), OfflineError> {
+    let backup = path.join(format!("before-epoch-{}", folder::read_identity(next)?.lineage.epoch));
+    let made = durable::create_private_folder(&backup);
+    made.map_err(|source| io_error(&backup, "be created", source))?;
+
+    move_to_backup(path, &backup, IDENTITY)?;
+    for name in OLD_ONLY {
+        move_to_backup(path, &backup, name)?;
+    }
+    for name in REPLACED {
+        // Files that are missing in `next` were moved before an interruption.
+        if exists(&next.join(name))? {
+            move_to_backup(path, &backup, name)?;
+            move_if_exists(&next.join(name), &path.join(name))?;
+        }
+    }
+
+    sync(&backup)?;
+    sync(path)?;
+    move_if_exists(&next.join(IDENTITY), &path.join(IDENTITY))?;
+    sync(path)
+}
+
+fn move_to_backup(path: &Path, backup: &Path, name: &str) -> Result<(), OfflineError> {
+    if exists(&backup.join(name))? {
         return Ok(());
     }
-    move_if_exists(&path.join(name), &before.join(name))
+    move_if_exists(&path.join(name), &backup.join(name))
 }
 
 /// Moves a file if it exists.

@@ -3,7 +3,7 @@
 //! A replica first announces its *claim*, and then queries all other initial members. It may create
 //! the group if all respond from new folders and without a claim. Of two replicas that do this at the
 //! same time, at least one sees the other's claim. The claim lasts until the replica stops
-//! responding; its next response is that of a running group, or of a new folder again.
+//! responding. After that it responds as a member of a running group, or from a new folder again.
 //!
 //! The requests of a bootstrap are rejected meanwhile, so that no peer stores a bootstrap record with
 //! this replica.
@@ -137,11 +137,12 @@ impl Vacancy {
     async fn query(&self, name: &str, address: &str) -> Result<(), Obstacle> {
         let requester = self.plan.me.clone();
         let request = InfoRequest { requester, report: false, member: Some(NO_REPLICA) };
-        let target = (address, &self.resolver);
         let tls = self.tls.as_ref();
-        let what = match connection::request_info(target, name, tls, &request, REQUEST_TIMEOUT)
-            .await
-        {
+        let response =
+            connection::request_info(address, &self.resolver, name, tls, &request, REQUEST_TIMEOUT)
+                .await;
+
+        let reason = match response {
             Err(error) => format!("{name} at {address} has not responded: {error}"),
             Ok(peer) if peer.name != name => format!("another replica has the address of {name}"),
             Ok(peer) if !peer.group.is_empty() => return Err(Obstacle::Running(peer.name)),
@@ -157,7 +158,7 @@ impl Vacancy {
             }
             Ok(_) => return Ok(()),
         };
-        Err(Obstacle::Unconfirmed(what))
+        Err(Obstacle::Unconfirmed(reason))
     }
 
     /// The status of an initial member that belongs to a running group; opaque here.
@@ -165,7 +166,8 @@ impl Vacancy {
         let (_, address) = self.plan.others().find(|(other, _)| *other == name)?;
         let request = InfoRequest { requester: self.plan.me.clone(), report: true, member: None };
         let response = connection::request_info(
-            (address, &self.resolver),
+            address,
+            &self.resolver,
             name,
             self.tls.as_ref(),
             &request,

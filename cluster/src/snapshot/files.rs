@@ -64,9 +64,9 @@ impl FileSnapshots {
         let number = self.folder.next_temporary.fetch_add(1, Ordering::Relaxed);
         let name = format!("{number}{TEMPORARY_EXTENSION}");
         let out = self.folder.files.create(&name).map_err(write_error)?;
-        let leftover = TemporaryFile { folder: Arc::clone(&self.folder), name: Some(name) };
+        let temporary = TemporaryFile { folder: Arc::clone(&self.folder), name: Some(name) };
         let writer = FrameWriter::write_header(BufWriter::new(out), &meta).map_err(write_error)?;
-        Ok(SnapshotWriter { temporary: leftover, writer: Some(writer), meta })
+        Ok(SnapshotWriter { temporary, writer: Some(writer), meta })
     }
 }
 
@@ -186,9 +186,9 @@ impl SnapshotWriter {
     /// Completes, verifies and renames the file, then deletes old snapshots. Fails if the digest is
     /// not `announced`.
     fn publish(mut self, announced: Option<u32>) -> Result<SnapshotMeta, SnapshotError> {
-        let (Some(writer), Some(draft)) = (self.writer.take(), self.temporary.name.as_ref()) else {
-            return Err(already_failed());
-        };
+        let writer = self.writer.take().ok_or_else(already_failed)?;
+        let draft = self.temporary.name.as_ref().ok_or_else(already_failed)?;
+
         let (out, digest) = writer.finish().map_err(write_error)?;
         if announced.is_some_and(|announced| announced != digest.crc) {
             return Err(SnapshotError::Rejected {
@@ -200,6 +200,7 @@ impl SnapshotWriter {
             file.sync().map_err(write_error)?;
         }
         drop(file);
+
         let meta = SnapshotMeta { digest: digest.crc, ..self.meta };
         let folder = &self.temporary.folder;
         let read = read_and_verify(folder.files.open(draft).map_err(read_error)?, draft)?;
@@ -209,14 +210,15 @@ impl SnapshotWriter {
                 "the written file does not contain the expected data".to_owned(),
             ));
         }
+
         let name = SnapshotName { index: meta.index, term: meta.term };
-        let naming = folder.rename_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let rename_guard = folder.rename_lock.lock().unwrap_or_else(PoisonError::into_inner);
         folder.files.rename(draft, &name.file()).map_err(write_error)?;
         if !mutant!(SnapshotNameUnsynced) {
             folder.files.sync().map_err(write_error)?;
         }
         folder.prune(name)?;
-        drop(naming);
+        drop(rename_guard);
         self.temporary.name = None;
         Ok(meta)
     }

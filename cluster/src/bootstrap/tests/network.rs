@@ -140,7 +140,8 @@ async fn no_group_is_created_while_a_member_is_missing() {
                 hello::InfoRequest { requester: "test".into(), report: false, member: None };
             let (name, address) = &list[n];
             let response = connection::request_info(
-                (address, &CachingResolver::default()),
+                address,
+                &CachingResolver::default(),
                 name,
                 None,
                 &question,

@@ -16,7 +16,7 @@ use crate::types::{GroupId, GroupMember, ReplicaId, RequestId, Timestamp};
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct StoredConf {
-    // The first five fields equal those of raft-rs's `ConfState`.
+    // The first five fields are the same as in raft-rs's `ConfState`.
     #[prost(uint64, repeated, packed = "false", tag = "1")]
     pub(super) voters: Vec<u64>,
     #[prost(uint64, repeated, packed = "false", tag = "2")]
@@ -184,14 +184,14 @@ struct JoinInfoMessage {
     members: Vec<MemberMessage>,
 }
 
-pub(super) fn encode_join_info(admission: &JoinInfo) -> Bytes {
+pub(super) fn encode_join_info(join_info: &JoinInfo) -> Bytes {
     let messages = |members: &[GroupMember]| members.iter().map(MemberMessage::from).collect();
     JoinInfoMessage {
-        group: admission.group.0.to_be_bytes().to_vec(),
-        replica: admission.replica.0,
-        name: admission.name.clone(),
-        founders: messages(&admission.initial_voters),
-        members: messages(&admission.members),
+        group: join_info.group.0.to_be_bytes().to_vec(),
+        replica: join_info.replica.0,
+        name: join_info.name.clone(),
+        founders: messages(&join_info.initial_voters),
+        members: messages(&join_info.members),
     }
     .encode_to_vec()
     .into()
@@ -326,13 +326,14 @@ impl From<&GroupRecord> for GroupRecordMessage {
     fn from(record: &GroupRecord) -> Self {
         let newer = |format: u32, first: u32| (format != first).then_some(format);
         let first = Formats::default();
+        let has_preference = record.leader_preference != LeaderPreference::default();
+
         Self {
             group_format: newer(record.formats.group, first.group),
             state_format: newer(record.formats.state, first.state),
             accepted_clock: record.accepted_clock_until.0,
-            leader_preference: Some(record.leader_preference.clone())
-                .filter(|preference| *preference != LeaderPreference::default())
-                .map(PreferenceMessage::from),
+            leader_preference: has_preference
+                .then(|| PreferenceMessage::from(record.leader_preference.clone())),
             last_leader_move: record.last_leader_move.0,
             round_trip_us: record.round_trip_us,
             fixed_timeouts: record.fixed_timeouts.map(TimeoutsMessage::from),
@@ -343,9 +344,9 @@ impl From<&GroupRecord> for GroupRecordMessage {
             finished: record
                 .finished_changes
                 .iter()
-                .map(|FinishedChange { id, rejection: refused }| FinishedMessage {
+                .map(|FinishedChange { id, rejection }| FinishedMessage {
                     id: *id,
-                    rejection: refused.as_ref().map(RejectionMessage::from),
+                    rejection: rejection.as_ref().map(RejectionMessage::from),
                 })
                 .collect(),
             tombstones: record
@@ -396,16 +397,17 @@ impl From<GroupRecordMessage> for GroupRecord {
             let used_by = (token.used_by != 0).then_some(ReplicaId(token.used_by));
             Some((digest, JoinToken { expires: Timestamp(token.expires), used_by }))
         });
-        let responses = record.outcomes.into_iter().filter_map(|answer| {
+        let outcomes = record.outcomes.into_iter().filter_map(|stored| {
             let request = RequestId {
-                replica: ReplicaId(answer.replica),
-                incarnation: answer.incarnation,
-                sequence: answer.sequence,
+                replica: ReplicaId(stored.replica),
+                incarnation: stored.incarnation,
+                sequence: stored.sequence,
             };
-            Some((request, answer.outcome?.into()))
+            Some((request, stored.outcome?.into()))
         });
         let finished = record.finished.into_iter();
         let first = Formats::default();
+
         Self {
             formats: Formats {
                 group: record.group_format.unwrap_or(first.group),
@@ -431,7 +433,7 @@ impl From<GroupRecordMessage> for GroupRecord {
             target_voters: record.target,
             dead_after_us: record.dead_after,
             last_cleanup: Timestamp(record.last_cleanup),
-            outcomes: responses.collect(),
+            outcomes: outcomes.collect(),
         }
     }
 }

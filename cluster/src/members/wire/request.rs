@@ -111,8 +111,8 @@ impl MembershipRequest {
     /// The inverse of [`MembershipRequest::encode`]; `None` if a newer release wrote it.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let message = RequestMessage::decode(bytes).ok()?;
-        let founders = message.founders.into_iter().map(GroupMember::from).collect();
-        Some(Self { initial_voters: founders, command: message.command?.into_command()? })
+        let initial_voters = message.founders.into_iter().map(GroupMember::from).collect();
+        Some(Self { initial_voters, command: message.command?.into_command()? })
     }
 }
 
@@ -151,18 +151,16 @@ impl From<&MembershipCommand> for CommandMessage {
             MembershipCommand::Replace { old, new, force } => {
                 Self::Replace(change(&[*old, *new], *force))
             }
-            MembershipCommand::CancelChange {
-                change,
-                reason: why,
-                only_if_not_applied: only_whole,
-            } => Self::CancelChange(CancelMessage {
-                id: *change,
-                reason: Some(RejectionMessage::from(why)),
-                only_if_not_applied: *only_whole,
-            }),
+            MembershipCommand::CancelChange { change, reason, only_if_not_applied } => {
+                Self::CancelChange(CancelMessage {
+                    id: *change,
+                    reason: Some(RejectionMessage::from(reason)),
+                    only_if_not_applied: *only_if_not_applied,
+                })
+            }
             MembershipCommand::SetTargetVoters { voters } => Self::SetTargetVoters(*voters),
-            MembershipCommand::SetDeadAfter { dead_after_us: silence_us } => {
-                Self::SetDeadAfter(DeadAfterMessage { dead_after_us: *silence_us })
+            MembershipCommand::SetDeadAfter { dead_after_us } => {
+                Self::SetDeadAfter(DeadAfterMessage { dead_after_us: *dead_after_us })
             }
             MembershipCommand::SetAddress { id, address } => Self::SetAddress(MemberMessage {
                 id: id.0,
@@ -199,14 +197,15 @@ impl CommandMessage {
             [first, second] => Some((ReplicaId(*first), ReplicaId(*second))),
             _ => None,
         };
+
         Some(match self {
             Self::CreateToken(token) => MembershipCommand::CreateToken {
                 digest: digest(token.digest)?,
                 ttl_us: token.expires,
             },
-            Self::Join(admit) => {
-                let MemberMessage { name, address, zone, .. } = admit.member?;
-                MembershipCommand::Join { digest: digest(admit.digest)?, name, address, zone }
+            Self::Join(join) => {
+                let MemberMessage { name, address, zone, .. } = join.member?;
+                MembershipCommand::Join { digest: digest(join.digest)?, name, address, zone }
             }
             Self::Add(MemberMessage { id, name, address, zone, standby, .. }) => {
                 let id = (id != 0).then_some(ReplicaId(id));
@@ -222,17 +221,9 @@ impl CommandMessage {
                 let (old, new) = pair(change.ids)?;
                 MembershipCommand::Replace { old, new, force: change.force }
             }
-            Self::CancelChange(CancelMessage {
-                id: change,
-                reason: why,
-                only_if_not_applied: only_whole,
-            }) => {
-                let why = why.map_or(MembershipRejection::Other, MembershipRejection::from);
-                MembershipCommand::CancelChange {
-                    change,
-                    reason: why,
-                    only_if_not_applied: only_whole,
-                }
+            Self::CancelChange(CancelMessage { id: change, reason, only_if_not_applied }) => {
+                let reason = reason.map_or(MembershipRejection::Other, MembershipRejection::from);
+                MembershipCommand::CancelChange { change, reason, only_if_not_applied }
             }
             Self::SetTargetVoters(voters) => MembershipCommand::SetTargetVoters { voters },
             Self::SetDeadAfter(message) => {
